@@ -109,6 +109,7 @@ where
     F: Future<Output = anyhow::Result<()>>,
 {
     telemetry::init(telemetry::Format::Text);
+    support::panics::install_hook();
     let runtime = Builder::new_multi_thread()
         .enable_all()
         .build()

@@ -11,6 +11,8 @@ mod clock;
 mod env;
 mod grpc;
 mod net;
+pub mod panics;
+mod private_directory;
 mod random;
 mod sabotage;
 #[cfg(feature = "simulation")]
@@ -25,6 +27,7 @@ pub use clock::{SystemClock, WallClock};
 pub use env::Env;
 pub use grpc::{ConnectInfo, Incoming, Security, grpc_channel, incoming, incoming_with};
 pub use net::{BoxedIo, CutNetwork, Io, Listener, Network, TokioNetwork};
+pub use private_directory::private_directory;
 pub use random::Random;
 pub use sabotage::Sabotage;
 pub use stopping::asked_to_stop;

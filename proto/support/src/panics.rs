@@ -1,0 +1,129 @@
+//! Keeps a panic within one unit of work: a request, a plan, a pod worker or a background loop.
+//!
+//! Invariants:
+//! - Inside [`contain`], [`contained`], [`spawn`] and [`supervise`], a panic unwinds to that call. It is logged and counted.
+//! - Once [`install_hook`] has run, any other panic ends the process. The store has no such boundary on purpose: a member
+//!   that has broken an invariant must not write or vote again. Nor can a task die while its process looks healthy.
+//! - Values that a panic's message quotes are not logged, because they may be secrets.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::panic::{self, AssertUnwindSafe};
+use std::pin::Pin;
+use std::sync::{Mutex, PoisonError};
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::task::JoinHandle;
+
+/// Keeps a loop that panics at once from using a whole CPU and flooding the log.
+const RESTART_DELAY: Duration = Duration::from_secs(1);
+
+static COUNTS: Mutex<BTreeMap<&'static str, u64>> = Mutex::new(BTreeMap::new());
+
+thread_local! {
+    /// The innermost unit of work that this thread is running.
+    static UNIT: Cell<Option<&'static str>> = const { Cell::new(None) };
+}
+
+/// A unit of work ended with a panic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("internal error: the {unit} panicked")]
+pub struct Panicked {
+    /// The kind of work, such as `request`. It is also the label of the metric.
+    pub unit: &'static str,
+}
+
+/// Runs `work`.
+///
+/// # Errors
+/// When it panics. The caller must discard or rebuild any state that `work` may have changed in part.
+pub fn contain<T>(unit: &'static str, work: impl FnOnce() -> T) -> Result<T, Panicked> {
+    let outer = UNIT.replace(Some(unit));
+    let result = panic::catch_unwind(AssertUnwindSafe(work));
+    UNIT.set(outer);
+    result.map_err(|_| {
+        let mut counts = COUNTS.lock().unwrap_or_else(PoisonError::into_inner);
+        *counts.entry(unit).or_default() += 1;
+        Panicked { unit }
+    })
+}
+
+/// [`contain`] for a future. Tasks and threads that it spawns are not covered.
+pub fn contained<F: Future>(unit: &'static str, work: F) -> Contained<F> {
+    Contained { unit, work }
+}
+
+/// Spawns a task whose panic ends only that task.
+pub fn spawn<F>(unit: &'static str, work: F) -> JoinHandle<Result<F::Output, Panicked>>
+where
+    F: Future<Output: Send> + Send + 'static,
+{
+    tokio::spawn(contained(unit, work))
+}
+
+/// Runs a background loop, and starts it again after each panic.
+pub async fn supervise<F: Future>(unit: &'static str, mut start: impl FnMut() -> F) -> F::Output {
+    loop {
+        if let Ok(output) = contained(unit, start()).await {
+            return output;
+        }
+        tokio::time::sleep(RESTART_DELAY).await;
+    }
+}
+
+pin_project_lite::pin_project! {
+    /// The future of [`contained`].
+    pub struct Contained<F> {
+        unit: &'static str,
+        #[pin]
+        work: F,
+    }
+}
+
+impl<F: Future> Future for Contained<F> {
+    type Output = Result<F::Output, Panicked>;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let this = self.project();
+        contain(this.unit, || this.work.poll(context))?.map(Ok)
+    }
+}
+
+/// The counter `trireme_panics_total` of this process, in Prometheus' text format.
+pub fn metrics() -> String {
+    let mut text = "# HELP trireme_panics_total Panics that ended a unit of work.\n\
+                    # TYPE trireme_panics_total counter\n"
+        .to_owned();
+    for (unit, count) in COUNTS.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+        let _infallible = writeln!(text, "trireme_panics_total{{unit=\"{unit}\"}} {count}");
+    }
+    text
+}
+
+/// Logs every panic, and ends the process if nothing contains it. Every long-running role calls this at its start.
+pub fn install_hook() {
+    panic::set_hook(Box::new(|info| {
+        let location = info.location().map(ToString::to_string).unwrap_or_default();
+        let reason = without_values(info.payload_as_str().unwrap_or_default());
+        let backtrace = std::backtrace::Backtrace::capture();
+        if let Some(unit) = UNIT.get() {
+            tracing::error!(%location, reason, %backtrace, "the {unit} panicked");
+        } else {
+            tracing::error!(%location, reason, %backtrace, "a vital task panicked; ending the process");
+            std::process::abort();
+        }
+    }));
+}
+
+/// The start of a panic's message, before any value that it quotes.
+fn without_values(message: &str) -> &str {
+    let end = [": ", ";", "\"", "\n", " of `", " slicing `"]
+        .iter()
+        .filter_map(|mark| message.find(mark))
+        .min();
+    &message[..end.unwrap_or(message.len())]
+}
+
+#[cfg(test)]
+mod tests;
