@@ -15,19 +15,23 @@ use crate::types::{Found, Type, most_general};
 const PATCH: &str = "JSONPatch";
 const OBJECT: &str = "Object";
 
-/// Annotates the tree; what is wrong, if anything is.
-pub(crate) fn check(env: &Env, root: &mut Node) -> Vec<Fault> {
+/// Annotates the tree of an expression of `length` bytes; what is wrong, if anything is.
+pub(crate) fn check(env: &Env, root: &mut Node, length: usize) -> Vec<Fault> {
     let mut checker = Checker {
         env,
-        found: Found::default(),
+        found: Found::new(length),
         params: 0,
         scope: Vec::new(),
         faults: Vec::new(),
     };
     checker.check(root);
     checker.settle(root);
+    if checker.found.is_exhausted() {
+        let message = "the types in this expression are too large".to_owned();
+        return vec![Fault { at: 0, message }];
+    }
     if checker.faults.is_empty() {
-        literals::check(root, false, &mut checker.faults);
+        literals::check(root, false, &mut 0, &mut checker.faults);
     }
     checker.faults
 }
@@ -128,6 +132,13 @@ impl Checker<'_> {
                 self.scope.pop();
                 ty
             }
+        };
+        // Measured here, before another expression can double it.
+        self.found.resolve(&ty, false);
+        let ty = if self.found.is_exhausted() {
+            Type::Error
+        } else {
+            ty
         };
         node.ty = ty.clone();
         ty

@@ -37,8 +37,17 @@ fn scaled(size: u64, factor: f64) -> u64 {
     (size as f64 * factor).ceil() as u64
 }
 
-/// The cost of a call without that of its arguments. The target of a member call comes first.
-pub(crate) fn of_call(call: &Call, args: &[Value<'_>], result: Option<&Value<'_>>) -> u64 {
+/// The part of a call's cost that is only known afterwards.
+pub(crate) fn of_result(call: &Call, result: &Value<'_>) -> u64 {
+    match call.function.as_str() {
+        "join" => scaled(result.size(), 2.0 * TRAVERSAL),
+        "slice" | "lists.range" | "reverse" => result.size(),
+        _ => 0,
+    }
+}
+
+/// The cost of a call without that of its arguments and its result. The target of a member call comes first.
+pub(crate) fn of_call(call: &Call, args: &[Value<'_>]) -> u64 {
     let size = |at: usize| args.get(at).map_or(0, Value::size);
     let once = |at: usize| scaled(size(at), TRAVERSAL);
     let text = |at: usize| matches!(args.get(at), Some(Value::String(_)));
@@ -69,7 +78,7 @@ pub(crate) fn of_call(call: &Call, args: &[Value<'_>], result: Option<&Value<'_>
         "string" if matches!(args.first(), Some(Value::Bytes(_))) => once(0),
         "bytes" if text(0) => once(0),
         "replace" | "split" | "ip.isCanonical" => scaled(size(0), 2.0 * TRAVERSAL),
-        "join" => scaled(result.map_or(0, Value::size), 2.0 * TRAVERSAL),
+        "join" => 0,
         "matches" | "find" | "findAll" => scaled(size(0) + 1, TRAVERSAL) * scaled(size(1), PATTERN),
         "contains" => once(0) * once(1),
         "containsIP" | "containsCIDR" => {
@@ -94,7 +103,7 @@ pub(crate) fn of_call(call: &Call, args: &[Value<'_>], result: Option<&Value<'_>
         }
         "sets.contains" | "sets.intersects" => 1 + size(0) * size(1),
         "sets.equivalent" => 1 + 2 * size(0) * size(1),
-        "slice" | "lists.range" | "reverse" => 1 + LIST + result.map_or(0, Value::size),
+        "slice" | "lists.range" | "reverse" => 1 + LIST,
         "flatten" => {
             let depth = match args.get(1) {
                 Some(Value::Int(depth)) => u64::try_from(*depth).unwrap_or(0),

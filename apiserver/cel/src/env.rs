@@ -52,7 +52,7 @@ impl Env {
     pub fn compile(&self, source: &str) -> Result<Program, CompileError> {
         let mut root =
             crate::parser::parse(source).map_err(|fault| CompileError::new(source, vec![fault]))?;
-        let faults = checker::check(self, &mut root);
+        let faults = checker::check(self, &mut root, source.len());
         if faults.is_empty() {
             Ok(Program { root })
         } else {

@@ -20,6 +20,8 @@ pub struct Fault {
 
 /// Lines longer than this aren't shown with the message.
 const LONGEST_SNIPPET: usize = 16384;
+/// Once a message is this long, further faults are only counted. Each repeats its line of the expression.
+const LONGEST_MESSAGE: usize = 16384;
 
 impl CompileError {
     pub(crate) fn new(expression: &str, mut faults: Vec<Fault>) -> Self {
@@ -36,7 +38,19 @@ impl CompileError {
     }
 
     fn text(&self) -> String {
-        let shown: Vec<String> = self.faults.iter().map(|fault| self.show(fault)).collect();
+        let (mut shown, mut length) = (Vec::new(), 0);
+        for fault in &self.faults {
+            if length > LONGEST_MESSAGE {
+                shown.push(format!(
+                    "{} more errors were truncated",
+                    self.faults.len() - shown.len()
+                ));
+                break;
+            }
+            let text = self.show(fault);
+            length += text.len();
+            shown.push(text);
+        }
         shown.join("\n")
     }
 

@@ -1,5 +1,6 @@
 //! Compiled expressions and their evaluation.
 
+mod allowance;
 mod folds;
 
 use crate::ast::{Call, Ident, Kind, Literal, Node, Place, Select};
@@ -8,8 +9,12 @@ use crate::error::EvalError;
 use crate::library::search;
 use crate::types::Type;
 use crate::value::{Key, Object, Outcome, Text, Value};
+use allowance::Allowance;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// Levels of an expression together with those of the variables that it computes.
+const MAX_DEPTH: u16 = 2 * crate::parser::MAX_DEPTH;
 
 /// An expression that has been checked.
 #[derive(Debug, Clone)]
@@ -35,6 +40,8 @@ pub struct Run<'a> {
     spent: u64,
     /// The cost at which the current expression has to stop.
     limit: u64,
+    allowance: Allowance,
+    depth: u16,
 }
 
 #[derive(Debug)]
@@ -65,6 +72,8 @@ impl<'a> Run<'a> {
             budget,
             spent: 0,
             limit: 0,
+            allowance: Allowance::FULL,
+            depth: 0,
         }
     }
 
@@ -99,6 +108,10 @@ impl<'a> Run<'a> {
     /// It has none, or finding it costs too much.
     pub fn evaluate(&mut self, program: &'a Program) -> Outcome<'a> {
         self.limit = self.budget.min(self.spent.saturating_add(PER_CALL_LIMIT));
+        // The values of computed variables outlive an expression, so they share one allowance.
+        if self.computed.is_empty() {
+            self.allowance = Allowance::FULL;
+        }
         self.locals.clear();
         self.eval(&program.root)
     }
@@ -126,6 +139,21 @@ impl<'a> Run<'a> {
     }
 
     fn eval(&mut self, node: &'a Node) -> Outcome<'a> {
+        if self.depth >= MAX_DEPTH {
+            return Err(EvalError::too_costly());
+        }
+        self.depth += 1;
+        let outcome = self.eval_kind(node);
+        self.depth -= 1;
+        if let (Kind::List(_) | Kind::Map(_) | Kind::Struct(_) | Kind::Fold(_), Ok(value)) =
+            (&node.kind, &outcome)
+        {
+            self.allowance.make(value)?;
+        }
+        outcome
+    }
+
+    fn eval_kind(&mut self, node: &'a Node) -> Outcome<'a> {
         match &node.kind {
             Kind::Literal(literal) => Ok(literal.into()),
             Kind::Ident(ident) => self.ident(ident),
@@ -247,6 +275,14 @@ impl<'a> Run<'a> {
         for arg in &call.args {
             args.push(self.eval(arg)?);
         }
+        let is_lookup = allowance::is_lookup(&call.function, &args);
+        if !is_lookup {
+            self.allowance.call(&call.function, &args)?;
+        }
+        if call.regex.is_none() && matches!(call.function.as_str(), "matches" | "find" | "findAll") {
+            self.allowance.compile_pattern()?;
+        }
+        self.charge(cost::of_call(call, &args))?;
         let result = match &call.regex {
             Some(pattern) => search(&call.function, pattern, &args),
             None => {
@@ -260,9 +296,12 @@ impl<'a> Run<'a> {
                     |overload| (overload.call)(&args),
                 )
             }
-        };
-        self.charge(cost::of_call(call, &args, result.as_ref().ok()))?;
-        result
+        }?;
+        self.charge(cost::of_result(call, &result))?;
+        if !is_lookup {
+            self.allowance.make(&result)?;
+        }
+        Ok(result)
     }
 
     /// Lists, maps and objects that are written out. Those of literals only cost nothing.

@@ -1,5 +1,7 @@
 //! Expressions and their values, and their costs as upstream has them.
 
+mod expansion;
+
 use crate::{CostEstimate, Decl, Env, Run, Type, Value};
 use serde_json::json;
 

@@ -3,8 +3,14 @@
 //! Follows `checker/types.go` of `cel-go`: a type parameter stands for whatever it was first compared with, `dyn`
 //! fits everything.
 
+use std::cell::Cell;
 use std::fmt;
 use std::sync::Arc;
+
+/// Parts of types that one comparison or substitution may visit. `{x: x}` doubles the parts of a type.
+const MAX_PARTS: u32 = 1024;
+/// Lists, maps and optionals that checking an expression may visit: this many, and as many again for each KiB of it.
+const CONTAINERS: usize = 20_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Type {
@@ -94,6 +100,7 @@ impl Type {
 
     fn contains(&self, param: u32, found: &Found) -> bool {
         match self {
+            _ if !found.visit(self) => true,
             Self::Param(id) if *id == param => true,
             Self::Param(id) => found.get(*id).is_some_and(|ty| ty.contains(param, found)),
             Self::List(of) | Self::Optional(of) => of.contains(param, found),
@@ -140,14 +147,43 @@ impl fmt::Display for Type {
 }
 
 /// The inferred type parameters.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Found {
     types: Vec<Option<Type>>,
     /// The values that changes have replaced, so that they can be restored.
     replaced: Vec<(u32, Option<Type>)>,
+    /// Parts that the current comparison or substitution has visited.
+    parts: Cell<u32>,
+    containers_left: Cell<usize>,
 }
 
 impl Found {
+    /// For an expression of `length` bytes.
+    pub(crate) fn new(length: usize) -> Self {
+        Self {
+            types: Vec::new(),
+            replaced: Vec::new(),
+            parts: Cell::new(0),
+            containers_left: Cell::new(CONTAINERS + CONTAINERS * length / 1024),
+        }
+    }
+
+    /// Whether types have grown beyond a limit. From then on, no result means anything.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.containers_left.get() == 0
+    }
+
+    /// Counts one step through a type. False beyond a limit.
+    fn visit(&self, ty: &Type) -> bool {
+        self.parts.update(|parts| parts + 1);
+        if self.parts.get() > MAX_PARTS {
+            self.containers_left.set(0);
+        } else if matches!(ty, Type::List(_) | Type::Map(_) | Type::Optional(_)) {
+            self.containers_left.update(|left| left.saturating_sub(1));
+        }
+        !self.is_exhausted()
+    }
+
     fn get(&self, id: u32) -> Option<&Type> {
         self.types.get(id as usize)?.as_ref()
     }
@@ -162,15 +198,21 @@ impl Found {
 
     /// Puts what is known in the place of parameters; the others stay, or become `dyn` when `last`.
     pub(crate) fn resolve(&self, ty: &Type, last: bool) -> Type {
+        self.parts.set(0);
+        self.substitute(ty, last)
+    }
+
+    fn substitute(&self, ty: &Type, last: bool) -> Type {
         match ty {
+            _ if !self.visit(ty) => Type::Error,
             Type::Param(id) => match self.get(*id) {
-                Some(found) => self.resolve(found, last),
+                Some(found) => self.substitute(found, last),
                 None if last => Type::Dyn,
                 None => ty.clone(),
             },
-            Type::List(of) => Type::list(self.resolve(of, last)),
-            Type::Optional(of) => Type::optional(self.resolve(of, last)),
-            Type::Map(of) => Type::map(self.resolve(&of.0, last), self.resolve(&of.1, last)),
+            Type::List(of) => Type::list(self.substitute(of, last)),
+            Type::Optional(of) => Type::optional(self.substitute(of, last)),
+            Type::Map(of) => Type::map(self.substitute(&of.0, last), self.substitute(&of.1, last)),
             other => other.clone(),
         }
     }
@@ -179,6 +221,7 @@ impl Found {
     pub(crate) fn fit_all<'t>(&mut self, pairs: impl Iterator<Item = (&'t Type, &'t Type)>) -> bool {
         let before = self.replaced.len();
         for (a, b) in pairs {
+            self.parts.set(0);
             if !self.fits(a, b) {
                 for (id, ty) in self.replaced.drain(before..).rev() {
                     self.types[id as usize] = ty;
@@ -194,6 +237,9 @@ impl Found {
     }
 
     fn fits(&mut self, a: &Type, b: &Type) -> bool {
+        if !self.visit(a) {
+            return false;
+        }
         if let Type::Param(id) = b {
             match self.fits_param(a, *id) {
                 Fit::Yes => return true,
@@ -268,7 +314,7 @@ mod tests {
 
     #[test]
     fn a_parameter_stands_for_one_type() {
-        let mut found = Found::default();
+        let mut found = Found::new(0);
         let (a, list) = (Type::Param(0), Type::list(Type::Param(0)));
         assert!(found.fit_all([(&Type::list(Type::Int), &list), (&Type::Int, &a)].into_iter()));
         assert!(!found.fit(&Type::String, &a));
@@ -279,7 +325,7 @@ mod tests {
 
     #[test]
     fn null_fits_what_can_be_absent() {
-        let mut found = Found::default();
+        let mut found = Found::new(0);
         assert!(found.fit(&Type::Null, &Type::Timestamp));
         assert!(!found.fit(&Type::Null, &Type::String));
         assert!(found.fit(&Type::Null, &Type::Dyn));

@@ -6,13 +6,20 @@ use crate::library::compile_pattern;
 use crate::time;
 use crate::types::Type;
 
-/// `in_format`: the arguments of `format` may be of several types.
-pub(super) fn check(node: &mut Node, in_format: bool, faults: &mut Vec<Fault>) {
+/// Patterns of one expression that are kept compiled, at up to 1 MiB each. Further ones are compiled when they are used.
+const KEPT_PATTERNS: usize = 16;
+
+/// `in_format`: the arguments of `format` may be of several types. `patterns` counts those that were compiled.
+pub(super) fn check(node: &mut Node, in_format: bool, patterns: &mut usize, faults: &mut Vec<Fault>) {
     let mut within = in_format;
     match &mut node.kind {
         Kind::Call(call) => {
             within |= call.function == "format";
             argument(call, faults);
+            *patterns += usize::from(call.regex.is_some());
+            if *patterns > KEPT_PATTERNS {
+                call.regex = None;
+            }
         }
         Kind::List(items) if !in_format => {
             uniform(items.iter().map(|item| (&item.value, item.optional)), faults);
@@ -24,7 +31,7 @@ pub(super) fn check(node: &mut Node, in_format: bool, faults: &mut Vec<Fault>) {
         _ => {}
     }
     for part in node.kind.parts_mut() {
-        check(part, within, faults);
+        check(part, within, patterns, faults);
     }
 }
 

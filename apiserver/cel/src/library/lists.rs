@@ -240,7 +240,13 @@ fn sorted<'a>(items: &[Value<'a>], keys: &[Value<'a>]) -> Outcome<'a> {
     if keys.windows(2).any(|pair| pair[0].ty() != pair[1].ty()) {
         return Err(EvalError::new("list elements must have the same type"));
     }
-    indexes.sort_by(|a, b| keys[*a].compare(&keys[*b]).unwrap_or(Ordering::Equal));
+    // Sorting needs a total order, so NaN comes last.
+    let is_nan = |at: &usize| matches!(keys[*at], Value::Double(number) if number.is_nan());
+    indexes.sort_by(|a, b| {
+        keys[*a]
+            .compare(&keys[*b])
+            .unwrap_or_else(|| is_nan(a).cmp(&is_nan(b)))
+    });
     Ok(Value::list(
         indexes.into_iter().map(|index| items[index].clone()).collect(),
     ))

@@ -1,0 +1,152 @@
+//! Limits the memory and the time of an expression where upstream's cost doesn't.
+//!
+//! `x + x` and `[x, x]` cost the same however large `x` is, so a short expression can double a value dozens of times.
+//! Here a value weighs what it would take in memory if it shared nothing. Beyond a limit, the expression fails as if it
+//! had cost too much.
+
+use crate::error::EvalError;
+use crate::value::{Key, List, MapValue, Value};
+use serde_json::Value as Json;
+
+/// The weight of all values that one expression makes. A whole request has 3 MiB at most.
+const MAX_MADE: usize = 128 << 20;
+/// The weight of all arguments that its functions read: about a second of work.
+const MAX_READ: usize = 2 << 30;
+/// Levels of a value. Values are compared and dropped recursively.
+const MAX_DEPTH: usize = 512;
+/// The weight of a value without its contents.
+const VALUE: usize = 32;
+/// Compiling a pattern takes as long as reading this much.
+const PATTERN: usize = 64 << 10;
+/// The longest number that `format` writes.
+const FORMATTED_NUMBER: usize = 1400;
+
+/// What an expression may still make and read.
+#[derive(Debug)]
+pub(super) struct Allowance {
+    made: usize,
+    read: usize,
+}
+
+impl Allowance {
+    pub const FULL: Self = Self {
+        made: MAX_MADE,
+        read: MAX_READ,
+    };
+
+    /// Accounts for a new value.
+    pub fn make(&mut self, value: &Value<'_>) -> Result<(), EvalError> {
+        take_weight(value, 0, &mut self.made)
+    }
+
+    /// Accounts for reading the arguments of a call, and refuses a call whose result would be too large to allocate.
+    pub fn call(&mut self, function: &str, args: &[Value<'_>]) -> Result<(), EvalError> {
+        let before = self.read;
+        for arg in args {
+            take_weight(arg, 0, &mut self.read)?;
+        }
+        let again = (before - self.read).saturating_mul(further_passes(function, args));
+        take(again, &mut self.read)?;
+        if growth(function, args) > self.made {
+            return Err(EvalError::too_costly());
+        }
+        Ok(())
+    }
+
+    /// Accounts for a pattern that is compiled at run time.
+    pub fn compile_pattern(&mut self) -> Result<(), EvalError> {
+        take(PATTERN, &mut self.read)
+    }
+}
+
+/// Whether a call neither reads its arguments whole nor makes a large value.
+pub(super) fn is_lookup(function: &str, args: &[Value<'_>]) -> bool {
+    match function {
+        "_[_]" | "_[?_]" | "dyn" | "type" | "value" | "hasValue" | "or" | "orValue" | "first" | "last" => {
+            true
+        }
+        "size" => !matches!(args, [Value::String(_)]),
+        "@in" => matches!(args, [_, Value::Map(_)]),
+        "_==_" | "_!=_" => args.iter().any(|arg| matches!(arg, Value::Null)),
+        _ => false,
+    }
+}
+
+/// How often a function may read its arguments again.
+fn further_passes(function: &str, args: &[Value<'_>]) -> usize {
+    match (function, args) {
+        ("distinct", [Value::List(list)]) => list.len(),
+        ("sets.contains" | "sets.intersects" | "sets.equivalent", [Value::List(a), Value::List(b)]) => {
+            a.len().min(b.len())
+        }
+        ("indexOf" | "lastIndexOf", [Value::String(_), Value::String(part), ..]) => part.len() / 16,
+        _ => 0,
+    }
+}
+
+/// How much a result may outweigh the arguments, for the functions that multiply them.
+fn growth(function: &str, args: &[Value<'_>]) -> usize {
+    let (count, each) = match (function, args) {
+        ("replace", [Value::String(text), Value::String(old), Value::String(new), ..]) => {
+            (text.matches(&**old).count(), new.len())
+        }
+        ("split", [Value::String(text), Value::String(by), ..]) => (text.matches(&**by).count(), 2 * VALUE),
+        ("findAll", [Value::String(text), ..]) => (text.len(), VALUE),
+        ("join", [Value::List(list), Value::String(by)]) => (list.len(), by.len()),
+        ("format", [_, Value::List(list)]) => (list.len(), FORMATTED_NUMBER),
+        _ => (0, 0),
+    };
+    count.saturating_mul(each)
+}
+
+fn take(weight: usize, left: &mut usize) -> Result<(), EvalError> {
+    *left = left.checked_sub(weight).ok_or_else(EvalError::too_costly)?;
+    Ok(())
+}
+
+fn take_weight(value: &Value<'_>, depth: usize, left: &mut usize) -> Result<(), EvalError> {
+    if depth > MAX_DEPTH {
+        return Err(EvalError::too_costly());
+    }
+    take(VALUE, left)?;
+    let mut part = |key: usize, value: &Value<'_>| {
+        take(key, left)?;
+        take_weight(value, depth + 1, left)
+    };
+    match value {
+        Value::String(text) => take(text.len(), left),
+        Value::Bytes(bytes) => take(bytes.len(), left),
+        Value::List(List::Json(items, _)) => take(items.iter().map(json_weight).sum(), left),
+        Value::Map(MapValue::Json(fields, _)) => take(fields_weight(fields), left),
+        Value::List(List::Made(items)) => items.iter().try_for_each(|item| part(0, item)),
+        Value::Map(MapValue::Made(entries) | MapValue::Nested(entries)) => {
+            entries.iter().try_for_each(|(key, value)| match key {
+                Key::String(text) => part(VALUE + text.len(), value),
+                _ => part(VALUE, value),
+            })
+        }
+        Value::Object(object) => object
+            .fields
+            .iter()
+            .try_for_each(|(name, value)| part(name.len(), value)),
+        Value::Optional(Some(value)) => part(0, value),
+        _ => Ok(()),
+    }
+}
+
+fn json_weight(json: &Json) -> usize {
+    let contents = match json {
+        Json::String(text) => text.len(),
+        Json::Array(items) => items.iter().map(json_weight).sum(),
+        Json::Object(fields) => fields_weight(fields),
+        _ => 0,
+    };
+    VALUE + contents
+}
+
+fn fields_weight(fields: &serde_json::Map<String, Json>) -> usize {
+    fields
+        .iter()
+        .map(|(name, value)| name.len() + json_weight(value))
+        .sum()
+}
