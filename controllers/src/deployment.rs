@@ -90,7 +90,7 @@ impl Controller for DeploymentController {
         let Some(mut deployment) = self.deployments.get(key) else {
             return Plan::nothing();
         };
-        if self.sabotage.is("rollout-takes-all") {
+        if self.sabotage.is(support::Bug::RolloutTakesAll) {
             take_all(Arc::make_mut(&mut deployment));
         }
         plan(&Observed {

@@ -147,7 +147,7 @@ impl Controller for GarbageCollector {
                 // Dependents that haven't been listed yet would be missed.
                 return Err(SyncError::Other("metadata is still being listed".into()));
             }
-            if self.sabotage.is("garbage-stays") {
+            if self.sabotage.is(support::Bug::GarbageStays) {
                 return Ok(Plan::nothing());
             }
             let Some((item, mut dependents)) = self.monitor.read(|graph| graph.look(&key.name)) else {

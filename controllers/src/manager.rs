@@ -11,9 +11,6 @@ use support::Env;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// A new leader trusts its caches as they are; see `Env::sabotage`.
-const TRUSTS_WARM_CACHES: &str = "trusts-warm-caches";
-
 /// The component: `ControllerManager::new(config, env)?.run(cancel)`.
 pub struct ControllerManager {
     config: Config,
@@ -89,7 +86,7 @@ impl ControllerManager {
         election
             .run(&cancel, |leadership| {
                 let (informers, runners) = (Arc::clone(&informers), runners.clone());
-                let trusting = self.env.sabotage.is(TRUSTS_WARM_CACHES);
+                let trusting = self.env.sabotage.is(support::Bug::TrustsWarmCaches);
                 async move {
                     informers.synced().await;
                     if !trusting {

@@ -70,7 +70,7 @@ pub(crate) async fn charge(
     old: Option<&Value>,
 ) -> Result<(), ApiError> {
     let namespace = tree::namespace(new);
-    if state.env.sabotage.is("quota-not-charged") {
+    if state.env.sabotage.is(support::Bug::QuotaNotCharged) {
         return Ok(());
     }
     if namespace.is_empty() || quotas_of(state, namespace).await?.is_empty() {

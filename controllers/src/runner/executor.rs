@@ -220,7 +220,7 @@ impl Executor {
     async fn delete(&self, deletion: &Deletion, fence: &Fence) -> Result<Written, ExecuteError> {
         let target = &deletion.target;
         let params = DeleteParams {
-            grace_period_seconds: if self.sabotage.is("deletes-by-force") {
+            grace_period_seconds: if self.sabotage.is(support::Bug::DeletesByForce) {
                 Some(0)
             } else {
                 deletion.grace_seconds

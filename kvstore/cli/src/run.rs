@@ -154,6 +154,7 @@ fn prepare(
 ) -> Result<(MemberConfig, Option<TraceExport>), Refusal> {
     let settings = gather(settings, rest, surroundings)?;
     telemetry::init_with(&logging::of(&settings)).map_err(|error| Refusal(error.to_string()))?;
+    support::panics::install_hook();
     let options = check(settings, surroundings)?;
     announce(&options);
     for remark in options.check_supported()? {

@@ -6,7 +6,7 @@ mod upkeep;
 pub use listener::{ClientListener, ConnectionLimits, ListenerSecurity, PeerListener, Serves};
 pub use upkeep::{AutoCompaction, CompactionPace, CorruptCheck};
 
-use kvstore_storage::{MemoryDisk, RocksOptions};
+use kvstore_storage::RocksOptions;
 use std::path::PathBuf;
 use std::time::Duration;
 use support::tls::{ClientTls, ServerTls};
@@ -17,7 +17,8 @@ pub enum DataDir {
     /// A RocksDB database in this directory.
     Directory(PathBuf, RocksOptions),
     /// A simulated disk. The caller keeps it, so that it outlives the member. The duration is that of a sync.
-    Simulated(MemoryDisk, Duration),
+    #[cfg(feature = "simulation")]
+    Simulated(kvstore_storage::MemoryDisk, Duration),
 }
 
 /// One member of the initial cluster.

@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use support::{Random, Sabotage};
+use support::{Bug, Random, Sabotage};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
@@ -397,7 +397,7 @@ impl Consensus {
     }
 
     async fn read_index_here(&self) -> Result<u64, Elsewhere> {
-        if self.sabotage.is("unchecked-lease-read") && self.view().is_leader {
+        if self.sabotage.is(Bug::UncheckedLeaseRead) && self.view().is_leader {
             return Ok(self.store.applied.get());
         }
         // If a quorum has answered recently, no other leader can have been elected, and there is no need to ask.

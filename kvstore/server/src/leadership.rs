@@ -21,7 +21,7 @@ pub async fn follow(consensus: Consensus, store: Arc<Store>, extra: Duration, ca
     let mut metrics = consensus.raft().server_metrics();
     let mut leading_term = None;
     let left = |ttl| {
-        if consensus.sabotage.is("lease-cut-by-new-leader") {
+        if consensus.sabotage.is(support::Bug::LeaseCutByNewLeader) {
             0
         } else {
             ttl
@@ -103,7 +103,7 @@ async fn revoke(consensus: &Consensus, id: i64, header: Option<RequestHeader>) -
         lease_revoke: Some(LeaseRevokeRequest { id }),
         ..Command::default()
     };
-    if consensus.sabotage.is("expiry-by-ex-leader") {
+    if consensus.sabotage.is(support::Bug::ExpiryByExLeader) {
         return consensus.propose(&command).await.is_ok();
     }
     match consensus

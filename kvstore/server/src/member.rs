@@ -52,7 +52,7 @@ use std::num::NonZero;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
-use support::{Env, Listener, Sabotage, Security};
+use support::{Bug, Env, Listener, Sabotage, Security};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -145,6 +145,7 @@ impl Member {
                 let log = config.log_dir.as_deref();
                 Arc::new(RocksEngine::open_with_log(path, log, *options)?)
             }
+            #[cfg(feature = "simulation")]
             DataDir::Simulated(disk, latency) => Arc::new(disk.open(*latency)),
         };
         let log = RaftLog::open_with(&engine, log_bug(env.sabotage))?;
@@ -227,7 +228,7 @@ impl Member {
         };
         let (cluster, id) = (identity.cluster, identity.member);
         // A member that has voted before may have made a promise to a leader that is still alive.
-        let voted = self.log.vote().is_some() && !self.env.sabotage.is("vote-right-after-a-start");
+        let voted = self.log.vote().is_some() && !self.env.sabotage.is(Bug::VoteRightAfterAStart);
         let started = Instant::now();
         let raft = self.start_raft(&identity, &peers, voted).await?;
         let consensus = Consensus::new(
@@ -644,9 +645,9 @@ impl ForPeers {
 
 /// The known bug that a simulation has put into the log.
 fn log_bug(sabotage: Sabotage) -> LogBug {
-    if sabotage.is("log-purged-too-early") {
+    if sabotage.is(Bug::LogPurgedTooEarly) {
         LogBug::PurgesTooEarly
-    } else if sabotage.is("log-file-reused-too-early") {
+    } else if sabotage.is(Bug::LogFileReusedTooEarly) {
         LogBug::ReusesTooEarly
     } else {
         LogBug::None

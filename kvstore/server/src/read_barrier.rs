@@ -4,7 +4,7 @@ use crate::consensus::Consensus;
 use crate::metrics::Metrics;
 use crate::status;
 use std::sync::Arc;
-use support::Sabotage;
+use support::{Bug, Sabotage};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tonic::Status;
@@ -47,7 +47,7 @@ impl ReadBarrier {
     /// # Errors
     /// `Unavailable` when no leader confirms it.
     pub async fn wait(&self) -> Result<(), Status> {
-        if self.sabotage.is("read-without-barrier") {
+        if self.sabotage.is(Bug::ReadWithoutBarrier) {
             return Ok(());
         }
         let (reader, answer) = oneshot::channel();

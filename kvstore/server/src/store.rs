@@ -20,7 +20,7 @@ use kvstore_storage::{Engine, StateCache, StateView, StorageError};
 use proto::raftpb;
 use std::sync::Arc;
 use std::time::Duration;
-use support::Sabotage;
+use support::{Bug, Sabotage};
 use tokio::time::Instant;
 
 /// The result of a command: etcd's response or etcd's error.
@@ -128,7 +128,7 @@ impl Store {
             let command = match entry {
                 Committed::Command(mut command) => {
                     if let Some(txn) = command.txn.as_mut()
-                        && self.sabotage.is("conditions-ignored")
+                        && self.sabotage.is(Bug::ConditionsIgnored)
                     {
                         txn.compare.clear();
                     }
@@ -178,7 +178,7 @@ impl Store {
             }
             replies.push(reply);
         }
-        if !self.sabotage.is("applied-index-lost") {
+        if !self.sabotage.is(Bug::AppliedIndexLost) {
             applied_state::write(&mut state, &progress);
         }
         write_added(&mut state, bytes_added);

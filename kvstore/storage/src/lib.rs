@@ -12,6 +12,7 @@ mod applied;
 mod engine;
 mod error;
 mod log_files;
+#[cfg(feature = "simulation")]
 mod memory;
 mod raft_log;
 mod rocks;
@@ -22,6 +23,7 @@ pub use applied::applied;
 pub use engine::{Engine, SharedRead, SyncStyle};
 pub use error::StorageError;
 pub use log_files::LogFiles;
+#[cfg(feature = "simulation")]
 pub use memory::{MemoryDisk, MemoryEngine};
 pub use raft_log::{LogBug, RaftLog, decode_entry, encode_entry};
 pub use rocks::{RocksEngine, RocksOptions, UNFINISHED_RESTORE};

@@ -305,11 +305,16 @@ impl RaftLog {
             };
             (oldest, index.files(), index.purged)
         };
-        let early = self.shared.bug == LogBug::ReusesTooEarly;
+        let bug = if cfg!(feature = "simulation") {
+            self.shared.bug
+        } else {
+            LogBug::None
+        };
+        let early = bug == LogBug::ReusesTooEarly;
         let Some(purged) = purged.filter(|purged| purged.index >= oldest.highest || early) else {
             return Ok(());
         };
-        let durable = match self.shared.bug {
+        let durable = match bug {
             LogBug::None => self.durable_state()?,
             LogBug::PurgesTooEarly | LogBug::ReusesTooEarly => Some(purged),
         };

@@ -5,6 +5,7 @@
 mod atomic_files;
 mod cgroups;
 mod empty_dir;
+#[cfg(feature = "simulation")]
 mod fake;
 mod linux;
 mod mounts;
@@ -15,6 +16,7 @@ mod pod_dialer;
 pub(crate) mod pod_routes;
 mod sub_path;
 
+#[cfg(feature = "simulation")]
 pub use fake::FakeHost;
 pub use linux::LinuxHost;
 

@@ -40,11 +40,16 @@ pub use agent::{NodeAgent, run_on_linux};
 pub use config::{ContainerdConfig, NetworkPlugin, NodeAgentConfig};
 pub use containerd::{Containerd, import_image};
 pub use dns_server::{DNS_PORT, DnsServer, DnsServerConfig};
-pub use host::{EmptyDirOptions, FakeHost, HostFacts, HostLoad, LinuxHost, NodeHost, Ownership, PodNetwork};
+pub use host::{EmptyDirOptions, HostFacts, HostLoad, LinuxHost, NodeHost, Ownership, PodNetwork};
 pub use pod_routes::{PodRoutesConfig, keep_pod_routes};
 pub use runtime::{
-    ContainerUsage, CriRuntime, ExecOutput, FakeBehaviour, FakeRuntime, ImageInfo, PodSummary, RegistryAuth,
-    Runtime, RuntimeError, RuntimeHealth, StreamOptions,
+    ContainerUsage, CriRuntime, ExecOutput, ImageInfo, PodSummary, RegistryAuth, Runtime, RuntimeError,
+    RuntimeHealth, StreamOptions,
+};
+#[cfg(feature = "simulation")]
+pub use {
+    host::FakeHost,
+    runtime::{FakeBehaviour, FakeRuntime},
 };
 
 pub use service_proxy::{Nft, RulesetSink, ServiceProxy};

@@ -5,9 +5,11 @@
 
 mod convert;
 mod cri;
+#[cfg(feature = "simulation")]
 mod fake;
 
 pub use cri::CriRuntime;
+#[cfg(feature = "simulation")]
 pub use fake::{FakeBehaviour, FakeRuntime};
 
 use async_trait::async_trait;

@@ -175,7 +175,7 @@ impl LeaderElection {
             let record = current.as_deref().map(LeaseRecord::of);
             let free_at = match &record {
                 None => observed_at,
-                Some(_) if self.env.sabotage.is("lease-taken-early") => observed_at,
+                Some(_) if self.env.sabotage.is(support::Bug::LeaseTakenEarly) => observed_at,
                 Some(record) => record.free_at(observed_at, &self.identity),
             };
             let now = Instant::now();

@@ -29,5 +29,5 @@ pub use grpc::{ConnectInfo, Incoming, Security, grpc_channel, incoming, incoming
 pub use net::{BoxedIo, CutNetwork, Io, Listener, Network, TokioNetwork};
 pub use private_directory::private_directory;
 pub use random::Random;
-pub use sabotage::Sabotage;
+pub use sabotage::{Bug, Sabotage};
 pub use stopping::asked_to_stop;

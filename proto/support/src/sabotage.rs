@@ -1,24 +1,102 @@
-//! Known bugs that a simulation can add to a component, to prove that it would find them.
+//! Known bugs that a simulation can inject into a component, to prove that it would find them.
 //!
-//! A component calls [`Sabotage::is`] at the place where the bug would be. In production, the answer is always no:
-//! only a simulation can create another value than [`Sabotage::NONE`].
+//! A component calls [`Sabotage::is`] at the place where the bug would be. Without the feature `simulation` that is the
+//! constant `false`, so a release contains neither the bugs nor their names.
 
-/// At most one bug, by its name. The simulation that finds the bugs defines their names.
+/// At most one injected bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Sabotage(Option<&'static str>);
+pub struct Sabotage {
+    #[cfg(feature = "simulation")]
+    bug: Option<Bug>,
+}
 
 impl Sabotage {
-    /// No deliberate bug.
-    pub const NONE: Self = Self(None);
+    /// No injected bug.
+    pub const NONE: Self = Self {
+        #[cfg(feature = "simulation")]
+        bug: None,
+    };
 
-    /// Adds this bug.
+    /// Injects the bug that has this name on a simulation's command line.
+    ///
+    /// # Panics
+    /// When no bug has that name.
     #[cfg(feature = "simulation")]
-    pub const fn with(bug: &'static str) -> Self {
-        Self(Some(bug))
+    pub fn with(name: &str) -> Self {
+        let bug = Bug::named(name);
+        assert!(bug.is_some(), "no bug is called {name}");
+        Self { bug }
     }
 
-    /// Whether this bug is enabled.
-    pub fn is(self, bug: &str) -> bool {
-        self.0.is_some_and(|wanted| wanted == bug)
+    /// Whether this bug is injected.
+    #[cfg(feature = "simulation")]
+    pub fn is(self, bug: Bug) -> bool {
+        self.bug == Some(bug)
     }
+
+    /// Whether this bug is injected.
+    #[cfg(not(feature = "simulation"))]
+    #[inline(always)]
+    pub const fn is(self, _: Bug) -> bool {
+        false
+    }
+}
+
+macro_rules! bugs {
+    ($($bug:ident = $name:literal,)*) => {
+        /// A bug that can be injected. The simulation that has to find it describes it.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum Bug {
+            $($bug,)*
+        }
+
+        #[cfg(feature = "simulation")]
+        impl Bug {
+            fn named(name: &str) -> Option<Self> {
+                match name {
+                    $($name => Some(Self::$bug),)*
+                    _ => None,
+                }
+            }
+        }
+    };
+}
+
+bugs! {
+    AckBeforeSync = "ack-before-sync",
+    AppliedIndexLost = "applied-index-lost",
+    AssumptionForgotten = "assumption-forgotten",
+    CacheSkipsAtResumption = "cache-skips-at-resumption",
+    CompactionHidesGap = "compaction-hides-gap",
+    ConditionsIgnored = "conditions-ignored",
+    DeletesByForce = "deletes-by-force",
+    DeletionConfirmedEarly = "deletion-confirmed-early",
+    DevicesForgotten = "devices-forgotten",
+    EarlyProgress = "early-progress",
+    ExpiryByExLeader = "expiry-by-ex-leader",
+    FoundingBesideACluster = "founding-beside-a-cluster",
+    GarbageStays = "garbage-stays",
+    LeaseCutByNewLeader = "lease-cut-by-new-leader",
+    LeaseTakenEarly = "lease-taken-early",
+    LogFileReusedTooEarly = "log-file-reused-too-early",
+    LogPurgedTooEarly = "log-purged-too-early",
+    PreviousValueMissing = "previous-value-missing",
+    QuotaNotCharged = "quota-not-charged",
+    ReadWithoutBarrier = "read-without-barrier",
+    RenewalByExLeader = "renewal-by-ex-leader",
+    RenewalNotCounted = "renewal-not-counted",
+    RepeatedProposal = "repeated-proposal",
+    RolloutTakesAll = "rollout-takes-all",
+    SplitRevision = "split-revision",
+    StaleUpdateAccepted = "stale-update-accepted",
+    SyncsIgnored = "syncs-ignored",
+    TornWrites = "torn-writes",
+    TrustsWarmCaches = "trusts-warm-caches",
+    UncheckedLeaseRead = "unchecked-lease-read",
+    UnguardedWrite = "unguarded-write",
+    VoteNotPersisted = "vote-not-persisted",
+    VoteRightAfterAStart = "vote-right-after-a-start",
+    WatchGapAtResumption = "watch-gap-at-resumption",
+    WatchGapAtSnapshot = "watch-gap-at-snapshot",
+    WebhookFailsOpen = "webhook-fails-open",
 }

@@ -33,9 +33,6 @@ const MAX_REPORTS: usize = 32;
 /// The number of decisions before the next look at changes.
 const DECISIONS_PER_TURN: usize = 32;
 
-/// A new leader trusts its caches as they are; see `Env::sabotage`.
-const TRUSTS_WARM_CACHES: &str = "trusts-warm-caches";
-
 /// A binding, its result, and the written device claims.
 type Bound = (Arc<Binding>, Outcome, Written);
 
@@ -107,7 +104,7 @@ impl Leading {
 
     /// Runs until dropped.
     pub(crate) async fn run(mut self) {
-        if self.env.sabotage.is(TRUSTS_WARM_CACHES) {
+        if self.env.sabotage.is(support::Bug::TrustsWarmCaches) {
             self.watches.synced().await;
         } else {
             // The caches may lack the last bindings of the previous leader.
@@ -189,11 +186,11 @@ impl Leading {
         let volumes = info.map(|info| self.volumes.actions(&pod, &node, info));
         let devices = info.map(|info| self.cluster.devices.actions(&pod, &node, info));
         let (volumes, devices) = (volumes.unwrap_or_default(), devices.unwrap_or_default());
-        if !self.env.sabotage.is("assumption-forgotten") {
+        if !self.env.sabotage.is(support::Bug::AssumptionForgotten) {
             self.cluster.assume(&pod, &node);
         }
         self.volumes.assume(&volumes, &node);
-        if !self.env.sabotage.is("devices-forgotten") {
+        if !self.env.sabotage.is(support::Bug::DevicesForgotten) {
             self.cluster.devices.assume(&devices);
         }
         let binding = Arc::new(Binding {

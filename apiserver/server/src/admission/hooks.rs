@@ -316,7 +316,7 @@ async fn ask(
         Err(Failure::Refused(error)) => (error.code, false),
         Err(Failure::Call(_)) => (500, true),
     };
-    let ignored = failed && (webhook.ignore_failure || state.env.sabotage.is("webhook-fails-open"));
+    let ignored = failed && (webhook.ignore_failure || state.env.sabotage.is(support::Bug::WebhookFailsOpen));
     state.webhooks.metrics.called(&Called {
         webhook: &webhook.name,
         phase,

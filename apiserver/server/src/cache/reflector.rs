@@ -105,7 +105,7 @@ async fn follow(cache: &WatchCache, store: &StoreClient, reading: &Reading, env:
             return StoreError::Compacted;
         }
         let resumed_at = cache.revision();
-        let skipped = i64::from(env.sabotage.is("cache-skips-at-resumption"));
+        let skipped = i64::from(env.sabotage.is(support::Bug::CacheSkipsAtResumption));
         let next = resumed_at + 1 + skipped;
         let failure = match StoreWatch::open(store, cache.prefix.as_bytes(), &end, next).await {
             Ok(watch) => {

@@ -225,7 +225,7 @@ impl StoreClient {
             ..Default::default()
         };
         let mut request = guarded(key, expected, Op::RequestPut(put));
-        if self.sabotage.is("unguarded-write") {
+        if self.sabotage.is(support::Bug::UnguardedWrite) {
             request.compare.clear();
         }
         let (response, retried) = self.txn(request, expected).await?;

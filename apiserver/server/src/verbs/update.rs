@@ -48,7 +48,7 @@ pub(crate) async fn update_object(
             return Err(ApiError::not_found(&group_resource, name));
         }
         let mut object = object.clone();
-        if state.env.sabotage.is("stale-update-accepted")
+        if state.env.sabotage.is(support::Bug::StaleUpdateAccepted)
             && let Some(metadata) = object.pointer_mut("/metadata").and_then(Value::as_object_mut)
         {
             metadata.remove("resourceVersion");

@@ -72,7 +72,7 @@ impl Consensus {
             Err(Unanswered::NotLeader) => Ok(None),
             Err(Unanswered::Refused(status)) => Err(status),
             // The command may have arrived. Sending it again could execute it twice.
-            Err(Unanswered::Lost) if self.sabotage.is("repeated-proposal") => Ok(None),
+            Err(Unanswered::Lost) if self.sabotage.is(support::Bug::RepeatedProposal) => Ok(None),
             Err(Unanswered::Lost) => {
                 proposal.lost.store(true, Ordering::Relaxed);
                 tokio::select! {

@@ -15,7 +15,7 @@ use proto::raftpb::{
 };
 use std::collections::BTreeSet;
 use std::time::Duration;
-use support::Sabotage;
+use support::{Bug, Sabotage};
 use tokio::time::Instant;
 use tonic::Code;
 
@@ -209,7 +209,7 @@ async fn found_or_rejoin(
     let mut enough_since = None;
     loop {
         let mut others = ask_others(place, peers).await;
-        if sabotage.is("founding-beside-a-cluster") {
+        if sabotage.is(Bug::FoundingBesideACluster) {
             others
                 .answers
                 .retain(|answer| answer.standing() == Standing::Fresh);

@@ -14,7 +14,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use support::Sabotage;
+use support::{Bug, Sabotage};
 
 /// The size of the entries in a replication message. A single entry may exceed it.
 const MAX_READ_BYTES: usize = 4 << 20;
@@ -115,7 +115,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &VoteOf<TypeConfig>) -> Result<(), io::Error> {
-        if self.sabotage.is("vote-not-persisted") {
+        if self.sabotage.is(Bug::VoteNotPersisted) {
             return Ok(());
         }
         self.log.set_vote(vote_out(vote))?;
@@ -143,7 +143,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         });
         self.log.append(encoded)?;
         self.remember(entries);
-        if self.sabotage.is("ack-before-sync") {
+        if self.sabotage.is(Bug::AckBeforeSync) {
             callback.io_completed(Ok(()));
             return Ok(());
         }

@@ -49,6 +49,7 @@ impl Snapshots {
             store,
             folder: match data_dir {
                 DataDir::Directory(path, _) => Some(path.clone()),
+                #[cfg(feature = "simulation")]
                 DataDir::Simulated(..) => None,
             },
             places: Arc::new(Semaphore::new(AT_ONCE)),

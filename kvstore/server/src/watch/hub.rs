@@ -14,7 +14,7 @@ use kvstore_core::{HistoryPage, WatchIndex};
 use proto::mvccpb::Event;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use support::Sabotage;
+use support::{Bug, Sabotage};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc};
 
@@ -318,7 +318,7 @@ impl WatchHub {
         } else {
             start_revision
         };
-        let place = if first > state.revision || self.sabotage.is("watch-gap-at-resumption") {
+        let place = if first > state.revision || self.sabotage.is(Bug::WatchGapAtResumption) {
             Place::Synced
         } else {
             Place::Behind {
@@ -382,7 +382,7 @@ impl WatchHub {
         state.revision = revision;
         state.ring.clear();
         state.ring_bytes = 0;
-        if self.sabotage.is("watch-gap-at-snapshot") {
+        if self.sabotage.is(Bug::WatchGapAtSnapshot) {
             return;
         }
         for (stream_id, stream) in &mut state.streams {
@@ -474,7 +474,7 @@ impl WatchHub {
             return;
         };
         let ready = |watcher: &Watcher| {
-            if self.sabotage.is("early-progress") {
+            if self.sabotage.is(Bug::EarlyProgress) {
                 return true;
             }
             watcher.place == Place::Synced && watcher.start_revision <= state.revision

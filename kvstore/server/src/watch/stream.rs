@@ -267,7 +267,12 @@ impl WatchStream {
             range,
             no_puts: filters.contains(&FilterType::Noput),
             no_deletes: filters.contains(&FilterType::Nodelete),
-            previous: create.prev_kv && !self.options.consensus.sabotage.is("previous-value-missing"),
+            previous: create.prev_kv
+                && !self
+                    .options
+                    .consensus
+                    .sabotage
+                    .is(support::Bug::PreviousValueMissing),
         };
         let hub = &self.options.store.hub;
         let revision = hub.watch(self.subscription.id, watch_id, interest, create.start_revision);
@@ -339,7 +344,7 @@ impl WatchStream {
         } else {
             vec![events.whole()]
         };
-        if self.options.consensus.sabotage.is("split-revision") {
+        if self.options.consensus.sabotage.is(support::Bug::SplitRevision) {
             parts = events.parts(1);
         }
         let (begun, count) = (Instant::now(), events.len());
@@ -405,7 +410,11 @@ impl WatchStream {
     fn page(&self, work: CatchUp) -> Result<Page, Status> {
         let view = self.options.store.view();
         let meta = Meta::read(&*view).map_err(|error| status::unreadable(&error))?;
-        let hides_gaps = self.options.consensus.sabotage.is("compaction-hides-gap");
+        let hides_gaps = self
+            .options
+            .consensus
+            .sabotage
+            .is(support::Bug::CompactionHidesGap);
         if work.from < meta.compacted && !hides_gaps {
             return Ok(Page::Compacted(meta.compacted));
         }
