@@ -9,20 +9,26 @@ mod authorities;
 mod authority;
 mod check;
 mod connection;
+mod der;
 mod failure;
 mod files;
 mod pem_text;
 mod policy;
 mod reload;
 mod revocation;
+mod signing_request;
+mod subject;
 #[cfg(test)]
 mod tests;
+mod version1;
 
-pub use authority::{CertificateAuthority, CertificateRequest, Identity, Usage, self_signed};
+pub use authority::{CertificateAuthority, CertificateRequest, Identity, Terms, Usage, self_signed};
 pub use connection::{ClientTls, PeerIdentity, ServerTls, peer_identity};
 pub use failure::{handshake_failure, is_from_another_authority};
 pub use files::{IdentityFiles, TlsFiles, Trust};
 pub use policy::{Allowed, TlsPolicy, TlsVersion, is_cipher_suite};
+pub use signing_request::{AltName, SigningRequest, SigningRequestError};
+pub use subject::Subject;
 
 /// Errors with keys and certificates.
 #[derive(Debug, thiserror::Error)]
@@ -37,6 +43,8 @@ pub enum TlsError {
     Pem(String),
     #[error("certificate time out of range")]
     Time(#[from] jiff::Error),
+    #[error("the CA has expired")]
+    AuthorityExpired,
     #[error("open {path}")]
     File { path: String, source: std::io::Error },
     #[error("TLS cipher suite {0:?} is not supported")]

@@ -6,6 +6,7 @@
 
 use super::TlsError;
 use super::pem_text::certificates;
+use super::version1::readable;
 use rustls::RootCertStore;
 use rustls::client::verify_server_name;
 use rustls::server::ParsedCertificate;
@@ -60,7 +61,8 @@ impl Authorities {
 
 /// `None` if it can't be parsed, or has a critical extension that isn't supported.
 fn is_good(der: &CertificateDer<'_>, purpose: Purpose<'_>, now: UnixTime) -> Option<bool> {
-    let parsed = ParsedCertificate::try_from(der).ok()?;
+    let copy = readable(der);
+    let parsed = ParsedCertificate::try_from(&copy).ok()?;
     let (_, certificate) = X509Certificate::from_der(der).ok()?;
     let validity = certificate.validity();
     let now = i64::try_from(now.as_secs()).ok()?;

@@ -1,13 +1,15 @@
 //! A certificate authority and the certificates that it issues.
 
+use super::der::{ISSUER, Parts, SUBJECT};
 use super::pem_text::certificates;
-use super::{TlsError, peer_identity};
+use super::{SigningRequest, Subject, TlsError, peer_identity};
 use jiff::{SignedDuration, Timestamp};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
-    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SigningKey as _,
 };
 use std::time::Duration;
+use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 /// The clocks of members may differ by this much before a new certificate is "not yet valid".
 const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(5);
@@ -46,11 +48,23 @@ pub struct CertificateRequest {
     pub validity: Duration,
 }
 
+/// What a signer grants to a [`SigningRequest`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Terms {
+    pub usage: Usage,
+    pub digital_signature: bool,
+    pub key_encipherment: bool,
+    pub validity: Duration,
+}
+
 /// A self-signed root that issues certificates.
 pub struct CertificateAuthority {
     cert_pem: String,
     key_pem: String,
     issuer: Issuer<'static, KeyPair>,
+    /// The subject in DER.
+    name: Vec<u8>,
+    expires_at: Timestamp,
 }
 
 impl CertificateAuthority {
@@ -84,7 +98,12 @@ impl CertificateAuthority {
     /// When either text isn't the PEM it should be.
     pub fn from_pem(cert_pem: &str, key_pem: &str) -> Result<Self, TlsError> {
         let issuer = Issuer::from_ca_cert_pem(cert_pem, KeyPair::from_pem(key_pem)?)?;
+        let block = pem::parse(cert_pem).map_err(unreadable)?;
+        let (_, certificate) = X509Certificate::from_der(block.contents()).map_err(unreadable)?;
+        let not_after = certificate.validity().not_after.timestamp();
         Ok(Self {
+            name: certificate.subject().as_raw().to_vec(),
+            expires_at: Timestamp::from_second(not_after).unwrap_or(Timestamp::MAX),
             cert_pem: cert_pem.to_owned(),
             key_pem: key_pem.to_owned(),
             issuer,
@@ -107,11 +126,57 @@ impl CertificateAuthority {
     pub fn issue(&self, request: &CertificateRequest, now: Timestamp) -> Result<Identity, TlsError> {
         let key = KeyPair::generate()?;
         let params = end_params(request, now)?;
-        let cert_pem = params.signed_by(&key, &self.issuer)?.pem();
+        let subject = Subject::new(&request.common_name, &request.organizations);
+        let cert_pem = self.certify(&params, &subject, &key)?;
         Ok(Identity {
             cert_pem,
             key_pem: key.serialize_pem(),
         })
+    }
+
+    /// A certificate for the subject, the names and the key of `request`. It expires no later than the CA.
+    ///
+    /// # Errors
+    /// When the CA has expired, or signing fails.
+    pub fn sign(&self, request: &SigningRequest, terms: Terms, now: Timestamp) -> Result<String, TlsError> {
+        let left = self.expires_at.duration_since(now);
+        if !left.is_positive() {
+            return Err(TlsError::AuthorityExpired);
+        }
+        let mut params = CertificateParams::default();
+        for name in &request.alt_names {
+            params.subject_alt_names.push(name.to_rcgen()?);
+        }
+        params.is_ca = IsCa::ExplicitNoCa;
+        if terms.digital_signature {
+            params.key_usages.push(KeyUsagePurpose::DigitalSignature);
+        }
+        if terms.key_encipherment {
+            params.key_usages.push(KeyUsagePurpose::KeyEncipherment);
+        }
+        params.extended_key_usages = extended(terms.usage);
+        set_validity(&mut params, now, signed(terms.validity).min(left))?;
+        self.certify(&params, &request.subject, &request.key)
+    }
+
+    /// rcgen keeps one value for each type of attribute, so both names in its draft are replaced.
+    fn certify(
+        &self,
+        params: &CertificateParams,
+        subject: &Subject,
+        key: &impl PublicKeyData,
+    ) -> Result<String, TlsError> {
+        let draft = params.signed_by(key, &self.issuer)?;
+        let mut parts = Parts::parse(draft.der()).ok_or_else(|| unreadable("the draft isn't DER"))?;
+        parts.fields[ISSUER].clone_from(&self.name);
+        parts.fields[SUBJECT] = subject.to_der();
+        let signature = self.issuer.key().sign(&parts.message())?;
+        parts.set_signature(&signature);
+        let format = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
+        Ok(pem::encode_config(
+            &pem::Pem::new("CERTIFICATE", parts.into_der()),
+            format,
+        ))
     }
 
     /// Signs a PKCS#10 request. Subject and names are those of the request, and the caller chooses usage and
@@ -176,14 +241,17 @@ fn end_params(request: &CertificateRequest, now: Timestamp) -> Result<Certificat
     Ok(params)
 }
 
+fn unreadable(error: impl std::fmt::Display) -> TlsError {
+    TlsError::Pem(format!("certificate: {error}"))
+}
+
 fn signed(duration: Duration) -> SignedDuration {
     SignedDuration::try_from(duration).unwrap_or(SignedDuration::MAX)
 }
 
 fn subject(common_name: &str, organizations: &[String]) -> DistinguishedName {
     let mut name = DistinguishedName::new();
-    // rcgen keeps one value for each type, so several organizations would need custom attributes. The Kubernetes
-    // identities that we issue have at most one.
+    // rcgen keeps one value for each type, which is enough for a self-signed certificate.
     if let Some(first) = organizations.first() {
         name.push(DnType::OrganizationName, first.clone());
     }

@@ -4,6 +4,7 @@ use super::authorities::{Authorities, Purpose};
 use super::peer_identity;
 use super::policy::Allowed;
 use super::revocation::Revoked;
+use super::version1::{Version1, readable};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_name;
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
@@ -77,7 +78,13 @@ impl ClientCertVerifier for ClientCheck {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = self.inner.verify_client_cert(end_entity, intermediates, now);
+        let verified = match Version1::parse(end_entity) {
+            Some(certificate) => certificate.verify_client(intermediates, &self.authorities.roots, now),
+            None => self
+                .inner
+                .verify_client_cert(end_entity, intermediates, now)
+                .map(drop),
+        };
         if let Err(refused) = verified
             && !self.authorities.include(end_entity, Purpose::Client, now)
         {
@@ -93,7 +100,8 @@ impl ClientCertVerifier for ClientCheck {
         cert: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.inner.verify_tls12_signature(message, cert, signature)
+        self.inner
+            .verify_tls12_signature(message, &readable(cert), signature)
     }
 
     fn verify_tls13_signature(
@@ -102,7 +110,8 @@ impl ClientCertVerifier for ClientCheck {
         cert: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.inner.verify_tls13_signature(message, cert, signature)
+        self.inner
+            .verify_tls13_signature(message, &readable(cert), signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -146,7 +155,7 @@ impl ServerCertVerifier for ServerCheck {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls12_signature(message, cert, signature, algorithms)
+        verify_tls12_signature(message, &readable(cert), signature, algorithms)
     }
 
     fn verify_tls13_signature(
@@ -156,7 +165,7 @@ impl ServerCertVerifier for ServerCheck {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls13_signature(message, cert, signature, algorithms)
+        verify_tls13_signature(message, &readable(cert), signature, algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

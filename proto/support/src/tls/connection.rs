@@ -6,12 +6,15 @@ use super::files::TlsFiles;
 use super::pem_text::parse;
 use super::policy::TlsPolicy;
 use super::reload::Reloading;
-use super::{Identity, TlsError};
+use super::version1::readable;
+use super::{Identity, Subject, TlsError};
 use crate::BoxedIo;
 use jiff::Timestamp;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
+use rustls::crypto::CryptoProvider;
 use rustls::server::WebPkiClientVerifier;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ServerConfig};
 use rustls_pki_types::ServerName;
 use std::io;
@@ -188,20 +191,25 @@ impl ServerTls {
     }
 }
 
-/// The subject of a DER certificate; `None` when it has no common name.
+/// The subject of a DER certificate; `None` when it has no common name, or can't be read.
 pub fn peer_identity(der: &[u8]) -> Option<PeerIdentity> {
     let (_, certificate) = X509Certificate::from_der(der).ok()?;
-    let subject = certificate.subject();
-    let common_name = subject.iter_common_name().next()?.as_str().ok()?.to_owned();
-    let organizations = subject
-        .iter_organization()
-        .filter_map(|o| o.as_str().ok().map(str::to_owned))
-        .collect();
+    let subject = Subject::read(certificate.subject())?;
+    let not_after = certificate.validity().not_after.timestamp();
     Some(PeerIdentity {
-        common_name,
-        organizations,
-        expires_at: Timestamp::from_second(certificate.validity().not_after.timestamp()).ok()?,
+        common_name: subject.common_name()?.to_owned(),
+        organizations: subject.organizations().into_iter().map(str::to_owned).collect(),
+        // The last day of 9999 means "never" (RFC 5280), and is beyond the range of a timestamp.
+        expires_at: Timestamp::from_second(not_after).unwrap_or(Timestamp::MAX),
     })
+}
+
+/// The chain and the key to present, if they belong together.
+fn presented(identity: &Identity, provider: &CryptoProvider) -> Result<Arc<SingleCertAndKey>, TlsError> {
+    let (chain, key) = parse(identity)?;
+    let mut certified = CertifiedKey::from_der(chain.iter().map(readable).collect(), key, provider)?;
+    certified.cert = chain;
+    Ok(Arc::new(SingleCertAndKey::from(certified)))
 }
 
 /// Without authorities, every server is trusted.
@@ -229,12 +237,12 @@ fn client_config(
         .with_custom_certificate_verifier(Arc::new(ServerCheck {
             inner,
             conditions,
-            provider,
+            provider: Arc::clone(&provider),
         }));
     let mut config = match identity {
         Some(identity) => {
-            let (chain, key) = parse(identity)?;
-            builder.with_client_auth_cert(chain, key)?
+            let resolver = presented(identity, &provider)?;
+            builder.with_client_cert_resolver(resolver)
         }
         None => builder.with_no_client_auth(),
     };
@@ -266,7 +274,7 @@ fn server_config(
         Some(ca_pem) => {
             let authorities = Authorities::from_pem(ca_pem)?;
             let roots = Arc::clone(&authorities.roots);
-            let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider);
+            let verifier = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider));
             let verifier = if client_required {
                 verifier
             } else {
@@ -279,8 +287,8 @@ fn server_config(
             }))
         }
     };
-    let (chain, key) = parse(identity)?;
-    let mut config = builder.with_single_cert(chain, key)?;
+    let resolver = presented(identity, &provider)?;
+    let mut config = builder.with_cert_resolver(resolver);
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(config)
 }

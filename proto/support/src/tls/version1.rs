@@ -1,0 +1,116 @@
+//! X.509 version 1 certificates, which `openssl x509 -req` makes when it is given no extensions.
+//!
+//! Go accepts them at the end of a chain, but webpki reads only version 3. A version 1 certificate means the same as one
+//! of version 3 without extensions. So webpki makes all its checks on such a copy, and the issuer's signature is verified
+//! over the original bytes. A version 1 certificate is never accepted as an intermediate CA.
+
+use super::der::Parts;
+use rustls::{CertificateError, Error, RootCertStore};
+use rustls_pki_types::{
+    AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm, UnixTime,
+};
+use webpki::{EndEntityCert, KeyUsage};
+
+/// Serial number, algorithm, issuer, validity, subject and key. Later versions have at least one more field.
+const FIELDS: usize = 6;
+/// `[0] EXPLICIT INTEGER 2`
+const VERSION_3: [u8; 5] = [0xa0, 3, 2, 1, 2];
+
+/// A version 1 certificate.
+#[derive(Debug)]
+pub struct Version1 {
+    signed_message: Vec<u8>,
+    copied_message: Vec<u8>,
+    copy: CertificateDer<'static>,
+}
+
+impl Version1 {
+    /// `None` for any other version, and for bytes that aren't a certificate.
+    pub fn parse(der: &[u8]) -> Option<Self> {
+        let mut parts = Parts::parse(der).filter(|parts| parts.fields.len() == FIELDS)?;
+        let signed_message = parts.message();
+        parts.fields.insert(0, VERSION_3.to_vec());
+        Some(Self {
+            signed_message,
+            copied_message: parts.message(),
+            copy: CertificateDer::from(parts.into_der()),
+        })
+    }
+
+    /// Verifies the chain of a client.
+    pub fn verify_client(
+        &self,
+        intermediates: &[CertificateDer<'_>],
+        roots: &RootCertStore,
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let supported = rustls::crypto::ring::default_provider()
+            .signature_verification_algorithms
+            .all;
+        let adapted: Vec<OverOriginal<'_>> = supported
+            .iter()
+            .map(|inner| OverOriginal {
+                inner: *inner,
+                certificate: self,
+            })
+            .collect();
+        let algorithms: Vec<&dyn SignatureVerificationAlgorithm> = adapted
+            .iter()
+            .map(|algorithm| algorithm as &dyn SignatureVerificationAlgorithm)
+            .collect();
+        let end = EndEntityCert::try_from(&self.copy).map_err(refusal)?;
+        let usage = KeyUsage::client_auth();
+        end.verify_for_usage(&algorithms, &roots.roots, intermediates, now, usage, None, None)
+            .map_err(refusal)?;
+        Ok(())
+    }
+}
+
+/// The certificate in a form from which rustls can read the key and the names. The issuer's signature may not fit it.
+pub fn readable<'a>(certificate: &CertificateDer<'a>) -> CertificateDer<'a> {
+    match Version1::parse(certificate) {
+        Some(version1) => version1.copy,
+        None => certificate.clone(),
+    }
+}
+
+fn refusal(error: webpki::Error) -> Error {
+    Error::InvalidCertificate(match error {
+        webpki::Error::CertExpired { .. } => CertificateError::Expired,
+        webpki::Error::CertNotValidYet { .. } => CertificateError::NotValidYet,
+        webpki::Error::BadDer => CertificateError::BadEncoding,
+        webpki::Error::InvalidSignatureForPublicKey => CertificateError::BadSignature,
+        _ => CertificateError::UnknownIssuer,
+    })
+}
+
+/// An algorithm that verifies the original when it is asked about the copy.
+#[derive(Debug)]
+struct OverOriginal<'a> {
+    inner: &'static dyn SignatureVerificationAlgorithm,
+    certificate: &'a Version1,
+}
+
+impl SignatureVerificationAlgorithm for OverOriginal<'_> {
+    fn verify_signature(
+        &self,
+        public_key: &[u8],
+        message: &[u8],
+        signature: &[u8],
+    ) -> Result<(), InvalidSignature> {
+        let message = if message == self.certificate.copied_message.as_slice() {
+            self.certificate.signed_message.as_slice()
+        } else {
+            message
+        };
+        self.inner.verify_signature(public_key, message, signature)
+    }
+
+    fn public_key_alg_id(&self) -> AlgorithmIdentifier {
+        self.inner.public_key_alg_id()
+    }
+
+    fn signature_alg_id(&self) -> AlgorithmIdentifier {
+        self.inner.signature_alg_id()
+    }
+}
