@@ -8,7 +8,9 @@ use crate::container::{needs_app_armor, requested, together};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use quantity::{milli, whole};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+const OS: &str = "linux";
 
 /// Reads a quantity in the unit that it is counted in.
 type Unit = fn(&str) -> i64;
@@ -21,7 +23,10 @@ pub fn rejection<'a>(
     allocatable: &BTreeMap<String, Quantity>,
     has_app_armor: bool,
 ) -> Option<(String, String)> {
-    if let Some(refusal) = unsupported(pod, has_app_armor) {
+    if let Some(refusal) = foreign_os_label(pod)
+        .or_else(|| foreign_os(pod))
+        .or_else(|| unsupported(pod, has_app_armor))
+    {
         return Some(refusal);
     }
     let room = |name: &str, unit: Unit| allocatable.get(name).map_or(i64::MAX, |room| unit(&room.0));
@@ -45,15 +50,35 @@ pub fn rejection<'a>(
     {
         return refuse(name, wanted, used, capacity);
     }
-    let taken: Vec<_> = others.flat_map(host_ports).collect();
+    let mut taken: BTreeMap<(i32, String), BTreeSet<String>> = BTreeMap::new();
+    for (port, protocol, ip) in others.flat_map(host_ports) {
+        taken.entry((port, protocol)).or_default().insert(ip);
+    }
     let clash = host_ports(pod).into_iter().any(|(port, protocol, ip)| {
-        taken.iter().any(|(p, proto, other)| {
-            *p == port && *proto == protocol && (*other == ip || other == "0.0.0.0" || ip == "0.0.0.0")
-        })
+        let ips = taken.get(&(port, protocol));
+        ips.is_some_and(|ips| ip == "0.0.0.0" || ips.contains(&ip) || ips.contains("0.0.0.0"))
     });
     clash.then(|| {
         let message = "Pod was rejected: node(s) didn't have free ports for the requested pod ports";
         ("NodePorts".to_owned(), message.to_owned())
+    })
+}
+
+/// (reason, message) for a pod of another operating system. Pod Security exempts such pods from its checks for Linux.
+pub fn foreign_os(pod: &Pod) -> Option<(String, String)> {
+    let message = "Pod was rejected: Failed to admit pod as the OS field doesn't match node OS";
+    (pod.spec.as_ref()?.os.as_ref()?.name != OS).then(|| ("PodOSNotSupported".to_owned(), message.to_owned()))
+}
+
+fn foreign_os_label(pod: &Pod) -> Option<(String, String)> {
+    let message =
+        "Pod was rejected: Failed to admit pod as the `kubernetes.io/os` label doesn't match node label";
+    let label = pod.metadata.labels.as_ref()?.get("kubernetes.io/os")?;
+    (label != OS).then(|| {
+        (
+            "PodOSSelectorNodeLabelDoesNotMatch".to_owned(),
+            message.to_owned(),
+        )
     })
 }
 
@@ -283,5 +308,21 @@ mod tests {
             rejection(&absurd, std::iter::once(&absurd), &allocatable, false).expect("a refusal");
         assert_eq!(reason, "OutOfmemory");
         assert!(message.contains("requested: 9223372036854775807"), "{message}");
+    }
+
+    #[test]
+    fn a_pod_of_another_operating_system_is_refused() {
+        let cases = [
+            ("linux", "linux", None),
+            ("windows", "linux", Some("PodOSNotSupported")),
+            ("linux", "windows", Some("PodOSSelectorNodeLabelDoesNotMatch")),
+        ];
+        for (field, label, expected) in cases {
+            let pod = json!({"metadata": {"labels": {"kubernetes.io/os": label}},
+                "spec": {"os": {"name": field}, "containers": []}});
+            let pod: Pod = serde_json::from_value(pod).expect("a pod");
+            let refusal = rejection(&pod, std::iter::empty(), &BTreeMap::new(), false);
+            assert_eq!(refusal.map(|(reason, _)| reason).as_deref(), expected);
+        }
     }
 }

@@ -8,16 +8,18 @@ mod environment;
 mod references;
 mod resources;
 mod security;
+mod variables;
 
 pub(crate) use app_armor::needs_app_armor;
 pub use config::{NodeFacts, VolumePaths, container_config, linux_resources, sandbox_config};
 pub use downward::field_value;
 pub(crate) use downward::resource_value;
-pub use environment::{EnvironmentSources, environment, expand, service_environment};
+pub use environment::{EnvironmentSources, environment, service_environment};
 pub use references::{References, VolumeReferences, environment_files, references, volume_references};
 pub use resources::{ClassShares, PodCgroups, QosClass, cgroup_resources, class_shares, qos_class};
 pub(crate) use resources::{limited, requested, together};
-pub use security::has_strict_groups;
+pub use security::{has_se_linux_options, has_strict_groups};
+pub use variables::expand;
 
 /// A pod that cannot be run as it is written, or not yet. The text is the message of the container's
 /// `CreateContainerConfigError`.
@@ -46,4 +48,6 @@ pub enum ConfigError {
     UserNotNumeric(String),
     #[error("{0}")]
     Invalid(String),
+    #[error(transparent)]
+    TooLarge(#[from] crate::TooLarge),
 }

@@ -62,6 +62,14 @@ impl LogSelector {
         }
     }
 
+    /// [`Self::push`] for each complete entry in `data`.
+    pub fn push_all(&mut self, data: &[u8], out: &mut Vec<u8>) -> bool {
+        let entries = data.split_inclusive(|b| *b == b'\n');
+        entries
+            .filter_map(|entry| entry.strip_suffix(b"\n"))
+            .all(|entry| self.push(entry, out))
+    }
+
     /// Appends the entry to `out` if it is selected. Returns false when the byte limit is reached.
     pub fn push(&mut self, line: &[u8], out: &mut Vec<u8>) -> bool {
         if self.left == Some(0) {
@@ -105,50 +113,31 @@ impl LogSelector {
     }
 }
 
-/// The byte offset at which the last `lines` whole lines of `data` begin (parts count with their end).
-fn tail_offset(data: &[u8], lines: usize) -> usize {
-    if lines == 0 {
-        return data.len();
-    }
-    let mut found = 0;
+/// The offset at which the last `lines` lines of `data` begin. Parts count with the end of their line.
+///
+/// `None`: the search continues in the entries before `data`, with the number that is left in `lines`.
+pub fn tail_offset(data: &[u8], lines: &mut usize) -> Option<usize> {
     let mut end = data.len();
-    let mut offset = data.len();
-    while end > 0 {
-        let body_end = if data[end - 1] == b'\n' { end - 1 } else { end };
-        let start = data[..body_end]
-            .iter()
-            .rposition(|b| *b == b'\n')
-            .map_or(0, |at| at + 1);
-        let partial = parse_line(&data[start..body_end]).is_some_and(|l| l.partial);
-        if !partial {
-            found += 1;
-            if found > lines {
-                return offset;
+    for entry in data.split_inclusive(|b| *b == b'\n').rev() {
+        if !parse_line(entry).is_some_and(|entry| entry.partial) {
+            if *lines == 0 {
+                return Some(end);
             }
+            *lines -= 1;
         }
-        offset = start;
-        end = start;
+        end -= entry.len();
     }
-    0
+    None
 }
 
-/// Selects entries from a whole file. Also returns the number of bytes in complete entries, after which a follower
-/// continues, and the selector with which it continues.
-pub fn parse_stream(data: &[u8], options: &LogOptions) -> (Vec<u8>, usize, LogSelector) {
-    let from = options.tail_lines.map_or(0, |lines| tail_offset(data, lines));
-    let mut selector = LogSelector::new(options.clone());
+/// Selects entries from a part of a log that is in memory.
+pub fn parse_stream(data: &[u8], options: &LogOptions) -> Vec<u8> {
+    let from = options
+        .tail_lines
+        .and_then(|mut lines| tail_offset(data, &mut lines));
     let mut out = Vec::new();
-    let mut read = from;
-    for line in data[from..].split_inclusive(|b| *b == b'\n') {
-        let Some(body) = line.strip_suffix(b"\n") else {
-            break;
-        };
-        read += line.len();
-        if !selector.push(body, &mut out) {
-            break;
-        }
-    }
-    (out, read, selector)
+    LogSelector::new(options.clone()).push_all(&data[from.unwrap_or(0)..], &mut out);
+    out
 }
 
 #[cfg(test)]
@@ -160,7 +149,7 @@ mod tests {
         2026-01-01T00:00:02Z stderr F three\n";
 
     fn select(options: LogOptions) -> String {
-        String::from_utf8(parse_stream(LOG, &options).0).expect("text")
+        String::from_utf8(parse_stream(LOG, &options)).expect("text")
     }
 
     #[test]

@@ -45,7 +45,7 @@ pub fn is_critical(pod: &Pod) -> bool {
 
 /// The one pod to evict, with the message for its status.
 pub fn victim<'a>(candidates: &[Candidate<'a>], scarce: Scarce) -> Option<(&'a Pod, String)> {
-    let above = |c: &Candidate<'_>| c.used_bytes - request(c.pod, scarce.resource());
+    let above = |c: &Candidate<'_>| c.used_bytes.saturating_sub(request(c.pod, scarce.resource()));
     let chosen = candidates
         .iter()
         .filter(|c| !is_critical(c.pod) && c.used_bytes > 0)

@@ -20,8 +20,10 @@ mod dns;
 mod eviction;
 mod family;
 mod host_ports;
+mod image_access;
 mod image_cleanup;
 mod lifecycle;
+mod limits;
 mod name_resolution;
 mod network_policy;
 mod observation;
@@ -33,15 +35,15 @@ mod runtime_spec;
 mod status;
 mod volumes;
 
-pub use admission::{ResizePending, asks_the_same, rejection, resize_pending};
+pub use admission::{ResizePending, asks_the_same, foreign_os, rejection, resize_pending};
 pub use cdi::{add_devices, knows_cdi};
 pub use container::{
     ClassShares, ConfigError, EnvironmentSources, NodeFacts, PodCgroups, QosClass, References, VolumePaths,
     VolumeReferences, cgroup_resources, class_shares, container_config, environment, environment_files,
-    expand, field_value, has_strict_groups, linux_resources, qos_class, references, sandbox_config,
-    service_environment, volume_references,
+    expand, field_value, has_se_linux_options, has_strict_groups, linux_resources, qos_class, references,
+    sandbox_config, service_environment, volume_references,
 };
-pub use cri_log::{LogLine, LogOptions, LogSelector, parse_line, parse_stream};
+pub use cri_log::{LogLine, LogOptions, LogSelector, parse_line, parse_stream, tail_offset};
 pub use csi::{CsiRecord, CsiVolume};
 pub use device_claims::{
     ClaimTable, ClaimedDevice, PodClaim, PreparedClaim, PreparedDevice, drivers_for, pod_claims,
@@ -56,11 +58,13 @@ pub use dns::{
 pub use eviction::{Candidate, PodDiskUse, Scarce, has_disk_limit, is_critical, over_limit, victim};
 pub use family::Family;
 pub use host_ports::{SocketTable, host_ports};
+pub use image_access::{CredentialId, ImageAccess, NamedImage, PullId};
 pub use image_cleanup::{DiskUse, ImageHistory, StoredImage};
 pub use lifecycle::{
     Action, ContainerMemory, CrashBackoff, Plan, PodMemory, StopCause, TerminationCause, WHOLE_POD, Waiting,
     plan,
 };
+pub use limits::{Budget, MAX_GRACE_SECONDS, TooLarge};
 pub use name_resolution::{DnsSettings, ResolvConf, hostname, hosts_file, resolv_conf};
 pub use network_policy::{PolicyInput, plan as plan_policies};
 pub use observation::{ContainerState, ObservedContainer, ObservedSandbox, PodObservation};
@@ -80,6 +84,6 @@ pub use runtime_spec::{
 };
 pub use status::{StatusInputs, is_own_condition};
 pub use volumes::{
-    FileEntry, MountedVolume, NfsShare, TokenProjection, VolumeError, VolumePlan, VolumeTable, expanded,
-    growth, is_read_only, volume_plan,
+    BindingError, FileEntry, MountedVolume, NfsShare, TokenProjection, VolumeError, VolumePlan, VolumeTable,
+    check_binding, expanded, growth, has_files, is_read_only, volume_plan,
 };

@@ -3,6 +3,7 @@
 //! Follows kubelet `pkg/kubelet/network/dns/dns.go` and `kubelet_pods.go` (`GeneratePodHostNameAndDomain`).
 
 use crate::pod_model::PodModel;
+use std::collections::BTreeSet;
 
 const MAX_HOSTNAME: usize = 63;
 
@@ -84,13 +85,17 @@ pub fn resolv_conf(model: &PodModel, settings: &DnsSettings) -> ResolvConf {
         append_new(&mut conf.searches, own.searches.iter().flatten());
         for option in own.options.iter().flatten() {
             let name = option.name.clone().unwrap_or_default();
-            conf.options
-                .retain(|o| o.split(':').next() != Some(name.as_str()));
             conf.options.push(match &option.value {
                 Some(value) => format!("{name}:{value}"),
                 None => name,
             });
         }
+        // The last option of each name counts.
+        let mut names = BTreeSet::new();
+        conf.options.reverse();
+        conf.options
+            .retain(|option| names.insert(option.split(':').next().map(str::to_owned)));
+        conf.options.reverse();
     }
     conf
 }
@@ -117,7 +122,7 @@ pub fn hostname(model: &PodModel, node_name: &str) -> (String, Option<String>) {
         .and_then(|s| s.hostname.clone())
         .filter(|n| !n.is_empty())
         .unwrap_or_else(|| model.name.clone());
-    name.truncate(MAX_HOSTNAME);
+    name.truncate(name.floor_char_boundary(MAX_HOSTNAME));
     let name = name.trim_end_matches(['-', '.']).to_owned();
     let subdomain = spec
         .and_then(|s| s.subdomain.as_deref())

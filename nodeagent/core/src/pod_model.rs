@@ -1,5 +1,6 @@
 //! A pod as the agent reads it: its containers of all kinds in one list, with their restart rules.
 
+use crate::limits::MAX_GRACE_SECONDS;
 use k8s_openapi::api::core::v1::{Container, EphemeralContainer, Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use std::collections::BTreeMap;
@@ -212,7 +213,7 @@ impl PodModel {
                     .and_then(|s| s.termination_grace_period_seconds)
             })
             .unwrap_or(30)
-            .max(0)
+            .clamp(0, MAX_GRACE_SECONDS)
     }
 
     /// The phase that the API server has, `Pending` when none.

@@ -5,12 +5,17 @@
 //! unknown, and the other two wait for startup.
 
 use crate::container::expand;
+use crate::limits::{Budget, TooLarge};
 use crate::pod_model::PodContainer;
 use k8s_openapi::api::core::v1::{
     ExecAction, GRPCAction, HTTPGetAction, LifecycleHandler, Probe, TCPSocketAction,
 };
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use std::collections::BTreeMap;
 use std::time::Duration;
+
+/// A probe's command stays in memory while its container runs. This is Linux's limit for one argument.
+const MAX_VARIABLE_BYTES: usize = 128 << 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ProbeKind {
@@ -134,6 +139,8 @@ pub enum HandlerTarget {
     Sleep(Duration),
     /// The container has no such port.
     NoPort(String),
+    /// The command can't be run.
+    TooLarge(TooLarge),
 }
 
 impl HandlerTarget {
@@ -141,9 +148,16 @@ impl HandlerTarget {
     #[must_use]
     pub fn with_variables(self, container: &PodContainer) -> Self {
         let Self::Exec(command) = self else { return self };
-        let variables = || container.spec.env.iter().flatten();
-        let lookup = |name: &str| variables().find(|v| v.name == name)?.value.clone();
-        Self::Exec(command.iter().map(|word| expand(word, &lookup)).collect())
+        let variables = container.spec.env.iter().flatten();
+        let values: BTreeMap<&str, Option<&str>> =
+            variables.map(|v| (v.name.as_str(), v.value.as_deref())).collect();
+        let mut budget = Budget::new("the variables in the command", MAX_VARIABLE_BYTES);
+        let words = command
+            .iter()
+            .map(|word| expand(word, &mut budget, |name| *values.get(name)?));
+        words
+            .collect::<Result<_, _>>()
+            .map_or_else(Self::TooLarge, Self::Exec)
     }
 }
 

@@ -2,14 +2,17 @@
 //!
 //! Follows kubelet `pkg/volume/{configmap,secret,downwardapi,projected}` of Kubernetes 1.36.
 
+mod binding;
 mod expansion;
 mod table;
 
+pub use binding::{BindingError, check_binding};
 pub use expansion::{expanded, growth};
-pub use table::{MountedVolume, VolumeTable, is_read_only};
+pub use table::{MountedVolume, VolumeTable, has_files, is_read_only};
 
 use crate::CsiVolume;
 use crate::container::{EnvironmentSources, field_value, resource_value};
+use crate::limits::{Budget, TooLarge};
 use crate::pod_model::PodModel;
 use k8s_openapi::api::core::v1::{
     DownwardAPIVolumeFile, KeyToPath, NFSVolumeSource, PodSecurityContext, Volume,
@@ -19,6 +22,10 @@ use std::collections::BTreeMap;
 const DEFAULT_MODE: i32 = 0o644;
 /// Upstream's default life of a projected token, and its lower bound.
 const TOKEN_SECONDS: i64 = 3600;
+/// The limit for the files of one volume. A ConfigMap or Secret has at most 1 MiB.
+const MAX_VOLUME_BYTES: usize = 32 << 20;
+/// What a file or directory counts besides its contents.
+const INODE_BYTES: usize = 512;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileEntry {
@@ -27,6 +34,13 @@ pub struct FileEntry {
     pub mode: u32,
     /// `None`: root.
     pub owner: Option<u32>,
+}
+
+impl FileEntry {
+    /// What the file counts against limits, with the directories in its `path`.
+    pub fn size(&self, path: &str) -> usize {
+        self.data.len() + path.split('/').count() * INODE_BYTES
+    }
 }
 
 /// A service account token to be requested and put into the volume.
@@ -111,9 +125,34 @@ pub enum VolumeError {
     Unsupported(String),
     #[error("{0}")]
     Downward(String),
+    #[error(transparent)]
+    TooLarge(#[from] TooLarge),
 }
 
-type Files = BTreeMap<String, FileEntry>;
+struct Files {
+    by_path: BTreeMap<String, FileEntry>,
+    budget: Budget,
+}
+
+impl Files {
+    fn new() -> Self {
+        Self {
+            by_path: BTreeMap::new(),
+            budget: Budget::new("the volume's files", MAX_VOLUME_BYTES),
+        }
+    }
+
+    fn add(&mut self, path: &str, data: &[u8], mode: i32) -> Result<(), TooLarge> {
+        let file = FileEntry {
+            data: data.to_vec(),
+            mode: to_mode(mode),
+            owner: None,
+        };
+        self.budget.spend(file.size(path))?;
+        self.by_path.insert(path.to_owned(), file);
+        Ok(())
+    }
+}
 
 /// # Errors
 /// A source that is missing and not optional, a bad path, a volume type that the agent does not know.
@@ -218,7 +257,7 @@ pub fn volume_plan(
         return Err(VolumeError::Unsupported(volume.name.clone()));
     }
     Ok(VolumePlan::Files {
-        files,
+        files: files.by_path,
         tokens,
         in_memory: volume.config_map.is_none(),
     })
@@ -258,12 +297,12 @@ fn config_map(
     let Some(map) = sources.config_maps.get(name) else {
         return absent("configmap", name, optional);
     };
-    let mut data: BTreeMap<&str, Vec<u8>> = BTreeMap::new();
+    let mut data: BTreeMap<&str, &[u8]> = BTreeMap::new();
     for (key, value) in map.data.iter().flatten() {
-        data.insert(key, value.clone().into_bytes());
+        data.insert(key, value.as_bytes());
     }
     for (key, value) in map.binary_data.iter().flatten() {
-        data.insert(key, value.0.clone());
+        data.insert(key, &value.0);
     }
     project(files, "config", data, items, mode, optional)
 }
@@ -283,7 +322,7 @@ fn secret(
         .data
         .iter()
         .flatten()
-        .map(|(k, v)| (k.as_str(), v.0.clone()))
+        .map(|(k, v)| (k.as_str(), v.0.as_slice()))
         .collect();
     project(files, "secret", data, items, mode, optional)
 }
@@ -301,40 +340,23 @@ fn absent(kind: &'static str, name: &str, optional: bool) -> Result<(), VolumeEr
 fn project(
     files: &mut Files,
     kind: &'static str,
-    mut data: BTreeMap<&str, Vec<u8>>,
+    data: BTreeMap<&str, &[u8]>,
     items: Option<&[KeyToPath]>,
     mode: i32,
     optional: bool,
 ) -> Result<(), VolumeError> {
     let Some(items) = items else {
         for (key, data) in data {
-            let mode = to_mode(mode);
-            files.insert(
-                key.to_owned(),
-                FileEntry {
-                    data,
-                    mode,
-                    owner: None,
-                },
-            );
+            files.add(key, data, mode)?;
         }
         return Ok(());
     };
+    // Keys that are left out cost time too.
+    files.budget.spend(data.keys().map(|key| key.len()).sum())?;
     for item in items {
         check_path(&item.path)?;
-        match data.get_mut(item.key.as_str()) {
-            Some(data) => {
-                let mode = to_mode(item.mode.unwrap_or(mode));
-                let data = data.clone();
-                files.insert(
-                    item.path.clone(),
-                    FileEntry {
-                        data,
-                        mode,
-                        owner: None,
-                    },
-                );
-            }
+        match data.get(item.key.as_str()) {
+            Some(data) => files.add(&item.path, data, item.mode.unwrap_or(mode))?,
             None if optional => {}
             None => {
                 return Err(VolumeError::KeyMissing {
@@ -365,15 +387,7 @@ fn downward(
     let data = value
         .map_err(|error| VolumeError::Downward(error.to_string()))?
         .into_bytes();
-    let mode = to_mode(item.mode.unwrap_or(mode));
-    files.insert(
-        item.path.clone(),
-        FileEntry {
-            data,
-            mode,
-            owner: None,
-        },
-    );
+    files.add(&item.path, &data, item.mode.unwrap_or(mode))?;
     Ok(())
 }
 

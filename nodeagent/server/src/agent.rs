@@ -8,7 +8,8 @@ use crate::csi::{self, Drivers};
 use crate::device_claims::DeviceClaims;
 use crate::device_plugins::{self, DevicePlugins};
 use crate::endpoints;
-use crate::host::{LinuxHost, NodeHost};
+use crate::host::{LinuxHost, NodeHost, protect_directories};
+use crate::image_records::ImageRecords;
 use crate::network_policy;
 use crate::node::{self, Certificates, Purpose};
 use crate::objects::Objects;
@@ -18,6 +19,7 @@ use crate::refused_rules::Reporting;
 use crate::runtime::{CriRuntime, Runtime};
 use crate::service_proxy::{Nft, RulesetSink, ServiceProxy};
 use crate::shutdown;
+use crate::tasks::supervised;
 use anyhow::Context as _;
 use futures::future::BoxFuture;
 use ipnet::IpNet;
@@ -31,8 +33,8 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use support::Env;
-use tokio::sync::{Notify, oneshot, watch};
+use support::{Env, panics};
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -177,6 +179,7 @@ impl NodeAgent {
             },
             runtime_name: health.name,
             pulls: Context::pull_permits(),
+            image_records: ImageRecords::default(),
             user_ranges: tokio::sync::Mutex::default(),
             probes: ProbeCounts::default(),
             drivers: Drivers::default(),
@@ -211,7 +214,8 @@ impl NodeAgent {
                         tracing::error!(%error, "the new certificate cannot be used");
                     }
                 };
-                certificates.rotate(&client, Some(identity), replace).await;
+                let rotate = || certificates.rotate(&client, Some(identity.clone()), replace);
+                panics::supervise("certificate rotation", rotate).await;
                 Ok(())
             });
         }
@@ -228,16 +232,26 @@ impl NodeAgent {
             tasks.spawn(forever(proxy.run(cancel.clone())));
         }
         if serves_dns {
-            let slices = slices.store().clone();
-            tasks.spawn(cluster_dns::serve(Arc::clone(&context), slices, cancel.clone()));
+            let (context, slices, cancel) = (Arc::clone(&context), slices.store().clone(), cancel.clone());
+            tasks.spawn(panics::supervise("DNS server", move || {
+                cluster_dns::serve(Arc::clone(&context), slices.clone(), cancel.clone())
+            }));
         }
         // Also keeps the informer for the others.
-        tasks.spawn(forever(follow_servers(Arc::clone(&context), servers, slices)));
+        let input = (Arc::clone(&context), servers, Arc::new(slices));
+        tasks.spawn(supervised("server list", input, |(context, servers, slices)| {
+            follow_servers(context, servers, slices)
+        }));
         // Before pods start: they may wait for the devices.
-        tasks.spawn(forever(device_plugins::run(Arc::clone(&context))));
+        tasks.spawn(supervised(
+            "device plugin registry",
+            Arc::clone(&context),
+            device_plugins::run,
+        ));
         pod::adopt_logs(&context).await;
         let manager = Arc::new(PodManager::new(Arc::clone(&context)));
         started.send_replace(Some((Arc::clone(&context), Arc::clone(&manager))));
+        let running = || (Arc::clone(&context), Arc::clone(&manager));
         let bound = format!("spec.nodeName={}", context.config.node_name);
         let selection = watcher::Config {
             page_size: None,
@@ -247,42 +261,65 @@ impl NodeAgent {
         let mirrors = pods.store().clone();
         let statics = Store::empty();
         // Before the node is registered as well: an API server may be one of its static pods.
-        tasks.spawn(forever(pod::follow_manifests(
-            Arc::clone(&context),
-            Arc::clone(&manager),
-            statics.clone(),
-        )));
-        let run = Arc::clone(&manager).run(pods, statics.clone(), services, cancel.clone());
-        tasks.spawn(forever(run));
+        tasks.spawn(supervised(
+            "manifest reader",
+            (running(), statics.clone()),
+            |((context, pods), statics)| pod::follow_manifests(context, pods, statics),
+        ));
+        let (pods, services, stop) = (Arc::new(pods), Arc::new(services), cancel.clone());
+        tasks.spawn(supervised(
+            "pod manager",
+            (Arc::clone(&manager), statics.clone()),
+            move |(manager, statics)| {
+                manager.run(Arc::clone(&pods), statics, Arc::clone(&services), stop.clone())
+            },
+        ));
         node::register(&context).await;
         context.node_event(EventKind::Normal, "Starting", "Starting kubelet.".to_owned());
         let nodes: Informer<Node> = Informer::all(Api::all(client), &env);
-        tasks.spawn(forever(node::renew_lease(Arc::clone(&context))));
-        tasks.spawn(forever(node::report_status(
+        tasks.spawn(supervised(
+            "lease renewal",
             Arc::clone(&context),
-            nodes.store().clone(),
-        )));
-        tasks.spawn(forever(node::report_host_ports(Arc::clone(&context))));
-        tasks.spawn(forever(csi::follow_plugins(Arc::clone(&context))));
-        tasks.spawn(forever(pod_resources::serve(
-            Arc::clone(&context),
-            Arc::clone(&manager),
-        )));
-        tasks.spawn(forever(node::follow_nodes(Arc::clone(&context), nodes)));
-        tasks.spawn(forever(node::keep_house(
-            Arc::clone(&context),
-            Arc::clone(&manager),
-        )));
-        tasks.spawn(forever(pod::rotate_logs(
-            Arc::clone(&context),
-            Arc::clone(&manager),
-        )));
-        tasks.spawn(endpoints::serve(
-            Arc::clone(&context),
-            Arc::clone(&manager),
-            cancel,
+            node::renew_lease,
         ));
-        tasks.spawn(forever(pod::keep_mirrors(context, manager, statics, mirrors)));
+        let input = (Arc::clone(&context), nodes.store().clone());
+        tasks.spawn(supervised("node status", input, |(context, nodes)| {
+            node::report_status(context, nodes)
+        }));
+        tasks.spawn(supervised(
+            "host port report",
+            Arc::clone(&context),
+            node::report_host_ports,
+        ));
+        tasks.spawn(supervised(
+            "plugin registry",
+            Arc::clone(&context),
+            csi::follow_plugins,
+        ));
+        tasks.spawn(supervised(
+            "pod resources server",
+            running(),
+            |(context, pods)| pod_resources::serve(context, pods),
+        ));
+        let input = (Arc::clone(&context), Arc::new(nodes));
+        tasks.spawn(supervised("route update", input, |(context, nodes)| {
+            node::follow_nodes(context, nodes)
+        }));
+        tasks.spawn(supervised("housekeeping", running(), |(context, pods)| {
+            node::keep_house(context, pods)
+        }));
+        tasks.spawn(supervised("log rotation", running(), |(context, pods)| {
+            pod::rotate_logs(context, pods)
+        }));
+        let (served, pods) = running();
+        tasks.spawn(panics::supervise("HTTPS server", move || {
+            endpoints::serve(Arc::clone(&served), Arc::clone(&pods), cancel.clone())
+        }));
+        tasks.spawn(supervised(
+            "mirror pod update",
+            running(),
+            move |(context, pods)| pod::keep_mirrors(context, pods, statics.clone(), mirrors.clone()),
+        ));
         match tasks.join_next().await {
             Some(Ok(result)) => result,
             Some(Err(error)) => Err(error).context("a part of the agent ended"),
@@ -306,7 +343,7 @@ async fn name_servers(host: &dyn NodeHost) -> ResolvConf {
 }
 
 /// Asks whichever API servers the cluster has, and writes them down for the next start.
-async fn follow_servers(context: Arc<Context>, servers: Servers, slices: Informer<EndpointSlice>) {
+async fn follow_servers(context: Arc<Context>, servers: Servers, slices: Arc<Informer<EndpointSlice>>) {
     let (learned, mut list) = watch::channel(Vec::new());
     let keep = async {
         let path = context.config.data_dir.join("servers");
@@ -376,6 +413,7 @@ pub fn run_on_linux(
 }
 
 async fn live_on_linux(config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> anyhow::Result<()> {
+    protect_directories(&config).context("setting the modes of the agent's directories")?;
     let containerd = Containerd::new(&config).context("configuring containerd")?;
     let runtime = Arc::new(CriRuntime::new(containerd.socket()));
     let host = Arc::new(LinuxHost::new(&config, &env));
@@ -385,23 +423,19 @@ async fn live_on_linux(config: NodeAgentConfig, env: Env, cancel: CancellationTo
         .with_service_rules(Arc::new(Nft::default()))
         .with_dns()
         .with_preload(images);
-    let (ready, serving) = oneshot::channel();
+    let ready = Arc::new(Notify::new());
+    let serving = Arc::clone(&ready);
     let preloading = AbortOnDropHandle::new(tokio::spawn(async move {
-        if serving.await.is_ok() {
-            containerd::preload(&socket, &folder, &loaded).await;
-        }
+        serving.notified().await;
+        panics::supervise("image import", || containerd::preload(&socket, &folder, &loaded)).await;
     }));
     // The runtime outlives the agent's work and is stopped after it.
     let supervised = CancellationToken::new();
     let supervisor = {
         let stop = supervised.clone();
         tokio::spawn(async move {
-            containerd
-                .supervise(stop, || {
-                    // The receiver is gone if the agent has ended already.
-                    let _ = ready.send(());
-                })
-                .await
+            let run = || containerd.supervise(stop.clone(), || ready.notify_one());
+            panics::supervise("runtime supervisor", run).await
         })
     };
     let mut supervisor = supervisor;

@@ -14,6 +14,7 @@ use crate::NodeAgentConfig;
 use crate::runtime::{CriRuntime, Runtime as _};
 use std::fs;
 use std::io;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -97,6 +98,8 @@ impl Containerd {
             .create(true)
             .append(true)
             .open(&self.log_file)?;
+        // The log contains the commands that are run in containers.
+        log.set_permissions(fs::Permissions::from_mode(0o600))?;
         let mut child = Command::new(&self.program)
             .arg("--config")
             .arg(&self.config_file)

@@ -6,6 +6,7 @@ use crate::csi::Drivers;
 use crate::device_claims::DeviceClaims;
 use crate::device_plugins::DevicePlugins;
 use crate::host::{HostFacts, NodeHost};
+use crate::image_records::ImageRecords;
 use crate::objects::Objects;
 use crate::pod::ProbeCounts;
 use crate::runtime::Runtime;
@@ -24,6 +25,8 @@ use tokio_util::sync::CancellationToken;
 
 /// Pulls at once: a registry and a disk serve few better than many.
 const PARALLEL_PULLS: usize = 4;
+/// Events quote a pod's spec and output, and thousands of them are remembered. Longer messages are cut.
+const MAX_EVENT_BYTES: usize = 4096;
 
 pub(crate) struct Context {
     pub config: NodeAgentConfig,
@@ -38,6 +41,7 @@ pub(crate) struct Context {
     pub dns: DnsSettings,
     pub runtime_name: String,
     pub pulls: Semaphore,
+    pub image_records: ImageRecords,
     /// Held while a pod gets its own range of users.
     pub user_ranges: tokio::sync::Mutex<()>,
     pub probes: ProbeCounts,
@@ -90,6 +94,7 @@ impl Context {
             memory_bytes: self.host_facts.memory_bytes,
             cgroup_root: self.config.cgroup_root.clone(),
             has_cgroup_v2: self.host_facts.has_cgroup_v2,
+            masked_paths: self.host_facts.masked_paths.clone(),
         }
     }
 
@@ -159,6 +164,7 @@ impl Context {
             };
             format!("spec.{list}{{{name}}}")
         });
+        let message = &message[..message.floor_char_boundary(MAX_EVENT_BYTES)];
         self.recorder.event(object, kind, reason, message);
     }
 

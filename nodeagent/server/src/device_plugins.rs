@@ -49,8 +49,8 @@ pub(crate) struct DevicePlugins {
     /// To be held by whoever has devices of a resource prepared.
     turns: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
     registrations: mpsc::Sender<Registered>,
-    /// Until [`run`] takes it.
-    registered: Mutex<Option<mpsc::Receiver<Registered>>>,
+    /// Held by [`run`].
+    registered: tokio::sync::Mutex<mpsc::Receiver<Registered>>,
 }
 
 impl DevicePlugins {
@@ -69,7 +69,7 @@ impl DevicePlugins {
             writing: tokio::sync::Mutex::default(),
             turns: Mutex::default(),
             registrations,
-            registered: Mutex::new(Some(registered)),
+            registered: tokio::sync::Mutex::new(registered),
         }
     }
 

@@ -13,6 +13,7 @@ mod tcp;
 mod udp;
 mod upstream;
 
+use futures::future::{join, join_all};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Api;
@@ -142,20 +143,23 @@ impl DnsServer {
     /// # Errors
     /// When an address can't be listened on.
     pub async fn run(self, cancel: CancellationToken) -> anyhow::Result<()> {
-        let mut tasks = tokio::task::JoinSet::new();
+        let mut servers = Vec::new();
         for address in &self.listen {
             let socket = udp::bind(*address).await?;
-            tasks.spawn(udp::serve(socket, Arc::clone(&self.shared)));
             let listener = self.env.net.listen(&address.to_string()).await?;
-            tasks.spawn(tcp::serve(listener, Arc::clone(&self.shared)));
+            servers.push(join(
+                udp::serve(socket, Arc::clone(&self.shared)),
+                tcp::serve(listener, Arc::clone(&self.shared)),
+            ));
         }
-        tasks.spawn(follow(
+        let records = follow(
             Arc::clone(&self.shared),
             self.shared.services.subscribe(),
             self.shared.slices.subscribe(),
-        ));
+        );
         tracing::info!(listen = ?self.listen, "serving cluster DNS");
-        cancel.cancelled().await;
+        // The loops run in the caller's task, so that it notices a panic in any of them.
+        cancel.run_until_cancelled(join(records, join_all(servers))).await;
         Ok(())
     }
 }

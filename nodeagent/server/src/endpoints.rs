@@ -17,12 +17,15 @@ mod upgrade;
 use crate::context::Context;
 use crate::node::{Certificates, Purpose};
 use crate::pod::PodManager;
+use crate::tasks::Executor;
 use anyhow::Context as _;
+use http::StatusCode;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto;
 use std::convert::Infallible;
 use std::sync::Arc;
+use support::panics;
 use support::tls::ServerTls;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -65,7 +68,9 @@ pub(crate) async fn serve(
                         tracing::error!(%error, "the new serving certificate cannot be used");
                     }
                 };
-                certificates.rotate(&client, kept, replace).await;
+                let rotate = || certificates.rotate(&client, kept.clone(), replace);
+                panics::supervise("certificate rotation", rotate).await;
+                Ok(())
             });
             Some(tls)
         }
@@ -85,7 +90,10 @@ pub(crate) async fn serve(
         };
         match accepted {
             Some(Ok(stream)) => {
-                tasks.spawn(connection(Arc::clone(&endpoints), stream));
+                tasks.spawn(panics::contained(
+                    "connection",
+                    connection(Arc::clone(&endpoints), stream),
+                ));
             }
             Some(Err(error)) => tracing::warn!(%error, "accept failed"),
             None => anyhow::bail!("the listener on {listen} ended"),
@@ -97,9 +105,16 @@ async fn connection(endpoints: Arc<Endpoints>, stream: support::Incoming) {
     let info = stream.info().clone();
     let service = service_fn(move |request| {
         let (endpoints, identity) = (Arc::clone(&endpoints), info.identity.clone());
-        async move { Ok::<_, Infallible>(router::answer(endpoints, request, identity.as_deref()).await) }
+        async move {
+            let answer =
+                panics::contained("request", router::answer(endpoints, request, identity.as_deref()));
+            let failed = |panic: panics::Panicked| {
+                response::text(StatusCode::INTERNAL_SERVER_ERROR, panic.to_string())
+            };
+            Ok::<_, Infallible>(answer.await.unwrap_or_else(failed))
+        }
     });
-    let server = auto::Builder::new(TokioExecutor::new());
+    let server = auto::Builder::new(Executor);
     let served = server.serve_connection_with_upgrades(TokioIo::new(stream), service);
     if let Err(error) = served.await {
         tracing::debug!(%error, "connection ended");

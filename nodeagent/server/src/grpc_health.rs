@@ -7,6 +7,9 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Endpoint, Uri};
 use tonic_prost::ProstCodec;
 
+/// A real response has two bytes.
+const MAX_RESPONSE_BYTES: usize = 10 << 10;
+
 #[derive(Clone, PartialEq, prost::Message)]
 struct HealthCheckRequest {
     #[prost(string, tag = "1")]
@@ -33,10 +36,11 @@ pub(crate) async fn check(stream: BoxedIo, service: &str) -> Result<(), String> 
         }
     });
     let channel = Endpoint::from(Uri::from_static("http://health.invalid"))
+        .executor(crate::tasks::Executor)
         .connect_with_connector(connector)
         .await
         .map_err(|error| format!("gRPC connection: {error}"))?;
-    let mut client = Grpc::new(channel);
+    let mut client = Grpc::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES);
     client.ready().await.map_err(|error| error.to_string())?;
     let request = tonic::Request::new(HealthCheckRequest {
         service: service.to_owned(),

@@ -4,6 +4,7 @@
 
 mod atomic_files;
 mod cgroups;
+mod directories;
 mod empty_dir;
 #[cfg(feature = "simulation")]
 mod fake;
@@ -15,10 +16,13 @@ mod ownership;
 mod pod_dialer;
 pub(crate) mod pod_routes;
 mod sub_path;
+mod tree;
 
 #[cfg(feature = "simulation")]
 pub use fake::FakeHost;
 pub use linux::LinuxHost;
+
+pub(crate) use directories::protect_directories;
 
 use async_trait::async_trait;
 use ipnet::{IpNet, Ipv4Net};
@@ -43,6 +47,8 @@ pub struct HostFacts {
     pub has_cgroup_v2: bool,
     /// The kernel and the runtime can confine containers by AppArmor profiles.
     pub has_app_armor: bool,
+    /// Paths that only some machines have and that are hidden from containers.
+    pub masked_paths: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -79,6 +85,8 @@ pub struct Ownership {
 pub struct FilePart {
     /// Another one for each file, whatever its name becomes.
     pub file: u64,
+    /// The size of the whole file.
+    pub file_bytes: usize,
     pub data: Vec<u8>,
 }
 
@@ -131,6 +139,11 @@ pub trait NodeHost: Send + Sync + 'static {
     async fn read_file(&self, path: &Path) -> io::Result<Vec<u8>>;
     /// Reads at most `max` bytes from `offset` on. Empty if the file is shorter.
     async fn read_part(&self, path: &Path, offset: usize, max: usize) -> io::Result<FilePart>;
+    /// Reads at most the last `max` bytes.
+    async fn read_end(&self, path: &Path, max: usize) -> io::Result<Vec<u8>> {
+        let size = self.read_part(path, 0, 0).await?.file_bytes;
+        Ok(self.read_part(path, size.saturating_sub(max), max).await?.data)
+    }
     /// Moves a file larger than `max_bytes` aside, keeping `keep` files in all; see [`rotated`]. True when it was moved.
     async fn rotate_file(&self, path: &Path, max_bytes: u64, keep: usize) -> io::Result<bool>;
     /// Makes `link` lead to `target`, with the directories above both.

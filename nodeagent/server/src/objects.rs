@@ -19,8 +19,6 @@ use k8s_openapi::api::core::v1::ServiceAccount;
 /// How old an answer may be. Pods of one node that start together share one request; a change is seen
 /// soon enough (upstream: up to a minute).
 const FRESH: Duration = Duration::from_secs(5);
-/// Entries beyond which old ones are dropped.
-const MAX_ENTRIES: usize = 4096;
 
 type Key = (String, String);
 
@@ -110,9 +108,7 @@ impl Objects {
         let api: Api<K> = Api::namespaced(self.client.clone(), namespace);
         let object = api.get_opt(name).await?.map(Arc::new);
         let mut entries = cache.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if entries.len() >= MAX_ENTRIES {
-            entries.retain(|_, (at, _)| now.duration_since(*at) < FRESH);
-        }
+        entries.retain(|_, (at, _)| now.duration_since(*at) < FRESH);
         entries.insert(key, (now, object.clone()));
         Ok(object)
     }

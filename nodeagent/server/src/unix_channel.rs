@@ -12,5 +12,7 @@ pub(crate) fn unix_channel(socket: &Path) -> Channel {
         let socket = socket.clone();
         async move { UnixStream::connect(socket).await.map(TokioIo::new) }
     });
-    Endpoint::from(Uri::from_static("http://socket.invalid")).connect_with_connector_lazy(connector)
+    Endpoint::from(Uri::from_static("http://socket.invalid"))
+        .executor(crate::tasks::Executor)
+        .connect_with_connector_lazy(connector)
 }

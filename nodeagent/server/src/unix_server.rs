@@ -3,22 +3,24 @@
 mod authority;
 
 use crate::context::Context;
+use crate::tasks::Executor;
+use hyper::body::Incoming;
+use hyper::server::conn::http2;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
 use std::convert::Infallible;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
+use support::panics;
 use tokio::io::duplex;
-use tokio::sync::mpsc;
 use tokio::time::sleep;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::body::Body;
 use tonic::codegen::Service;
-use tonic::transport::Server;
+use tower::ServiceExt as _;
 
 /// Bytes on their way between a client and the service.
 const BUFFER: usize = 16 << 10;
-/// Connections that wait for the service.
-const BACKLOG: usize = 8;
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Serves `kubelet.sock` in a folder until dropped. Other sockets there are removed first: their programs take that for
@@ -53,24 +55,20 @@ where
         .net
         .listen(&format!("unix:{}", socket.display()))
         .await?;
-    let (connections, accepted) = mpsc::channel(BACKLOG);
-    let accept = async {
-        loop {
-            let (client, _) = listener.accept().await?;
-            let (near, far) = duplex(BUFFER);
-            tokio::spawn(async move {
-                if let Err(error) = authority::relay(client, far).await {
-                    tracing::debug!(%error, "a connection on a unix socket ended");
-                }
-            });
-            if connections.send(Ok::<_, io::Error>(near)).await.is_err() {
-                return Ok(());
+    loop {
+        let (client, _) = listener.accept().await?;
+        let (near, far) = duplex(BUFFER);
+        panics::spawn("connection", async move {
+            if let Err(error) = authority::relay(client, far).await {
+                tracing::debug!(%error, "a connection on a unix socket ended");
             }
-        }
-    };
-    let served = Server::builder().serve_with_incoming(service, ReceiverStream::new(accepted));
-    tokio::select! {
-        result = accept => result,
-        result = served => result.map_err(io::Error::other),
+        });
+        let service = service.clone();
+        let service = service_fn(move |request: http::Request<Incoming>| {
+            service.clone().oneshot(request.map(Body::new))
+        });
+        // tonic's own server starts its tasks without a boundary for panics.
+        let served = http2::Builder::new(Executor).serve_connection(TokioIo::new(near), service);
+        panics::spawn("connection", served);
     }
 }

@@ -59,7 +59,8 @@ async fn a_volume_is_staged_once_and_mounted_for_each_pod() {
     api.put("/apis/storage.k8s.io/v1/csidrivers/example.com", rules);
     let source = json!({"driver": "example.com", "volumeHandle": "v1"});
     let volume = |size: &str| {
-        let spec = json!({"accessModes": ["ReadWriteOnce"], "capacity": {"storage": size}, "csi": source});
+        let spec = json!({"accessModes": ["ReadWriteOnce"], "capacity": {"storage": size}, "csi": source,
+            "claimRef": {"uid": "claim"}});
         api.put(
             "/api/v1/persistentvolumes/pv",
             json!({"metadata": {"name": "pv"}, "spec": spec}),
@@ -67,7 +68,7 @@ async fn a_volume_is_staged_once_and_mounted_for_each_pod() {
     };
     volume("1Gi");
     let claim = "/api/v1/namespaces/default/persistentvolumeclaims/data";
-    let metadata = json!({"name": "data", "namespace": "default"});
+    let metadata = json!({"name": "data", "namespace": "default", "uid": "claim"});
     let status = json!({"phase": "Bound", "capacity": {"storage": "1Gi"}});
     let bound = json!({"metadata": metadata, "spec": {"volumeName": "pv"}, "status": status});
     api.put(claim, bound);

@@ -2,11 +2,13 @@
 //!
 //! Follows kubelet `kuberuntime_sandbox.go` and `kuberuntime_container.go` of Kubernetes 1.36.
 
-use super::environment::{EnvironmentSources, environment, expand};
+use super::environment::{EnvironmentSources, environment};
 use super::resources::{PodCgroups, container_resources, qos_class};
 use super::security::{ImageUser, has_strict_groups, seccomp, security_context};
+use super::variables::{MAX_PROCESS_BYTES, expand};
 use super::{ConfigError, QosClass};
 use crate::eviction::is_critical;
+use crate::limits::{Budget, TooLarge};
 use crate::name_resolution::{ResolvConf, hostname};
 use crate::pod_model::{ContainerKind, PodContainer, PodModel};
 use crate::runtime_spec::{
@@ -24,6 +26,8 @@ pub struct NodeFacts {
     /// Absolute, e.g. `/node1`; see `PodCgroups`.
     pub cgroup_root: String,
     pub has_cgroup_v2: bool,
+    /// Paths that only some machines have and that are hidden from containers.
+    pub masked_paths: Vec<String>,
 }
 
 /// Host paths for the mounts of one container, made ready beforehand.
@@ -132,14 +136,16 @@ pub fn container_config(
 ) -> Result<ContainerConfig, ConfigError> {
     let spec = &container.spec;
     let environment = environment(model, container, sources)?;
-    let lookup = |name: &str| {
-        environment
-            .iter()
-            .find(|(n, _)| n == name)
-            .map(|(_, v)| v.clone())
-    };
-    let expand_all = |list: &Option<Vec<String>>| -> Vec<String> {
-        list.iter().flatten().map(|text| expand(text, &lookup)).collect()
+    let values: BTreeMap<&str, &str> = environment
+        .iter()
+        .map(|(n, v)| (n.as_str(), v.as_str()))
+        .collect();
+    let mut budget = Budget::new("the variables in the command and arguments", MAX_PROCESS_BYTES);
+    let mut expand_all = |list: &Option<Vec<String>>| -> Result<Vec<String>, TooLarge> {
+        let words = list.iter().flatten();
+        words
+            .map(|word| expand(word, &mut budget, |name| values.get(name).copied()))
+            .collect()
     };
     let user = ImageUser {
         uid: paths.image_uid,
@@ -152,8 +158,8 @@ pub fn container_config(
         attempt,
         image: paths.image_ref.clone(),
         image_name: spec.image.clone().unwrap_or_default(),
-        command: expand_all(&spec.command),
-        args: expand_all(&spec.args),
+        command: expand_all(&spec.command)?,
+        args: expand_all(&spec.args)?,
         working_dir: spec.working_dir.clone().unwrap_or_default(),
         mounts: mounts(model, container, paths)?,
         devices: devices(model, container, paths)?,
@@ -167,7 +173,7 @@ pub fn container_config(
         tty: spec.tty == Some(true),
         resources: linux_resources(model, container, facts),
         namespaces: namespaces(model, paths.target_id.clone()),
-        security: security_context(model, container, &user, pod_groups(model))?,
+        security: security_context(model, container, &user, pod_groups(model), &facts.masked_paths)?,
     })
 }
 

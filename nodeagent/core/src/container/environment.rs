@@ -3,10 +3,15 @@
 use super::ConfigError;
 use super::downward::{field_value, resource_value};
 use super::env_file::value_of;
+use super::variables::{Variables, expand};
+use crate::limits::Budget;
 use crate::pod_model::{PodContainer, PodModel};
 use k8s_openapi::api::core::v1::{ConfigMap, EnvVarSource, FileKeySelector, Secret, Service};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use std::collections::BTreeMap;
+
+/// An env file is searched once for each variable that refers to it.
+const MAX_SEARCHED_BYTES: usize = 64 << 20;
 
 /// Everything that environment variables are made from, fetched beforehand.
 #[derive(Debug, Clone, Default)]
@@ -26,18 +31,19 @@ pub struct EnvironmentSources {
 /// The container's variables in the order in which they were first named.
 ///
 /// # Errors
-/// A reference that is not optional and not there, or a field that does not exist.
+/// A reference that is not optional and not there, a field that does not exist, or variables that are too large.
 pub fn environment(
     model: &PodModel,
     container: &PodContainer,
     sources: &EnvironmentSources,
 ) -> Result<Vec<(String, String)>, ConfigError> {
-    let mut result = Variables::default();
+    let mut result = Variables::new();
+    let mut searched = Budget::new("the env files, counted for each variable,", MAX_SEARCHED_BYTES);
     for from in container.spec.env_from.iter().flatten() {
         let prefix = from.prefix.as_deref().unwrap_or_default();
         if let Some(reference) = &from.config_map_ref {
             match sources.config_maps.get(&reference.name) {
-                Some(map) => result.extend(prefix, map.data.iter().flatten().map(|(k, v)| (k, v.clone()))),
+                Some(map) => result.extend(prefix, map.data.iter().flatten().map(|(k, v)| (k, v.clone())))?,
                 None => missing("configmap", &reference.name, reference.optional)?,
             }
         }
@@ -50,31 +56,33 @@ pub fn environment(
                         .iter()
                         .flatten()
                         .map(|(k, v)| (k, String::from_utf8_lossy(&v.0).into_owned())),
-                ),
+                )?,
                 None => missing("secret", &reference.name, reference.optional)?,
             }
         }
     }
     for variable in container.spec.env.iter().flatten() {
         let value = match (&variable.value, &variable.value_from) {
-            (_, Some(from)) => match from_source(model, container, from, sources)? {
+            (_, Some(from)) => match from_source(model, container, from, sources, &mut searched)? {
                 Some(value) => value,
                 None => continue,
             },
-            (Some(value), None) => expand(value, &|name| {
-                result.get(name).or_else(|| sources.services.get(name)).cloned()
-            }),
+            (Some(value), None) => expand(value, &mut Variables::budget(), |name| {
+                result
+                    .get(name)
+                    .or_else(|| sources.services.get(name).map(String::as_str))
+            })?,
             (None, None) => String::new(),
         };
-        result.set(variable.name.clone(), value);
+        result.set(variable.name.clone(), value)?;
     }
     // The variables of Services come last and never replace those of the container.
     for (name, value) in &sources.services {
         if result.get(name).is_none() {
-            result.set(name.clone(), value.clone());
+            result.set(name.clone(), value.clone())?;
         }
     }
-    Ok(result.0)
+    Ok(result.into_list())
 }
 
 fn from_source(
@@ -82,6 +90,7 @@ fn from_source(
     container: &PodContainer,
     from: &EnvVarSource,
     sources: &EnvironmentSources,
+    searched: &mut Budget,
 ) -> Result<Option<String>, ConfigError> {
     if let Some(field) = &from.field_ref {
         return field_value(model, &field.field_path, &sources.pod_ips, &sources.host_ips).map(Some);
@@ -119,7 +128,7 @@ fn from_source(
         );
     }
     if let Some(reference) = &from.file_key_ref {
-        return from_file(reference, sources);
+        return from_file(reference, sources, searched);
     }
     Err(ConfigError::Invalid("unsupported env value source".to_owned()))
 }
@@ -127,10 +136,13 @@ fn from_source(
 fn from_file(
     reference: &FileKeySelector,
     sources: &EnvironmentSources,
+    searched: &mut Budget,
 ) -> Result<Option<String>, ConfigError> {
     let FileKeySelector { key, path, .. } = reference;
     let place = (reference.volume_name.clone(), path.clone());
-    let value = match sources.files.get(&place) {
+    let file = sources.files.get(&place);
+    searched.spend(file.map_or(0, String::len))?;
+    let value = match file {
         Some(file) => value_of(file, key).map_err(|error| {
             let text = format!(
                 "couldn't parse env file {path:?} in volume {:?}: {error}",
@@ -177,57 +189,6 @@ fn keyed(
         });
     }
     Ok(value)
-}
-
-#[derive(Default)]
-struct Variables(Vec<(String, String)>);
-
-impl Variables {
-    fn get(&self, name: &str) -> Option<&String> {
-        self.0.iter().find(|(n, _)| n == name).map(|(_, v)| v)
-    }
-
-    fn set(&mut self, name: String, value: String) {
-        match self.0.iter_mut().find(|(n, _)| *n == name) {
-            Some(existing) => existing.1 = value,
-            None => self.0.push((name, value)),
-        }
-    }
-
-    fn extend<'a>(&mut self, prefix: &str, pairs: impl Iterator<Item = (&'a String, String)>) {
-        for (key, value) in pairs {
-            self.set(format!("{prefix}{key}"), value);
-        }
-    }
-}
-
-/// Replaces `$(NAME)`; `$$` is a literal `$`, and what is not known stays as it is written
-/// (`third_party/forked/golang/expansion`).
-pub fn expand(text: &str, lookup: &dyn Fn(&str) -> Option<String>) -> String {
-    let mut result = String::with_capacity(text.len());
-    let mut rest = text;
-    while let Some(at) = rest.find('$') {
-        result.push_str(&rest[..at]);
-        rest = &rest[at + 1..];
-        if let Some(after) = rest.strip_prefix('$') {
-            result.push('$');
-            rest = after;
-        } else if let Some((name, after)) = rest.strip_prefix('(').and_then(|r| r.split_once(')')) {
-            match lookup(name) {
-                Some(value) => result.push_str(&value),
-                None => {
-                    result.push_str("$(");
-                    result.push_str(name);
-                    result.push(')');
-                }
-            }
-            rest = after;
-        } else {
-            result.push('$');
-        }
-    }
-    result.push_str(rest);
-    result
 }
 
 /// `<NAME>_SERVICE_HOST` and friends for the services that a pod of `namespace` sees: `kubernetes` of the
@@ -279,7 +240,7 @@ pub fn service_environment<'a>(
 
 #[cfg(test)]
 mod tests {
-    use super::{EnvironmentSources, environment, expand};
+    use super::{EnvironmentSources, environment};
     use crate::pod_model::PodModel;
     use serde_json::json;
     use std::sync::Arc;
@@ -316,12 +277,5 @@ mod tests {
         let missing = environment(json!([variable("B", "Y", false)]), &["X='1'"]);
         let text = missing.expect_err("a missing key").to_string();
         assert!(text.contains("key \"Y\" not found"), "{text}");
-    }
-
-    #[test]
-    fn references_expand_and_dollars_escape() {
-        let lookup = |name: &str| (name == "A").then(|| "1".to_owned());
-        assert_eq!(expand("x$(A)y", &lookup), "x1y");
-        assert_eq!(expand("$$(A) $(B) $A $", &lookup), "$(A) $(B) $A $");
     }
 }

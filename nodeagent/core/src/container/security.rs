@@ -4,11 +4,11 @@ use super::ConfigError;
 use super::app_armor::app_armor;
 use crate::pod_model::{PodContainer, PodModel};
 use crate::runtime_spec::{CapabilitySet, SecurityContext, SecurityProfile};
-use k8s_openapi::api::core::v1::SeccompProfile as ApiSeccomp;
+use k8s_openapi::api::core::v1::{SELinuxOptions, SeccompProfile as ApiSeccomp};
 
 /// Paths that are hidden from an unprivileged container, as in the examples of runtime-spec and
 /// `pkg/securitycontext`.
-const MASKED: [&str; 11] = [
+const MASKED: [&str; 12] = [
     "/proc/asound",
     "/proc/acpi",
     "/proc/interrupts",
@@ -20,6 +20,7 @@ const MASKED: [&str; 11] = [
     "/proc/sched_debug",
     "/proc/scsi",
     "/sys/firmware",
+    "/sys/devices/virtual/powercap",
 ];
 const READ_ONLY: [&str; 5] = [
     "/proc/bus",
@@ -45,11 +46,22 @@ pub fn has_strict_groups(model: &PodModel) -> bool {
     policy == Some("Strict")
 }
 
+/// Whether the container or its pod asks for an SELinux label.
+pub fn has_se_linux_options(model: &PodModel, container: &PodContainer) -> bool {
+    let pod = model.pod.spec.as_ref().and_then(|s| s.security_context.as_ref());
+    let own = container.spec.security_context.as_ref();
+    let options = own
+        .and_then(|c| c.se_linux_options.as_ref())
+        .or(pod.and_then(|p| p.se_linux_options.as_ref()));
+    options.is_some_and(|options| *options != SELinuxOptions::default())
+}
+
 pub(super) fn security_context(
     model: &PodModel,
     container: &PodContainer,
     image_user: &ImageUser<'_>,
     supplemental_groups: Vec<i64>,
+    also_masked: &[String],
 ) -> Result<SecurityContext, ConfigError> {
     let pod = model.pod.spec.as_ref().and_then(|s| s.security_context.as_ref());
     let own = container.spec.security_context.as_ref();
@@ -82,6 +94,10 @@ pub(super) fn security_context(
         let list = if unmasked { &[] } else { list };
         list.iter().map(|p| (*p).to_owned()).collect()
     };
+    let masked: Vec<&str> = MASKED
+        .into_iter()
+        .chain(also_masked.iter().map(String::as_str))
+        .collect();
     let profile = own
         .and_then(|c| c.seccomp_profile.as_ref())
         .or(pod.and_then(|p| p.seccomp_profile.as_ref()));
@@ -107,7 +123,7 @@ pub(super) fn security_context(
             seccomp(profile)
         },
         app_armor: app_armor(&model.pod, &container.spec)?,
-        masked_paths: paths(&MASKED),
+        masked_paths: paths(&masked),
         readonly_paths: paths(&READ_ONLY),
     })
 }
@@ -139,9 +155,25 @@ mod tests {
         ];
         for (uid, name, expected) in users {
             let user = ImageUser { uid, name };
-            let context = security_context(&model, container, &user, Vec::new()).expect("a context");
+            let context = security_context(&model, container, &user, Vec::new(), &[]).expect("a context");
             assert_eq!((context.run_as_user, context.run_as_user_name.as_str()), expected);
             assert_eq!(context.run_as_group, Some(3000));
+        }
+    }
+
+    #[test]
+    fn power_and_thermal_counters_are_masked_unless_the_container_is_privileged() {
+        let thermal = ["/sys/devices/system/cpu/cpu0/thermal_throttle".to_owned()];
+        for privileged in [false, true] {
+            let container = json!({"name": "c", "securityContext": {"privileged": privileged}});
+            let pod = json!({"spec": {"containers": [container]}});
+            let model = PodModel::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
+            let user = ImageUser { uid: None, name: "" };
+            let context = security_context(&model, &model.containers[0], &user, Vec::new(), &thermal);
+            let masked = context.expect("a context").masked_paths;
+            for path in ["/sys/devices/virtual/powercap", &thermal[0]] {
+                assert_eq!(masked.iter().any(|masked| masked == path), !privileged, "{path}");
+            }
         }
     }
 }

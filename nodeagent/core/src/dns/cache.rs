@@ -16,6 +16,8 @@ const MAX_ANSWERS: usize = 10_000;
 /// The longest time that an answer is kept: the default of CoreDNS in clusters.
 const MAX_SECONDS: u32 = 30;
 
+/// Larger exchanges are rare and aren't kept, so that a full cache has tens of megabytes.
+const MAX_EXCHANGE_BYTES: usize = 2048;
 const TRUNCATED: u8 = 0x02;
 const CODE: u8 = 0x0f;
 const NO_ERROR: u8 = 0;
@@ -98,6 +100,9 @@ fn key(query: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn keepable(query: &[u8], answer: &[u8]) -> Option<(Vec<u8>, Vec<RecordPlace>, u32)> {
+    if query.len() + answer.len() > MAX_EXCHANGE_BYTES {
+        return None;
+    }
     let key = key(query)?;
     let (flags, code) = (*answer.get(2)?, answer.get(3)? & CODE);
     if flags & TRUNCATED != 0 || !matches!(code, NO_ERROR | NO_SUCH_NAME) {

@@ -1,6 +1,7 @@
 //! Looks up names.
 
 use super::zone::{DnsZone, PortRecord, ServiceRecords};
+use std::cmp::Ordering;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// The version of the specification, answered as text under `dns-version`.
@@ -84,9 +85,9 @@ impl DnsZone {
                 if any { Found::Nothing } else { Found::Unknown }
             }
             [port, protocol] if port.starts_with('_') && protocol.starts_with('_') => {
-                let wanted =
-                    |candidate: &&PortRecord| is(port, &candidate.name) && is(protocol, &candidate.protocol);
-                self.locate(service, namespace, records, wanted)
+                let wanted = (&port[1..], &protocol[1..]);
+                let order = |port: &PortRecord| (port.name.as_str(), port.protocol.as_str()).cmp(&wanted);
+                self.locate(service, namespace, records, order)
             }
             [label] => {
                 let endpoints = self.endpoints(namespace, service);
@@ -107,7 +108,7 @@ impl DnsZone {
         service: &str,
         namespace: &str,
         records: &ServiceRecords,
-        wanted: impl Fn(&&PortRecord) -> bool,
+        order: impl Fn(&PortRecord) -> Ordering,
     ) -> Found {
         let name = format!("{service}.{namespace}.svc.{}", self.domain.join("."));
         let locations: Vec<Location> = if records.addresses.is_empty() {
@@ -116,13 +117,13 @@ impl DnsZone {
                 .filter_map(|endpoint| {
                     Some(Location {
                         target: format!("{}.{name}", endpoint.label),
-                        port: endpoint.ports.iter().find(&wanted)?.port,
+                        port: endpoint.ports[endpoint.ports.binary_search_by(&order).ok()?].port,
                         addresses: vec![endpoint.address],
                     })
                 })
                 .collect()
         } else {
-            let ports = records.ports.iter().filter(&wanted);
+            let ports = records.ports.iter().filter(|port| order(port).is_eq());
             ports
                 .map(|port| Location {
                     target: name.clone(),

@@ -4,6 +4,7 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 /// The zone of one cluster. Keys are `namespace/name`.
 #[derive(Debug, Clone, Default)]
@@ -44,7 +45,8 @@ pub(super) struct EndpointRecord {
     pub(super) address: IpAddr,
     /// Its label below the Service: a host name, or its address with dashes.
     pub(super) label: String,
-    pub(super) ports: Vec<PortRecord>,
+    /// Sorted, and shared by all addresses of a slice, which may have thousands of both.
+    pub(super) ports: Arc<[PortRecord]>,
 }
 
 impl DnsZone {
@@ -108,13 +110,15 @@ impl DnsZone {
         let Some(service) = labels.and_then(|labels| labels.get("kubernetes.io/service-name")) else {
             return;
         };
-        let ports: Vec<PortRecord> = slice
+        let mut ports: Vec<PortRecord> = slice
             .ports
             .iter()
             .flatten()
             .filter_map(|port| port_record(port.name.clone(), port.protocol.clone(), port.port))
             .collect();
-        let mut endpoints = Vec::new();
+        ports.sort();
+        let ports: Arc<[PortRecord]> = ports.into();
+        let mut addresses = BTreeSet::new();
         for endpoint in slice.endpoints.iter().flatten() {
             // Unknown counts as ready. Services that publish unready addresses have them marked as ready.
             let ready = endpoint
@@ -132,13 +136,15 @@ impl DnsZone {
                     Some(hostname) if !hostname.is_empty() => hostname.to_ascii_lowercase(),
                     _ => dashed(address),
                 };
-                endpoints.push(EndpointRecord {
-                    address,
-                    label,
-                    ports: ports.clone(),
-                });
+                addresses.insert((address, label));
             }
         }
+        let record = |(address, label)| EndpointRecord {
+            address,
+            label,
+            ports: Arc::clone(&ports),
+        };
+        let endpoints = addresses.into_iter().map(record).collect();
         let service = format!("{namespace}/{service}");
         self.by_service
             .entry(service.clone())
@@ -192,4 +198,21 @@ fn port_record(name: Option<String>, protocol: Option<String>, port: Option<i32>
         protocol: protocol.unwrap_or_else(|| "TCP".to_owned()).to_ascii_lowercase(),
         port: u16::try_from(port?).ok()?,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::DnsZone;
+    use serde_json::json;
+
+    #[test]
+    fn the_addresses_of_a_slice_share_one_list_of_ports() {
+        let slice = json!({"metadata": {"namespace": "n", "labels": {"kubernetes.io/service-name": "s"}},
+            "addressType": "IPv4", "ports": [{"port": 80}],
+            "endpoints": [{"addresses": ["10.0.0.1", "10.0.0.2"]}]});
+        let mut zone = DnsZone::new("cluster.local");
+        zone.set_slice("n/s-1", &serde_json::from_value(slice).expect("a slice"));
+        let endpoints = zone.endpoints("n", "s");
+        assert_eq!(endpoints[0].ports.as_ptr(), endpoints[1].ports.as_ptr());
+    }
 }

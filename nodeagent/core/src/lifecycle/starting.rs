@@ -2,6 +2,7 @@
 
 use super::{Action, PodMemory, StopCause, WHOLE_POD, Wake, restart_all};
 use crate::container::{limited, requested};
+use crate::limits::MAX_GRACE_SECONDS;
 use crate::observation::{ContainerState, ObservedContainer, ObservedSandbox, PodObservation};
 use crate::pod_model::{ContainerKind, PodContainer, PodModel};
 use jiff::{SignedDuration, Timestamp};
@@ -325,6 +326,7 @@ pub(super) fn stop_within(
     now: Timestamp,
     actions: &mut Vec<Action>,
 ) {
+    let grace_seconds = grace_seconds.clamp(0, MAX_GRACE_SECONDS);
     let kill_at = now
         .checked_add(SignedDuration::from_secs(grace_seconds))
         .unwrap_or(Timestamp::MAX);

@@ -113,7 +113,8 @@ fn volumes(model: &PodModel) -> impl Iterator<Item = &Volume> {
     model.pod.spec.iter().flat_map(|s| s.volumes.iter().flatten())
 }
 
-fn has_files(volume: &Volume) -> bool {
+/// Whether the volume's files come from objects of the API.
+pub fn has_files(volume: &Volume) -> bool {
     volume.config_map.is_some()
         || volume.secret.is_some()
         || volume.downward_api.is_some()

@@ -93,8 +93,7 @@ pub async fn import_image(socket: &Path, archive: &Path) -> io::Result<()> {
 pub(crate) async fn import_archive(socket: &Path, archive: &Path) -> io::Result<Vec<String>> {
     let source = archive.to_owned();
     // containerd 1.6 only accepts uncompressed archives, but users have the output of `docker save | gzip`.
-    let unpacked = tokio::task::spawn_blocking(move || unpack(&source)).await;
-    let unpacked = unpacked.map_err(io::Error::other)??;
+    let unpacked = crate::tasks::blocking(move || unpack(&source)).await?;
     let path = unpacked.as_deref().unwrap_or(archive).to_string_lossy();
     let said = import(socket, &path, Vec::new()).await;
     if let Some(unpacked) = &unpacked {

@@ -8,8 +8,9 @@ use nodeagent_core::is_extended_resource;
 use proto::device_plugin::registration_server::{Registration, RegistrationServer};
 use proto::device_plugin::{Empty, RegisterRequest};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError};
+use support::panics;
 use tokio::task::JoinSet;
 use tonic::{Request, Response, Status};
 
@@ -25,17 +26,16 @@ pub(super) struct Registered {
 
 /// Serves the socket on which plugins register, and follows their devices. Until dropped.
 pub(crate) async fn run(context: Arc<Context>) {
-    let receiver = &context.device_plugins.registered;
-    let receiver = receiver.lock().unwrap_or_else(PoisonError::into_inner).take();
-    let Some(mut registered) = receiver else {
-        return;
-    };
+    let mut registered = context.device_plugins.registered.lock().await;
     let follow_all = async {
         let mut followed = JoinSet::new();
         loop {
             tokio::select! {
                 Some(registered) = registered.recv() => {
-                    followed.spawn(follow(Arc::clone(&context), registered));
+                    let context = Arc::clone(&context);
+                    followed.spawn(async move {
+                        panics::supervise("device plugin", || follow(&context, &registered)).await;
+                    });
                 }
                 Some(_) = followed.join_next(), if !followed.is_empty() => {}
             }
@@ -53,19 +53,19 @@ async fn serve(context: &Arc<Context>) {
     unix_server::serve(context, &folder, service).await;
 }
 
-async fn follow(context: Arc<Context>, from: Registered) {
+async fn follow(context: &Context, from: &Registered) {
     let plugins = &context.device_plugins;
     match from.plugin.devices().await {
         Ok(mut lists) => {
             while let Ok(Some(list)) = lists.message().await {
-                plugins.listed(&context, &from, list.devices).await;
+                plugins.listed(context, from, list.devices).await;
             }
         }
         Err(error) => {
             tracing::warn!(resource = from.resource, %error, "a device plugin doesn't list its devices");
         }
     }
-    plugins.gone(&context, &from);
+    plugins.gone(context, from);
 }
 
 impl DevicePlugins {

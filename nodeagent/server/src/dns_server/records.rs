@@ -4,7 +4,9 @@ use super::Shared;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kubeclient::{Change, Changes};
+use nodeagent_core::DnsZone;
 use std::sync::{Arc, PoisonError};
+use support::panics;
 
 pub(super) async fn follow(
     shared: Arc<Shared>,
@@ -14,20 +16,20 @@ pub(super) async fn follow(
     loop {
         tokio::select! {
             biased;
-            change = services.recv() => {
-                let mut zone = shared.zone.write().unwrap_or_else(PoisonError::into_inner);
-                match &change.new {
-                    Some(service) => zone.set_service(&change.key, service),
-                    None => zone.remove_service(&change.key),
-                }
-            }
-            Change { key, new, .. } = slices.recv() => {
-                let mut zone = shared.zone.write().unwrap_or_else(PoisonError::into_inner);
-                match &new {
-                    Some(slice) => zone.set_slice(&key, slice),
-                    None => zone.remove_slice(&key),
-                }
-            }
+            Change { key, new, .. } = services.recv() => update(&shared, |zone| match &new {
+                Some(service) => zone.set_service(&key, service),
+                None => zone.remove_service(&key),
+            }),
+            Change { key, new, .. } = slices.recv() => update(&shared, |zone| match &new {
+                Some(slice) => zone.set_slice(&key, slice),
+                None => zone.remove_slice(&key),
+            }),
         }
     }
+}
+
+/// A panic affects the records of one object until its next change.
+fn update(shared: &Shared, change: impl FnOnce(&mut DnsZone)) {
+    let mut zone = shared.zone.write().unwrap_or_else(PoisonError::into_inner);
+    let _logged = panics::contain("DNS update", || change(&mut zone));
 }

@@ -24,7 +24,7 @@ pub(super) async fn serve(listener: Box<dyn Listener>, shared: Arc<Shared>) {
         match listener.accept().await {
             Ok((stream, client)) => {
                 let shared = Arc::clone(&shared);
-                tokio::spawn(async move {
+                support::panics::spawn("DNS query", async move {
                     if let Err(error) = converse(stream, &shared).await {
                         tracing::debug!(%client, %error, "DNS connection ended");
                     }

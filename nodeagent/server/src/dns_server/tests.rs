@@ -211,3 +211,24 @@ fn the_server_never_forwards_to_itself() {
     assert_eq!(config.upstreams, ["10.0.0.2:53".parse().expect("an address")]);
     assert_eq!(config.listen, ["10.96.0.10:53".parse().expect("an address")]);
 }
+
+#[tokio::test]
+async fn a_name_that_times_out_does_not_pause_a_working_resolver() {
+    let resolver = tokio::net::UdpSocket::bind("127.0.0.1:0").await.expect("a port");
+    let upstream = Upstream::new(
+        vec![resolver.local_addr().expect("an address")],
+        Vec::new(),
+        &Env::production(),
+    );
+    tokio::spawn(async move {
+        let mut buffer = [0; 512];
+        while let Ok((length, client)) = resolver.recv_from(&mut buffer).await {
+            if !buffer[13..length].starts_with(b"slow") {
+                resolver.send_to(&buffer[..length], client).await.expect("sent");
+            }
+        }
+    });
+    let udp = super::Transport::Udp;
+    assert_eq!(upstream.ask(&query("slow.test"), udp).await, None);
+    assert!(upstream.ask(&query("fast.test"), udp).await.is_some());
+}

@@ -37,7 +37,7 @@ pub(super) async fn serve(socket: UdpSocket, shared: Arc<Shared>) {
         };
         let query = buffer[..length].to_vec();
         let (socket, shared) = (Arc::clone(&socket), Arc::clone(&shared));
-        tokio::spawn(async move {
+        support::panics::spawn("DNS query", async move {
             if let Some(answer) = shared.answer(&query, Transport::Udp).await {
                 // The client asks again if this is lost.
                 let _ = socket.send_to(&answer, client).await;

@@ -16,6 +16,9 @@ use tokio::time::{Instant, timeout};
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a silent resolver is left alone.
 const PAUSE: Duration = Duration::from_secs(5);
+/// A query for the root's name servers without recursion, to which a resolver responds at once.
+const HEALTH_QUERY: [u8; 17] = [0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1];
+const HEALTH_TIMEOUT: Duration = Duration::from_millis(500);
 /// The largest datagram that resolvers send.
 const BUFFER: usize = 4096;
 
@@ -101,6 +104,10 @@ impl Upstream {
                 Err(_) => io::ErrorKind::TimedOut.into(),
             };
             tracing::debug!(%server, error = %failure, "resolver doesn't answer");
+            // One pod that asks for a slow domain must not take the resolver from all others.
+            if let Ok(Ok(_)) = timeout(HEALTH_TIMEOUT, self.over_udp(server, &HEALTH_QUERY)).await {
+                continue;
+            }
             let until = Instant::now() + PAUSE;
             self.silent
                 .lock()

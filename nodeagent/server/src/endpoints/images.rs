@@ -6,6 +6,8 @@
 use super::Endpoints;
 use super::response::{self, Response};
 use crate::containerd::import_archive;
+use crate::context::Context;
+use crate::runtime;
 use http::StatusCode;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -31,13 +33,26 @@ pub(super) async fn import(endpoints: &Endpoints, body: Incoming) -> Response {
         }
     };
     match import_archive(&config.runtime_socket(), &archive).await {
-        Ok(names) => response::json(&names),
+        Ok(names) => match open_to_all(&endpoints.context, &names).await {
+            Ok(()) => response::json(&names),
+            Err(error) => response::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+        },
         Err(error) => {
             // It would fail again at each start.
             let _ = fs::remove_file(&archive).await;
             response::text(StatusCode::BAD_REQUEST, error.to_string())
         }
     }
+}
+
+/// A loaded image is for all pods, even if one of them has pulled it with credentials before.
+async fn open_to_all(context: &Context, names: &[String]) -> runtime::Result<()> {
+    for name in names {
+        if let Some(image) = context.runtime.image(name).await? {
+            context.image_records.open(context, &image).await?;
+        }
+    }
+    Ok(())
 }
 
 /// The names of the archives that are kept, each its digest and `.tar`, as a JSON list.

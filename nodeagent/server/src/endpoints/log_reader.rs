@@ -1,11 +1,12 @@
 //! Reads a log that grows and is rotated meanwhile: every whole line once, in order.
 
 use crate::host::{NodeHost, rotated};
+use nodeagent_core::tail_offset;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Read at once.
-const MAX_READ: usize = 1 << 20;
+/// Bytes that are read at once. The runtime splits lines into entries of 16 KiB.
+const MAX_READ: usize = 128 << 10;
 /// The number of rotated files that are kept, with a reserve.
 const OLDER: usize = 5;
 
@@ -26,6 +27,47 @@ impl LogReader {
             file,
             offset,
         }
+    }
+
+    /// Moves back over the last `lines` lines, at most to the start of the file.
+    pub async fn rewind(&mut self, mut lines: usize) {
+        if lines == 0 {
+            return;
+        }
+        while self.offset > 0 {
+            let start = self.offset.saturating_sub(MAX_READ);
+            let Some(data) = self.read_from(start).await else {
+                return;
+            };
+            // The first entry may begin earlier. It is read with the next part.
+            let first_end = data.iter().position(|byte| *byte == b'\n').map(|at| at + 1);
+            let skipped = first_end
+                .filter(|end| start > 0 && *end < data.len())
+                .unwrap_or(0);
+            self.offset = start + skipped;
+            if let Some(found) = tail_offset(&data[skipped..], &mut lines) {
+                self.offset += found;
+                return;
+            }
+        }
+    }
+
+    /// The bytes between `start` and the current offset.
+    async fn read_from(&self, start: usize) -> Option<Vec<u8>> {
+        for age in 0..=OLDER {
+            let path = rotated(&self.path, age);
+            if let Ok(part) = self.host.read_part(&path, start, self.offset - start).await
+                && part.file == self.file
+            {
+                return Some(part.data);
+            }
+        }
+        None
+    }
+
+    /// Whether the reader hasn't reached `offset` of `file` yet.
+    pub fn is_before(&self, file: u64, offset: usize) -> bool {
+        self.file == file && self.offset < offset
     }
 
     /// The next complete lines. Empty if there are none yet.
@@ -63,7 +105,10 @@ impl LogReader {
         }
         let mut lines = part.data;
         let end = lines.iter().rposition(|byte| *byte == b'\n');
-        lines.truncate(end.map_or(0, |at| at + 1));
+        // A full part without a line end is no entry of the runtime. It is passed on, so that reading continues.
+        if end.is_some() || lines.len() < MAX_READ {
+            lines.truncate(end.map_or(0, |at| at + 1));
+        }
         self.offset += lines.len();
         Some(lines)
     }
@@ -113,5 +158,32 @@ mod tests {
             read.extend(reader.next().await);
         }
         assert_eq!(read, b"4\n5\n6\n");
+    }
+
+    #[tokio::test]
+    async fn a_tail_of_any_length_is_found_and_read_in_small_parts() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("0.log");
+        let config = NodeAgentConfig::new("n1", [127, 0, 0, 1].into(), "data".into(), "run".into());
+        let host: Arc<dyn NodeHost> = Arc::new(LinuxHost::new(&config, &Env::production()));
+        let line = |n| format!("t stdout P {n:16000}\nt stdout F {n}\n");
+        let mut lines: Vec<String> = (0..40).map(line).collect();
+        lines[0] = "\0".repeat(3 * super::MAX_READ) + "\n";
+        std::fs::write(&path, lines.concat()).expect("a log");
+        let log = host.read_part(&path, 0, 0).await.expect("a log");
+        for tail in [0, 1, 8, 9, 16, 17, 38, usize::MAX] {
+            let mut reader = LogReader::new(Arc::clone(&host), path.clone(), log.file, log.file_bytes);
+            reader.rewind(tail).await;
+            let mut read = Vec::new();
+            while reader.is_before(log.file, log.file_bytes) {
+                let part = reader.next().await;
+                assert!((1..=super::MAX_READ).contains(&part.len()));
+                read.extend(part);
+            }
+            assert!(
+                read == lines[lines.len().saturating_sub(tail)..].concat().as_bytes(),
+                "tail {tail}"
+            );
+        }
     }
 }

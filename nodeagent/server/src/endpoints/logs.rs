@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http::StatusCode;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStatus, PodStatus};
-use nodeagent_core::{LogOptions, LogSelector, ObservedContainer, parse_stream};
+use nodeagent_core::{LogOptions, LogSelector, ObservedContainer};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use tokio::time::sleep;
 /// How often a followed log is checked.
 const POLL: Duration = Duration::from_millis(200);
 /// Pieces that wait for a slow reader.
-const BACKLOG: usize = 8;
+const BACKLOG: usize = 1;
 
 pub(super) async fn answer(
     endpoints: &Arc<Endpoints>,
@@ -70,7 +70,7 @@ pub(super) async fn answer(
         sender,
     };
     // Ends when the client disconnects or the log is complete. The response outlives this call.
-    tokio::spawn(log.send(options, query.flag(&["follow"])));
+    support::panics::spawn("stream", log.send(options, query.flag(&["follow"])));
     response::stream(receiver)
 }
 
@@ -108,7 +108,9 @@ fn options(query: &Query, now: Timestamp) -> Result<LogOptions, String> {
             .map_err(|_| format!("{name}: {text:?} is no such number"))
     }
     let since = match number::<i64>(query, "sinceSeconds")? {
-        Some(seconds) => Some(now - SignedDuration::from_secs(seconds)),
+        Some(..=0) => return Err("sinceSeconds: must be greater than 0".to_owned()),
+        // A time before all others selects the whole log.
+        Some(seconds) => now.checked_sub(SignedDuration::from_secs(seconds)).ok(),
         None => query
             .get("sinceTime")
             .map(|text| {
@@ -144,34 +146,19 @@ struct Log {
 impl Log {
     async fn send(self, options: LogOptions, follow: bool) {
         let host = &self.context.host;
-        let Ok(log) = host.read_part(&self.path, 0, usize::MAX).await else {
+        let Ok(log) = host.read_part(&self.path, 0, 0).await else {
             return;
         };
-        let (text, read, mut selector) = parse_stream(&log.data, &options);
-        let limited = options.limit_bytes.is_some_and(|limit| text.len() >= limit);
-        let reader = LogReader::new(Arc::clone(host), self.path.clone(), log.file, read);
-        drop(log);
-        if !text.is_empty() && self.sender.send(Bytes::from(text)).await.is_err() {
-            return;
-        }
-        if follow && !limited {
-            self.follow(reader, &mut selector).await;
-        }
-    }
-
-    async fn follow(&self, mut reader: LogReader, selector: &mut LogSelector) {
-        loop {
+        let offset = options.tail_lines.map_or(0, |_| log.file_bytes);
+        let mut reader = LogReader::new(Arc::clone(host), self.path.clone(), log.file, offset);
+        reader.rewind(options.tail_lines.unwrap_or(0)).await;
+        let mut selector = LogSelector::new(options);
+        while !self.sender.is_closed() && (follow || reader.is_before(log.file, log.file_bytes)) {
             // First whether it runs, then what it wrote: nothing of its last words is missed.
-            let running = self.is_running();
+            let running = follow && self.is_running();
             let lines = reader.next().await;
             let mut out = Vec::new();
-            let mut more = true;
-            for line in lines.split_inclusive(|b| *b == b'\n') {
-                more = selector.push(&line[..line.len() - 1], &mut out);
-                if !more {
-                    break;
-                }
-            }
+            let more = selector.push_all(&lines, &mut out);
             if !out.is_empty() && self.sender.send(Bytes::from(out)).await.is_err() || !more {
                 return;
             }

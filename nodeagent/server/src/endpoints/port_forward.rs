@@ -15,7 +15,7 @@ use hyper::body::Incoming;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use support::BoxedIo;
+use support::{BoxedIo, panics};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
 
@@ -93,7 +93,9 @@ async fn forward(context: Arc<Context>, network: PodNetwork, io: BoxedIo) {
             (other, stream)
         };
         let (context, network) = (Arc::clone(&context), network.clone());
-        connections.spawn(async move { connect(&context, &network, error, data).await });
+        connections.spawn(panics::contained("stream", async move {
+            connect(&context, &network, error, data).await
+        }));
     }
 }
 

@@ -18,7 +18,7 @@ use hyper::body::Incoming;
 use serde_json::json;
 use std::io;
 use std::sync::Arc;
-use support::BoxedIo;
+use support::{BoxedIo, panics};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -205,10 +205,13 @@ async fn translate(
     let mut outputs = JoinSet::new();
     for (channel, stream) in [(STDOUT, stdout), (STDERR, stderr)] {
         if let Some(stream) = stream {
-            outputs.spawn(output(dialect, channel, stream, sender.clone()));
+            outputs.spawn(panics::contained(
+                "stream",
+                output(dialect, channel, stream, sender.clone()),
+            ));
         }
     }
-    outputs.spawn(status(dialect, error, sender));
+    outputs.spawn(panics::contained("stream", status(dialect, error, sender)));
     let out = async {
         // Ends when every output has: the senders are theirs.
         while let Some(message) = messages.recv().await {

@@ -89,7 +89,7 @@ pub(super) fn metrics(endpoints: &Endpoints) -> Response {
          # TYPE kubelet_running_containers gauge\n\
          kubelet_running_containers{{container_state=\"running\"}} {running}\n"
     );
-    response::text(StatusCode::OK, text)
+    response::text(StatusCode::OK, text + &support::panics::metrics())
 }
 
 /// `/metrics/resource`, which metrics-server reads.

@@ -8,18 +8,22 @@ use hyper::body::Incoming;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use std::io;
-use support::BoxedIo;
+use support::{BoxedIo, panics};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
-use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role};
+use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 
 pub(super) type WebSocket = WebSocketStream<TokioIo<Upgraded>>;
 
 /// Bytes between a tunnel's socket and its protocol.
 const TUNNEL_BUFFER: usize = 64 << 10;
+/// The largest WebSocket message. Some clients send a whole file in one.
+const MAX_MESSAGE_BYTES: usize = 32 << 20;
+/// Bounds the pongs that wait for a client that sends pings and doesn't read.
+const MAX_UNSENT_BYTES: usize = 1 << 20;
 
 /// The protocol to which the client wants to switch.
 pub(super) enum Wanted {
@@ -99,11 +103,14 @@ where
         }
     }
     let upgrade = hyper::upgrade::on(request);
-    tokio::spawn(async move {
+    panics::spawn("stream", async move {
         match upgrade.await {
             Ok(io) => {
                 let io = TokioIo::new(io);
-                serve(WebSocketStream::from_raw_socket(io, Role::Server, None).await).await;
+                let config = WebSocketConfig::default()
+                    .max_message_size(Some(MAX_MESSAGE_BYTES))
+                    .max_write_buffer_size(MAX_UNSENT_BYTES);
+                serve(WebSocketStream::from_raw_socket(io, Role::Server, Some(config)).await).await;
             }
             Err(error) => tracing::debug!(%error, "the client did not upgrade"),
         }
@@ -125,7 +132,7 @@ where
         answer.headers_mut().insert("x-stream-protocol-version", value);
     }
     let upgrade = hyper::upgrade::on(request);
-    tokio::spawn(async move {
+    panics::spawn("stream", async move {
         match upgrade.await {
             Ok(io) => serve(Box::new(TokioIo::new(io))).await,
             Err(error) => tracing::debug!(%error, "the client did not upgrade"),
@@ -145,7 +152,7 @@ pub(super) fn goodbye() -> Message {
 /// The bytes inside a WebSocket's binary messages as a stream of their own.
 pub(super) fn tunnel(socket: WebSocket) -> BoxedIo {
     let (near, far) = tokio::io::duplex(TUNNEL_BUFFER);
-    tokio::spawn(async move {
+    panics::spawn("stream", async move {
         if let Err(error) = pump(socket, far).await {
             tracing::debug!(%error, "tunnel ended");
         }

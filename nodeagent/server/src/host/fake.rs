@@ -41,6 +41,7 @@ impl FakeHost {
                 architecture: "amd64".to_owned(),
                 has_cgroup_v2: true,
                 has_app_armor: false,
+                masked_paths: Vec::new(),
             },
             state: Mutex::new(State::default()),
         }
@@ -156,8 +157,13 @@ impl NodeHost for FakeHost {
 
     async fn read_part(&self, path: &Path, offset: usize, max: usize) -> io::Result<FilePart> {
         let data = self.read_file(path).await?;
+        let file_bytes = data.len();
         let data = data.into_iter().skip(offset).take(max).collect();
-        Ok(FilePart { file: 0, data })
+        Ok(FilePart {
+            file: 0,
+            file_bytes,
+            data,
+        })
     }
 
     async fn rotate_file(&self, _path: &Path, _max_bytes: u64, _keep: usize) -> io::Result<bool> {

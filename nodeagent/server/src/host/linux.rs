@@ -3,9 +3,10 @@
 use super::network::PodNetworkFiles;
 use super::{
     EmptyDirOptions, FilePart, HostFacts, HostLoad, NodeHost, Ownership, PodNetwork, atomic_files, cgroups,
-    empty_dir, mounts, network, nfs, ownership, pod_dialer, pod_routes, rotated, sub_path,
+    empty_dir, mounts, network, nfs, ownership, pod_dialer, pod_routes, rotated, sub_path, tree,
 };
 use crate::NodeAgentConfig;
+use crate::tasks::blocking;
 use async_trait::async_trait;
 use ipnet::{IpNet, Ipv4Net};
 use nodeagent_core::{ClassShares, FileEntry, LinuxResources, NfsShare, PodCgroups, PodRoutes, RouteOrigin};
@@ -14,6 +15,7 @@ use std::fs;
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use support::{BoxedIo, Env};
 
 /// Folders that a kubelet creates at its start (`setupDataDirs` in `pkg/kubelet/kubelet.go`).
@@ -26,6 +28,8 @@ pub struct LinuxHost {
     data_dir: PathBuf,
     network: PodNetworkFiles,
     env: Env,
+    /// Held until a file is replaced, even if the caller is cancelled.
+    replacing: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl LinuxHost {
@@ -40,15 +44,9 @@ impl LinuxHost {
                 leases_dir: config.run_dir.join("cni/leases"),
             },
             env: env.clone(),
+            replacing: Arc::default(),
         }
     }
-}
-
-/// File work off the async threads: trees may be large and disks slow.
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    tokio::task::spawn_blocking(work)
-        .await
-        .map_err(|error| io::Error::other(error.to_string()))?
 }
 
 #[async_trait]
@@ -82,6 +80,7 @@ impl NodeHost for LinuxHost {
             .to_owned(),
             has_cgroup_v2: cgroups::has_v2(),
             has_app_armor: has_app_armor(),
+            masked_paths: thermal_counters(Path::new("/sys/devices/system/cpu")),
         }
     }
 
@@ -150,17 +149,23 @@ impl NodeHost for LinuxHost {
     }
 
     async fn write_file(&self, path: &Path, data: &[u8], mode: u32) -> io::Result<()> {
-        if let Some(parent) = path.parent() {
-            fs::create_dir_all(parent)?;
-        }
-        // Written in place, because a container may have mounted this file.
-        fs::write(path, data)?;
-        fs::set_permissions(path, fs::Permissions::from_mode(mode))
+        let (path, data) = (path.to_owned(), data.to_owned());
+        blocking(move || {
+            if let Some(parent) = path.parent() {
+                fs::create_dir_all(parent)?;
+            }
+            // Written in place, because a container may have mounted this file.
+            fs::write(&path, data)?;
+            fs::set_permissions(path, fs::Permissions::from_mode(mode))
+        })
+        .await
     }
 
     async fn replace_file(&self, path: &Path, data: &[u8]) -> io::Result<()> {
         let (path, data) = (path.to_owned(), data.to_owned());
+        let turn = Arc::clone(&self.replacing).lock_owned().await;
         blocking(move || {
+            let _turn = turn;
             let next = path.with_extension("next");
             if let Some(parent) = path.parent() {
                 fs::create_dir_all(parent)?;
@@ -174,7 +179,10 @@ impl NodeHost for LinuxHost {
                 .open(&next)?;
             file.write_all(&data)?;
             file.sync_all()?;
-            fs::rename(next, path)
+            fs::rename(next, &path)?;
+            // The caller goes on to do what the file records, so the new name must survive a power loss.
+            path.parent()
+                .map_or(Ok(()), |parent| fs::File::open(parent)?.sync_all())
         })
         .await
     }
@@ -194,6 +202,7 @@ impl NodeHost for LinuxHost {
             file.take(max as u64).read_to_end(&mut data)?;
             Ok(FilePart {
                 file: metadata.ino(),
+                file_bytes: usize::try_from(metadata.len()).unwrap_or(usize::MAX),
                 data,
             })
         })
@@ -271,7 +280,10 @@ impl NodeHost for LinuxHost {
     }
 
     async fn is_volume_there(&self, path: &Path, in_memory: bool) -> bool {
-        path.exists() && (!in_memory || mounts::is_mount_point(path).unwrap_or(false))
+        // The volume may be on an NFS server that doesn't respond.
+        let path = path.to_owned();
+        let found = blocking(move || Ok(path.exists() && (!in_memory || mounts::is_mount_point(&path)?)));
+        found.await.unwrap_or(false)
     }
 
     async fn make_volume_folder(&self, path: &Path) -> io::Result<()> {
@@ -293,7 +305,7 @@ impl NodeHost for LinuxHost {
 
     async fn directory_size(&self, path: &Path) -> i64 {
         let path = path.to_owned();
-        blocking(move || Ok(size_below(&path))).await.unwrap_or(0)
+        blocking(move || Ok(tree::size(&path))).await.unwrap_or(0)
     }
 
     async fn list_directory(&self, path: &Path) -> io::Result<Vec<String>> {
@@ -430,17 +442,28 @@ fn cpu_nanoseconds() -> u64 {
         * TICK
 }
 
-/// The disk usage of the files. Files that disappear in the meantime don't count.
-fn size_below(folder: &Path) -> i64 {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-    let sizes = entries.map(|entry| match entry.metadata() {
-        Ok(found) if found.is_dir() => size_below(&entry.path()),
-        Ok(found) => bytes(found.blocks(), 512),
-        Err(_) => 0,
-    });
-    sizes.fold(0, i64::saturating_add)
+/// The CPUs' counters of thermal events, which reveal what other processes compute.
+fn thermal_counters(cpus: &Path) -> Vec<String> {
+    let entries = fs::read_dir(cpus).into_iter().flatten().flatten();
+    let paths = entries.map(|cpu| cpu.path().join("thermal_throttle"));
+    paths
+        .filter(|path| path.exists())
+        .map(|path| path.to_string_lossy().into_owned())
+        .collect()
 }
 
 fn bytes(blocks: u64, size: u64) -> i64 {
     i64::try_from(blocks.saturating_mul(size)).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn thermal_counters_are_found_for_the_cpus_that_have_them() {
+        let cpus = tempfile::tempdir().expect("a directory");
+        let counters = cpus.path().join("cpu1/thermal_throttle");
+        std::fs::create_dir_all(&counters).expect("a directory");
+        std::fs::create_dir(cpus.path().join("cpu0")).expect("a directory");
+        assert_eq!(super::thermal_counters(cpus.path()), [counters.to_string_lossy()]);
+    }
 }

@@ -65,7 +65,7 @@ pub(super) fn remove_tree(path: &Path) -> io::Result<()> {
         return Err(io::Error::new(io::ErrorKind::ResourceBusy, text));
     }
     let removed = if fs::symlink_metadata(path)?.is_dir() {
-        fs::remove_dir_all(path)
+        super::tree::remove(path)
     } else {
         fs::remove_file(path)
     };
@@ -77,10 +77,16 @@ pub(super) fn remove_tree(path: &Path) -> io::Result<()> {
 
 /// Mount points at and below `path`.
 fn mount_points(path: &Path) -> io::Result<Vec<PathBuf>> {
-    let table = fs::read_to_string("/proc/self/mountinfo")?;
+    let table = fs::read("/proc/self/mountinfo")?;
+    Ok(points_in(&table, path))
+}
+
+/// A pod chooses the names behind its sub-paths, so the table need not be UTF-8.
+fn points_in(table: &[u8], path: &Path) -> Vec<PathBuf> {
+    let table = String::from_utf8_lossy(table);
     let points = table.lines().filter_map(|line| line.split(' ').nth(4));
     let points = points.map(|point| PathBuf::from(unescape(point)));
-    Ok(points.filter(|point| point.starts_with(path)).collect())
+    points.filter(|point| point.starts_with(path)).collect()
 }
 
 /// mountinfo writes blanks and backslashes as `\ooo`.
@@ -112,5 +118,11 @@ mod tests {
         remove_tree(&machine).expect("cleaned up");
         assert_eq!((twice, left), (2, 0));
         removed.expect("taken down");
+    }
+
+    #[test]
+    fn a_name_that_is_not_utf_8_does_not_hide_the_mounts() {
+        let path = std::path::Path::new("/pods/a");
+        assert_eq!(super::points_in(b"2 1 0:1 /\xff /pods/a rw\n", path), [path]);
     }
 }

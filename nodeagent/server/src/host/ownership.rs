@@ -1,9 +1,11 @@
 //! `fsGroup`: changes the group of a volume's files, as kubelet `pkg/volume/volume_linux.go` does.
 
-use super::Ownership;
-use std::fs;
+use super::{Ownership, tree};
+use rustix::fs::{AtFlags, CWD, Gid, Mode, OFlags, chownat, openat};
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown};
+use std::os::fd::{AsFd, AsRawFd as _};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 
 /// Read and write for the group.
@@ -12,7 +14,10 @@ const FILE_BITS: u32 = 0o660;
 const FOLDER_BITS: u32 = 0o2770;
 
 pub(super) fn give(path: &Path, ownership: Ownership) -> io::Result<()> {
-    let group = u32::try_from(ownership.group).map_err(io::Error::other)?;
+    let group = u32::try_from(ownership.group)
+        .ok()
+        .filter(|group| *group != u32::MAX);
+    let group = group.ok_or_else(|| io::Error::other("fsGroup is not a valid group id"))?;
     let root = fs::symlink_metadata(path)?;
     let fits = root.gid() == group && root.mode() & FOLDER_BITS == FOLDER_BITS;
     if ownership.only_if_root_differs && fits {
@@ -20,30 +25,21 @@ pub(super) fn give(path: &Path, ownership: Ownership) -> io::Result<()> {
     }
     // The root comes last, because it shows that everything below is complete.
     if root.is_dir() {
-        give_entries(path, group)?;
+        tree::walk(path, |directory, name| give_one(&pin(directory, name)?, group))?;
     }
-    give_one(path, group, &root)
+    give_one(&pin(CWD, path)?, group)
 }
 
-fn give_entries(folder: &Path, group: u32) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
-        let path = entry?.path();
-        let found = match fs::symlink_metadata(&path) {
-            // The pod may be at work here already.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            found => found?,
-        };
-        if found.is_dir() {
-            give_entries(&path, group)?;
-        }
-        give_one(&path, group, &found)?;
-    }
-    Ok(())
+/// Holds on to a file, because another pod on the same volume can put a link in its place at any time.
+fn pin(directory: impl AsFd, name: impl rustix::path::Arg) -> io::Result<File> {
+    let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    Ok(openat(directory, name, flags, Mode::empty())?.into())
 }
 
-fn give_one(path: &Path, group: u32, found: &fs::Metadata) -> io::Result<()> {
+fn give_one(file: &File, group: u32) -> io::Result<()> {
+    let found = file.metadata()?;
     if found.gid() != group {
-        lchown(path, None, Some(group))?;
+        chownat(file, c"", None, Some(Gid::from_raw(group)), AtFlags::EMPTY_PATH)?;
     }
     if found.is_symlink() {
         return Ok(());
@@ -51,6 +47,8 @@ fn give_one(path: &Path, group: u32, found: &fs::Metadata) -> io::Result<()> {
     let bits = if found.is_dir() { FOLDER_BITS } else { FILE_BITS };
     let mode = found.mode() & 0o7777 | bits;
     if mode != found.mode() & 0o7777 || found.gid() != group {
+        // `fchmod` refuses descriptors that were opened with `O_PATH`.
+        let path = format!("/proc/self/fd/{}", file.as_raw_fd());
         fs::set_permissions(path, fs::Permissions::from_mode(mode))?;
     }
     Ok(())
@@ -58,7 +56,7 @@ fn give_one(path: &Path, group: u32, found: &fs::Metadata) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Ownership, give};
+    use super::{CWD, Ownership, give, give_one, pin};
     use std::fs;
     use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 
@@ -82,5 +80,22 @@ mod tests {
         assert_eq!(mode("a") & 0o2770, 0o2770);
         assert_eq!(mode("a/file") & 0o660, 0o660);
         assert_eq!(fs::metadata(&outside).expect("metadata").mode() & 0o777, 0o600);
+    }
+
+    #[test]
+    fn a_link_that_replaces_a_file_before_its_mode_is_changed_is_not_followed() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = |name: &str| directory.path().join(name);
+        let metadata = |name: &str| fs::metadata(path(name)).expect("metadata");
+        for name in ["file", "outside"] {
+            fs::write(path(name), "x").expect("a file");
+            fs::set_permissions(path(name), fs::Permissions::from_mode(0o600)).expect("a mode");
+        }
+        let file = pin(CWD, path("file")).expect("opened");
+        fs::rename(path("file"), path("moved")).expect("moved");
+        std::os::unix::fs::symlink(path("outside"), path("file")).expect("a link");
+        give_one(&file, metadata("moved").gid()).expect("given");
+        assert_eq!(metadata("moved").mode() & 0o777, 0o660);
+        assert_eq!(metadata("outside").mode() & 0o777, 0o600);
     }
 }

@@ -7,7 +7,7 @@ use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::os::fd::AsFd as _;
 use std::time::Duration;
-use support::BoxedIo;
+use support::{BoxedIo, panics};
 use tokio::sync::oneshot;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -21,7 +21,7 @@ pub(super) async fn dial(network: &PodNetwork, port: u16) -> io::Result<BoxedIo>
         .name("pod-dial".to_owned())
         .spawn(move || {
             // The receiver is gone when the caller was cancelled.
-            let _ = answer.send(enter_and_connect(&network, port));
+            let _ = panics::contain("stream", || answer.send(enter_and_connect(&network, port)));
         })?;
     let stream = result
         .await

@@ -61,6 +61,9 @@ struct House {
 impl House {
     async fn clean_images(&mut self) {
         let context = &self.context;
+        if let Err(error) = context.image_records.tidy(context).await {
+            tracing::warn!(%error, "failed to update the records of private images");
+        }
         let Ok(images) = context.runtime.list_images().await else {
             return;
         };
@@ -199,7 +202,8 @@ impl House {
             let bytes = i64::try_from(written).unwrap_or(i64::MAX).saturating_add(logs);
             used.containers.insert(name.to_owned(), bytes);
         }
-        used.total = used.volumes.values().chain(used.containers.values()).sum();
+        let sizes = used.volumes.values().chain(used.containers.values());
+        used.total = sizes.copied().fold(0, i64::saturating_add);
         used
     }
 }

@@ -17,7 +17,7 @@ const RETRY: Duration = Duration::from_secs(2);
 pub(crate) const RECHECK: Duration = Duration::from_secs(30);
 
 /// Follows the nodes until dropped.
-pub(crate) async fn follow_nodes(context: Arc<Context>, nodes: Informer<Node>) {
+pub(crate) async fn follow_nodes(context: Arc<Context>, nodes: Arc<Informer<Node>>) {
     if context.config.network_plugin.is_some() {
         // The plugin configures the runtime and sets routes. Others use the informer, which lives as long as this.
         return std::future::pending().await;

@@ -3,6 +3,7 @@
 use crate::context::Context;
 use crate::runtime::RuntimeError;
 use nodeagent_core::{HandlerTarget, ProbeOutcome};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use std::time::Duration;
 use support::BoxedIo;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -14,6 +15,8 @@ const MAX_OUTPUT: usize = 1024;
 const MAX_HEAD: usize = 10 << 10;
 /// Go's limit.
 const MAX_REDIRECTS: usize = 10;
+/// Characters that would end the path in a request line.
+const NOT_IN_PATH: &AsciiSet = &CONTROLS.add(b' ');
 
 /// One probe.
 pub(super) async fn probe(
@@ -26,6 +29,7 @@ pub(super) async fn probe(
     match target {
         HandlerTarget::Exec(command) => exec_probe(context, id, command, limit).await,
         HandlerTarget::Sleep(_) => ProbeOutcome::Success,
+        HandlerTarget::TooLarge(error) => ProbeOutcome::Unknown(error.to_string()),
         HandlerTarget::NoPort(port) => ProbeOutcome::Unknown(format!("the container has no port \"{port}\"")),
         _ => {
             let asked = timeout(limit, ask(context, pod_ips, target)).await;
@@ -122,7 +126,10 @@ async fn ask(
             crate::grpc_health::check(stream, service).await?;
             Ok(None)
         }
-        HandlerTarget::Exec(_) | HandlerTarget::Sleep(_) | HandlerTarget::NoPort(_) => Ok(None),
+        HandlerTarget::Exec(_)
+        | HandlerTarget::Sleep(_)
+        | HandlerTarget::NoPort(_)
+        | HandlerTarget::TooLarge(_) => Ok(None),
     }
 }
 
@@ -256,7 +263,17 @@ async fn exchange(
     place: &Place,
     headers: &[(String, String)],
 ) -> std::io::Result<Answer> {
-    let mut text = format!("GET {} HTTP/1.1\r\nConnection: close\r\n", place.path);
+    // The request comes from the node, so a pod must not be able to add lines of its own.
+    if let Some((name, _)) = headers
+        .iter()
+        .find(|(_, value)| http::HeaderValue::from_str(value).is_err())
+    {
+        return Err(std::io::Error::other(format!(
+            "invalid header field value for {name:?}"
+        )));
+    }
+    let path = utf8_percent_encode(&place.path, NOT_IN_PATH);
+    let mut text = format!("GET {path} HTTP/1.1\r\nConnection: close\r\n");
     let given = |name: &str| headers.iter().any(|(n, _)| n.eq_ignore_ascii_case(name));
     if !given("host") {
         text.push_str(&format!("Host: {}:{}\r\n", place.host, place.port));
@@ -329,5 +346,33 @@ mod tests {
         let answer = parse_head("HTTP/1.1 302 Found\r\nlocation: /x\r\n\r\n").expect("an answer");
         assert_eq!((answer.status, answer.location.as_deref()), (302, Some("/x")));
         assert!(parse_head("SSH-2.0\r\n").is_none());
+    }
+
+    #[tokio::test]
+    async fn line_breaks_in_a_path_or_header_do_not_reach_the_server() {
+        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+        let sent = async |path: &str, value: &str| {
+            let (near, mut far) = tokio::io::duplex(4096);
+            far.write_all(b"HTTP/1.1 200 OK\r\n\r\n")
+                .await
+                .expect("a response");
+            let place = Place {
+                https: false,
+                host: "pod".to_owned(),
+                port: 80,
+                path: path.to_owned(),
+            };
+            let result = super::exchange(Box::new(near), &place, &[("X".to_owned(), value.to_owned())]).await;
+            let mut request = String::new();
+            far.read_to_string(&mut request).await.expect("a request");
+            assert_eq!(result.is_err(), request.is_empty());
+            request
+        };
+        assert!(
+            sent("/a b\r\n?c=%20", "1")
+                .await
+                .starts_with("GET /a%20b%0D%0A?c=%20 HTTP/1.1\r\n")
+        );
+        assert_eq!(sent("/", "1\r\nY: 2").await, "");
     }
 }

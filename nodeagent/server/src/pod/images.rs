@@ -3,13 +3,15 @@
 use super::steps::Failure;
 use crate::containerd::Preload;
 use crate::context::Context;
+use crate::image_records::PullCredentials;
 use crate::runtime::{ImageInfo, RegistryAuth, RuntimeError};
 use base64::Engine as _;
 use k8s_openapi::api::core::v1::Secret;
 use kubeclient::EventKind;
-use nodeagent_core::{PodModel, references};
+use nodeagent_core::{CredentialId, PodModel, references};
 use serde::Deserialize;
-use std::collections::BTreeMap;
+use sha2::{Digest as _, Sha256};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -17,6 +19,8 @@ use tokio_util::sync::CancellationToken;
 
 const BACKOFF_INITIAL: Duration = Duration::from_secs(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(300);
+/// Credentials of one pod for one registry. Further ones aren't tried.
+const MAX_CREDENTIALS: usize = 32;
 
 /// An image that a pod needs.
 #[derive(Clone, Copy)]
@@ -32,6 +36,8 @@ pub(super) struct Wanted<'a> {
 pub(super) struct Pulls {
     /// For each image, the number of consecutive failures and the end of the back-off.
     failed: Mutex<BTreeMap<String, (u32, Instant)>>,
+    /// The ids of images that the pod was allowed to use. Its containers can restart while Secrets can't be read.
+    allowed: Mutex<BTreeSet<String>>,
     /// The pod is on its way out: nothing is waited for any more.
     pub ending: CancellationToken,
 }
@@ -46,7 +52,9 @@ pub(super) async fn ensure(
     tokio::select! {
         biased;
         () = pulls.ending.cancelled() => Err(Failure::ending()),
-        image = fetch(context, model, wanted, pulls) => image,
+        image = fetch(context, model, wanted, pulls) => image.inspect(|image| {
+            pulls.allowed().insert(image.id.clone());
+        }),
     }
 }
 
@@ -62,22 +70,32 @@ async fn fetch(
         None if is_latest(image) => "Always",
         None => "IfNotPresent",
     };
-    let look = async || {
-        context.runtime.image(image).await.map_err(|error| {
-            let text = format!("Failed to inspect image \"{image}\": {error}");
-            Failure::new("ImageInspectError", text, 5)
-        })
+    let inspect_error = |error: RuntimeError| {
+        let text = format!("Failed to inspect image \"{image}\": {error}");
+        Failure::new("ImageInspectError", text, 5)
     };
+    let look = async || context.runtime.image(image).await.map_err(inspect_error);
     let mut present = look().await?;
     if present.is_none() && *context.images.borrow() != Preload::Complete {
         // The image may be in an archive that hasn't been imported yet.
         context.preloaded(Preload::Complete).await;
         present = look().await?;
     }
+    if let Some(found) = &present
+        && policy != "Always"
+        && !may_use(context, model, image, found, pulls)
+            .await
+            .map_err(inspect_error)?
+    {
+        // The pod doesn't learn that the image is here.
+        present = None;
+    }
     match (policy, present) {
         ("Always", _) | ("IfNotPresent", None) => {}
         (_, Some(present)) => {
-            let text = format!("Container image \"{image}\" already present on machine");
+            let text = format!(
+                "Container image \"{image}\" already present on machine and can be accessed by the pod"
+            );
             context.event(model, container, EventKind::Normal, "Pulled", text);
             return Ok(present);
         }
@@ -111,7 +129,28 @@ async fn fetch(
     }
 }
 
+/// Whether the pod may use an image that is present without asking its registry.
+async fn may_use(
+    context: &Context,
+    model: &PodModel,
+    reference: &str,
+    image: &ImageInfo,
+    pulls: &Pulls,
+) -> Result<bool, RuntimeError> {
+    let was_allowed = pulls.allowed().contains(&image.id);
+    if was_allowed || context.image_records.allows(context, image, &[]).await? {
+        return Ok(true);
+    }
+    let own = credentials(context, model, reference).await;
+    let own: Vec<CredentialId> = own.into_iter().map(|found| found.id).collect();
+    context.image_records.allows(context, image, &own).await
+}
+
 impl Pulls {
+    fn allowed(&self) -> std::sync::MutexGuard<'_, BTreeSet<String>> {
+        self.allowed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn locked(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, (u32, Instant)>> {
         self.failed.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -139,30 +178,7 @@ async fn pull(context: &Context, model: &PodModel, wanted: Wanted<'_>) -> Result
     let text = format!("Pulling image \"{image}\"");
     context.event(model, container, EventKind::Normal, "Pulling", text);
     let started = Instant::now();
-    let mut result = Err(RuntimeError::Failed("no credentials to try".to_owned()));
-    // First with matching credentials, then without.
-    let mut tries: Vec<Option<RegistryAuth>> = credentials(context, model, image)
-        .await
-        .into_iter()
-        .map(Some)
-        .collect();
-    tries.push(None);
-    for auth in tries {
-        result = context.runtime.pull_image(image, auth).await;
-        if result.is_ok() {
-            break;
-        }
-    }
-    let id = result?;
-    let found = context.runtime.image(&id).await?;
-    let info = match found {
-        Some(info) => info,
-        None => context
-            .runtime
-            .image(image)
-            .await?
-            .ok_or_else(|| RuntimeError::NotFound(format!("{image} vanished after its pull")))?,
-    };
+    let info = pull_with_any_credentials(context, model, image).await?;
     let text = format!(
         "Successfully pulled image \"{image}\" in {:.3}s ({:.3}s including waiting). Image size: {} bytes.",
         started.elapsed().as_secs_f64(),
@@ -171,6 +187,23 @@ async fn pull(context: &Context, model: &PodModel, wanted: Wanted<'_>) -> Result
     );
     context.event(model, container, EventKind::Normal, "Pulled", text);
     Ok(info)
+}
+
+/// Tries the pod's credentials, then none. The first error is reported.
+async fn pull_with_any_credentials(
+    context: &Context,
+    model: &PodModel,
+    image: &str,
+) -> Result<ImageInfo, RuntimeError> {
+    let mut first_error = None;
+    for credentials in credentials(context, model, image).await {
+        match context.image_records.pull(context, image, credentials).await {
+            Ok(info) => return Ok(info),
+            Err(error) => first_error = first_error.or(Some(error)),
+        }
+    }
+    let pulled = context.image_records.pull_anonymously(context, image).await;
+    pulled.map_err(|error| first_error.unwrap_or(error))
 }
 
 /// No tag, or the tag `latest`, and no digest.
@@ -200,9 +233,13 @@ struct DockerAuth {
     identity_token: String,
 }
 
-async fn credentials(context: &Context, model: &PodModel, image: &str) -> Vec<RegistryAuth> {
+async fn credentials(context: &Context, model: &PodModel, image: &str) -> Vec<PullCredentials> {
     let mut found = Vec::new();
+    let mut seen = BTreeSet::new();
     for name in references(model).pull_secrets {
+        if !seen.insert(name.clone()) {
+            continue;
+        }
         match context.objects.secret(&model.namespace, &name).await {
             Ok(Some(secret)) => found.extend(from_secret(&secret, image)),
             Ok(None) => {
@@ -212,11 +249,12 @@ async fn credentials(context: &Context, model: &PodModel, image: &str) -> Vec<Re
             }
             Err(error) => tracing::warn!(%error, secret = %name, "pull secret cannot be read"),
         }
+        found.truncate(MAX_CREDENTIALS);
     }
     found
 }
 
-fn from_secret(secret: &Secret, image: &str) -> Vec<RegistryAuth> {
+fn from_secret(secret: &Secret, image: &str) -> Vec<PullCredentials> {
     let data = secret.data.as_ref();
     let auths = if let Some(bytes) = data.and_then(|d| d.get(".dockerconfigjson")) {
         serde_json::from_slice::<DockerConfig>(&bytes.0)
@@ -232,7 +270,22 @@ fn from_secret(secret: &Secret, image: &str) -> Vec<RegistryAuth> {
         .flatten()
         .filter(|(server, _)| server_host(server) == host)
         .map(|(_, auth)| decode(auth))
+        .map(|auth| PullCredentials {
+            id: CredentialId {
+                secret_uid: secret.metadata.uid.clone(),
+                hash: hash(host, &auth),
+            },
+            auth,
+        })
         .collect()
+}
+
+fn hash(registry: &str, auth: &RegistryAuth) -> String {
+    let mut hash = Sha256::new();
+    for part in [registry, &auth.username, &auth.password, &auth.identity_token] {
+        hash.update(Sha256::digest(part));
+    }
+    hex::encode(hash.finalize())
 }
 
 fn decode(auth: DockerAuth) -> RegistryAuth {

@@ -11,10 +11,11 @@ use k8s_openapi::api::core::v1::{Pod, PodSpec, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kubeclient::{Change, EventKind, Informer, Store};
 use nodeagent_core::{
-    ClassShares, PodModel, ResizePending, asks_the_same, class_shares, rejection, resize_pending,
+    ClassShares, PodModel, ResizePending, asks_the_same, class_shares, foreign_os, rejection, resize_pending,
 };
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
+use support::panics;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
@@ -23,6 +24,8 @@ use tokio_util::sync::CancellationToken;
 /// Commands that wait for one worker. A worker is slow only while the runtime is; then its manager waits
 /// too, and takes the latest state after.
 const COMMAND_BACKLOG: usize = 64;
+/// The name under which panics in calculations about one pod are counted.
+const ADMISSION: &str = "pod admission";
 
 struct Handle {
     /// The pod with the resources for which the node has room. They may be less than its current requests.
@@ -81,11 +84,16 @@ impl PodManager {
     /// these, and the pods of the node's own manifests at any time. Until cancelled; pods keep running after.
     pub async fn run(
         self: Arc<Self>,
-        pods: Informer<Pod>,
+        pods: Arc<Informer<Pod>>,
         statics: Store<Pod>,
-        services: Informer<Service>,
+        services: Arc<Informer<Service>>,
         cancel: CancellationToken,
     ) {
+        // The workers of a run that panicked have ended with it.
+        self.workers
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clear();
         let mut knows_services = false;
         let mut tasks: JoinSet<String> = JoinSet::new();
         let mut changes = pods.subscribe();
@@ -141,7 +149,13 @@ impl PodManager {
 
     async fn update(&self, pod: Arc<Pod>, tasks: &mut JoinSet<String>) {
         let uid = pod.metadata.uid.clone().unwrap_or_default();
-        let resize_pending = self.allocate(&uid, &pod);
+        let resize_pending =
+            panics::contain(ADMISSION, || self.allocate(&uid, &pod)).unwrap_or_else(|panic| {
+                Some(ResizePending {
+                    infeasible: true,
+                    message: panic.to_string(),
+                })
+            });
         let command = Command::Pod {
             pod: Arc::clone(&pod),
             resize_pending,
@@ -149,19 +163,23 @@ impl PodManager {
         if self.send(&uid, command).await {
             return;
         }
-        let refusal = self.refusal(&pod);
-        self.spawn(uid.clone(), Arc::clone(&pod), false, tasks);
-        if let Some((reason, message)) = refusal {
-            let model = PodModel::new(pod);
-            let kind = EventKind::Warning;
-            self.context.event(&model, None, kind, &reason, message.clone());
-            let command = Command::Evict {
+        let refusal = panics::contain(ADMISSION, || self.refusal(&pod)).unwrap_or_else(|panic| {
+            Some((
+                "UnexpectedAdmissionError".to_owned(),
+                format!("Pod was rejected: {panic}"),
+            ))
+        });
+        let eviction = refusal.map(|(reason, message)| {
+            let model = PodModel::new(Arc::clone(&pod));
+            self.context
+                .event(&model, None, EventKind::Warning, &reason, message.clone());
+            Command::Evict {
                 reason,
                 message,
                 is_disruption: false,
-            };
-            self.send(&uid, command).await;
-        }
+            }
+        });
+        self.spawn(uid, pod, eviction, tasks);
     }
 
     /// Reserves room for the current requests of a pod. Returns the reason if there is none.
@@ -201,7 +219,9 @@ impl PodManager {
     /// Sets the CPU shares of the classes of pods if they have changed.
     async fn share_cpu(&self, given: &mut Option<ClassShares>) {
         let active = self.active();
-        let wanted = class_shares(active.iter().map(AsRef::as_ref));
+        let Ok(wanted) = panics::contain(ADMISSION, || class_shares(active.iter().map(AsRef::as_ref))) else {
+            return;
+        };
         if *given == Some(wanted) {
             return;
         }
@@ -224,10 +244,13 @@ impl PodManager {
         active.map(|handle| Arc::clone(&handle.pod)).collect()
     }
 
-    /// Why a pod that has not run yet may not run here.
+    /// Why a pod may not run here.
     fn refusal(&self, pod: &Pod) -> Option<(String, String)> {
-        if phase(pod).is_some_and(|p| p != "Pending") || pod.metadata.deletion_timestamp.is_some() {
-            return None;
+        match phase(pod).as_deref() {
+            Some("Succeeded" | "Failed") => return None,
+            None | Some("Pending") if pod.metadata.deletion_timestamp.is_none() => {}
+            // A pod that runs keeps its place, unless it has escaped Pod Security.
+            _ => return foreign_os(pod),
         }
         let others = self.active();
         let (allocatable, facts) = (self.context.allocatable(), &self.context.host_facts);
@@ -235,16 +258,19 @@ impl PodManager {
         rejection(pod, others, &allocatable, facts.has_app_armor)
     }
 
-    fn spawn(&self, uid: String, pod: Arc<Pod>, removed: bool, tasks: &mut JoinSet<String>) {
+    /// The worker obeys `first` before it plans anything.
+    fn spawn(&self, uid: String, pod: Arc<Pod>, first: Option<Command>, tasks: &mut JoinSet<String>) {
         let (commands, receiver) = mpsc::channel(COMMAND_BACKLOG);
         let (view, views) = watch::channel(None);
-        let worker = Worker::new(
+        let mut worker = Worker::new(
             Arc::clone(&self.context),
             Arc::clone(&pod),
-            removed,
             commands.clone(),
             view,
         );
+        if let Some(command) = first {
+            worker.obey(command);
+        }
         let handle = Handle {
             pod,
             resize_pending: false,
@@ -256,7 +282,7 @@ impl PodManager {
             .unwrap_or_else(PoisonError::into_inner)
             .insert(uid.clone(), handle);
         tasks.spawn(async move {
-            worker.run(receiver).await;
+            let _logged = panics::contained("pod worker", worker.run(receiver)).await;
             uid
         });
     }
@@ -301,7 +327,12 @@ impl PodManager {
             }
             if !self.send(uid, Command::Look).await && complete {
                 tracing::info!(pod = %summary.name, namespace = %summary.namespace, %uid, "removing a pod that no longer exists");
-                self.spawn(uid.clone(), Arc::new(orphan(uid, summary)), true, tasks);
+                self.spawn(
+                    uid.clone(),
+                    Arc::new(orphan(uid, summary)),
+                    Some(Command::Gone),
+                    tasks,
+                );
             }
         }
         for uid in overview.keys().filter(|uid| !present.contains_key(*uid)) {
@@ -327,7 +358,7 @@ impl PodManager {
         for uid in context.device_claims.pods(context).await {
             if !is_known(&uid) {
                 let pod = orphan(&uid, &PodSummary::default());
-                self.spawn(uid, Arc::new(pod), true, tasks);
+                self.spawn(uid, Arc::new(pod), Some(Command::Gone), tasks);
             }
         }
     }

@@ -11,6 +11,7 @@ use nodeagent_core::{
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use support::panics;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tokio_util::task::AbortOnDropHandle;
@@ -107,28 +108,30 @@ impl Probers {
                 settings,
                 pod_ips: sources::pod_ips(&self.context, model, observed),
             };
-            let task = AbortOnDropHandle::new(tokio::spawn(probe.run()));
+            let run = async move { panics::supervise("probe", || probe.run()).await };
+            let task = AbortOnDropHandle::new(tokio::spawn(run));
             self.tasks.insert(key, task);
         }
     }
 }
 
 impl Probe {
-    async fn run(self) {
+    async fn run(&self) {
         let mut tracker = ProbeTracker::default();
         let mut told = None;
         let mut ticks = interval_at(Instant::now() + self.delay, self.settings.period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            let outcome = handlers::probe(
+            let probe = handlers::probe(
                 &self.context,
                 &self.id,
                 &self.pod_ips,
                 &self.target,
                 self.settings.timeout,
-            )
-            .await;
+            );
+            let outcome = panics::contained("probe", probe).await;
+            let outcome = outcome.unwrap_or_else(|panic| ProbeOutcome::Unknown(panic.to_string()));
             let counts = &self.context.probes;
             counts.count(&self.model.uid, &self.container, self.kind, &outcome);
             self.tell_people(&outcome);

@@ -5,8 +5,8 @@ use crate::host::PodNetwork;
 use crate::runtime;
 use k8s_openapi::api::core::v1::Volume;
 use nodeagent_core::{
-    EnvironmentSources, PodContainer, PodModel, PodObservation, environment_files, references,
-    service_environment, volume_references,
+    Budget, EnvironmentSources, PodContainer, PodModel, PodObservation, TooLarge, environment_files,
+    references, service_environment, volume_references,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -14,13 +14,27 @@ use std::path::Path;
 
 /// An environment that is larger doesn't fit into a process.
 const MAX_ENV_FILE: usize = 2 << 20;
+/// The limit for all env files of a container.
+const MAX_ENV_FILES: usize = 8 << 20;
+/// The limit for the ConfigMaps and Secrets behind one volume, or behind the variables of a pod.
+const MAX_OBJECT_BYTES: usize = 32 << 20;
+/// About what a key takes in memory besides its name and value.
+const KEY_BYTES: usize = 64;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SourceError {
+    #[error(transparent)]
+    Api(#[from] kube::Error),
+    #[error(transparent)]
+    TooLarge(#[from] TooLarge),
+}
 
 /// The objects that a container's environment refers to.
 pub(super) async fn of_environment(
     context: &Context,
     model: &PodModel,
     pod_ips: &[String],
-) -> kube::Result<EnvironmentSources> {
+) -> Result<EnvironmentSources, SourceError> {
     let named = references(model);
     let (maps, secrets) = (named.environment_config_maps, named.environment_secrets);
     let mut sources = fetch(context, model, pod_ips, maps, secrets).await?;
@@ -41,6 +55,7 @@ pub(super) async fn add_files(
     volumes: &BTreeMap<String, String>,
     sources: &mut EnvironmentSources,
 ) -> Result<(), String> {
+    let mut budget = Budget::new("the env files", MAX_ENV_FILES);
     for (volume, path) in environment_files(container) {
         let Some(folder) = volumes.get(&volume) else {
             return Err(format!(
@@ -53,6 +68,7 @@ pub(super) async fn add_files(
         match read.await {
             Ok(data) => {
                 let text = String::from_utf8_lossy(&data).into_owned();
+                budget.spend(text.len()).map_err(|error| error.to_string())?;
                 sources.files.insert((volume, path), text);
             }
             Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -72,7 +88,7 @@ pub(super) async fn of_volume(
     model: &PodModel,
     pod_ips: &[String],
     volume: &Volume,
-) -> kube::Result<EnvironmentSources> {
+) -> Result<EnvironmentSources, SourceError> {
     let named = volume_references(volume);
     fetch(context, model, pod_ips, named.config_maps, named.secrets).await
 }
@@ -83,24 +99,37 @@ async fn fetch(
     pod_ips: &[String],
     config_maps: BTreeSet<String>,
     secrets: BTreeSet<String>,
-) -> kube::Result<EnvironmentSources> {
+) -> Result<EnvironmentSources, SourceError> {
     let mut sources = EnvironmentSources {
         pod_ips: pod_ips.to_vec(),
         host_ips: context.host_ips(),
         allocatable: context.allocatable(),
         ..EnvironmentSources::default()
     };
+    let mut budget = Budget::new("the ConfigMaps and Secrets", MAX_OBJECT_BYTES);
     for name in config_maps {
         if let Some(map) = context.objects.config_map(&model.namespace, &name).await? {
+            budget.spend(size(map.metadata.annotations.as_ref(), String::len))?;
+            budget.spend(size(map.data.as_ref(), String::len))?;
+            budget.spend(size(map.binary_data.as_ref(), |value| value.0.len()))?;
             sources.config_maps.insert(name, map.as_ref().clone());
         }
     }
     for name in secrets {
         if let Some(secret) = context.objects.secret(&model.namespace, &name).await? {
+            budget.spend(size(secret.metadata.annotations.as_ref(), String::len))?;
+            budget.spend(size(secret.data.as_ref(), |value| value.0.len()))?;
             sources.secrets.insert(name, secret.as_ref().clone());
         }
     }
     Ok(sources)
+}
+
+fn size<V>(data: Option<&BTreeMap<String, V>>, bytes: impl Fn(&V) -> usize) -> usize {
+    let entries = data.into_iter().flatten();
+    entries
+        .map(|(key, value)| KEY_BYTES + key.len() + bytes(value))
+        .sum()
 }
 
 /// Addresses of the pod as its own containers know them.

@@ -12,16 +12,17 @@ use crate::runtime::RuntimeError;
 use k8s_openapi::api::core::v1::VolumeMount;
 use kubeclient::EventKind;
 use nodeagent_core::{
-    ContainerConfig, PodContainer, PodModel, PodObservation, VolumePaths, container_config, environment,
-    expand, handler_target, hosts_file,
+    Budget, ContainerConfig, PodContainer, PodModel, PodObservation, VolumePaths, container_config,
+    environment, expand, handler_target, has_se_linux_options, hosts_file,
 };
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
 /// Upstream has no limit for postStart hooks; an hour is longer than any useful one.
 const POST_START_LIMIT: Duration = Duration::from_secs(3600);
+/// Linux's limit for a path.
+const MAX_PATH_BYTES: usize = 4096;
 
 pub(super) struct Target {
     pub name: String,
@@ -73,7 +74,14 @@ pub(super) async fn start(
     shared.succeeded(&target.name);
     let text = "Container started".to_owned();
     context.event(model, Some(&target.name), EventKind::Normal, "Started", text);
-    post_start(context, model, observed, container, &id).await
+    // A hook that sleeps must not delay the pod's end.
+    let hook = post_start(context, model, observed, container, &id);
+    shared
+        .pulls
+        .ending
+        .run_until_cancelled(hook)
+        .await
+        .unwrap_or(Ok(()))
 }
 
 async fn create(
@@ -85,7 +93,13 @@ async fn create(
     container: &PodContainer,
     image: &crate::runtime::ImageInfo,
 ) -> Result<String, Failure> {
+    let _turn = shared.creating.lock().await;
     let name = container.name();
+    if has_se_linux_options(model, container) {
+        // Upstream runs such pods on nodes without SELinux, and common charts rely on that.
+        let text = "seLinuxOptions are ignored: this node does not apply SELinux labels".to_owned();
+        context.event(model, Some(name), EventKind::Warning, "SELinuxNotEnforced", text);
+    }
     let config_error = |text: String| {
         context.event(
             model,
@@ -126,6 +140,7 @@ async fn create(
         .map_err(|error| config_error(error.to_string()))?;
     let variables =
         environment(model, container, &sources).map_err(|error| config_error(error.to_string()))?;
+    let variables: BTreeMap<String, String> = variables.into_iter().collect();
     paths.sub_paths = sub_paths(context, model, container, &paths, &variables)
         .await
         .map_err(|text| config_error(format!("failed to prepare subPath: {text}")))?;
@@ -206,7 +221,7 @@ async fn sub_paths(
     model: &PodModel,
     container: &PodContainer,
     paths: &VolumePaths,
-    variables: &[(String, String)],
+    variables: &BTreeMap<String, String>,
 ) -> Result<BTreeMap<usize, String>, String> {
     let mut result = BTreeMap::new();
     for (index, mount) in container.spec.volume_mounts.iter().flatten().enumerate() {
@@ -236,20 +251,21 @@ async fn sub_paths(
 
 /// `subPathExpr` with the container's variables. One that is empty would mean the whole volume, and is refused as one
 /// that is missing.
-fn expand_sub_path(expression: &str, variables: &[(String, String)]) -> Result<String, String> {
-    let missing = RefCell::new(Vec::new());
-    let expanded = expand(expression, &|name| {
-        let value = variables.iter().find(|(known, _)| known == name);
-        let value = value
-            .map(|(_, value)| value.clone())
+fn expand_sub_path(expression: &str, variables: &BTreeMap<String, String>) -> Result<String, String> {
+    let mut missing = Vec::new();
+    let mut budget = Budget::new("the variables in subPathExpr", MAX_PATH_BYTES);
+    let expanded = expand(expression, &mut budget, |name| {
+        let value = variables
+            .get(name)
+            .map(String::as_str)
             .filter(|value| !value.is_empty());
         if value.is_none() {
-            missing.borrow_mut().push(name.to_owned());
+            missing.push(name.to_owned());
         }
         value
     });
-    match missing.into_inner().as_slice() {
-        [] => Ok(expanded),
+    match missing.as_slice() {
+        [] => expanded.map_err(|error| error.to_string()),
         names => Err(format!("missing value for {}", names.join(", "))),
     }
 }
@@ -299,12 +315,14 @@ mod tests {
 
     #[test]
     fn an_empty_variable_never_stands_for_the_whole_volume() {
-        let variables = [("TENANT", "a"), ("EMPTY", "")].map(|(k, v)| (k.to_owned(), v.to_owned()));
+        let variables = [("TENANT", "a"), ("EMPTY", "")]
+            .map(|(k, v)| (k.to_owned(), v.to_owned()))
+            .into();
         assert_eq!(
             expand_sub_path("x/$(TENANT)/$$y", &variables).as_deref(),
             Ok("x/a/$y")
         );
-        for bad in ["$(EMPTY)", "$(ABSENT)"] {
+        for bad in ["$(EMPTY)", "$(ABSENT)", &"$(TENANT)".repeat(5000)] {
             assert!(expand_sub_path(bad, &variables).is_err(), "{bad}");
         }
     }

@@ -15,9 +15,9 @@ pub(super) struct Step {
     pub context: Arc<Context>,
     pub model: Arc<PodModel>,
     pub shared: Arc<Shared>,
-    pub observed: PodObservation,
+    pub observed: Arc<PodObservation>,
     pub removed: bool,
-    pub status: PodStatus,
+    pub status: Arc<PodStatus>,
 }
 
 impl Step {

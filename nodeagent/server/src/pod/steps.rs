@@ -31,6 +31,8 @@ use tokio::time::Instant;
 const MAX_MESSAGE: usize = 4096;
 const MAX_LOG_MESSAGE: usize = 2048;
 const LOG_MESSAGE_LINES: usize = 80;
+/// The end of a log in which these lines are looked for. It holds several entries of the largest size.
+const LOG_END_BYTES: usize = 64 << 10;
 /// Among failures in a row, stands for the volumes of a pod that has ended.
 const TAKING_DOWN: &str = "volumes";
 const RETRY: Duration = Duration::from_secs(1);
@@ -111,6 +113,8 @@ pub(super) enum Done {
 pub(super) struct Shared {
     pub volumes: PodVolumes,
     pub pulls: Pulls,
+    /// Held while a container is created, because each configuration may take megabytes.
+    pub creating: tokio::sync::Mutex<()>,
     /// Containers whose preStop hook was run.
     hooked: Mutex<BTreeSet<String>>,
     /// Failures in a row, by container, or `""` for the sandbox.
@@ -448,7 +452,11 @@ pub(super) async fn termination_message(
 ) -> String {
     let spec = model.container(&container.name);
     let path = termination_log(context, model, &container.name, container.attempt);
-    let file = context.host.read_file(&path).await.unwrap_or_default();
+    let file = context
+        .host
+        .read_end(&path, MAX_MESSAGE)
+        .await
+        .unwrap_or_default();
     let text = tail(&file, MAX_MESSAGE);
     let from_logs = spec.and_then(|c| c.spec.termination_message_policy.as_deref());
     if !text.is_empty() || container.exit_code == 0 || from_logs != Some("FallbackToLogsOnError") {
@@ -456,12 +464,16 @@ pub(super) async fn termination_message(
     }
     let log = format!("{}/{}.log", container.name, container.attempt);
     let log = context.log_dir(model).join(log);
-    let data = context.host.read_file(&log).await.unwrap_or_default();
+    let data = context
+        .host
+        .read_end(&log, LOG_END_BYTES)
+        .await
+        .unwrap_or_default();
     let options = LogOptions {
         tail_lines: Some(LOG_MESSAGE_LINES),
         ..LogOptions::default()
     };
-    tail(&parse_stream(&data, &options).0, MAX_LOG_MESSAGE)
+    tail(&parse_stream(&data, &options), MAX_LOG_MESSAGE)
 }
 
 pub(super) fn termination_log(

@@ -14,12 +14,15 @@ pub(crate) use csi::in_use;
 pub(crate) use provisioned::{RemovalError, remove as remove_provisioned};
 
 use super::images::{self, Pulls};
-use super::sources;
+use super::sources::{self, SourceError};
 use crate::context::Context;
 use crate::host::EmptyDirOptions;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Volume;
-use nodeagent_core::{CsiVolume, MountedVolume, PodModel, VolumeError, VolumePlan, VolumeTable, volume_plan};
+use nodeagent_core::{
+    BindingError, CsiVolume, MountedVolume, PodModel, TooLarge, VolumeError, VolumePlan, VolumeTable,
+    has_files, volume_plan,
+};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
@@ -32,6 +35,10 @@ const RECORD: &str = "volumes.json";
 pub(super) enum MountError {
     #[error(transparent)]
     Plan(#[from] VolumeError),
+    #[error(transparent)]
+    Binding(#[from] BindingError),
+    #[error(transparent)]
+    TooLarge(#[from] TooLarge),
     #[error(transparent)]
     Io(#[from] std::io::Error),
     #[error("{0}")]
@@ -48,6 +55,15 @@ impl From<kube::Error> for MountError {
     }
 }
 
+impl From<SourceError> for MountError {
+    fn from(error: SourceError) -> Self {
+        match error {
+            SourceError::Api(error) => error.into(),
+            SourceError::TooLarge(error) => error.into(),
+        }
+    }
+}
+
 /// A pod can't start yet: the reason, and when it is worth another try.
 #[derive(Debug)]
 pub(super) struct NotReady {
@@ -59,6 +75,7 @@ pub(super) struct NotReady {
 pub(super) struct PodVolumes {
     table: Mutex<VolumeTable>,
     tokens: Tokens,
+    limits: files::FileLimits,
     /// Held while the volumes of a pod are changed. True when the record has been read.
     round: tokio::sync::Mutex<bool>,
 }
@@ -105,7 +122,7 @@ impl PodVolumes {
         let mut problems = self.set_up_missing(context, model, pod_ips, pulls).await;
         let due = self.locked().to_refresh(model);
         let results = futures::future::join_all(due.into_iter().map(|volume| async move {
-            let result = set_up(context, model, volume, pod_ips, &self.tokens, pulls).await;
+            let result = set_up(context, model, volume, pod_ips, self, pulls).await;
             (volume, result)
         }));
         for (volume, result) in results.await {
@@ -157,7 +174,7 @@ impl PodVolumes {
             return Vec::new();
         }
         let results = futures::future::join_all(due.into_iter().map(|volume| async move {
-            let result = set_up(context, model, volume, pod_ips, &self.tokens, pulls).await;
+            let result = set_up(context, model, volume, pod_ips, self, pulls).await;
             (volume, result)
         }));
         let mut problems = Vec::new();
@@ -231,9 +248,15 @@ async fn set_up(
     model: &PodModel,
     volume: &Volume,
     pod_ips: &[String],
-    tokens: &Tokens,
+    all: &PodVolumes,
     pulls: &Pulls,
 ) -> Result<MountedVolume, MountError> {
+    let PodVolumes { tokens, limits, .. } = all;
+    let _turn = if has_files(volume) {
+        Some(limits.turn().await)
+    } else {
+        None
+    };
     let sources = sources::of_volume(context, model, pod_ips, volume).await?;
     let security = model
         .pod
@@ -275,11 +298,12 @@ async fn set_up(
         } => {
             let path = own("projected");
             let files = tokens.add(context, model, &volume.name, wanted, files).await?;
+            limits.reserve(&volume.name, &files)?;
             let in_memory = files::write(context, &path, &files, group, in_memory).await?;
             Ok(there(&path, in_memory))
         }
         VolumePlan::Claim { name, .. } => {
-            let found = claims::find(context, model, &name).await?;
+            let found = claims::find(context, model, volume, &name).await?;
             match CsiVolume::persistent(&found) {
                 Some(volume) => {
                     let path = csi::set_up(context, model, &volume, security).await?;

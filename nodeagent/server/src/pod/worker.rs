@@ -4,6 +4,8 @@
 //! - Actions run concurrently with each other and with the worker. Their results arrive as [`Done`].
 //! - After an action, the pod is observed before the next plan, so that no action is planned twice.
 
+mod recovery;
+
 use super::manifests::is_static;
 use super::prober::Probers;
 use super::status_writer::{self, Written};
@@ -19,6 +21,7 @@ use nodeagent_core::{
 };
 use std::sync::Arc;
 use std::time::Duration;
+use support::panics::{self, Panicked};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
@@ -27,6 +30,8 @@ use tokio::time::{Instant, sleep_until};
 const RETRY: Duration = Duration::from_secs(1);
 /// How often to plan without any event, because a lost notification must not block a pod.
 const RESYNC: Duration = Duration::from_secs(60);
+/// The name under which panics of a worker and its actions are counted.
+const UNIT: &str = "pod worker";
 
 /// Messages to a worker.
 #[derive(Debug)]
@@ -71,10 +76,12 @@ pub(crate) struct Worker {
     memory: PodMemory,
     shared: Arc<Shared>,
     probers: Probers,
-    tasks: JoinSet<Done>,
+    tasks: JoinSet<Result<Done, Panicked>>,
+    commands: mpsc::Sender<Command>,
     view: watch::Sender<Option<PodView>>,
     sent: Option<PodStatus>,
     writing: bool,
+    refreshing: bool,
     finalized: bool,
     /// The observation is older than an action's end.
     stale: bool,
@@ -89,23 +96,21 @@ impl Worker {
     pub fn new(
         context: Arc<Context>,
         pod: Arc<Pod>,
-        removed: bool,
         commands: mpsc::Sender<Command>,
         view: watch::Sender<Option<PodView>>,
     ) -> Self {
         Self {
-            probers: Probers::new(Arc::clone(&context), commands),
+            probers: Probers::new(Arc::clone(&context), commands.clone()),
+            commands,
             model: Arc::new(PodModel::new(pod)),
             observed: PodObservation::default(),
-            memory: PodMemory {
-                removed,
-                ..PodMemory::default()
-            },
+            memory: PodMemory::default(),
             shared: Arc::new(Shared::default()),
             tasks: JoinSet::new(),
             view,
             sent: None,
             writing: false,
+            refreshing: false,
             finalized: false,
             stale: true,
             retry_at: None,
@@ -115,8 +120,8 @@ impl Worker {
         }
     }
 
-    /// Runs until nothing of the pod is left.
-    pub async fn run(mut self, mut commands: mpsc::Receiver<Command>) {
+    /// Runs until nothing of the pod is left, or an action panics.
+    async fn work(&mut self, commands: &mut mpsc::Receiver<Command>) -> Result<(), Panicked> {
         let mut refresh = tokio::time::interval_at(
             Instant::now() + self.refresh_delay(),
             self.context.config.volume_refresh,
@@ -131,8 +136,9 @@ impl Worker {
             } else {
                 self.step().await
             };
-            if self.finalized && self.memory.removed && self.tasks.is_empty() {
-                return;
+            // Actions that are left are cancelled. A preStop hook may sleep for years after its container is gone.
+            if self.finalized && self.memory.removed && !self.refreshing {
+                return Ok(());
             }
             let wake = wake
                 .and_then(|w| Duration::try_from(w).ok())
@@ -151,16 +157,11 @@ impl Worker {
                 biased;
                 command = commands.recv() => match command {
                     Some(command) => self.obey(command),
-                    None => return,
+                    None => return Ok(()),
                 },
-                Some(done) = self.tasks.join_next(), if !self.tasks.is_empty() => match done {
-                    Ok(done) => self.take_in(done),
-                    Err(error) => {
-                        tracing::error!(pod = %self.model.name, %error, "an action of a pod panicked");
-                        self.memory = PodMemory { removed: self.memory.removed, ..PodMemory::default() };
-                        self.stale = true;
-                    }
-                },
+                Some(done) = self.tasks.join_next(), if !self.tasks.is_empty() => {
+                    self.take_in(done.unwrap_or(Err(Panicked { unit: UNIT }))?);
+                }
                 _ = refresh.tick() => self.refresh_volumes(),
                 () = sleep_until(wake) => self.stale = true,
             }
@@ -178,7 +179,7 @@ impl Worker {
             .jitter(self.context.config.volume_refresh, 0.5)
     }
 
-    fn obey(&mut self, command: Command) {
+    pub fn obey(&mut self, command: Command) {
         match command {
             Command::Pod { pod, resize_pending } => {
                 self.set_pod(pod);
@@ -311,9 +312,7 @@ impl Worker {
         self.probers
             .sync(&self.model, &self.observed, &self.memory, plan.finished);
         self.write_status(&plan);
-        for action in &plan.actions {
-            self.start(action.clone(), &plan);
-        }
+        self.start(plan.actions, plan.status);
         plan.wake_after
     }
 
@@ -339,7 +338,7 @@ impl Worker {
             Arc::clone(&self.model),
             plan.status.clone(),
         );
-        self.tasks.spawn(async move {
+        self.spawn(async move {
             // Once a pod has ended, its devices are offered to others. So their drivers must have taken them back.
             let has_ended = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
             let result = if has_ended && !steps::release_devices(&context, &model).await {
@@ -354,16 +353,24 @@ impl Worker {
         });
     }
 
-    fn start(&mut self, action: Action, plan: &Plan) {
-        let step = Step {
-            context: Arc::clone(&self.context),
-            model: Arc::clone(&self.model),
-            shared: Arc::clone(&self.shared),
-            observed: self.observed.clone(),
-            removed: self.memory.removed,
-            status: plan.status.clone(),
-        };
-        self.tasks.spawn(step.perform(action));
+    fn start(&mut self, actions: Vec<Action>, status: PodStatus) {
+        // There may be an action for each container, and both of these grow with the number of containers.
+        let (observed, status) = (Arc::new(self.observed.clone()), Arc::new(status));
+        for action in actions {
+            let step = Step {
+                context: Arc::clone(&self.context),
+                model: Arc::clone(&self.model),
+                shared: Arc::clone(&self.shared),
+                observed: Arc::clone(&observed),
+                removed: self.memory.removed,
+                status: Arc::clone(&status),
+            };
+            self.spawn(step.perform(action));
+        }
+    }
+
+    fn spawn(&mut self, action: impl Future<Output = Done> + Send + 'static) {
+        self.tasks.spawn(panics::contained(UNIT, action));
     }
 
     fn take_in(&mut self, done: Done) {
@@ -411,7 +418,7 @@ impl Worker {
                     Written::No => self.write_after = Some(Instant::now() + RETRY),
                 }
             }
-            Done::Refreshed => {}
+            Done::Refreshed => self.refreshing = false,
             Done::Resized {
                 id,
                 resources,
@@ -449,9 +456,13 @@ impl Worker {
     }
 
     fn refresh_volumes(&mut self) {
-        if self.memory.is_terminating(&self.model) || self.observed.ready_sandbox().is_none() {
+        if self.refreshing
+            || self.memory.is_terminating(&self.model)
+            || self.observed.ready_sandbox().is_none()
+        {
             return;
         }
+        self.refreshing = true;
         let (context, model, shared) = (
             Arc::clone(&self.context),
             Arc::clone(&self.model),
@@ -462,7 +473,7 @@ impl Worker {
             .latest_sandbox()
             .map(|s| s.ips.clone())
             .unwrap_or_default();
-        self.tasks.spawn(async move {
+        self.spawn(async move {
             for problem in shared
                 .volumes
                 .refresh(&context, &model, &ips, &shared.pulls)

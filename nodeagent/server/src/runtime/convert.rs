@@ -360,3 +360,32 @@ pub(super) fn usage(stats: cri::ContainerStats) -> ContainerUsage {
         timestamp_ns: cpu.timestamp,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{ContainerConfig, Mount, UserRange, container_config, cri};
+
+    #[test]
+    fn a_range_of_users_maps_the_container_and_its_mounts() {
+        let mut config = ContainerConfig::default();
+        config.namespaces.users = Some(UserRange { first: 131_072 });
+        config.mounts.push(Mount::default());
+        let sent = container_config(&config);
+        let users = sent
+            .linux
+            .and_then(|linux| linux.security_context?.namespace_options?.userns_options)
+            .expect("a user namespace");
+        assert_eq!(users.mode(), cri::NamespaceMode::Pod);
+        let mount = &sent.mounts[0];
+        for mappings in [&users.uids, &users.gids, &mount.uid_mappings, &mount.gid_mappings] {
+            assert_eq!(
+                *mappings,
+                [cri::IdMapping {
+                    host_id: 131_072,
+                    container_id: 0,
+                    length: 65_536
+                }]
+            );
+        }
+    }
+}

@@ -6,7 +6,9 @@ use super::{
 };
 use crate::unix_channel::unix_channel;
 use async_trait::async_trait;
-use nodeagent_core::{ContainerConfig, LinuxResources, PodObservation, SandboxConfig, label};
+use nodeagent_core::{
+    ContainerConfig, LinuxResources, MAX_GRACE_SECONDS, PodObservation, SandboxConfig, label,
+};
 use proto::cri;
 use proto::cri::image_service_client::ImageServiceClient;
 use proto::cri::runtime_service_client::RuntimeServiceClient;
@@ -291,6 +293,7 @@ impl Runtime for CriRuntime {
     }
 
     async fn stop_container(&self, id: &str, grace_seconds: i64) -> Result<()> {
+        let grace_seconds = grace_seconds.clamp(0, MAX_GRACE_SECONDS);
         let message = cri::StopContainerRequest {
             container_id: id.to_owned(),
             timeout: grace_seconds,
@@ -336,6 +339,7 @@ impl Runtime for CriRuntime {
     }
 
     async fn exec(&self, id: &str, command: &[String], timeout: Duration) -> Result<ExecOutput> {
+        let timeout = timeout.min(Duration::from_secs(MAX_GRACE_SECONDS.unsigned_abs()));
         let message = cri::ExecSyncRequest {
             container_id: id.to_owned(),
             cmd: command.to_vec(),

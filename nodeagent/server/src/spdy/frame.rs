@@ -5,6 +5,8 @@ use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 pub(super) const FIN: u8 = 1;
+/// The most data that is sent or read at once.
+pub(super) const MAX_DATA: usize = 32 << 10;
 /// Control frames hold a header block at most.
 const MAX_CONTROL: usize = 64 << 10;
 
@@ -21,9 +23,24 @@ pub(super) enum Frame {
     Data { stream: u32, flags: u8, data: Bytes },
 }
 
-impl Frame {
+/// Reads the frames of one connection. A large data frame is returned as several small ones.
+#[derive(Default)]
+pub(super) struct FrameReader {
+    unfinished: Option<UnreadData>,
+}
+
+struct UnreadData {
+    stream: u32,
+    flags: u8,
+    length: usize,
+}
+
+impl FrameReader {
     /// `None` at the end of the connection.
-    pub async fn read(io: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Self>> {
+    pub async fn read(&mut self, io: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Frame>> {
+        if let Some(unread) = self.unfinished.take() {
+            return self.read_data(io, unread).await.map(Some);
+        }
         let mut head = [0; 8];
         match io.read_exact(&mut head).await {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
@@ -33,13 +50,12 @@ impl Frame {
         let flags = head[4];
         let length = usize::from(head[5]) << 16 | usize::from(head[6]) << 8 | usize::from(head[7]);
         if word >> 31 == 0 {
-            let mut data = vec![0; length];
-            io.read_exact(&mut data).await?;
-            return Ok(Some(Self::Data {
+            let unread = UnreadData {
                 stream: word,
                 flags,
-                data: data.into(),
-            }));
+                length,
+            };
+            return self.read_data(io, unread).await.map(Some);
         }
         if length > MAX_CONTROL {
             return Err(io::Error::new(
@@ -49,11 +65,27 @@ impl Frame {
         }
         let mut body = vec![0; length];
         io.read_exact(&mut body).await?;
-        Ok(Some(Self::Control {
+        Ok(Some(Frame::Control {
             kind: (word & 0xffff) as u16,
             flags,
             body,
         }))
+    }
+
+    async fn read_data(
+        &mut self,
+        io: &mut (impl AsyncRead + Unpin),
+        unread: UnreadData,
+    ) -> io::Result<Frame> {
+        let mut data = vec![0; unread.length.min(MAX_DATA)];
+        io.read_exact(&mut data).await?;
+        let length = unread.length - data.len();
+        self.unfinished = (length > 0).then_some(UnreadData { length, ..unread });
+        Ok(Frame::Data {
+            stream: unread.stream,
+            flags: if length == 0 { unread.flags } else { 0 },
+            data: data.into(),
+        })
     }
 }
 

@@ -8,7 +8,7 @@ use flate2::{Decompress, FlushDecompress};
 use std::io;
 
 /// Our peers send a handful of short headers.
-const MAX_BLOCK: usize = 64 << 10;
+const MAX_BLOCK: usize = 4 << 10;
 
 /// Names are lower case.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -1,14 +1,17 @@
 //! A connection and its streams.
 
-use super::frame::{self, FIN, Frame, GOAWAY, HEADERS, PING, RST_STREAM, SYN_REPLY, SYN_STREAM};
+use super::frame::{
+    self, FIN, Frame, FrameReader, GOAWAY, HEADERS, MAX_DATA, PING, RST_STREAM, SYN_REPLY, SYN_STREAM,
+};
 use super::headers::{Decoder, Encoder, Headers};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use support::BoxedIo;
+use support::panics::{self, Panicked};
 use tokio::io::{AsyncWriteExt as _, ReadHalf, WriteHalf};
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::task::AbortOnDropHandle;
 
 /// Frames that wait to be written; senders wait when it is full.
@@ -18,8 +21,11 @@ const WRITE_BACKLOG: usize = 32;
 const READ_BACKLOG: usize = 64;
 /// Streams that wait to be taken.
 const ACCEPT_BACKLOG: usize = 64;
-/// Bytes of one data frame.
-const MAX_DATA: usize = 32 << 10;
+/// Bytes that wait for the readers of all streams together; then the whole connection waits.
+const MAX_UNREAD_BYTES: usize = 8 << 20;
+/// Streams that the peer may have open. A forwarded connection has two. Further ones are refused.
+const MAX_STREAMS: usize = 2048;
+const REFUSED_STREAM: u32 = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
@@ -28,7 +34,9 @@ pub(crate) enum Role {
     Server,
 }
 
-type Readers = Arc<Mutex<BTreeMap<u32, mpsc::Sender<Bytes>>>>;
+/// Data with its share of [`MAX_UNREAD_BYTES`].
+type Unread = (Bytes, OwnedSemaphorePermit);
+type Readers = Arc<Mutex<BTreeMap<u32, mpsc::Sender<Unread>>>>;
 
 enum Order {
     Frame(Vec<u8>),
@@ -46,15 +54,17 @@ pub(crate) struct Session {
     readers: Readers,
     next_id: u32,
     incoming: mpsc::Receiver<Stream>,
-    _reader: AbortOnDropHandle<()>,
-    _writer: AbortOnDropHandle<()>,
+    _reader: AbortOnDropHandle<Result<(), Panicked>>,
+    _writer: AbortOnDropHandle<Result<(), Panicked>>,
 }
 
 /// One stream. Both halves are finished when it is dropped.
 pub(crate) struct Stream {
     pub id: u32,
     pub headers: Headers,
-    data: mpsc::Receiver<Bytes>,
+    data: mpsc::Receiver<Unread>,
+    /// Counts a stream of the peer against [`MAX_STREAMS`].
+    _place: Option<OwnedSemaphorePermit>,
     writer: StreamWriter,
 }
 
@@ -77,14 +87,16 @@ impl Session {
             orders: orders.clone(),
             readers: Arc::clone(&readers),
             accept,
+            places: Arc::new(Semaphore::new(MAX_STREAMS)),
+            room: Arc::new(Semaphore::new(MAX_UNREAD_BYTES)),
         };
         Ok(Self {
             orders,
             readers,
             next_id: if role == Role::Client { 1 } else { 2 },
             incoming,
-            _reader: AbortOnDropHandle::new(tokio::spawn(reader.run())),
-            _writer: AbortOnDropHandle::new(tokio::spawn(write_all(write, receiver))),
+            _reader: AbortOnDropHandle::new(panics::spawn("stream", reader.run())),
+            _writer: AbortOnDropHandle::new(panics::spawn("stream", write_all(write, receiver))),
         })
     }
 
@@ -116,6 +128,7 @@ impl Session {
             id,
             headers,
             data,
+            _place: None,
             writer,
         })
     }
@@ -124,7 +137,7 @@ impl Session {
 impl Stream {
     /// The next bytes. `None` when the peer has finished.
     pub async fn recv(&mut self) -> Option<Bytes> {
-        self.data.recv().await
+        self.data.recv().await.map(|(data, _)| data)
     }
 
     pub fn writer(&self) -> StreamWriter {
@@ -154,7 +167,7 @@ async fn send(orders: &mpsc::Sender<Order>, order: Order) -> io::Result<()> {
     sent.map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))
 }
 
-fn lock(readers: &Readers) -> std::sync::MutexGuard<'_, BTreeMap<u32, mpsc::Sender<Bytes>>> {
+fn lock(readers: &Readers) -> std::sync::MutexGuard<'_, BTreeMap<u32, mpsc::Sender<Unread>>> {
     readers.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -184,11 +197,13 @@ struct Reader {
     orders: mpsc::Sender<Order>,
     readers: Readers,
     accept: mpsc::Sender<Stream>,
+    places: Arc<Semaphore>,
+    room: Arc<Semaphore>,
 }
 
 impl Reader {
     async fn run(mut self) {
-        if let Err(error) = self.read_all().await {
+        if let Ok(Err(error)) = panics::contained("stream", self.read_all()).await {
             tracing::debug!(%error, "SPDY connection ended");
         }
         // Readers get the end of the stream.
@@ -196,7 +211,8 @@ impl Reader {
     }
 
     async fn read_all(&mut self) -> io::Result<()> {
-        while let Some(frame) = Frame::read(&mut self.io).await? {
+        let mut frames = FrameReader::default();
+        while let Some(frame) = frames.read(&mut self.io).await? {
             match frame {
                 Frame::Data { stream, flags, data } => self.data(stream, flags, data).await,
                 Frame::Control { kind, flags, body } => {
@@ -215,7 +231,9 @@ impl Reader {
         let sender = lock(&self.readers).get(&stream).cloned();
         if let Some(sender) = sender
             && !data.is_empty()
-            && sender.send(data).await.is_err()
+            && let Ok(bytes) = u32::try_from(data.len())
+            && let Ok(room) = Arc::clone(&self.room).acquire_many_owned(bytes).await
+            && sender.send((data, room)).await.is_err()
         {
             // Its reader is gone, so further data is dropped.
             lock(&self.readers).remove(&stream);
@@ -252,6 +270,11 @@ impl Reader {
     async fn opened(&mut self, flags: u8, body: &[u8]) -> io::Result<()> {
         let id = frame::leading_id(body)?;
         let headers = self.decoder.decode(body.get(10..).unwrap_or_default())?;
+        let Ok(place) = Arc::clone(&self.places).try_acquire_owned() else {
+            let body = [id.to_be_bytes(), REFUSED_STREAM.to_be_bytes()].concat();
+            return send(&self.orders, Order::Frame(frame::control(RST_STREAM, 0, &body))).await;
+        };
+        lock(&self.readers).retain(|_, reader| !reader.is_closed());
         let (sender, data) = mpsc::channel(READ_BACKLOG);
         if flags & FIN == 0 {
             lock(&self.readers).insert(id, sender);
@@ -270,6 +293,7 @@ impl Reader {
             id,
             headers,
             data,
+            _place: Some(place),
             writer,
         };
         // The session is ending and accepts no more streams.
@@ -280,13 +304,11 @@ impl Reader {
 
 #[cfg(test)]
 mod tests {
-    use super::{Headers, Role, Session};
+    use super::{FIN, Headers, MAX_DATA, MAX_STREAMS, Order, Role, Session, frame, send};
 
     #[tokio::test]
     async fn streams_carry_bytes_both_ways_and_halves_end_apart() {
-        let (near, far) = tokio::io::duplex(1024);
-        let mut client = Session::start(Box::new(near), Role::Client).expect("a client");
-        let mut server = Session::start(Box::new(far), Role::Server).expect("a server");
+        let (mut client, mut server) = connected();
         for name in ["error", "data"] {
             let mut ours = client
                 .open(Headers::new(&[("streamType", name)]))
@@ -308,5 +330,44 @@ mod tests {
         }
         drop(client);
         assert!(server.accept().await.is_none());
+    }
+
+    fn connected() -> (Session, Session) {
+        let (near, far) = tokio::io::duplex(1024);
+        let client = Session::start(Box::new(near), Role::Client).expect("a client");
+        (
+            client,
+            Session::start(Box::new(far), Role::Server).expect("a server"),
+        )
+    }
+
+    #[tokio::test]
+    async fn a_large_frame_arrives_in_small_parts() {
+        let (mut client, mut server) = connected();
+        let ours = client.open(Headers::default()).await.expect("a stream");
+        let large = frame::data(ours.id, FIN, &vec![7; 2 * MAX_DATA + 1]);
+        send(&client.orders, Order::Frame(large)).await.expect("sent");
+        let mut theirs = server.accept().await.expect("a stream");
+        for expected in [Some(MAX_DATA), Some(MAX_DATA), Some(1), None] {
+            assert_eq!(theirs.recv().await.map(|data| data.len()), expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn streams_beyond_the_limit_are_refused_until_one_ends() {
+        let (mut client, mut server) = connected();
+        let mut open = Vec::new();
+        for _ in 0..MAX_STREAMS {
+            client.open(Headers::default()).await.expect("a stream");
+            open.push(server.accept().await.expect("a stream"));
+        }
+        let mut refused = client.open(Headers::default()).await.expect("a stream");
+        tokio::select! {
+            data = refused.recv() => assert_eq!(data, None),
+            _ = server.accept() => panic!("one stream too many"),
+        }
+        open.pop();
+        let next = client.open(Headers::default()).await.expect("a stream");
+        assert_eq!(server.accept().await.expect("a stream").id, next.id);
     }
 }

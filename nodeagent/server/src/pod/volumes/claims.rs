@@ -3,20 +3,23 @@
 use super::{MountError, provisioned};
 use crate::context::Context;
 use crate::host::Ownership;
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeSpec, PodSecurityContext};
-use nodeagent_core::{NfsShare, PodModel};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeSpec, PodSecurityContext, Volume};
+use nodeagent_core::{NfsShare, PodModel, check_binding};
 use std::path::{Path, PathBuf};
 
 /// The volume that a claim is bound to.
 pub(super) async fn find(
     context: &Context,
     model: &PodModel,
+    volume: &Volume,
     claim: &str,
 ) -> Result<PersistentVolume, MountError> {
     let text = |text: String| MountError::Text(text);
     let found = context.objects.claim(&model.namespace, claim).await?;
-    let (_, bound) = found.ok_or_else(|| text(format!("persistentvolumeclaim \"{claim}\" not found")))?;
-    bound.ok_or_else(|| text(format!("persistentvolumeclaim \"{claim}\" is not bound")))
+    let (found, bound) = found.ok_or_else(|| text(format!("persistentvolumeclaim \"{claim}\" not found")))?;
+    let bound = bound.ok_or_else(|| text(format!("persistentvolumeclaim \"{claim}\" is not bound")))?;
+    check_binding(model, volume, &found, &bound)?;
+    Ok(bound)
 }
 
 /// The share that the kernel's NFS client mounts for the volume.

@@ -1,10 +1,51 @@
 //! Volumes whose files come from the API.
 
 use crate::context::Context;
-use nodeagent_core::FileEntry;
+use nodeagent_core::{Budget, FileEntry, TooLarge};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
+use std::sync::{Mutex, PoisonError};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// The limit for all these volumes of a pod. Most are in memory, which doesn't count against the pod's limits.
+const MAX_POD_BYTES: usize = 128 << 20;
+/// Volumes of a pod whose files are put together at once. The others wait.
+const PARALLEL_VOLUMES: usize = 4;
+
+/// Bounds the memory that the files of one pod take.
+pub(super) struct FileLimits {
+    turns: Semaphore,
+    bytes_by_volume: Mutex<BTreeMap<String, usize>>,
+}
+
+impl Default for FileLimits {
+    fn default() -> Self {
+        Self {
+            turns: Semaphore::new(PARALLEL_VOLUMES),
+            bytes_by_volume: Mutex::default(),
+        }
+    }
+}
+
+impl FileLimits {
+    pub async fn turn(&self) -> SemaphorePermit<'_> {
+        self.turns.acquire().await.expect("the semaphore is never closed")
+    }
+
+    /// Counts `files` in place of the volume's previous ones.
+    pub fn reserve(&self, volume: &str, files: &BTreeMap<String, FileEntry>) -> Result<(), TooLarge> {
+        let bytes: usize = files.iter().map(|(path, file)| file.size(path)).sum();
+        let mut all = self
+            .bytes_by_volume
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let others = all.values().sum::<usize>() - all.get(volume).unwrap_or(&0);
+        Budget::new("the files in the pod's volumes", MAX_POD_BYTES).spend(others + bytes)?;
+        all.insert(volume.to_owned(), bytes);
+        Ok(())
+    }
+}
 
 /// Swaps the files in, all at once. True when they are in memory.
 pub(super) async fn write(
@@ -22,4 +63,22 @@ pub(super) async fn write(
     let version = context.env.clock.now().as_nanosecond().to_string();
     context.host.swap_files(path, files, group, &version).await?;
     Ok(is_in_memory)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{FileEntry, FileLimits};
+
+    #[test]
+    fn the_volumes_of_a_pod_share_one_limit_and_an_update_counts_once() {
+        let file = FileEntry {
+            data: vec![0; 30 << 20],
+            mode: 0o644,
+            owner: None,
+        };
+        let files = [("file".to_owned(), file)].into();
+        let limits = FileLimits::default();
+        let fits = ["a", "b", "c", "d", "e", "a"].map(|volume| limits.reserve(volume, &files).is_ok());
+        assert_eq!(fits, [true, true, true, true, false, true]);
+    }
 }

@@ -5,7 +5,7 @@ use crate::context::Context;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PodSecurityContext, Volume};
 use kube::api::{Api, PostParams};
 use kubeclient::EventKind;
-use nodeagent_core::{CsiVolume, PodModel, expanded, growth};
+use nodeagent_core::{CsiVolume, PodModel, check_binding, expanded, growth};
 
 pub(super) async fn keep(
     context: &Context,
@@ -28,6 +28,7 @@ pub(super) async fn keep(
     let Some(source) = CsiVolume::persistent(&bound) else {
         return Ok(());
     };
+    check_binding(model, volume, &claim, &bound)?;
     if let Some(bytes) = growth(&claim, &bound)
         && csi::expand(context, model, &source, bytes).await?
     {

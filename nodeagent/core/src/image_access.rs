@@ -1,0 +1,150 @@
+//! Which pods may use an image on the node without asking its registry.
+//!
+//! Follows kubelet `pkg/kubelet/images/pullmanager` (1.36) with its default policy, `NeverVerifyPreloadedImages`.
+//!
+//! Invariants:
+//! - An image that came by a pull with credentials is private, under all its names. Other images are open to all pods.
+//! - Such a pull is recorded before it starts, so its image isn't open meanwhile or after a crash.
+//! - Unlike upstream, no pull makes an open image private. A pod could otherwise take a preloaded image from the others.
+
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Credentials that are remembered for one image. Pods with older ones pull again.
+const MAX_CREDENTIALS: usize = 100;
+
+/// An image in the runtime's store.
+#[derive(Debug, Clone, Copy)]
+pub struct NamedImage<'a> {
+    pub id: &'a str,
+    pub tags: &'a [String],
+    pub digests: &'a [String],
+}
+
+/// Identifies credentials for a registry.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CredentialId {
+    /// A Secret keeps its access when its password is rotated.
+    pub secret_uid: Option<String>,
+    /// A copy of the credentials in another Secret has access too.
+    pub hash: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PullId(u64);
+
+/// The private images of a node, in their form on disk.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImageAccess {
+    /// The credentials that a registry accepted, by image id.
+    private: BTreeMap<String, Vec<CredentialId>>,
+    pulls: BTreeMap<PullId, Pull>,
+}
+
+/// A pull with credentials whose result isn't known.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Pull {
+    /// `None` stands for any repository.
+    repository: Option<String>,
+    /// The ids of images that are known to be open.
+    open: BTreeSet<String>,
+}
+
+impl Pull {
+    fn may_have_brought(&self, image: NamedImage<'_>) -> bool {
+        let mut names = image.tags.iter().chain(image.digests);
+        let fits = match &self.repository {
+            Some(pulled) => names.any(|name| repository(name) == *pulled),
+            // Images from archives have no digests.
+            None => !image.digests.is_empty(),
+        };
+        fits && !self.open.contains(image.id)
+    }
+}
+
+impl ImageAccess {
+    /// Replaces records that can't be read: every image from a registry is private.
+    pub fn unknown() -> Self {
+        Self {
+            private: BTreeMap::new(),
+            pulls: BTreeMap::from([(PullId(0), Pull::default())]),
+        }
+    }
+
+    pub fn allows(&self, image: NamedImage<'_>, credentials: &[CredentialId]) -> bool {
+        let Some(accepted) = self.private.get(image.id) else {
+            return !self.pulls.values().any(|pull| pull.may_have_brought(image));
+        };
+        credentials.iter().any(|own| {
+            let is_same_secret =
+                |known: &CredentialId| own.secret_uid.is_some() && known.secret_uid == own.secret_uid;
+            accepted
+                .iter()
+                .any(|known| known.hash == own.hash || is_same_secret(known))
+        })
+    }
+
+    /// Records a pull with credentials that is about to start.
+    pub fn begin(&mut self, reference: &str, present: &[NamedImage<'_>]) -> PullId {
+        let open = present.iter().filter(|image| self.allows(**image, &[]));
+        let pull = Pull {
+            repository: Some(repository(reference)),
+            open: open.map(|image| image.id.to_owned()).collect(),
+        };
+        let id = PullId(self.pulls.last_key_value().map_or(0, |(last, _)| last.0 + 1));
+        self.pulls.insert(id, pull);
+        id
+    }
+
+    pub fn succeeded(&mut self, pull: PullId, image_id: &str, credentials: CredentialId) {
+        if self
+            .pulls
+            .remove(&pull)
+            .is_some_and(|pull| pull.open.contains(image_id))
+        {
+            return;
+        }
+        let accepted = self.private.entry(image_id.to_owned()).or_default();
+        accepted.retain(|known| *known != credentials);
+        accepted.insert(0, credentials);
+        accepted.truncate(MAX_CREDENTIALS);
+    }
+
+    pub fn failed(&mut self, pull: PullId) {
+        self.pulls.remove(&pull);
+    }
+
+    /// Opens an image to all pods: it was pulled without credentials, or an administrator loaded it.
+    pub fn open(&mut self, image_id: &str) {
+        self.private.remove(image_id);
+        for pull in self.pulls.values_mut() {
+            pull.open.insert(image_id.to_owned());
+        }
+    }
+
+    /// Forgets removed images and interrupted pulls. Images that these pulls may have brought stay private.
+    pub fn tidy(&mut self, present: &[NamedImage<'_>], is_running: impl Fn(PullId) -> bool) {
+        self.private
+            .retain(|id, _| present.iter().any(|image| image.id == id));
+        for (_, pull) in self.pulls.iter().filter(|(id, _)| !is_running(**id)) {
+            for image in present.iter().filter(|image| pull.may_have_brought(**image)) {
+                self.private.entry(image.id.to_owned()).or_default();
+            }
+        }
+        self.pulls.retain(|id, _| is_running(*id));
+    }
+}
+
+/// An image's name without tag, digest and the parts that runtimes add for Docker Hub.
+fn repository(reference: &str) -> String {
+    let name = reference.split_once('@').map_or(reference, |(name, _)| name);
+    let tagged = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
+    let mut name = tagged.map_or(name, |(name, _)| name);
+    for prefix in ["index.docker.io/", "docker.io/", "library/"] {
+        name = name.strip_prefix(prefix).unwrap_or(name);
+    }
+    name.to_owned()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,54 @@
+//! Starts a pod's worker again after a panic. Like a new agent, it continues from what the runtime and the disk have.
+//! The pod's containers keep running.
+
+use super::{Command, UNIT, Worker};
+use kubeclient::EventKind;
+use std::sync::Arc;
+use std::time::Duration;
+use support::{Backoff, panics};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
+
+const FIRST_DELAY: Duration = Duration::from_secs(1);
+const MAX_DELAY: Duration = Duration::from_secs(60);
+/// After this time without a panic, the back-off starts over.
+const STABLE: Duration = Duration::from_secs(600);
+
+impl Worker {
+    /// Runs until nothing of the pod is left.
+    pub async fn run(mut self, mut commands: mpsc::Receiver<Command>) {
+        let mut backoff = None;
+        loop {
+            let started = Instant::now();
+            if panics::contained(UNIT, self.work(&mut commands)).await == Ok(Ok(())) {
+                return;
+            }
+            self = self.successor().await;
+            let (context, model) = (&self.context, &self.model);
+            tracing::error!(pod = %model.name, namespace = %model.namespace, "failed to sync a pod");
+            let text = "The node agent had an internal error with this pod and will try again".to_owned();
+            context.event(model, None, EventKind::Warning, "FailedSync", text);
+            if started.elapsed() > STABLE {
+                backoff = None;
+            }
+            let new = || Backoff::new(FIRST_DELAY, MAX_DELAY, context.env.random.fork());
+            let until = Instant::now() + backoff.get_or_insert_with(new).delay();
+            // A full queue would make the manager wait, and with it all other pods.
+            while let Ok(Some(command)) = timeout_at(until, commands.recv()).await {
+                let _logged = panics::contain(UNIT, || self.obey(command));
+            }
+        }
+    }
+
+    /// A new worker that keeps only what this one was told, because nobody repeats that.
+    async fn successor(mut self) -> Self {
+        self.tasks.shutdown().await;
+        let pod = Arc::clone(&self.model.pod);
+        let mut next = Self::new(self.context, pod, self.commands, self.view);
+        next.memory.removed = self.memory.removed;
+        next.memory.cause = self.memory.cause;
+        next.memory.resting = self.memory.resting;
+        next.memory.resize_pending = self.memory.resize_pending;
+        next
+    }
+}
