@@ -10,10 +10,18 @@ mod streams;
 #[path = "node/wait.rs"]
 mod wait;
 
+#[path = "on_containerd/limits.rs"]
+mod limits;
+#[path = "on_containerd/privacy.rs"]
+mod privacy;
+#[path = "node/registry.rs"]
+mod registry;
+
 use fake_api::FakeApi;
 use nodeagent_server::{NodeAgentConfig, run_on_linux};
 use serde_json::{Value, json};
 use std::process::Command;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use support::Env;
 use tokio_util::sync::CancellationToken;
@@ -23,11 +31,26 @@ const INSIDE: &str = "TRIREME_TEST_INSIDE_NAMESPACE";
 const POD: &str = "/api/v1/namespaces/default/pods/p";
 
 /// Runs this same test again inside a fresh network namespace. True in the outer process, when all is done.
-fn ran_in_a_namespace(test: &str) -> bool {
+fn ran_in_a_namespace() -> bool {
     if std::env::var_os(INSIDE).is_some() {
         return false;
     }
-    let name = format!("agenttest{}", std::process::id());
+    run_in_a_namespace(std::thread::current().name().expect("the test's name"));
+    true
+}
+
+#[test]
+#[should_panic(expected = "did not pass inside its namespace")]
+fn a_name_that_selects_no_test_is_a_failure() {
+    run_in_a_namespace("no_such_test");
+}
+
+fn run_in_a_namespace(test: &str) {
+    static RUNS: AtomicU32 = AtomicU32::new(0);
+    let run = RUNS.fetch_add(1, Ordering::Relaxed);
+    let name = format!("agenttest{}x{run:02}", std::process::id());
+    // A file, because processes that a failed test leaves behind would keep a pipe open.
+    let output = tempfile::NamedTempFile::new().expect("a file");
     let ip = |words: &[&str]| {
         let status = Command::new("ip").args(words).status().expect("ip");
         assert!(status.success(), "ip {words:?}");
@@ -39,12 +62,16 @@ fn ran_in_a_namespace(test: &str) -> bool {
         .arg(std::env::current_exe().expect("this test"))
         .args(["--exact", test, "--nocapture"])
         .env(INSIDE, &name)
+        .stdout(output.reopen().expect("a file"))
         .status()
         .expect("nsenter");
     end_leftovers(&name);
     ip(&["netns", "del", &name]);
-    assert!(status.success(), "{test} failed inside its namespace");
-    true
+    let output = std::fs::read_to_string(output).expect("the output");
+    assert!(
+        status.success() && output.contains(" 1 passed;"),
+        "{test} did not pass inside its namespace:\n{output}"
+    );
 }
 
 /// A test that failed leaves a runtime, pods and mounts behind: all in its namespace, its cgroup, its folder.
@@ -179,7 +206,7 @@ fn is_ready(status: &Value) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pod_lives_and_ends_on_containerd() {
-    if ran_in_a_namespace("a_pod_lives_and_ends_on_containerd") {
+    if ran_in_a_namespace() {
         return;
     }
     let mut world = World::new().await;
@@ -304,7 +331,7 @@ async fn endpoints_answer() {
 /// of them, and a container that crashed gets them back unchanged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn volumes_are_set_up_and_kept_current_each_by_itself() {
-    if ran_in_a_namespace("volumes_are_set_up_and_kept_current_each_by_itself") {
+    if ran_in_a_namespace() {
         return;
     }
     let mut world = World::new().await;
@@ -428,13 +455,14 @@ async fn volumes_are_set_up_and_kept_current_each_by_itself() {
 /// What a provisioner and the binder leave: a claim with a volume whose folder doesn't exist yet.
 fn provisioned_claim(world: &World) {
     let claim = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
-        "metadata": {"name": "data", "namespace": "default"}, "spec": {"volumeName": "pv-1"},
+        "metadata": {"name": "data", "namespace": "default", "uid": "claim"}, "spec": {"volumeName": "pv-1"},
         "status": {"phase": "Bound"}});
     let path = "/api/v1/namespaces/default/persistentvolumeclaims/data";
     world.api.put(path, claim);
     let folder = world.config.volumes_dir().join("pv-1");
     let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "pv-1"},
-        "spec": {"local": {"path": folder}, "accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"}}});
+        "spec": {"local": {"path": folder}, "accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"},
+            "claimRef": {"uid": "claim"}}});
     world.api.put("/api/v1/persistentvolumes/pv-1", volume);
 }
 
@@ -452,9 +480,10 @@ fn has_user_namespaces() -> bool {
     is_at_least("containerd", (2, 0)) && is_at_least("runc", (1, 2))
 }
 
+/// A machine's runtime allows only one of the two outcomes. `on_fakes/guards.rs` tests both on every machine.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pod_has_users_of_its_own_or_is_refused() {
-    if ran_in_a_namespace("a_pod_has_users_of_its_own_or_is_refused") {
+async fn host_users_false_has_the_outcome_that_fits_the_installed_runtime() {
+    if ran_in_a_namespace() {
         return;
     }
     let mut world = World::new().await;
@@ -484,6 +513,7 @@ async fn a_pod_has_users_of_its_own_or_is_refused() {
         }
         assert_eq!(fields[2][5..7], ["0", "0"], "{log}");
     } else {
+        eprintln!("NOT TESTED: a real user namespace, which needs containerd 2 and runc 1.2");
         eventually("a refusal", || {
             let events = world.api.list("/api/v1/namespaces/default/events/");
             let mut texts = events.iter().filter_map(|event| event["message"].as_str());

@@ -5,8 +5,16 @@ mod fake_api;
 #[path = "node/wait.rs"]
 mod wait;
 
+#[path = "on_fakes/guards.rs"]
+mod guards;
+#[path = "on_fakes/panics.rs"]
+mod panics;
+#[path = "node/rigged_runtime.rs"]
+mod rigged_runtime;
+
 use fake_api::FakeApi;
 use nodeagent_server::{FakeBehaviour, FakeHost, FakeRuntime, NodeAgent, NodeAgentConfig, RulesetSink};
+use rigged_runtime::RiggedRuntime;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,6 +84,29 @@ impl World {
     async fn phase(&self, wanted: &str) {
         eventually(&format!("phase {wanted}"), || {
             self.api.get(POD).is_some_and(|p| p["status"]["phase"] == wanted)
+        })
+        .await;
+    }
+
+    fn start_rigged(&self) -> Arc<RiggedRuntime> {
+        let runtime = Arc::new(RiggedRuntime::new(Arc::clone(&self.runtime)));
+        let agent = NodeAgent::new(
+            self.config.clone(),
+            Env::production(),
+            Arc::clone(&runtime) as _,
+            Arc::clone(&self.host) as _,
+        );
+        tokio::spawn(agent.run(self.cancel.clone()));
+        runtime
+    }
+
+    async fn warning(&self, reason: &str, text: &str) {
+        eventually(&format!("{reason}: {text}"), || {
+            let events = self.api.list("/api/v1/namespaces/default/events/");
+            events.iter().any(|event| {
+                let message = event["message"].as_str().unwrap_or_default();
+                event["type"] == "Warning" && event["reason"] == reason && message.contains(text)
+            })
         })
         .await;
     }

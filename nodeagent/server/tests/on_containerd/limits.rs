@@ -1,0 +1,121 @@
+//! The largest numbers and files that a pod or a request can have.
+
+use super::{POD, World, eventually, is_ready, ran_in_a_namespace, streams};
+use serde_json::json;
+use std::os::unix::fs::FileExt as _;
+
+const NODE: &str = "127.0.0.1:10250";
+const IMAGE: &str = "localhost/test/busybox:1";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_largest_grace_periods_and_log_parameters_work() {
+    if ran_in_a_namespace() {
+        return;
+    }
+    let mut world = World::new().await;
+    world.images();
+    let agent = world.start();
+    world.node_is_ready().await;
+    // The probe fails once the first attempt is able to handle the signal.
+    let script = "trap 'echo > /w/again; exit 7' TERM; echo hello; echo > /tmp/up; sleep 1000 & wait";
+    let alive = json!({"command": ["sh", "-c", "test -f /w/again || test ! -f /tmp/up"]});
+    world.pod(json!({
+        "terminationGracePeriodSeconds": 999_999_999_999_i64,
+        "activeDeadlineSeconds": i64::MAX,
+        "containers": [{"name": "c", "image": IMAGE, "command": ["sh", "-c", script],
+            "lifecycle": {"preStop": {"exec": {"command": ["echo"]}}},
+            "livenessProbe": {"exec": alive, "periodSeconds": 1, "timeoutSeconds": i32::MAX,
+                "failureThreshold": 1, "terminationGracePeriodSeconds": i64::MAX},
+            "readinessProbe": {"exec": {"command": ["echo"]}, "periodSeconds": i32::MAX,
+                "timeoutSeconds": i32::MAX},
+            "volumeMounts": [{"name": "w", "mountPath": "/w"}]}],
+        "volumes": [{"name": "w", "emptyDir": {"sizeLimit": "8Ei"}}],
+    }));
+    let status = world
+        .status("a restart", |status| {
+            is_ready(status) && status["containerStatuses"][0]["restartCount"] == 1
+        })
+        .await;
+    assert_eq!(
+        status["containerStatuses"][0]["lastState"]["terminated"]["exitCode"], 7,
+        "it wasn't killed"
+    );
+    eventually("the first line", || world.log("c", 1).contains("hello")).await;
+    let logs = async |query: &str| streams::get(NODE, &format!("/containerLogs/default/p/c?{query}")).await;
+    for name in ["sinceSeconds", "tailLines", "limitBytes"] {
+        for value in [999_999_999_999, i64::MAX] {
+            let log = logs(&format!("{name}={value}")).await;
+            assert!(log.contains("hello"), "{name}={value}: {log}");
+        }
+    }
+    assert!(
+        logs(&format!("sinceSeconds={}", i64::MIN))
+            .await
+            .starts_with("HTTP/1.1 400")
+    );
+    let future = logs("sinceTime=9999-12-30T22:00:00Z").await;
+    assert!(future.starts_with("HTTP/1.1 200") && !future.contains("hello"));
+    world.api.delete_pod(POD, i64::MAX);
+    eventually("the pod to be gone", || world.api.get(POD).is_none()).await;
+    let metrics = streams::get(NODE, "/metrics").await;
+    assert!(
+        metrics.contains("# TYPE trireme_panics_total") && !metrics.contains("unit="),
+        "{metrics}"
+    );
+    world.cancel.cancel();
+    agent.await.expect("a task").expect("a clean end");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_end_of_a_huge_termination_message_or_log_is_read() {
+    const HOLE: u64 = 1 << 40;
+    if ran_in_a_namespace() {
+        return;
+    }
+    let mut world = World::new().await;
+    world.images();
+    let agent = world.start();
+    world.node_is_ready().await;
+    let write = format!("echo last words | busybox dd of=/dev/termination-log bs=1 seek={HOLE}");
+    world.pod(json!({"restartPolicy": "Never", "containers": [
+        {"name": "file", "image": IMAGE, "command": ["sh", "-c", write]},
+        {"name": "log", "image": IMAGE, "terminationMessagePolicy": "FallbackToLogsOnError",
+            "command": ["sh", "-c", "exit 1"]},
+    ]}));
+    world
+        .status("the end", |status| status["phase"] == "Failed")
+        .await;
+
+    // The log of a running container would be rotated. A new agent reads the messages again.
+    world.cancel.cancel();
+    agent.await.expect("a task").expect("a clean end");
+    let pod = world.api.get(POD).expect("a pod");
+    let uid = pod["metadata"]["uid"].as_str().expect("a uid");
+    let path = world
+        .config
+        .logs_dir
+        .join(format!("pods/default_p_{uid}/log/0.log"));
+    let log = std::fs::File::create(path).expect("a log");
+    log.write_all_at(b"\nt stdout F one\nt stdout F two\n", HOLE)
+        .expect("written");
+    let agent = world.start();
+    let message = |status: &serde_json::Value, n: usize| {
+        let message = &status["containerStatuses"][n]["state"]["terminated"]["message"];
+        message.as_str().unwrap_or_default().to_owned()
+    };
+    let status = world
+        .status("the end of the log", |status| message(status, 1) == "one\ntwo\n")
+        .await;
+    let written = message(&status, 0);
+    assert!(
+        written.len() == 4096 && written.ends_with("last words\n"),
+        "{written}"
+    );
+    eventually("the endpoints", || std::net::TcpStream::connect(NODE).is_ok()).await;
+    let tail = streams::get(NODE, "/containerLogs/default/p/log?tailLines=1").await;
+    assert!(tail.contains("two\n") && !tail.contains("one\n"), "{tail}");
+    world.api.delete_pod(POD, 1);
+    eventually("the pod to be gone", || world.api.get(POD).is_none()).await;
+    world.cancel.cancel();
+    agent.await.expect("a task").expect("a clean end");
+}
