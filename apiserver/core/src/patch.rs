@@ -15,6 +15,7 @@ use serde_json::{Map, Value};
 
 use crate::field_error::{FieldError, FieldPath};
 use crate::field_validation::{Decoded, Target, judge, normalize, parse_json};
+use crate::resource::Resource;
 use crate::status::{ApiError, Reason};
 
 /// The kind of a patch, from its content type.
@@ -27,24 +28,38 @@ pub enum PatchType {
 }
 
 impl PatchType {
-    /// `None`: answer 415 with [`PatchType::ACCEPTED`].
-    pub fn of_content_type(content_type: &str) -> Option<Self> {
-        match content_type.split(';').next().unwrap_or_default().trim() {
-            "application/json-patch+json" => Some(Self::Json),
-            "application/merge-patch+json" => Some(Self::Merge),
-            "application/strategic-merge-patch+json" => Some(Self::Strategic),
-            "application/apply-patch+yaml" => Some(Self::Apply),
-            _ => None,
+    /// The patch types of a resource and of its subresources. The handler and both OpenAPI documents use this list.
+    pub fn accepted_by(resource: &Resource) -> &'static [Self] {
+        if resource.custom {
+            &[Self::Json, Self::Merge, Self::Apply]
+        } else {
+            &[Self::Json, Self::Merge, Self::Strategic, Self::Apply]
         }
     }
 
-    /// Content types of patches of built-in resources; custom ones have no strategic form.
-    pub const ACCEPTED: [&'static str; 4] = [
-        "application/json-patch+json",
-        "application/merge-patch+json",
-        "application/strategic-merge-patch+json",
-        "application/apply-patch+yaml",
-    ];
+    /// The patch type of a request. `media_type` has no parameters.
+    ///
+    /// # Errors
+    /// 415 if the resource doesn't accept it.
+    pub fn of_request(media_type: &str, resource: &Resource) -> Result<Self, ApiError> {
+        let accepted = Self::accepted_by(resource);
+        let found = accepted.iter().find(|kind| kind.media_type() == media_type);
+        found.copied().ok_or_else(|| unsupported(accepted))
+    }
+
+    pub fn media_type(&self) -> &'static str {
+        match self {
+            Self::Json => "application/json-patch+json",
+            Self::Merge => "application/merge-patch+json",
+            Self::Strategic => "application/strategic-merge-patch+json",
+            Self::Apply => "application/apply-patch+yaml",
+        }
+    }
+}
+
+fn unsupported(accepted: &[PatchType]) -> ApiError {
+    let media_types: Vec<&str> = accepted.iter().map(PatchType::media_type).collect();
+    ApiError::unsupported_media_type(&media_types)
 }
 
 /// Patches `current`.
@@ -70,13 +85,19 @@ pub fn patch(
         }
         PatchType::Strategic => {
             let Some(schema) = target.schema else {
-                return Err(ApiError::unsupported_media_type(&PatchType::ACCEPTED[..2]));
+                return Err(unsupported(&[PatchType::Json, PatchType::Merge]));
             };
             let parsed = parse_json(patch, None).map_err(|e| ApiError::bad_request(e.to_string()))?;
             problems = parsed.problems;
             strategic::apply(current, parsed.value, schema)?
         }
-        PatchType::Apply => return Err(ApiError::unsupported_media_type(&PatchType::ACCEPTED[..3])),
+        PatchType::Apply => {
+            return Err(unsupported(&[
+                PatchType::Json,
+                PatchType::Merge,
+                PatchType::Strategic,
+            ]));
+        }
     };
     if !patched.is_object() {
         return Err(not_valid(&patched, "json: cannot unmarshal into an object"));

@@ -8,21 +8,6 @@ use apiserver_core::{ApiError, GroupVersionKind, Resource};
 use bytes::Bytes;
 use serde_json::Value;
 
-/// The patch type of a request.
-///
-/// # Errors
-/// 415 for a type that isn't a patch of this resource.
-pub(crate) fn patch_type(content_type: &str, resource: &Resource) -> Result<PatchType, ApiError> {
-    match PatchType::of_content_type(content_type) {
-        Some(PatchType::Strategic) | None if resource.custom => {
-            let [json, merge, _, apply] = PatchType::ACCEPTED;
-            Err(ApiError::unsupported_media_type(&[json, merge, apply]))
-        }
-        None => Err(ApiError::unsupported_media_type(&PatchType::ACCEPTED)),
-        Some(kind) => Ok(kind),
-    }
-}
-
 /// A patch, ready to be applied to whatever state the object is in.
 pub(crate) struct Patcher {
     kind: PatchType,

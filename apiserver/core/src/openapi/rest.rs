@@ -5,6 +5,7 @@
 use super::definitions::{DELETE_OPTIONS, PATCH, STATUS, definition_name};
 use super::parameters::{DELETE, FORCE, LIST, Parameter, WRITE};
 use crate::GroupVersionKind;
+use crate::patch::PatchType;
 use crate::resource::Resource;
 
 /// One path with its operations.
@@ -28,6 +29,8 @@ pub(super) struct Operation {
     pub parameters: Vec<&'static Parameter>,
     /// the definition of the body
     pub body: Option<String>,
+    /// the media types of the body
+    pub consumes: Vec<&'static str>,
     /// the definition of the answer; a text when there is none
     pub answer: Option<String>,
 }
@@ -131,6 +134,7 @@ impl Maker<'_> {
             kind: self.resource.gvk(),
             parameters: Vec::new(),
             body: None,
+            consumes: vec!["*/*"],
             answer: None,
         }
     }
@@ -221,6 +225,8 @@ impl Maker<'_> {
                 operation.parameters.extend(&WRITE);
                 operation.parameters.push(&FORCE);
                 operation.body = Some(PATCH.to_owned());
+                let accepted = PatchType::accepted_by(self.resource);
+                operation.consumes = accepted.iter().map(PatchType::media_type).collect();
             }
             _ => {
                 operation.parameters.extend(&WRITE);

@@ -2,11 +2,10 @@
 
 use serde_json::{Map, Value, json};
 
-use super::definitions::{PATCH, REF, definition_name, each_schema, gvk_value, of_resources};
+use super::definitions::{REF, definition_name, each_schema, gvk_value, of_resources};
 use super::parameters::{PRETTY, Parameter};
 use super::rest::{Operation, Path, paths};
 use crate::discovery::Catalog;
-use crate::patch::PatchType;
 use crate::resource::Resource;
 
 pub(super) const VERSION: &str = "v1.36.0";
@@ -141,16 +140,12 @@ fn reference(name: &str) -> Value {
 
 fn operation_value(operation: &Operation) -> Value {
     let mut parameters: Vec<Value> = operation.parameters.iter().map(|p| query(p)).collect();
-    let mut consumes = vec!["*/*"];
     if let Some(body) = &operation.body {
         let required = !operation.action.starts_with("delete");
         parameters.insert(
             0,
             json!({"name": "body", "in": "body", "required": required, "schema": reference(body)}),
         );
-        if body == PATCH {
-            consumes = PatchType::ACCEPTED.to_vec();
-        }
     }
     let answer = match &operation.answer {
         Some(name) => json!({"description": "OK", "schema": reference(name)}),
@@ -160,7 +155,7 @@ fn operation_value(operation: &Operation) -> Value {
         "tags": [operation.tag],
         "description": operation.description,
         "operationId": operation.id,
-        "consumes": consumes,
+        "consumes": operation.consumes,
         "produces": ["application/json", "application/yaml", "application/vnd.kubernetes.protobuf"],
         "schemes": ["https"],
         "parameters": parameters,

@@ -2,11 +2,10 @@
 
 use serde_json::{Map, Value, json};
 
-use super::definitions::{PATCH, REF, gvk_value, of_resources};
+use super::definitions::{REF, gvk_value, of_resources};
 use super::parameters::{PRETTY, Parameter};
 use super::rest::{Operation, Path, paths};
 use crate::discovery::CatalogVersion;
-use crate::patch::PatchType;
 use crate::resource::Resource;
 
 const MEDIA_TYPES: [&str; 3] = [
@@ -22,7 +21,7 @@ pub(super) fn document(version: Option<&CatalogVersion>) -> Value {
         .collect();
     let mut path_map = Map::new();
     for path in resources.iter().flat_map(|resource| paths(resource)) {
-        path_map.insert(path.path.clone(), path_item(&path, &resources));
+        path_map.insert(path.path.clone(), path_item(&path));
     }
     json!({
         "openapi": "3.0.0",
@@ -36,7 +35,7 @@ pub(super) fn document(version: Option<&CatalogVersion>) -> Value {
     })
 }
 
-fn path_item(path: &Path, resources: &[&Resource]) -> Value {
+fn path_item(path: &Path) -> Value {
     let mut item = Map::new();
     let mut shared = Vec::new();
     for (there, name, what) in [
@@ -53,7 +52,7 @@ fn path_item(path: &Path, resources: &[&Resource]) -> Value {
     shared.push(query(&PRETTY));
     item.insert("parameters".to_owned(), shared.into());
     for operation in &path.operations {
-        item.insert(operation.method.to_owned(), operation_value(operation, resources));
+        item.insert(operation.method.to_owned(), operation_value(operation));
     }
     Value::Object(item)
 }
@@ -67,7 +66,7 @@ fn reference(name: &str) -> Value {
     json!({"$ref": format!("{REF}{name}")})
 }
 
-fn operation_value(operation: &Operation, resources: &[&Resource]) -> Value {
+fn operation_value(operation: &Operation) -> Value {
     let parameters: Vec<Value> = operation.parameters.iter().map(|p| query(p)).collect();
     let answer = match &operation.answer {
         Some(name) => {
@@ -98,17 +97,10 @@ fn operation_value(operation: &Operation, resources: &[&Resource]) -> Value {
         "x-kubernetes-group-version-kind": gvk_value(&operation.kind),
     });
     if let Some(body) = &operation.body {
-        let custom = resources.iter().any(|r| r.custom && r.gvk() == operation.kind);
-        let media: Vec<&str> = if body == PATCH {
-            PatchType::ACCEPTED
-                .into_iter()
-                .filter(|media| !custom || !media.contains("strategic"))
-                .collect()
-        } else {
-            vec!["*/*"]
-        };
-        let content: Map<String, Value> = media
-            .into_iter()
+        let content: Map<String, Value> = operation
+            .consumes
+            .iter()
+            .copied()
             .map(|m| (m.to_owned(), json!({"schema": reference(body)})))
             .collect();
         value["requestBody"] = json!({"content": content});

@@ -4,11 +4,12 @@
 
 use crate::front::{Call, value_response};
 use crate::http::Response;
-use crate::patching::{Patcher, patch_type};
+use crate::patching::Patcher;
 use crate::state::State;
 use crate::verbs::{Next, Ownership, Writer, change_object, fetch};
 use apiserver_core::label_selector::{LabelSelector, Operator, Requirement};
 use apiserver_core::options::{WriteKind, WriteOptions};
+use apiserver_core::patch::PatchType;
 use apiserver_core::{ApiError, FieldError, FieldPath, GroupVersionKind, Resource, tree};
 use serde_json::{Value, json};
 
@@ -43,7 +44,7 @@ pub(super) async fn change(
     };
     let patcher = if patching {
         Some(Patcher::new(
-            patch_type(&call.content_type(), resource)?,
+            PatchType::of_request(&call.content_type(), resource)?,
             kind(),
             &call.body,
             &options,

@@ -3,7 +3,7 @@
 use super::write::{Next, Ownership, Writer, change_object};
 use crate::front::{Call, object_response};
 use crate::http::Response;
-use crate::patching::{Patcher, patch_type};
+use crate::patching::Patcher;
 use crate::state::State;
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::patch::PatchType;
@@ -11,7 +11,7 @@ use apiserver_core::{ApiError, Resource};
 use serde_json::Value;
 
 pub(crate) async fn patch(state: &State, resource: &Resource, call: &mut Call) -> Result<Response, ApiError> {
-    let kind = patch_type(&call.content_type(), resource)?;
+    let kind = PatchType::of_request(&call.content_type(), resource)?;
     let write_kind = if kind == PatchType::Apply {
         WriteKind::Apply
     } else {

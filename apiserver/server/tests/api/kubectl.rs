@@ -1,6 +1,7 @@
 //! Stock kubectl, as a user types it.
 
 use crate::cluster::Cluster;
+use crate::custom::{define, definition};
 use std::path::Path;
 use std::process::Stdio;
 use tokio::process::Command;
@@ -10,6 +11,7 @@ pub async fn kubectl(kubeconfig: &Path, arguments: &[&str]) -> (bool, String) {
         .args(arguments)
         .env("KUBECONFIG", kubeconfig)
         .env("HOME", kubeconfig.parent().expect("a folder"))
+        .env("KUBE_EDITOR", "sed -i /color:/s/red/blue/")
         .stdin(Stdio::null())
         .output()
         .await
@@ -143,4 +145,30 @@ async fn kubectl_applies_lists_and_names_unknown_kinds() {
         text.contains("configmap/c created") && text.contains("configmap/d created"),
         "{text}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kubectl_applies_diffs_and_edits_a_changed_custom_resource() {
+    let cluster = Cluster::start().await;
+    define(&cluster.client(), definition("toys", "Toy")).await;
+    let kubeconfig = cluster.kubeconfig();
+    let manifest = cluster.folder().join("toy.yaml");
+    let run = async |command: &str, size: u8| {
+        let toy =
+            format!("apiVersion: example.com/v1\nkind: Toy\nmetadata: {{name: t}}\nspec: {{size: {size}}}\n");
+        std::fs::write(&manifest, toy).expect("a manifest");
+        kubectl(&kubeconfig, &[command, "-f", manifest.to_str().expect("a path")])
+            .await
+            .1
+    };
+    assert_eq!(run("apply", 1).await, "toy.example.com/t created\n");
+    let diff = run("diff", 2).await;
+    assert!(diff.contains("-  size: 1\n+  size: 2\n"), "{diff}");
+    assert_eq!(run("apply", 2).await, "toy.example.com/t configured\n");
+    assert_eq!(run("edit", 2).await, "toy.example.com/t edited\n");
+    let (_, toy) = cluster
+        .client()
+        .get("/apis/example.com/v1/namespaces/default/toys/t")
+        .await;
+    assert_eq!(toy["spec"], serde_json::json!({"size": 2, "color": "blue"}));
 }
