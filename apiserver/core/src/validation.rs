@@ -17,6 +17,7 @@ mod definition;
 mod devices;
 mod endpoints;
 mod extension;
+mod flow_control;
 mod networking;
 mod pod;
 mod policy;
@@ -101,6 +102,8 @@ fn judge(group: &str, plural: &str, object: &Value) -> ErrorList {
         (ADMISSION, "mutatingadmissionpolicies") => admission_policy::mutating(object),
         (ADMISSION, "validatingadmissionpolicybindings") => admission_policy::binding(object, true),
         (ADMISSION, "mutatingadmissionpolicybindings") => admission_policy::binding(object, false),
+        (flow_control::GROUP, "flowschemas") => flow_control::schema(object),
+        (flow_control::GROUP, "prioritylevelconfigurations") => flow_control::level(object),
         ("node.k8s.io", "runtimeclasses") => extension::runtime_class(object),
         (EXTENSIONS, "customresourcedefinitions") => definition::definition(object),
         ("apiregistration.k8s.io", "apiservices") => definition::api_service(object),
@@ -164,6 +167,7 @@ pub fn validate_subresource_update(
         ("", "pods", "resize") => pod::resize(new, old),
         ("", "replicationcontrollers", "status") | ("apps", _, "status") => workload::status(new, old),
         ("batch", "jobs", "status") => batch::job_status(new),
+        (flow_control::GROUP, _, "status") => flow_control::status(new),
         ("", "services", "status") => service::status(new),
         ("", "namespaces", "status") => cluster::namespace_status(new).into_iter().collect(),
         ("", "namespaces", "finalize") => cluster::namespace(new),

@@ -41,6 +41,11 @@ pub struct FlowSchemas {
 impl FlowSchemas {
     /// `levels`: the PriorityLevelConfigurations.
     pub fn new(mut schemas: Vec<Value>, levels: &[Value]) -> Self {
+        // A schema without its level is ignored. Otherwise all of its requests would be refused.
+        schemas.retain(|schema| {
+            let wanted = tree::text(schema, &["spec", "priorityLevelConfiguration", "name"]);
+            levels.iter().any(|level| tree::name(level) == wanted)
+        });
         schemas.sort_by_key(|schema| {
             let precedence = tree::int(schema, &["spec", "matchingPrecedence"]).unwrap_or(1000);
             (precedence, tree::name(schema).to_owned())

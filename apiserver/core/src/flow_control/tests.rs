@@ -10,7 +10,7 @@ fn defaults(resource: &str) -> Vec<Value> {
 
 #[test]
 fn the_default_schemas_tell_the_cluster_from_its_users() {
-    let schemas = FlowSchemas::new(defaults("flowschemas"), &[]);
+    let schemas = FlowSchemas::new(defaults("flowschemas"), &defaults("prioritylevelconfigurations"));
     let lease = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/x";
     let pods = "/api/v1/namespaces/default/pods";
     for (user, group, method, path, schema, level) in [
@@ -158,4 +158,31 @@ fn a_level_borrows_idle_places_and_the_lender_is_still_served_at_once() {
     levels.configure(&configurations[1..]);
     assert_eq!(levels.enter("a", 0, 7), Admission::Refused);
     assert!(levels.leave("a").is_empty());
+}
+
+#[test]
+fn a_stored_level_with_extreme_numbers_works() {
+    for number in [i32::MIN, -1, i32::MAX] {
+        let queuing = json!({"queues": number, "handSize": number, "queueLengthLimit": number});
+        let level = json!({"metadata": {"name": "l"}, "spec": {"type": "Limited", "limited": {
+            "lendablePercent": number, "borrowingLimitPercent": number, "limitResponse": {"queuing": queuing}}}});
+        let mut levels = FlowLevels::new(1, &[level]);
+        assert_eq!(levels.enter("l", 7, 1), Admission::Runs);
+        assert_eq!(levels.enter("l", 7, 2), Admission::Waits);
+        assert_eq!(levels.leave("l"), [2]);
+    }
+}
+
+#[test]
+fn a_schema_without_its_level_is_ignored() {
+    let mut levels = defaults("prioritylevelconfigurations");
+    levels.retain(|level| level["metadata"]["name"] != "global-default");
+    let flow = FlowSchemas::new(defaults("flowschemas"), &levels).classify(&FlowRequest {
+        user: Subject {
+            name: "ann",
+            groups: &["system:authenticated".to_owned()],
+        },
+        info: &RequestInfo::read("GET", "/api/v1/pods", "").expect("a request"),
+    });
+    assert_eq!(flow.level, "catch-all");
 }

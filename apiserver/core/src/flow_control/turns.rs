@@ -8,6 +8,11 @@ use crate::tree;
 use serde_json::Value;
 use std::collections::{BTreeMap, VecDeque};
 
+/// The queues of a level, whatever its object says. The default levels have up to 128.
+const MAX_QUEUES: usize = 4096;
+/// Validation allows no larger hand, but earlier versions stored objects without it.
+const MAX_HAND: usize = 15;
+
 /// The decision about a new request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Admission {
@@ -74,7 +79,7 @@ impl FlowLevels {
         let mut before = std::mem::take(&mut self.levels);
         for object in configurations {
             let old = before.remove(tree::name(object)).unwrap_or_default();
-            let nominal = (self.total * share_of(object)).div_ceil(sum);
+            let nominal = self.total.saturating_mul(share_of(object)).div_ceil(sum);
             let level = Level::configured(object, nominal, old);
             self.levels.insert(tree::name(object).to_owned(), level);
         }
@@ -204,7 +209,7 @@ impl Level {
         let limited = tree::at(object, &["spec", "limited"]).unwrap_or(&Value::Null);
         let percent = |field: &str| {
             let percent = usize::try_from(tree::int(limited, &[field])?).ok()?;
-            Some((nominal * percent).div_ceil(100))
+            Some(nominal.saturating_mul(percent).div_ceil(100))
         };
         let queuing = tree::at(limited, &["limitResponse", "queuing"]);
         let number = |field: &str, default: usize| {
@@ -212,7 +217,7 @@ impl Level {
             value.map_or(default, |value| usize::try_from(value).unwrap_or(default))
         };
         let queues = if queuing.is_some() {
-            number("queues", 64).max(1)
+            number("queues", 64).clamp(1, MAX_QUEUES)
         } else {
             0
         };
@@ -223,7 +228,7 @@ impl Level {
             borrows: percent("borrowingLimitPercent"),
             running: old.running,
             queues: vec![Queue::default(); queues],
-            hand: number("handSize", 8).clamp(1, queues.max(1)),
+            hand: number("handSize", 8).clamp(1, queues.clamp(1, MAX_HAND)),
             queue_limit: number("queueLengthLimit", 50),
             now: 0,
         };

@@ -148,6 +148,10 @@ impl Lanes {
             flow,
             holds,
         };
+        // Administrators can repair the rules, whatever is stored.
+        if user.in_group("system:masters") {
+            return Ok(place(flow, false));
+        }
         let (waiting, turn) = {
             let mut turns = self.turns();
             turns.next_ticket += 1;
