@@ -17,6 +17,9 @@ pub const ORPHAN_FINALIZER: &str = "orphan";
 /// Holds an object until its dependents are gone.
 pub const FOREGROUND_FINALIZER: &str = "foregroundDeletion";
 
+/// No deletion is scheduled further ahead. It is the longest duration that Go's clients can represent, 292 years.
+const MAX_GRACE_SECONDS: i64 = i64::MAX / 1_000_000_000;
+
 /// The result of a deletion.
 #[derive(Clone, Debug, PartialEq)]
 pub enum DeletionOutcome {
@@ -101,8 +104,8 @@ fn delete_again(
     if shortened {
         if let Ok(started) = tree::text(object, &["metadata", "deletionTimestamp"]).parse::<jiff::Timestamp>()
         {
-            let began = started.as_second() - current;
-            let ends = (began + grace).max(now.as_second());
+            let began = started.as_second() - current.min(MAX_GRACE_SECONDS);
+            let ends = (began + grace.min(MAX_GRACE_SECONDS)).max(now.as_second());
             if let Ok(ends) = jiff::Timestamp::from_second(ends) {
                 tree::set(&mut new, &["metadata", "deletionTimestamp"], rfc3339(ends));
             }
@@ -122,14 +125,14 @@ fn delete_again(
 }
 
 fn mark(object: &mut Value, now: jiff::Timestamp, grace: i64) {
-    let ends = jiff::Timestamp::from_second(now.as_second() + grace).unwrap_or(now);
+    let ends = jiff::Timestamp::from_second(now.as_second() + grace.min(MAX_GRACE_SECONDS)).unwrap_or(now);
     tree::set(object, &["metadata", "deletionTimestamp"], rfc3339(ends));
     tree::set(object, &["metadata", "deletionGracePeriodSeconds"], grace);
     // Upstream counts a deletion as a change of the spec, for resources with generations.
     if let Some(generation) =
         tree::int(object, &["metadata", "generation"]).filter(|generation| *generation > 0)
     {
-        tree::set(object, &["metadata", "generation"], generation + 1);
+        tree::set(object, &["metadata", "generation"], generation.saturating_add(1));
     }
 }
 
@@ -369,5 +372,28 @@ mod tests {
             "Operation cannot be fulfilled on pods \"a\": Precondition failed: UID in precondition: 2, UID in \
              object meta: 1"
         );
+    }
+
+    #[test]
+    fn the_longest_grace_period_ends_in_the_future_and_can_be_shortened() {
+        let mut pod = json!({"metadata": {"name": "p"}, "spec": {"nodeName": "n"}});
+        for (grace, ends) in [
+            (i64::MAX, "2318-"),
+            (999_999_999_999, "2318-"),
+            (30, "2026-01-01T00:00:30Z"),
+        ] {
+            let options = DeleteOptions {
+                grace_period_seconds: Some(grace),
+                ..DeleteOptions::default()
+            };
+            let DeletionOutcome::Update(new) = outcome(&pod, "pods", options) else {
+                panic!("{grace} changed nothing")
+            };
+            assert!(
+                tree::text(&new, &["metadata", "deletionTimestamp"]).starts_with(ends),
+                "{new}"
+            );
+            pod = new;
+        }
     }
 }

@@ -286,7 +286,7 @@ impl Record {
         let mut object: Value = if kubeschema::protobuf::is_protobuf(body) {
             kubeschema::protobuf::decode(body).ok()?.1
         } else {
-            serde_json::from_slice(body).ok()?
+            apiserver_core::json::parse(body).ok()?
         };
         if self.wanted.omit_managed_fields {
             tree::remove(&mut object, &["metadata", "managedFields"]);

@@ -5,16 +5,37 @@
 use serde_json::Value;
 
 use super::unprocessable;
+use crate::limits::{Extent, MAX_BYTES, MAX_DEPTH};
 use crate::status::ApiError;
 
 /// `maxJSONPatchOperations` upstream.
 const MAX_OPERATIONS: usize = 10_000;
-/// Bytes that `copy` operations may add in all; the request limit of upstream.
-const MAX_COPIED_BYTES: usize = 3 * 1024 * 1024;
+/// Values that one patch may copy, or move to a deeper place. A value takes far more memory than its text.
+const MAX_COPIED_VALUES: usize = 100_000;
+
+/// What a patch may still copy.
+struct Budget {
+    bytes: usize,
+    values: usize,
+}
+
+impl Budget {
+    /// Accounts for `value` at its new `path`. Returns `None` beyond a limit.
+    fn spend(&mut self, value: &Value, path: &[String]) -> Option<()> {
+        let extent = fitting(value, path)?;
+        self.bytes = self.bytes.checked_sub(extent.bytes)?;
+        self.values = self.values.checked_sub(extent.values)?;
+        Some(())
+    }
+}
+
+/// Every operation checks the depth, because even dropping a very deep tree overflows the stack.
+fn fitting(value: &Value, path: &[String]) -> Option<Extent> {
+    Some(Extent::of(value)).filter(|extent| path.len() + extent.depth <= MAX_DEPTH)
+}
 
 pub(super) fn apply(patch: &[u8], current: &Value) -> Result<Value, ApiError> {
-    let operations: Value =
-        serde_json::from_slice(patch).map_err(|e| ApiError::bad_request(e.to_string()))?;
+    let operations: Value = crate::json::parse(patch).map_err(|e| ApiError::bad_request(e.to_string()))?;
     let Value::Array(operations) = operations else {
         return Err(ApiError::bad_request(
             "json: cannot unmarshal object into Go value of type jsonpatch.Patch",
@@ -27,20 +48,25 @@ pub(super) fn apply(patch: &[u8], current: &Value) -> Result<Value, ApiError> {
         )));
     }
     let mut document = current.clone();
-    let mut copied = 0;
+    let mut budget = Budget {
+        bytes: MAX_BYTES,
+        values: MAX_COPIED_VALUES,
+    };
     for operation in &operations {
-        step(&mut document, operation, &mut copied).ok_or_else(unprocessable)?;
-        if copied > MAX_COPIED_BYTES {
-            return Err(unprocessable());
-        }
+        step(&mut document, operation, &mut budget).ok_or_else(unprocessable)?;
     }
     Ok(document)
 }
 
 /// One operation; `None` when it does not apply.
-fn step(document: &mut Value, operation: &Value, copied: &mut usize) -> Option<()> {
+fn step(document: &mut Value, operation: &Value, budget: &mut Budget) -> Option<()> {
     let path = pointer(operation.get("path")?.as_str()?)?;
-    let value = || operation.get("value").cloned();
+    let value = || {
+        operation
+            .get("value")
+            .filter(|value| fitting(value, &path).is_some())
+            .cloned()
+    };
     match operation.get("op")?.as_str()? {
         "add" => add(document, &path, value()?),
         "remove" => remove(document, &path).map(drop),
@@ -48,18 +74,21 @@ fn step(document: &mut Value, operation: &Value, copied: &mut usize) -> Option<(
         "move" => {
             let from = pointer(operation.get("from")?.as_str()?)?;
             let moved = remove(document, &from)?;
+            if path.len() > from.len() {
+                budget.spend(&moved, &path)?;
+            }
             add(document, &path, moved)
         }
         "copy" => {
             let from = pointer(operation.get("from")?.as_str()?)?;
             let found = find(document, &from)?.clone();
-            *copied += found.to_string().len();
+            budget.spend(&found, &path)?;
             add(document, &path, found)
         }
         "test" => {
-            let expected = value().unwrap_or(Value::Null);
+            let expected = &operation["value"];
             let same = match find(document, &path) {
-                Some(found) => equal(found, &expected),
+                Some(found) => equal(found, expected),
                 None => expected.is_null(),
             };
             same.then_some(())

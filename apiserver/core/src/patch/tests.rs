@@ -265,3 +265,31 @@ fn json_patch_adds_to_a_status_that_is_empty_yet() {
     let out = run(PatchType::Json, &kind, &claim, label).unwrap().value;
     assert_eq!((out.get("spec"), out.get("status")), (None, None));
 }
+
+#[test]
+fn a_json_patch_is_refused_at_the_operation_that_makes_it_too_deep_or_too_large() {
+    let deep = |levels: usize| format!("/x{}", "/a".repeat(levels));
+    let doubling = (0..15).map(|round| json!({"op": "copy", "from": "/x", "path": deep(1 << round)}));
+    let adding = (1..200).map(|levels| json!({"op": "add", "path": deep(levels), "value": {}}));
+    let moving = (0..3000).flat_map(|_| {
+        [
+            json!({"op": "add", "path": "/y", "value": {}}),
+            json!({"op": "move", "from": "/x", "path": "/y/a"}),
+            json!({"op": "move", "from": "/y", "path": "/x"}),
+        ]
+    });
+    let widening = (0..17).map(|round| json!({"op": "copy", "from": "/x", "path": format!("/x/{round}")}));
+    let patches: [Vec<Value>; 4] = [
+        doubling.collect(),
+        adding.collect(),
+        moving.collect(),
+        widening.collect(),
+    ];
+    for mut operations in patches {
+        operations.insert(0, json!({"op": "add", "path": "/x", "value": {}}));
+        operations.push(json!({"op": "remove", "path": "/x"}));
+        let text = Value::from(operations).to_string();
+        let error = run(PatchType::Json, &config_kind(), &config(json!({})), &text).unwrap_err();
+        assert_eq!(error.code, 422);
+    }
+}

@@ -9,7 +9,7 @@ use crate::services;
 use crate::state::{State, store_error};
 use crate::store::{Put, Stored};
 use apiserver_core::options::{WriteKind, WriteOptions};
-use apiserver_core::{ApiError, Resource, metadata, tree};
+use apiserver_core::{ApiError, Resource, limits, metadata, tree};
 use serde_json::Value;
 
 /// Tries for a generated name that is free; upstream's RetryGenerateName.
@@ -138,6 +138,7 @@ fn ours(found: &Stored, uid: &str) -> Option<Value> {
 
 /// Everything that may still refuse the finished object.
 async fn check(state: &State, resource: &Resource, writer: &mut Writer, new: &Value) -> Result<(), ApiError> {
+    limits::check(new, None, resource)?;
     metadata::validate_create(new, resource)?;
     crate::escalation::check(state, resource, writer, new, None).await?;
     admission::validate(state, resource, writer, Operation::Create, Some(new), None).await?;

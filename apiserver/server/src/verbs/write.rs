@@ -13,7 +13,7 @@ use crate::state::{State, store_error};
 use crate::store::Put;
 use crate::user::UserInfo;
 use apiserver_core::options::{FieldValidation, WriteOptions};
-use apiserver_core::{ApiError, Resource, deletion, metadata};
+use apiserver_core::{ApiError, Resource, deletion, limits, metadata};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -324,6 +324,7 @@ async fn check(
     new: &Value,
     old: &Value,
 ) -> Result<(), ApiError> {
+    limits::check(new, Some(old), resource)?;
     metadata::validate_change(new, old, resource, &writer.subresource)?;
     crate::escalation::check(state, resource, writer, new, Some(old)).await?;
     admission::validate(state, resource, writer, Operation::Update, Some(new), Some(old)).await?;
