@@ -30,6 +30,7 @@ pub mod registry;
 pub mod request_info;
 pub mod resource;
 pub mod resource_version;
+pub mod routes;
 pub mod service_ip;
 pub mod status;
 pub mod strategy;

@@ -3,6 +3,8 @@
 //! Follows `apiserver/pkg/endpoints/request/requestinfo.go` (1.36). Authorization, audit and routing all use the
 //! result, so they can't disagree.
 
+use std::collections::BTreeSet;
+
 use crate::field_selector;
 use crate::resource::{GroupResource, GroupVersionResource};
 
@@ -28,8 +30,11 @@ pub struct RequestInfo {
     pub parts: Vec<String>,
     /// The path uses the old form `/watch/...`.
     pub deprecated_watch: bool,
+    /// The resource comes after `/namespaces/NAME` in the path.
+    pub below_namespace: bool,
 }
 
+const LIST_PARAMETERS: [&str; 4] = ["command", "dryRun", "exclude", "ports"];
 const NAMESPACE_SUBRESOURCES: [&str; 2] = ["status", "finalize"];
 
 impl RequestInfo {
@@ -43,12 +48,7 @@ impl RequestInfo {
             verb: method.to_ascii_lowercase(),
             ..Self::default()
         };
-        let all: Vec<String> = path
-            .trim_matches('/')
-            .split('/')
-            .filter(|part| !part.is_empty())
-            .map(percent_decode)
-            .collect();
+        let all: Vec<String> = path.trim_matches('/').split('/').map(percent_decode).collect();
         let mut parts = all.as_slice();
         if parts.len() < 3 || !matches!(parts[0].as_str(), "api" | "apis") {
             return Ok(info);
@@ -89,6 +89,7 @@ impl RequestInfo {
             info.namespace = parts[1].clone();
             // `/namespaces/x/pods` is about pods, `/namespaces/x/status` about the namespace itself.
             if parts.len() > 2 && !NAMESPACE_SUBRESOURCES.contains(&parts[2].as_str()) {
+                info.below_namespace = true;
                 parts = &parts[2..];
             }
         }
@@ -99,10 +100,6 @@ impl RequestInfo {
         }
         if parts.len() >= 3 && info.verb != "proxy" {
             info.subresource = parts[2].clone();
-        }
-        if info.resource == "namespaces" && !info.name.is_empty() {
-            // The namespace of a namespace is itself: rules of its own roles apply to it.
-            info.namespace = info.name.clone();
         }
         info.refine_collection_verb(query);
         Ok(info)
@@ -121,13 +118,29 @@ impl RequestInfo {
             _ => {}
         }
         // One object selected by name is authorized as that object.
-        if matches!(self.verb.as_str(), "list" | "watch" | "deletecollection")
+        if self.has_selectors()
+            && self.verb != "deletecollection"
             && let Some(selector) = query_value(query, "fieldSelector")
             && let Ok(selector) = field_selector::parse(&selector)
             && let Some(name) = selector.exact("metadata.name")
+            && crate::names::path_segment(name, false).is_empty()
         {
             self.name = name.to_owned();
         }
+    }
+
+    /// Whether the selectors in the query count for authorization.
+    pub fn has_selectors(&self) -> bool {
+        !self.deprecated_watch && matches!(self.verb.as_str(), "list" | "watch" | "deletecollection")
+    }
+
+    /// The path up to the subresource, and the rest as it was sent. A proxy forwards that rest.
+    pub fn split_after_subresource(&self) -> (&str, &str) {
+        let path = self.path.trim_end_matches('/');
+        let further_parts = self.parts.len().saturating_sub(3);
+        let slashes = path.rmatch_indices('/').take(further_parts);
+        self.path
+            .split_at(slashes.last().map_or(path.len(), |(at, _)| at))
     }
 
     pub fn group_resource(&self) -> GroupResource {
@@ -152,15 +165,18 @@ pub fn query_value(query: &str, name: &str) -> Option<String> {
         .map(|(_, value)| value)
 }
 
-/// All parameters of a raw query, decoded, in order.
+/// The parameters of a raw query, decoded, in order. Only the first value of a repeated parameter counts, unless it is a
+/// list. So authorization, admission and the handler see the same value.
 pub fn query_pairs(query: &str) -> impl Iterator<Item = (String, String)> + '_ {
-    query.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
+    let pairs = query.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
         (
             percent_decode(&key.replace('+', " ")),
             percent_decode(&value.replace('+', " ")),
         )
-    })
+    });
+    let mut seen = BTreeSet::new();
+    pairs.filter(move |(key, _)| LIST_PARAMETERS.contains(&key.as_str()) || seen.insert(key.clone()))
 }
 
 fn percent_decode(text: &str) -> String {
@@ -396,5 +412,14 @@ mod tests {
             assert_eq!((info.verb.as_str(), info.path.as_str()), ("get", path));
         }
         assert!(RequestInfo::read("GET", "/api/v1/watch", "").is_err());
+    }
+
+    #[test]
+    fn the_proxied_path_is_found_whatever_the_names_are() {
+        let proxy = "/api/v1/namespaces/proxy/pods/%70roxy/proxy";
+        for rest in ["", "/", "/a", "//a/proxy//b%2Fc/"] {
+            let info = RequestInfo::read("GET", &format!("{proxy}{rest}"), "").unwrap();
+            assert_eq!(info.split_after_subresource(), (proxy, rest));
+        }
     }
 }

@@ -173,7 +173,7 @@ pub(crate) async fn connect(
 fn connect_options(kind: &GroupVersionKind, query: &str, info: &RequestInfo) -> Value {
     let mut options = json!({"kind": kind.kind, "apiVersion": kind.api_version()});
     let mut lists: std::collections::BTreeMap<&str, Vec<Value>> = std::collections::BTreeMap::new();
-    for (key, value) in form_urlencoded::parse(query.as_bytes()) {
+    for (key, value) in apiserver_core::request_info::query_pairs(query) {
         match &*key {
             "stdin" | "stdout" | "stderr" | "tty" => {
                 let set = apiserver_core::request_info::truthy(&value);
@@ -191,10 +191,9 @@ fn connect_options(kind: &GroupVersionKind, query: &str, info: &RequestInfo) -> 
     for (field, values) in lists {
         options[field] = json!(values);
     }
-    if info.subresource == "proxy"
-        && let Some((_, path)) = info.path.split_once("/proxy")
-    {
-        options["path"] = json!(path);
+    if info.subresource == "proxy" {
+        let (_, path) = info.split_after_subresource();
+        options["path"] = json!(percent_encoding::percent_decode_str(path).decode_utf8_lossy());
     }
     options
 }

@@ -172,8 +172,6 @@ pub(crate) struct Asked<'a> {
     pub info: &'a RequestInfo,
     /// The authenticated user.
     pub user: &'a UserInfo,
-    /// The user whose rights apply, if it isn't the authenticated one.
-    pub impersonated: Option<&'a UserInfo>,
 }
 
 impl Record {
@@ -192,9 +190,6 @@ impl Record {
             "userAgent": agent.and_then(|agent| agent.to_str().ok()).unwrap_or_default(),
             "requestReceivedTimestamp": time(env),
         });
-        if let Some(user) = asked.impersonated {
-            event["impersonatedUser"] = shown(user);
-        }
         if info.is_resource_request {
             let mut object = json!({});
             for (field, value) in [
@@ -224,6 +219,14 @@ impl Record {
         };
         record.write("RequestReceived");
         Some(record)
+    }
+
+    /// Notes the user whose rights apply, and the verb that allowed a constrained impersonation.
+    pub(crate) fn impersonates(&mut self, user: &UserInfo, constraint: Option<&str>) {
+        self.event["impersonatedUser"] = shown(user);
+        if let Some(constraint) = constraint {
+            self.event["authenticationMetadata"] = json!({"impersonationConstraint": constraint});
+        }
     }
 
     /// Notes what authorization said.
@@ -264,7 +267,7 @@ impl Record {
                 .boxed_unsync()
             });
         }
-        if self.wanted.level < Level::RequestResponse {
+        if long_running || self.wanted.level < Level::RequestResponse {
             self.write("ResponseComplete");
             return response;
         }

@@ -1,7 +1,8 @@
 //! Routes HTTP requests to the code that answers them.
 //!
 //! All requests pass the same steps: timeout and panic guard, authentication, impersonation, in-flight limits,
-//! authorization, dispatch (upstream: server/config.go DefaultBuildHandlerChain, the same order with fewer steps).
+//! authorization, the table of routes, dispatch
+//! (upstream: server/config.go DefaultBuildHandlerChain, the same order with fewer steps).
 
 mod call;
 mod decode;

@@ -6,7 +6,7 @@ mod negotiation;
 mod response;
 mod websocket;
 
-pub(crate) use body::{BodyError, read_body};
+pub(crate) use body::read_body;
 pub(crate) use listener::{Handler, Peer, serve};
 pub(crate) use negotiation::{Accepted, Encoding, View, negotiate, negotiate_any};
 pub(crate) use response::{

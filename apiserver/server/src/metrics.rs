@@ -1,7 +1,7 @@
 //! Request counts and durations in the Prometheus text form, under upstream's names
 //! (`apiserver/pkg/endpoints/metrics/metrics.go`, Kubernetes 1.36).
 
-use apiserver_core::RequestInfo;
+use apiserver_core::{Registry, RequestInfo};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -28,7 +28,8 @@ pub(crate) struct Label {
 }
 
 impl Label {
-    pub(crate) fn of(info: &RequestInfo, applies: bool) -> Self {
+    /// Paths that aren't in the registry share a label, so clients can't create new series.
+    pub(crate) fn of(info: &RequestInfo, applies: bool, registry: &Registry) -> Self {
         let verb = match info.verb.as_str() {
             _ if matches!(
                 info.subresource.as_str(),
@@ -48,11 +49,21 @@ impl Label {
             "deletecollection" => "DELETECOLLECTION",
             _ => "other",
         };
+        let is_served = registry
+            .get(&info.group_version_resource())
+            .is_some_and(|resource| {
+                info.subresource.is_empty() || resource.subresource(&info.subresource).is_some()
+            });
+        if !is_served {
+            return Self {
+                verb,
+                ..Self::default()
+            };
+        }
         let scope = match info {
             info if !info.name.is_empty() || info.verb == "create" => "resource",
             info if !info.namespace.is_empty() => "namespace",
-            info if info.is_resource_request => "cluster",
-            _ => "",
+            _ => "cluster",
         };
         Self {
             verb,
@@ -74,18 +85,6 @@ impl Label {
             "{} {}{slash}{}",
             self.verb, self.resource, self.subresource
         ))
-    }
-
-    /// Unknown paths share a label: clients must not be able to make new ones.
-    fn unless_unknown(&self, code: u16) -> Self {
-        if code == 404 {
-            Self {
-                verb: self.verb,
-                ..Self::default()
-            }
-        } else {
-            self.clone()
-        }
     }
 }
 
@@ -145,13 +144,12 @@ impl Metrics {
     }
 
     pub(crate) fn observe(&self, label: &Label, code: u16, took: Duration) {
-        let label = label.unless_unknown(code);
         *lock(&self.requests).entry((label.clone(), code)).or_default() += 1;
         if label.verb == "WATCH" {
             return;
         }
         let mut durations = lock(&self.durations);
-        let histogram = durations.entry(label).or_default();
+        let histogram = durations.entry(label.clone()).or_default();
         let seconds = took.as_secs_f64();
         histogram.count += 1;
         histogram.sum += seconds;
@@ -204,7 +202,7 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::{Label, Metrics};
-    use apiserver_core::RequestInfo;
+    use apiserver_core::{Registry, RequestInfo};
     use std::time::Duration;
 
     #[test]
@@ -213,8 +211,18 @@ mod tests {
         let info =
             RequestInfo::read("GET", "/apis/apps/v1/namespaces/default/deployments", "").expect("a request");
         let under_way = metrics.begin(&info, false);
-        metrics.observe(&Label::of(&info, false), 200, Duration::from_millis(30));
-        metrics.observe(&Label::of(&info, false), 404, Duration::from_millis(30));
+        let registry = Registry::built_in();
+        let unknown = RequestInfo::read("GET", "/api/v1/typo", "").expect("a request");
+        metrics.observe(
+            &Label::of(&info, false, &registry),
+            200,
+            Duration::from_millis(30),
+        );
+        metrics.observe(
+            &Label::of(&unknown, false, &registry),
+            404,
+            Duration::from_millis(30),
+        );
         let mut text = String::new();
         metrics.write(&mut text);
         let labels = "verb=\"LIST\",group=\"apps\",version=\"v1\",resource=\"deployments\",subresource=\"\",\

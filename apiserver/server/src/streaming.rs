@@ -10,14 +10,16 @@ mod log;
 mod page;
 mod pod;
 mod proxied;
+mod service;
 mod unverified;
 
 pub(crate) use forward::{exchange, pass_on};
 
 use crate::authz::{Question, allowed, forbidden};
-use crate::http::{Body, Peer, Response};
+use crate::http::{Body, Response};
 use crate::state::State;
 use crate::user::UserInfo;
+use apiserver_core::routes::Connect;
 use apiserver_core::{ApiError, Reason, RequestInfo};
 use bytes::Bytes;
 use http::header::HOST;
@@ -43,12 +45,13 @@ pub(crate) async fn connect_to_service(
     name: &str,
     port: i64,
 ) -> Result<BoxedIo, ApiError> {
-    let backend = proxied::service(state, namespace, name, &port.to_string()).await;
-    let backend = backend.map_err(|error| match error.reason {
+    let endpoints = service::ready_endpoints(state, namespace, name, &port.to_string()).await;
+    let endpoints = endpoints.map_err(|error| match error.reason {
         Reason::NotFound => ApiError::service_unavailable(error.message),
         _ => error,
     })?;
-    backend.connect(state).await
+    let endpoint = endpoints.first().ok_or_else(|| service::no_endpoints(name))?;
+    endpoint.backend()?.connect(state).await
 }
 
 /// Asks the agent of a node object.
@@ -69,17 +72,14 @@ pub(crate) async fn proxy(
     parts: Parts,
     body: Incoming,
     user: UserInfo,
-    _peer: Peer,
+    connect: Connect,
 ) -> Result<Response, ApiError> {
     let query = parts.uri.query().unwrap_or_default();
-    if info.subresource != "log" {
+    if connect != Connect::Log {
         crate::admission::connect(state, &info, &parts, &user).await?;
     }
-    let target = match (info.resource.as_str(), info.subresource.as_str()) {
-        ("pods", "exec" | "attach" | "portforward") => {
-            if !matches!(info.verb.as_str(), "get" | "create") {
-                return Err(ApiError::path_method_not_allowed());
-            }
+    let target = match connect {
+        Connect::Stream => {
             // A websocket is opened by GET, yet it does what POST does: it needs that right as well.
             if info.verb == "get" {
                 let question = Question {
@@ -93,14 +93,11 @@ pub(crate) async fn proxy(
             }
             pod::stream(state, &info, query).await?
         }
-        ("pods", "log") => {
-            if info.verb != "get" {
-                return Err(ApiError::path_method_not_allowed());
-            }
+        Connect::Log => {
             let target = pod::log(state, &info, query).await?;
             return log::answer(state, target, Request::from_parts(parts, body)).await;
         }
-        _ => {
+        Connect::Proxy => {
             if let Some(redirect) = proxied::redirect(&parts, &info) {
                 return Ok(redirect);
             }

@@ -1,135 +1,141 @@
-//! `Impersonate-*` headers: acting as another user, if RBAC allows it.
+//! `Impersonate-*` headers: acting as another user, if the authorizers allow it.
 //!
-//! Follows apiserver/pkg/endpoints/filters/impersonation (Kubernetes 1.36).
+//! Follows apiserver/pkg/endpoints/filters/impersonation (Kubernetes 1.36). The verb `impersonate` is tried first, and
+//! its refusal is the one that the client sees.
 
-use crate::authz::{Question, allowed};
+mod constrained;
+
+use crate::authz::{Question, allowed, forbidden};
 use crate::state::State;
 use crate::user::UserInfo;
-use apiserver_core::{ApiError, GroupResource};
-use http::HeaderMap;
-use std::collections::BTreeMap;
+use apiserver_core::{ApiError, RequestInfo, names};
+use http::{HeaderMap, HeaderValue};
 
-const EXTRA: &str = "impersonate-extra-";
+const GROUP: &str = "authentication.k8s.io";
+const UNAUTHENTICATED: &str = "system:unauthenticated";
 
-/// The user as whom the request is processed.
+pub(crate) struct Impersonation {
+    pub user: UserInfo,
+    /// The verb that allowed a constrained impersonation.
+    pub constraint: Option<String>,
+}
+
+/// The user as whom the request is processed, if the headers name one.
 ///
 /// # Errors
 /// 403 without the right to impersonate, 400 for headers that need `Impersonate-User`.
 pub(crate) async fn impersonated(
     state: &State,
-    user: UserInfo,
+    requester: &UserInfo,
     headers: &HeaderMap,
-) -> Result<UserInfo, ApiError> {
-    let text = |name: &str| {
-        headers
-            .get(name)
-            .and_then(|value| value.to_str().ok())
-            .unwrap_or_default()
-            .to_owned()
+    info: &RequestInfo,
+    query: &str,
+) -> Result<Option<Impersonation>, ApiError> {
+    let wanted = wanted_user(headers);
+    if wanted == UserInfo::default() {
+        return Ok(None);
+    }
+    if wanted.username.is_empty() {
+        return Err(ApiError::bad_request(
+            "requested impersonation without impersonating a user",
+        ));
+    }
+    let mut granted = match refusal(state, requester, &questions(&wanted, "impersonate", "")).await? {
+        None => Impersonation {
+            user: wanted,
+            constraint: None,
+        },
+        Some(refusal) => {
+            let request = Question::of_request(info, query);
+            constrained::grant(state, requester, wanted, &request)
+                .await?
+                .ok_or(refusal)?
+        }
     };
-    let wanted = text("impersonate-user");
-    let uid = text("impersonate-uid");
-    let groups: Vec<String> = headers
-        .get_all("impersonate-group")
-        .iter()
-        .filter_map(|value| value.to_str().ok().map(str::to_owned))
-        .collect();
-    let mut extra: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for (name, value) in headers {
-        if let Some(key) = name.as_str().strip_prefix(EXTRA) {
-            let key = percent_encoding::percent_decode_str(key)
-                .decode_utf8_lossy()
-                .to_lowercase();
-            extra
-                .entry(key)
-                .or_default()
-                .push(value.to_str().unwrap_or_default().to_owned());
-        }
-    }
-    if wanted.is_empty() {
-        if !groups.is_empty() || !uid.is_empty() || !extra.is_empty() {
-            return Err(ApiError::bad_request(
-                "requested impersonation without impersonating a user",
-            ));
-        }
-        return Ok(user);
-    }
-    let service_account = wanted
-        .strip_prefix("system:serviceaccount:")
-        .and_then(|rest| rest.split_once(':'));
-    match service_account {
-        Some((namespace, name)) => check(state, &user, "", "serviceaccounts", "", namespace, name).await?,
-        None => check(state, &user, "", "users", "", "", &wanted).await?,
-    }
-    for group in &groups {
-        check(state, &user, "", "groups", "", "", group).await?;
-    }
-    if !uid.is_empty() {
-        check(state, &user, "authentication.k8s.io", "uids", "", "", &uid).await?;
-    }
-    for (key, values) in &extra {
-        for value in values {
-            check(
-                state,
-                &user,
-                "authentication.k8s.io",
-                "userextras",
-                key,
-                "",
-                value,
-            )
-            .await?;
-        }
-    }
-    let mut shown = groups;
-    if shown.is_empty()
-        && let Some((namespace, _)) = service_account
-    {
-        shown.push("system:serviceaccounts".to_owned());
-        shown.push(format!("system:serviceaccounts:{namespace}"));
-    }
-    let (special, wanted_anonymous) = ("system:authenticated", wanted == "system:anonymous");
-    let unauthenticated = shown.iter().any(|group| group == "system:unauthenticated");
-    if wanted_anonymous {
-        if !unauthenticated {
-            shown.push("system:unauthenticated".to_owned());
-        }
-    } else if !unauthenticated && !shown.iter().any(|group| group == special) {
-        shown.push(special.to_owned());
-    }
-    tracing::debug!(by = %user.username, "as" = %wanted, "impersonation");
-    Ok(UserInfo {
-        username: wanted,
-        uid,
-        groups: shown,
-        extra,
-    })
+    add_implied_groups(&mut granted.user);
+    tracing::debug!(by = %requester.username, "as" = %granted.user.username, "impersonation");
+    Ok(Some(granted))
 }
 
-async fn check(
+fn wanted_user(headers: &HeaderMap) -> UserInfo {
+    let text = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
+    let mut user = UserInfo {
+        username: headers.get("impersonate-user").map(text).unwrap_or_default(),
+        uid: headers.get("impersonate-uid").map(text).unwrap_or_default(),
+        groups: headers.get_all("impersonate-group").iter().map(text).collect(),
+        ..UserInfo::default()
+    };
+    for (name, value) in headers {
+        if let Some(key) = name.as_str().strip_prefix("impersonate-extra-") {
+            let key = percent_encoding::percent_decode_str(key).decode_utf8_lossy();
+            user.extra
+                .entry(key.to_lowercase())
+                .or_default()
+                .push(text(value));
+        }
+    }
+    user
+}
+
+/// One question for each part of an identity. Users, groups and service accounts are resources of `api_group`.
+fn questions(wanted: &UserInfo, verb: &str, api_group: &str) -> Vec<Question> {
+    let mut all = vec![match service_account(&wanted.username) {
+        Some((namespace, name)) => {
+            Question::resource(verb, api_group, "serviceaccounts", "", namespace, name)
+        }
+        None => Question::resource(verb, api_group, "users", "", "", &wanted.username),
+    }];
+    for group in &wanted.groups {
+        all.push(Question::resource(verb, api_group, "groups", "", "", group));
+    }
+    if !wanted.uid.is_empty() {
+        all.push(Question::resource(verb, GROUP, "uids", "", "", &wanted.uid));
+    }
+    for (key, values) in &wanted.extra {
+        for value in values {
+            all.push(Question::resource(verb, GROUP, "userextras", key, "", value));
+        }
+    }
+    all
+}
+
+/// The error for the first question that isn't allowed.
+async fn refusal(
     state: &State,
     user: &UserInfo,
-    group: &str,
-    resource: &str,
-    subresource: &str,
-    namespace: &str,
-    name: &str,
-) -> Result<(), ApiError> {
-    let question = Question::resource("impersonate", group, resource, subresource, namespace, name);
-    if allowed(state, user, &question).await?.allowed {
-        return Ok(());
+    questions: &[Question],
+) -> Result<Option<ApiError>, ApiError> {
+    for question in questions {
+        if !allowed(state, user, question).await?.allowed {
+            return Ok(Some(forbidden(user, question, "")));
+        }
     }
-    let scope = if namespace.is_empty() {
-        "at the cluster scope".to_owned()
+    Ok(None)
+}
+
+/// The namespace and the name of a service account.
+fn service_account(username: &str) -> Option<(&str, &str)> {
+    let (namespace, name) = username.strip_prefix("system:serviceaccount:")?.split_once(':')?;
+    let is_valid =
+        names::dns1123_label(namespace, false).is_empty() && names::dns1123_subdomain(name, false).is_empty();
+    is_valid.then_some((namespace, name))
+}
+
+fn add_implied_groups(user: &mut UserInfo) {
+    if user.groups.is_empty()
+        && let Some((namespace, _)) = service_account(&user.username)
+    {
+        user.groups = vec![
+            "system:serviceaccounts".to_owned(),
+            format!("system:serviceaccounts:{namespace}"),
+        ];
+    }
+    let implied = if user.username == "system:anonymous" {
+        UNAUTHENTICATED
     } else {
-        format!("in the namespace {namespace:?}")
+        "system:authenticated"
     };
-    Err(ApiError::forbidden(
-        &GroupResource::new(group, resource),
-        name,
-        format!(
-            "User {:?} cannot impersonate resource {resource:?} in API group {group:?} {scope}",
-            user.username
-        ),
-    ))
+    if !user.in_group(UNAUTHENTICATED) && !user.in_group(implied) {
+        user.groups.push(implied.to_owned());
+    }
 }

@@ -5,8 +5,11 @@ use super::handler::Front;
 use super::render::refusal;
 use super::warnings::add_warnings;
 use crate::http::{Response, negotiate, websocket_upgrade};
+use crate::state::State;
 use crate::verbs;
-use apiserver_core::{ApiError, Resource, names};
+use apiserver_core::routes::{Route, Verb, route};
+use apiserver_core::{ApiError, RequestInfo, Resource};
+use http::Method;
 use std::sync::Arc;
 
 const ACCEPTABLE: [&str; 5] = [
@@ -17,54 +20,44 @@ const ACCEPTABLE: [&str; 5] = [
     "application/vnd.kubernetes.protobuf;stream=watch",
 ];
 
-pub(super) async fn dispatch(front: &Front, mut call: Call) -> Result<Response, ApiError> {
-    let state = &front.state;
-    if !call.info.is_resource_request {
-        return crate::discovery::answer(state, &call).await;
+/// Checks a request against the table of routes. Returns `None` for a path that names no resource.
+pub(super) async fn find_route(
+    state: &State,
+    method: &Method,
+    info: &RequestInfo,
+) -> Result<Option<(Arc<Resource>, Route)>, ApiError> {
+    if !info.is_resource_request {
+        return Ok(None);
     }
-    check_names(&call)?;
-    let resource = crate::custom::resource_of(state, &call.info)
+    let resource = crate::custom::resource_of(state, info)
         .await
         .ok_or_else(ApiError::path_not_found)?;
+    let route = route(method.as_str(), info, &resource)?;
+    Ok(Some((resource, route)))
+}
+
+pub(super) async fn dispatch(
+    front: &Front,
+    resource: Arc<Resource>,
+    verb: Verb,
+    mut call: Call,
+) -> Result<Response, ApiError> {
+    let state = &front.state;
     call.resource = Some(Arc::clone(&resource));
     if let Some(text) = resource.deprecation() {
         call.warn(text);
     }
-    if resource.namespaced
-        && call.info.namespace.is_empty()
-        && !matches!(call.info.verb.as_str(), "list" | "watch")
-        && (call.info.verb == "create" || !call.info.name.is_empty())
-    {
-        return Err(ApiError::path_not_found());
-    }
-    // Objects are created in a collection, and changed by their names.
-    let named = !call.info.name.is_empty();
-    if call.info.subresource.is_empty()
-        && matches!(
-            (call.info.verb.as_str(), named),
-            ("update" | "patch", false) | ("create", true)
-        )
-    {
-        return Err(ApiError::path_method_not_allowed());
-    }
-    if !resource.namespaced && !call.info.namespace.is_empty() && resource.gvr.resource != "namespaces" {
-        return Err(ApiError::path_not_found());
-    }
     let pretty = apiserver_core::request_info::query_value(call.query(), "pretty")
         .map(|value| apiserver_core::request_info::truthy(&value));
     // A watch has one event a line.
-    let pretty = if call.info.verb == "watch" {
-        Some(false)
-    } else {
-        pretty
-    };
+    let pretty = if verb == Verb::Watch { Some(false) } else { pretty };
     let views = resource.has_verb("get") && call.info.subresource.is_empty();
     call.accepted =
         negotiate(&call.parts.headers, views, pretty).ok_or_else(|| ApiError::not_acceptable(&ACCEPTABLE))?;
     let response = if call.info.subresource.is_empty() {
-        main_resource(front, &resource, &mut call).await
+        main_resource(front, &resource, verb, &mut call).await
     } else {
-        crate::subresources::answer(state, &resource, &mut call).await
+        crate::subresources::answer(state, &resource, verb, &mut call).await
     };
     let mut response = match response {
         // Warnings of policies and webhooks are also sent for refused requests.
@@ -75,38 +68,20 @@ pub(super) async fn dispatch(front: &Front, mut call: Call) -> Result<Response, 
     Ok(response)
 }
 
-/// Names become parts of store keys, so they must be valid path segments.
-fn check_names(call: &Call) -> Result<(), ApiError> {
-    for (what, text) in [("name", &call.info.name), ("namespace", &call.info.namespace)] {
-        if let Some(why) = names::path_segment(text, false)
-            .first()
-            .filter(|_| !text.is_empty())
-        {
-            return Err(ApiError::bad_request(format!(
-                "{what} parameter invalid: {text:?}: {why}"
-            )));
-        }
-    }
-    Ok(())
-}
-
 async fn main_resource(
     front: &Front,
     resource: &Arc<Resource>,
+    verb: Verb,
     call: &mut Call,
 ) -> Result<Response, ApiError> {
     let state = &front.state;
-    let verb = call.info.verb.clone();
-    if !resource.has_verb(&verb) {
-        return Err(not_allowed(resource, &verb));
-    }
     if !resource.is_stored() {
         return crate::reviews::answer(state, resource, call).await;
     }
-    match verb.as_str() {
-        "get" => verbs::get(state, resource, call).await,
-        "list" => verbs::list(state, resource, call).await,
-        "watch" => {
+    match verb {
+        Verb::Get => verbs::get(state, resource, call).await,
+        Verb::List => verbs::list(state, resource, call).await,
+        Verb::Watch => {
             let mut owned = call.take();
             let upgrade = websocket_upgrade(&mut owned.parts);
             let events = verbs::watch(state, resource, owned).await?;
@@ -115,19 +90,14 @@ async fn main_resource(
                 None => events,
             })
         }
-        "create" => verbs::create(state, resource, call).await,
-        "update" => verbs::update(state, resource, call).await,
-        "patch" => verbs::patch(state, resource, call).await,
-        "delete" => verbs::delete(state, resource, call).await,
-        "deletecollection" => verbs::delete_collection(state, resource, call).await,
-        _ => Err(not_allowed(resource, &verb)),
+        Verb::Create => verbs::create(state, resource, call).await,
+        Verb::Update => verbs::update(state, resource, call).await,
+        Verb::Patch => verbs::patch(state, resource, call).await,
+        Verb::Delete => verbs::delete(state, resource, call).await,
+        Verb::DeleteCollection => verbs::delete_collection(state, resource, call).await,
     }
 }
 
 pub(crate) fn not_allowed(resource: &Resource, verb: &str) -> ApiError {
-    if verb.is_empty() {
-        ApiError::path_method_not_allowed()
-    } else {
-        ApiError::method_not_allowed(&resource.group_resource(), verb)
-    }
+    ApiError::method_not_allowed(&resource.group_resource(), verb)
 }

@@ -1,18 +1,20 @@
 //! The order in which every request is treated.
 
 use super::call::Call;
-use super::dispatch::dispatch;
+use super::dispatch::{dispatch, find_route};
 use super::lanes::{Lanes, Place};
 use super::render::{PLAIN, api_error_response, refusal};
 use crate::audit::{Asked, AuditLog, Record};
 use crate::authn::{authenticate, impersonated};
 use crate::authz::authorize;
 use crate::health::Health;
-use crate::http::{BodyError, Handler, Peer, Response, bytes_response, compress, read_body};
+use crate::http::{Handler, Peer, Response, bytes_response, compress, read_body};
 use crate::metrics::{Label, Metrics, MoreMetrics};
 use crate::state::State;
 use crate::user::UserInfo;
+use apiserver_core::routes::Route;
 use apiserver_core::{ApiError, RequestInfo};
+use bytes::Bytes;
 use futures::FutureExt as _;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName};
 use http::{HeaderValue, Method, Request, StatusCode};
@@ -33,6 +35,14 @@ struct Seen {
     record: Option<Record>,
     /// Sent with every response.
     headers: Vec<(HeaderName, HeaderValue)>,
+}
+
+impl Seen {
+    fn refused(&mut self, error: &ApiError) {
+        if let Some(record) = &mut self.record {
+            record.decided(Some(&error.message));
+        }
+    }
 }
 
 /// The entry point for all requests.
@@ -136,7 +146,8 @@ impl Front {
         seen: &mut Seen,
     ) -> Result<Response, ApiError> {
         let state = &self.state;
-        let query = parts.uri.query().unwrap_or_default();
+        let uri = parts.uri.clone();
+        let query = uri.query().unwrap_or_default();
         let mut info = RequestInfo::read(parts.method.as_str(), parts.uri.path(), query)
             .map_err(ApiError::bad_request)?;
         if parts.method == Method::HEAD && !info.is_resource_request {
@@ -146,30 +157,13 @@ impl Front {
             kind.to_str()
                 .is_ok_and(|kind| kind.starts_with("application/apply-patch"))
         });
-        seen.label = Label::of(&info, applies);
+        seen.label = Label::of(&info, applies, &state.registry());
         let long_running = is_long_running(&info);
         seen.long_running = long_running;
         if let Some(response) = crate::console::file(&parts) {
             return Ok(response);
         }
-        let shown = authenticate(state, &peer, &parts).await;
-        if let (Err(error), 401) = (&shown, shown.as_ref().map_or_else(|error| error.code, |_| 0)) {
-            // Failed attempts are what an audit log is read for.
-            seen.record = self.record(seen, &parts, &peer, &info, &UserInfo::default(), None);
-            if let Some(record) = &mut seen.record {
-                record.decided(Some(&error.message));
-            }
-        }
-        let shown = shown?;
-        let asker = self.audit.is_some().then(|| shown.clone());
-        let user = impersonated(state, shown, &parts.headers).await?;
-        if let Some(asker) = asker {
-            let other = (user != asker).then_some(&user);
-            seen.record = self.record(seen, &parts, &peer, &info, &asker, other);
-            if let Some(record) = &seen.record {
-                parts.extensions.insert(record.annotations());
-            }
-        }
+        let user = self.identify(&peer, &mut parts, &info, seen).await?;
         if info.path == crate::console::TOKEN_PATH && parts.method == Method::POST {
             if let Some(record) = &mut seen.record {
                 record.decided(None);
@@ -187,7 +181,7 @@ impl Front {
             Some(self.lanes.enter(&user, &info).await?)
         };
         seen.headers = place.as_ref().map(Place::headers).unwrap_or_default();
-        let authorized = authorize(state, &user, &info, query).await;
+        let authorized = authorize(state, &user, &info, selectors(&info, query)).await;
         if let Some(record) = &mut seen.record {
             record.decided(authorized.as_ref().err().map(|error| error.message.as_str()));
         }
@@ -198,16 +192,19 @@ impl Front {
         if crate::aggregation::is_aggregated(state, &info.path) {
             return crate::aggregation::proxy(state, parts, body, &user).await;
         }
-        if is_proxied(&info) {
-            return crate::streaming::proxy(state, info, parts, body, user, peer).await;
-        }
-        let timed_out = |_| ApiError::timeout("request did not complete within the allotted timeout", 0);
-        // A client that sends an incomplete body must not occupy a seat forever.
-        let reading = tokio::time::timeout(timeout, read_body(body, state.config.limits.body_bytes));
-        let body = reading.await.map_err(timed_out)?.map_err(|error| match error {
-            BodyError::TooLarge(limit) => ApiError::request_entity_too_large(format!("limit is {limit}")),
-            BodyError::Broken(why) => ApiError::bad_request(why),
-        })?;
+        let routed = within(timeout, find_route(state, &parts.method, &info)).await?;
+        let target = match routed {
+            Some((_, Route::Connect(connect))) => {
+                return crate::streaming::proxy(state, info, parts, body, user, connect).await;
+            }
+            Some((resource, Route::Verb(verb))) => Some((resource, verb)),
+            None => None,
+        };
+        // A watch has no seat, so nothing would limit the memory of its body.
+        let body = match long_running {
+            true => Bytes::new(),
+            false => within(timeout, read_body(body, state.config.limits.body_bytes)).await?,
+        };
         if let Some(record) = &mut seen.record {
             record.sent(&body);
         }
@@ -222,12 +219,41 @@ impl Front {
             user,
             peer,
         };
-        if long_running {
-            return dispatch(self, call).await;
+        match target {
+            Some((resource, verb)) => within(timeout, Box::pin(dispatch(self, resource, verb, call))).await,
+            None => within(timeout, crate::discovery::answer(state, &call)).await,
         }
-        tokio::time::timeout(timeout, dispatch(self, call))
+    }
+
+    /// The user whose rights apply. Begins the audit event, also for wrong credentials and a refused impersonation.
+    async fn identify(
+        &self,
+        peer: &Peer,
+        parts: &mut http::request::Parts,
+        info: &RequestInfo,
+        seen: &mut Seen,
+    ) -> Result<UserInfo, ApiError> {
+        let user = authenticate(&self.state, peer, parts)
             .await
-            .map_err(timed_out)?
+            .inspect_err(|error| {
+                if error.code == 401 {
+                    seen.record = self.record(seen, parts, peer, info, &UserInfo::default());
+                    seen.refused(error);
+                }
+            })?;
+        seen.record = self.record(seen, parts, peer, info, &user);
+        if let Some(record) = &seen.record {
+            parts.extensions.insert(record.annotations());
+        }
+        let query = selectors(info, parts.uri.query().unwrap_or_default());
+        let other = impersonated(&self.state, &user, &parts.headers, info, query).await;
+        let Some(other) = other.inspect_err(|error| seen.refused(error))? else {
+            return Ok(user);
+        };
+        if let Some(record) = &mut seen.record {
+            record.impersonates(&other.user, other.constraint.as_deref());
+        }
+        Ok(other.user)
     }
 
     /// Begins an audit event, if the policy selects the request.
@@ -238,7 +264,6 @@ impl Front {
         peer: &Peer,
         info: &RequestInfo,
         user: &UserInfo,
-        impersonated: Option<&UserInfo>,
     ) -> Option<Record> {
         let asked = Asked {
             id: &seen.audit_id,
@@ -247,7 +272,6 @@ impl Front {
             remote: peer.remote,
             info,
             user,
-            impersonated,
         };
         Record::begin(self.audit.as_ref()?, &self.state.env, &asked)
     }
@@ -313,20 +337,24 @@ fn request_timeout(query: &str, most: Duration) -> Result<Duration, ApiError> {
     Ok(if given.is_zero() { most } else { given.min(most) })
 }
 
-fn is_long_running(info: &RequestInfo) -> bool {
-    info.verb == "watch" || is_proxied(info) || info.subresource == "log"
+async fn within<T>(
+    timeout: Duration,
+    work: impl Future<Output = Result<T, ApiError>>,
+) -> Result<T, ApiError> {
+    let timed_out = |_| ApiError::timeout("request did not complete within the allotted timeout", 0);
+    tokio::time::timeout(timeout, work).await.map_err(timed_out)?
 }
 
-/// Requests that pass through to a node agent, a pod or a service: body and all.
-fn is_proxied(info: &RequestInfo) -> bool {
-    info.is_resource_request
-        && info.api_group.is_empty()
-        && match info.resource.as_str() {
-            "pods" => matches!(
-                info.subresource.as_str(),
-                "exec" | "attach" | "portforward" | "proxy" | "log"
-            ),
-            "services" | "nodes" => info.subresource == "proxy",
-            _ => false,
-        }
+/// The query as the authorizers see it. A selector must not grant a request that ignores it.
+fn selectors<'q>(info: &RequestInfo, query: &'q str) -> &'q str {
+    if info.has_selectors() { query } else { "" }
+}
+
+/// Such requests take no seat.
+fn is_long_running(info: &RequestInfo) -> bool {
+    let is_stream = matches!(
+        info.subresource.as_str(),
+        "exec" | "attach" | "portforward" | "proxy" | "log"
+    );
+    info.is_resource_request && (info.verb == "watch" || is_stream)
 }

@@ -63,6 +63,7 @@ impl Backend {
     /// (upstream: apimachinery/pkg/util/proxy, IsProxyableIP).
     pub(super) fn plain(host: &str, port: i64) -> Result<Self, ApiError> {
         let reachable = host.parse::<IpAddr>().is_ok_and(|ip| {
+            let ip = ip.to_canonical();
             let link_local = match ip {
                 IpAddr::V4(ip) => ip.is_link_local() || ip.is_broadcast(),
                 IpAddr::V6(ip) => ip.is_unicast_link_local(),
@@ -137,6 +138,9 @@ mod tests {
             "169.254.169.254",
             "::1",
             "fe80::1",
+            "::ffff:127.0.0.1",
+            "::ffff:a9fe:1",
+            "::ffff:0.0.0.0",
             "localhost",
         ] {
             assert!(Backend::plain(host, 80).is_err(), "{host}");

@@ -5,7 +5,9 @@ use crate::http::{Body, Response, empty};
 use crate::state::State;
 use apiserver_core::ApiError;
 use bytes::Bytes;
-use http::header::{AUTHORIZATION, CONNECTION, CONTENT_LENGTH, HOST, TRANSFER_ENCODING, UPGRADE};
+use http::header::{
+    AUTHORIZATION, CONNECTION, CONTENT_LENGTH, CONTENT_SECURITY_POLICY, HOST, TRANSFER_ENCODING, UPGRADE,
+};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
@@ -76,6 +78,7 @@ pub(crate) async fn pass_on(
         ] {
             parts.headers.remove(name);
         }
+        sandbox(&mut parts.headers);
         return Ok(http::Response::from_parts(
             parts,
             body.map_err(std::io::Error::other).boxed_unsync(),
@@ -99,6 +102,14 @@ pub(crate) async fn pass_on(
         }
     });
     Ok(response)
+}
+
+/// Gives a backend's page an origin of its own. In the API server's origin, it could read the console's token and use the
+/// browser's client certificate. Browsers enforce all policies of a response, so the backend can't lift this one.
+fn sandbox(headers: &mut HeaderMap) {
+    let policy = "sandbox allow-scripts allow-forms allow-popups allow-modals allow-downloads";
+    headers.append(CONTENT_SECURITY_POLICY, HeaderValue::from_static(policy));
+    headers.remove("service-worker-allowed");
 }
 
 /// Sends one request over `stream` and reads the whole answer.

@@ -3,7 +3,6 @@
 use super::Target;
 use super::links::View;
 use super::pass_on;
-use super::proxied::split_path;
 use crate::http::{Body, Response, full, stream_body};
 use crate::state::State;
 use apiserver_core::{ApiError, RequestInfo};
@@ -30,8 +29,7 @@ pub(super) async fn answer(
             .unwrap_or_default()
             .to_owned()
     };
-    let path = request.uri().path().to_owned();
-    let (prefix, below) = split_path(&path, info);
+    let (prefix, below) = info.split_after_subresource();
     let asked = request
         .uri()
         .authority()

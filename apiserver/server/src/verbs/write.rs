@@ -13,7 +13,7 @@ use crate::state::{State, store_error};
 use crate::store::Put;
 use crate::user::UserInfo;
 use apiserver_core::options::{FieldValidation, WriteOptions};
-use apiserver_core::{ApiError, Resource, deletion, limits, metadata};
+use apiserver_core::{ApiError, RequestInfo, Resource, deletion, limits, metadata};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -199,6 +199,7 @@ pub(crate) async fn change_object(
             Step::Start(Some(present)) => present,
             Step::Start(None) => {
                 let next = change.next(None)?;
+                check_right(state, &writer.user, "create", resource, (namespace, name)).await?;
                 match super::create_object(state, resource, writer, namespace, next.object, next.ownership)
                     .await
                 {
@@ -216,6 +217,27 @@ pub(crate) async fn change_object(
         }
     }
     Err(ApiError::modified(&resource.group_resource(), name))
+}
+
+/// Authorizes a further verb for a request that turns out to need it.
+pub(super) async fn check_right(
+    state: &State,
+    user: &UserInfo,
+    verb: &str,
+    resource: &Resource,
+    (namespace, name): (&str, &str),
+) -> Result<(), ApiError> {
+    let request = RequestInfo {
+        is_resource_request: true,
+        verb: verb.to_owned(),
+        api_group: resource.gvr.group.clone(),
+        api_version: resource.gvr.version.clone(),
+        resource: resource.gvr.resource.clone(),
+        namespace: namespace.to_owned(),
+        name: name.to_owned(),
+        ..RequestInfo::default()
+    };
+    crate::authz::authorize(state, user, &request, "").await
 }
 
 /// Attempts to write the object's next state on condition that it is still as in `present`.

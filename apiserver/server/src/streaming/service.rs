@@ -1,0 +1,113 @@
+//! The endpoints behind a Service. Follows `ResourceLocation` in `pkg/registry/core/service/storage` (1.36).
+
+use super::backend::Backend;
+use crate::cache::Filter;
+use crate::state::State;
+use crate::verbs::fetch;
+use apiserver_core::{ApiError, tree};
+use serde_json::Value;
+use std::sync::Arc;
+
+pub(super) struct Endpoint {
+    address: String,
+    port: i64,
+    /// The pod that it claims to be, if that is in the Service's namespace.
+    pod: Option<String>,
+}
+
+impl Endpoint {
+    pub(super) fn backend(&self) -> Result<Backend, ApiError> {
+        Backend::plain(&self.address, self.port)
+    }
+
+    fn belongs_to(&self, pod: &Value) -> bool {
+        let addresses = tree::list(pod, &["status", "podIPs"]);
+        pod["status"]["podIP"] == self.address || addresses.iter().any(|known| known["ip"] == self.address)
+    }
+}
+
+/// An endpoint for users' requests. It must be a pod of the namespace, or anyone who writes an EndpointSlice could reach
+/// the API server's network.
+pub(super) async fn pod_backend(
+    state: &State,
+    namespace: &str,
+    name: &str,
+    port: &str,
+) -> Result<Backend, ApiError> {
+    let endpoints = ready_endpoints(state, namespace, name, port).await?;
+    let pods = state.filled("", "v1", "pods").await?;
+    let found = endpoints.iter().find(|endpoint| {
+        let pod = endpoint
+            .pod
+            .as_ref()
+            .and_then(|pod| pods.get(&format!("{namespace}/{pod}")));
+        pod.is_some_and(|pod| endpoint.belongs_to(&pod.value()))
+    });
+    found.ok_or_else(|| no_endpoints(name))?.backend()
+}
+
+pub(super) fn no_endpoints(name: &str) -> ApiError {
+    ApiError::service_unavailable(format!("no endpoints available for service {name:?}"))
+}
+
+/// The ready endpoints, beginning with a random one. `port` is the name or the number of the Service's port.
+pub(super) async fn ready_endpoints(
+    state: &State,
+    namespace: &str,
+    name: &str,
+    port: &str,
+) -> Result<Vec<Endpoint>, ApiError> {
+    let registry = state.registry();
+    let services = registry
+        .lookup("", "v1", "services")
+        .ok_or_else(ApiError::path_not_found)?;
+    let service = fetch(state, services, namespace, name).await?;
+    let ports = tree::list(&service, &["spec", "ports"]);
+    let chosen = ports.iter().find(|known| {
+        (port.is_empty() && ports.len() == 1)
+            || tree::text(known, &["name"]) == port
+            || tree::int(known, &["port"]).is_some_and(|number| number.to_string() == port)
+    });
+    let chosen = chosen.ok_or_else(|| {
+        ApiError::service_unavailable(format!("no service port {port:?} found for service {name:?}"))
+    })?;
+    let port_name = tree::text(chosen, &["name"]);
+    let slices = state.filled("discovery.k8s.io", "v1", "endpointslices").await?;
+    let owner = name.to_owned();
+    let filter = Filter {
+        namespace: Some(namespace.to_owned()),
+        labels: Some(Arc::new(move |labels| {
+            labels.get("kubernetes.io/service-name") == Some(&owner)
+        })),
+        ..Filter::default()
+    };
+    let mut found = Vec::new();
+    for entry in slices.list(&filter).0 {
+        let slice = entry.value();
+        let number = tree::list(&slice, &["ports"])
+            .iter()
+            .find(|known| tree::text(known, &["name"]) == port_name)
+            .and_then(|known| tree::int(known, &["port"]));
+        let Some(number) = number else { continue };
+        for endpoint in tree::list(&slice, &["endpoints"]) {
+            let ready = tree::at(endpoint, &["conditions", "ready"])
+                .and_then(Value::as_bool)
+                .unwrap_or(true);
+            if let (true, Some(address)) = (ready, tree::list(endpoint, &["addresses"]).first()) {
+                let target = &endpoint["targetRef"];
+                found.push(Endpoint {
+                    address: address.as_str().unwrap_or_default().to_owned(),
+                    port: number,
+                    pod: (target["namespace"] == namespace).then(|| tree::text(target, &["name"]).to_owned()),
+                });
+            }
+        }
+    }
+    if found.is_empty() {
+        return Ok(found);
+    }
+    let count = u64::try_from(found.len()).unwrap_or(1);
+    let index = usize::try_from(state.env.random.below(0..count)).unwrap_or(0);
+    found.rotate_left(index);
+    Ok(found)
+}
