@@ -270,6 +270,9 @@ pub enum PropagationPolicy {
     Foreground,
 }
 
+/// The option that deletes an unreadable value.
+pub const IGNORE_READ_ERRORS: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";
+
 /// Options of delete and deletecollection.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct DeleteOptions {
@@ -279,6 +282,7 @@ pub struct DeleteOptions {
     pub orphan_dependents: Option<bool>,
     pub precondition_uid: Option<String>,
     pub precondition_resource_version: Option<String>,
+    pub ignore_read_errors: bool,
     pub dry_run: bool,
 }
 
@@ -300,6 +304,7 @@ impl DeleteOptions {
             }
             options.grace_period_seconds = tree::int(body, &["gracePeriodSeconds"]);
             options.orphan_dependents = tree::at(body, &["orphanDependents"]).and_then(Value::as_bool);
+            options.ignore_read_errors = tree::flag(body, &[IGNORE_READ_ERRORS]);
             policy = tree::text(body, &["propagationPolicy"]).to_owned();
             dry_run = tree::list(body, &["dryRun"])
                 .iter()
@@ -318,6 +323,7 @@ impl DeleteOptions {
                     "gracePeriodSeconds" => options.grace_period_seconds = Some(integer(&value)?),
                     "orphanDependents" => options.orphan_dependents = Some(truthy(&value)),
                     "propagationPolicy" => policy = value,
+                    IGNORE_READ_ERRORS => options.ignore_read_errors = truthy(&value),
                     "dryRun" => dry_run.push(value),
                     _ => {}
                 }

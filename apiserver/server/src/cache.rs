@@ -5,6 +5,8 @@
 //! - Everything up to [`WatchCache::revision`] has been applied and handed to every watcher's queue.
 //! - Events are handed on in revision order, each once; a watcher that can't keep up is dropped, and its client
 //!   resumes from its last resourceVersion.
+//! - An unreadable value is never absent: clients' lists and watches that could contain it fail. The server's own
+//!   look-ups keep its last readable state.
 //!
 //! Follows apiserver/pkg/storage/cacher (Kubernetes 1.36).
 

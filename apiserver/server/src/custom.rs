@@ -44,7 +44,10 @@ impl Definitions {
 }
 
 /// The resource that a request is about. One that isn't known may have been defined a moment ago.
-pub(crate) async fn resource_of(state: &State, info: &RequestInfo) -> Option<Arc<Resource>> {
+///
+/// # Errors
+/// 404 only if it is certain that no CRD defines it.
+pub(crate) async fn resource_of(state: &State, info: &RequestInfo) -> Result<Arc<Resource>, ApiError> {
     let find = || {
         let registry = state.registry();
         registry
@@ -52,16 +55,18 @@ pub(crate) async fn resource_of(state: &State, info: &RequestInfo) -> Option<Arc
             .cloned()
     };
     if let Some(found) = find() {
-        return Some(found);
+        return Ok(found);
     }
     // The groups of Kubernetes itself without a dot are never extended.
     if !info.api_group.contains('.') {
-        return None;
+        return Err(ApiError::path_not_found());
     }
-    if let Err(error) = catch_up(state).await {
-        tracing::debug!(%error, "definitions of custom resources");
-    }
-    find()
+    catch_up(state).await?;
+    cache(state)?.check_readable(&Filter {
+        name: Some(info.group_resource().to_string()),
+        ..Filter::default()
+    })?;
+    find().ok_or_else(ApiError::path_not_found)
 }
 
 /// As [`catch_up`], for answers that are better a little old than late.
@@ -120,7 +125,8 @@ fn serve(state: &State, cache: &WatchCache) {
         }
         let before = before.map(|(_, definition)| definition);
         let source: Source = Arc::new(entry.json.clone());
-        let Some(definition) = Definition::read(source, before.as_deref()) else {
+        let read = support::panics::contain("CRD loop", || Definition::read(source, before.as_deref()));
+        let Ok(Some(definition)) = read else {
             tracing::warn!(name = %entry.name, "a stored definition can't be read, its resources are not served");
             changes.push((before, None));
             continue;

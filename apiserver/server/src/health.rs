@@ -1,5 +1,6 @@
 //! `/healthz`, `/livez`, `/readyz` with their named checks.
 
+use crate::cache::Caches;
 use crate::http::{Response, text_response};
 use crate::store::StoreClient;
 use apiserver_core::request_info::query_pairs;
@@ -14,23 +15,26 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Health {
     store: Arc<StoreClient>,
+    caches: Arc<Caches>,
     /// Start-up objects are there.
     pub started: AtomicBool,
     pub stopping: AtomicBool,
 }
 
 /// A check's name; whether it counts for liveness too.
-const CHECKS: [(&str, bool); 4] = [
+const CHECKS: [(&str, bool); 5] = [
     ("ping", true),
     ("etcd", true),
+    ("stored-objects", false),
     ("poststarthook/start-up-objects", false),
     ("shutdown", false),
 ];
 
 impl Health {
-    pub(crate) fn new(store: Arc<StoreClient>) -> Self {
+    pub(crate) fn new(store: Arc<StoreClient>, caches: Arc<Caches>) -> Self {
         Self {
             store,
+            caches,
             started: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
         }
@@ -108,6 +112,9 @@ impl Health {
                 Ok(Err(error)) => Err(error.to_string()),
                 Err(_) => Err("the store doesn't answer".to_owned()),
             },
+            "stored-objects" if self.caches.unreadable_count() > 0 => {
+                Err("a stored value is unreadable; the log names its key".to_owned())
+            }
             "shutdown" if self.stopping.load(Ordering::Relaxed) => Err("shutting down".to_owned()),
             "poststarthook/start-up-objects" if !self.started.load(Ordering::Relaxed) => {
                 Err("not finished".to_owned())

@@ -18,6 +18,7 @@ mod aggregation;
 mod audit;
 mod authn;
 mod authz;
+mod background;
 mod cache;
 mod component_statuses;
 mod config;

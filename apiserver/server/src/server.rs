@@ -5,6 +5,7 @@ use crate::authn::{
     Anonymous, Authenticators, Oidc, OidcConfig, TokenKeys, TokenWebhook, TokenWebhookConfig,
 };
 use crate::authz::{AuthorizerConfig, Authorizers};
+use crate::background::Background;
 use crate::config::ApiServerConfig;
 use crate::front::Front;
 use crate::health::Health;
@@ -249,7 +250,7 @@ impl BoundApiServer {
     /// Serves until cancelled; boxed as [`ApiServer::run`].
     ///
     /// # Errors
-    /// None at present; failures while serving are retried and logged.
+    /// When the store holds another API server's data. Other failures are retried and logged.
     pub fn run(self, cancel: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
         Box::pin(self.serve(cancel))
     }
@@ -267,7 +268,7 @@ impl BoundApiServer {
             (self.authenticators, self.authorizers),
             work.clone(),
         ));
-        let health = Arc::new(Health::new(Arc::clone(&state.store)));
+        let health = Arc::new(Health::new(Arc::clone(&state.store), Arc::clone(&state.caches)));
         let front = Arc::new(Front::new(
             Arc::clone(&state),
             Arc::clone(&health),
@@ -275,16 +276,13 @@ impl BoundApiServer {
             self.audit,
         ));
         let tasks = TaskTracker::new();
-        {
-            let (front, work) = (Arc::clone(&front), work.clone());
-            tasks.spawn(async move {
-                tokio::select! {
-                    biased;
-                    () = work.cancelled() => {}
-                    () = front.follow() => {}
-                }
-            });
-        }
+        let background = Background {
+            tasks: &tasks,
+            cancel: &work,
+        };
+        background.run("flow control loop", &front, |front, _| async move {
+            front.follow().await
+        });
         let stop = CancellationToken::new();
         for listener in self.listeners {
             let address = listener
@@ -300,30 +298,25 @@ impl BoundApiServer {
                 stop.clone(),
             ));
         }
-        {
-            let (store, work) = (Arc::clone(&state.store), work.clone());
-            tasks.spawn(async move { run_compaction(&store, work).await });
-        }
+        background.run("compaction loop", &state.store, |store, cancel| async move {
+            run_compaction(&store, cancel).await
+        });
         if self.follows_members {
-            let (store, work) = (Arc::clone(&state.store), work.clone());
-            tasks.spawn(async move {
-                tokio::select! {
-                    biased;
-                    () = work.cancelled() => {}
-                    () = follow_members(&store) => {}
-                }
+            background.run("store membership loop", &state.store, |store, _| async move {
+                follow_members(&store).await
             });
         }
         crate::authz::follow_all(&state, &tasks, &work);
-        tasks.spawn(crate::custom::run(Arc::clone(&state), work.clone()));
-        tasks.spawn(crate::admission::check_types(Arc::clone(&state), work.clone()));
-        tasks.spawn(crate::aggregation::run(Arc::clone(&state), work.clone()));
-        tasks.spawn(crate::startup::run(
-            Arc::clone(&state),
-            Arc::clone(&health),
-            work.clone(),
-        ));
-        cancel.cancelled().await;
+        background.run("CRD loop", &state, crate::custom::run);
+        background.run("policy type checker", &state, crate::admission::check_types);
+        background.run("aggregation loop", &state, crate::aggregation::run);
+        background.run("token Secret loop", &state, |state, _| async move {
+            crate::startup::follow_token_secrets(&state).await
+        });
+        background.run("start-up loop", &front, |front, cancel| {
+            crate::startup::run(Arc::clone(&front.state), Arc::clone(&front.health), cancel)
+        });
+        let refusal = cancel.run_until_cancelled(state.store.foreign_data()).await;
         tracing::info!("API server stops");
         health.stopping.store(true, Ordering::Relaxed);
         crate::startup::leave(&state).await;
@@ -332,6 +325,6 @@ impl BoundApiServer {
         tasks.close();
         tasks.wait().await;
         state.caches.stopped().await;
-        Ok(())
+        refusal.map_or(Ok(()), |error| Err(error.into()))
     }
 }

@@ -10,6 +10,8 @@ mod identity;
 mod local_services;
 mod policy;
 
+pub(crate) use account_tokens::follow as follow_token_secrets;
+
 use crate::health::Health;
 use crate::services::repair;
 use crate::state::State;
@@ -77,7 +79,6 @@ pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, cancel: Cancella
         biased;
         () = cancel.cancelled() => {}
         () = work => {}
-        () = account_tokens::follow(&state) => {}
     }
 }
 

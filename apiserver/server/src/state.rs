@@ -7,7 +7,7 @@ use crate::authz::{Authorizer, Authorizers};
 use crate::cache::{Caches, ReadError, Reading, WatchCache};
 use crate::config::ApiServerConfig;
 use crate::custom::Definitions;
-use crate::store::{EventLeases, StoreClient, StoreError};
+use crate::store::{EventLeases, StoreClient, StoreError, Unreadable};
 use apiserver_core::admission::DefaultTolerations;
 use apiserver_core::custom::Definition;
 use apiserver_core::discovery::Catalog;
@@ -23,7 +23,7 @@ pub(crate) struct State {
     pub config: ApiServerConfig,
     pub env: Env,
     pub store: Arc<StoreClient>,
-    pub caches: Caches,
+    pub caches: Arc<Caches>,
     pub event_leases: EventLeases,
     pub quotas: crate::quota::QuotaLines,
     pub tokens: TokenKeys,
@@ -67,7 +67,7 @@ impl State {
         cancel: CancellationToken,
     ) -> Self {
         Self {
-            caches: Caches::new(Arc::clone(&store), env.clone(), cancel.clone()),
+            caches: Arc::new(Caches::new(Arc::clone(&store), env.clone(), cancel.clone())),
             store,
             event_leases: EventLeases::default(),
             quotas: crate::quota::QuotaLines::default(),
@@ -217,7 +217,16 @@ pub(crate) fn store_error(error: &StoreError) -> ApiError {
         StoreError::Future => ApiError::timeout("Too large resource version", 1),
         StoreError::TooLarge => ApiError::request_entity_too_large("etcdserver: request is too large"),
         StoreError::Unavailable(why) => ApiError::service_unavailable(format!("store unavailable: {why}")),
+        StoreError::ForeignData(_) => {
+            ApiError::service_unavailable("the store holds another API server's data")
+        }
         StoreError::Refused(_) | StoreError::Corrupt { .. } => ApiError::internal(error),
+    }
+}
+
+impl From<Unreadable> for ApiError {
+    fn from(value: Unreadable) -> Self {
+        Self::internal(value)
     }
 }
 
@@ -233,6 +242,7 @@ pub(crate) fn read_error(error: &ReadError) -> ApiError {
         ReadError::Cache(CacheError::Behind { wanted, current }) => {
             ApiError::resource_version_too_large(unsigned(*wanted), unsigned(*current))
         }
+        ReadError::Cache(CacheError::Unreadable(value)) => value.clone().into(),
         ReadError::Cache(CacheError::NotReady) => {
             ApiError::service_unavailable("storage is (re)initializing")
         }

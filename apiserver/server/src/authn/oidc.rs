@@ -202,7 +202,7 @@ impl Oidc {
             let stream = self.tls.connect(&address, stream).await?;
             let (mut sender, connection) =
                 hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-            tokio::spawn(connection);
+            support::panics::spawn("backend connection", connection);
             let path = uri.path_and_query().map_or("/", |path| path.as_str());
             let authority = uri.authority().map_or(host, |authority| authority.as_str());
             let request = http::Request::get(path).header(http::header::HOST, authority);

@@ -1,5 +1,6 @@
 //! One cached object: its bytes as clients get them, and the few fields that selectors read.
 
+use crate::store::{Defect, read_object};
 use apiserver_core::custom::Definition;
 use bytes::Bytes;
 use serde_json::{Map, Value};
@@ -33,15 +34,19 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    /// `None` when the value isn't a JSON object.
-    pub(crate) fn decode(key: String, stored: &[u8], revision: i64, reading: &Reading) -> Option<Self> {
-        let mut value: Value = serde_json::from_slice(stored).ok()?;
+    pub(crate) fn decode(
+        key: String,
+        stored: &[u8],
+        revision: i64,
+        reading: &Reading,
+    ) -> Result<Self, Defect> {
+        let mut value = read_object(stored)?;
         let completed = match &reading.definition {
             Some(definition) if definition.complete(&mut value) => Some(ordered_bytes(&value)),
             _ => None,
         };
         let stored = completed.as_deref().unwrap_or(stored);
-        let metadata = value.get("metadata")?;
+        let metadata = &value["metadata"];
         let text = |field: &str| {
             metadata
                 .get(field)
@@ -56,7 +61,7 @@ impl Entry {
             .flatten()
             .filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned())))
             .collect();
-        Some(Self {
+        Ok(Self {
             key,
             namespace: text("namespace"),
             name: text("name"),
@@ -74,7 +79,7 @@ impl Entry {
     }
 
     pub(crate) fn value(&self) -> Value {
-        serde_json::from_slice(&self.json).unwrap_or(Value::Null)
+        apiserver_core::json::parse(&self.json).unwrap_or(Value::Null)
     }
 
     /// The same object as of another revision, as a DELETED event shows it.

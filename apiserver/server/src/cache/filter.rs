@@ -27,6 +27,20 @@ impl Filter {
             && self.fields.as_ref().is_none_or(|fields| fields(entry))
     }
 
+    pub(crate) fn namespace(namespace: &str) -> Self {
+        Self {
+            namespace: Some(namespace.to_owned()),
+            ..Self::default()
+        }
+    }
+
+    /// Whether an object could match of which only the key is known.
+    pub(crate) fn could_match(&self, key: &str) -> bool {
+        let (namespace, name) = key.split_once('/').unwrap_or(("", key));
+        self.namespace.as_ref().is_none_or(|wanted| wanted == namespace)
+            && self.name.as_ref().is_none_or(|wanted| wanted == name)
+    }
+
     /// Whether a selector narrows the list, so that the number of remaining objects is unknown.
     pub(crate) fn selects(&self) -> bool {
         self.labels.is_some() || self.fields.is_some()

@@ -1,11 +1,12 @@
 //! The one writer of a watch cache: lists once, then follows the store.
 
+use super::watch_cache::Update;
 use super::{Entry, Reading, WatchCache};
-use crate::store::{StoreClient, StoreError, StoreEvent, StoreWatch, WatchMessage};
+use crate::store::{Defect, StoreClient, StoreError, StoreEvent, StoreWatch, Stored, WatchMessage};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use support::{Backoff, Env};
+use support::{Backoff, Env, panics};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -25,7 +26,7 @@ pub(super) async fn reflect(
     env: Env,
     cancel: CancellationToken,
 ) {
-    let work = async {
+    let work = || async {
         let mut backoff = Backoff::new(
             Duration::from_millis(50),
             Duration::from_secs(2),
@@ -46,7 +47,7 @@ pub(super) async fn reflect(
     tokio::select! {
         biased;
         () = cancel.cancelled() => {}
-        () = work => {}
+        () = panics::supervise("watch cache", work) => {}
     }
     cache.close();
 }
@@ -65,7 +66,7 @@ async fn fill(cache: &WatchCache, store: &StoreClient, reading: &Reading) -> Res
     let end = prefix_end(&cache.prefix);
     let mut start = cache.prefix.as_bytes().to_vec();
     let mut pinned = 0;
-    let mut objects = BTreeMap::new();
+    let (mut objects, mut unreadable) = (BTreeMap::new(), BTreeMap::new());
     loop {
         let page = store.list(&start, &end, PAGE, pinned).await?;
         if pinned == 0 {
@@ -76,17 +77,23 @@ async fn fill(cache: &WatchCache, store: &StoreClient, reading: &Reading) -> Res
             start = [&last.key[..], b"\0"].concat();
         }
         for stored in &page.items {
-            if let Some(key) = below(&cache.prefix, &stored.key)
-                && let Some(entry) = Entry::decode(key.clone(), &stored.value, stored.mod_revision, reading)
-            {
-                objects.insert(key, Arc::new(entry));
+            let Some(key) = below(&cache.prefix, &stored.key) else {
+                continue;
+            };
+            match decode(&key, stored, reading) {
+                Ok(entry) => {
+                    objects.insert(key, entry);
+                }
+                Err(defect) => {
+                    unreadable.insert(key, defect);
+                }
             }
         }
         if !more || page.items.is_empty() {
             break;
         }
     }
-    cache.fill(objects, pinned);
+    cache.fill(objects, unreadable, pinned);
     Ok(())
 }
 
@@ -169,15 +176,23 @@ async fn run(
     }
 }
 
-fn change(cache: &WatchCache, event: StoreEvent, reading: &Reading) -> Option<(String, i64, Option<Entry>)> {
+fn change(cache: &WatchCache, event: StoreEvent, reading: &Reading) -> Option<(String, i64, Update)> {
     match event {
         StoreEvent::Put { stored } => {
             let key = below(&cache.prefix, &stored.key)?;
-            let entry = Entry::decode(key.clone(), &stored.value, stored.mod_revision, reading)?;
-            Some((key, stored.mod_revision, Some(entry)))
+            let update = decode(&key, &stored, reading).map_or_else(Update::Unreadable, Update::Put);
+            Some((key, stored.mod_revision, update))
         }
-        StoreEvent::Delete { key, revision } => Some((below(&cache.prefix, &key)?, revision, None)),
+        StoreEvent::Delete { key, revision } => Some((below(&cache.prefix, &key)?, revision, Update::Delete)),
     }
+}
+
+fn decode(key: &str, stored: &Stored, reading: &Reading) -> Result<Arc<Entry>, Defect> {
+    let decode = || Entry::decode(key.to_owned(), &stored.value, stored.mod_revision, reading);
+    let entry = panics::contain("watch cache", decode).unwrap_or(Err(Defect::Malformed));
+    entry
+        .map(Arc::new)
+        .inspect_err(|defect| tracing::error!("{}", defect.at(&stored.key)))
 }
 
 fn below(prefix: &str, key: &[u8]) -> Option<String> {

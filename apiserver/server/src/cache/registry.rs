@@ -97,6 +97,20 @@ impl Caches {
         }
     }
 
+    /// The number of unreadable values in the caches that have been started.
+    pub(crate) fn unreadable_count(&self) -> usize {
+        let caches = self.by_prefix.lock().unwrap_or_else(PoisonError::into_inner);
+        caches
+            .values()
+            .map(|running| running.cache.unreadable_count())
+            .sum()
+    }
+
+    pub(crate) fn metrics(&self) -> String {
+        let name = "trireme_apiserver_unreadable_objects";
+        format!("# TYPE {name} gauge\n{name} {}\n", self.unreadable_count())
+    }
+
     /// Waits until `cache` holds something.
     pub(crate) async fn ready(&self, cache: &WatchCache) -> Result<(), CacheError> {
         match cache.revision() {

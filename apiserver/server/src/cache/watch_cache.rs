@@ -1,6 +1,7 @@
 //! The objects of one resource and the recent changes to them.
 
 use super::{Change, Entry, Event, Filter};
+use crate::store::{Defect, Unreadable};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -17,6 +18,8 @@ const WATCHER_QUEUE: usize = 1024;
 const RING_MIN: usize = 1000;
 const RING_MAX: usize = 102_400;
 const RING_AGE: Duration = Duration::from_secs(75);
+/// The size of the replaced objects in the history. Beyond it the oldest changes go, however few are left.
+const RING_BYTES: usize = 128 << 20;
 /// Interval between progress requests while a client waits for a revision.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -29,6 +32,15 @@ pub(crate) enum CacheError {
     Behind { wanted: i64, current: i64 },
     #[error("the cache isn't filled yet")]
     NotReady,
+    #[error(transparent)]
+    Unreadable(#[from] Unreadable),
+}
+
+/// What happened to a key in the store.
+pub(super) enum Update {
+    Put(Arc<Entry>),
+    Unreadable(Defect),
+    Delete,
 }
 
 /// The start of a watch.
@@ -69,7 +81,10 @@ pub(crate) struct WatchCache {
 #[derive(Default)]
 struct State {
     objects: BTreeMap<String, Arc<Entry>>,
+    /// Such a key is also in `objects` if an earlier value was readable.
+    unreadable: BTreeMap<String, Defect>,
     ring: VecDeque<(Instant, Arc<Event>)>,
+    ring_bytes: usize,
     /// All changes after this revision are in the ring.
     history_after: i64,
     revision: i64,
@@ -100,8 +115,24 @@ impl WatchCache {
         self.read(|state| state.objects.get(key).cloned())
     }
 
+    /// The number of keys, readable or not.
     pub(crate) fn len(&self) -> usize {
-        self.read(|state| state.objects.len())
+        self.read(|state| {
+            let unknown = state
+                .unreadable
+                .keys()
+                .filter(|key| !state.objects.contains_key(*key));
+            state.objects.len() + unknown.count()
+        })
+    }
+
+    pub(super) fn unreadable_count(&self) -> usize {
+        self.read(|state| state.unreadable.len())
+    }
+
+    /// Fails if an unreadable value could match. Call it before acting on the absence of an object.
+    pub(crate) fn check_readable(&self, filter: &Filter) -> Result<(), Unreadable> {
+        self.read(|state| state.check_readable(&self.prefix, filter))
     }
 
     /// The entries that match, in key order, and the revision they are of.
@@ -120,7 +151,7 @@ impl WatchCache {
     /// are now).
     ///
     /// # Errors
-    /// When the changes since `at` are no longer kept, or not known yet.
+    /// When the changes since `at` are no longer kept, or not known yet, or an unreadable value could match.
     pub(crate) fn page(
         &self,
         filter: &Filter,
@@ -129,6 +160,7 @@ impl WatchCache {
         at: i64,
     ) -> Result<Page, CacheError> {
         self.read(|state| {
+            state.check_readable(&self.prefix, filter)?;
             if at != 0 && at < state.history_after {
                 return Err(CacheError::TooOld {
                     wanted: at,
@@ -163,8 +195,19 @@ impl WatchCache {
 
     /// Begins a watch; nothing is missed between `initial` and the queue.
     pub(crate) fn subscribe(&self, start: Start, filter: Filter) -> Result<Subscription, CacheError> {
-        let filter = Arc::new(filter);
         let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        Self::add_watcher(&mut state, start, filter)
+    }
+
+    /// As [`Self::subscribe`], but fails if an unreadable value could match.
+    pub(crate) fn subscribe_client(&self, start: Start, filter: Filter) -> Result<Subscription, CacheError> {
+        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        state.check_readable(&self.prefix, &filter)?;
+        Self::add_watcher(&mut state, start, filter)
+    }
+
+    fn add_watcher(state: &mut State, start: Start, filter: Filter) -> Result<Subscription, CacheError> {
+        let filter = Arc::new(filter);
         let initial = match start {
             Start::Snapshot => state
                 .range(&filter, "")
@@ -189,6 +232,10 @@ impl WatchCache {
             }
         };
         let (sender, queue) = mpsc::channel(WATCHER_QUEUE);
+        // Otherwise, ended watches of a resource that never changes would stay for good.
+        if state.watchers.len() == state.watchers.capacity() {
+            state.watchers.retain(|watcher| !watcher.queue.is_closed());
+        }
         state.watchers.push(Watcher {
             filter,
             queue: sender,
@@ -229,10 +276,16 @@ impl WatchCache {
     }
 
     /// Replaces everything after a gap in the history: watchers are let go, their clients start over.
-    pub(super) fn fill(&self, objects: BTreeMap<String, Arc<Entry>>, revision: i64) {
+    pub(super) fn fill(
+        &self,
+        objects: BTreeMap<String, Arc<Entry>>,
+        unreadable: BTreeMap<String, Defect>,
+        revision: i64,
+    ) {
         let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
         *state = State {
             objects,
+            unreadable,
             history_after: revision,
             revision,
             ..State::default()
@@ -241,12 +294,24 @@ impl WatchCache {
         self.revision.send_replace(revision);
     }
 
-    /// Applies changes in order and hands them to the watchers. `entry` `None` deletes.
-    pub(super) fn apply(&self, changes: Vec<(String, i64, Option<Entry>)>, revision: i64) {
+    /// Applies changes in order and hands them to the watchers.
+    pub(super) fn apply(&self, changes: Vec<(String, i64, Update)>, revision: i64) {
         let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        for (key, changed_at, entry) in changes {
-            let current = entry.map(Arc::new);
+        for (key, changed_at, update) in changes {
+            let current = match update {
+                Update::Put(entry) => Some(entry),
+                Update::Delete => None,
+                Update::Unreadable(defect) => {
+                    state.watchers.retain(|watcher| !watcher.filter.could_match(&key));
+                    state.unreadable.insert(key, defect);
+                    continue;
+                }
+            };
+            if state.unreadable.remove(&key).is_some() {
+                // The history lacks a change, so clients must list again.
+                state.history_after = changed_at;
+            }
             let previous = match &current {
                 Some(entry) => state.objects.insert(key, Arc::clone(entry)),
                 None => state.objects.remove(&key),
@@ -291,6 +356,13 @@ impl WatchCache {
 }
 
 impl State {
+    fn check_readable(&self, prefix: &str, filter: &Filter) -> Result<(), Unreadable> {
+        match self.unreadable.iter().find(|(key, _)| filter.could_match(key)) {
+            Some((key, defect)) => Err(defect.at(format!("{prefix}{key}"))),
+            None => Ok(()),
+        }
+    }
+
     /// The earlier state of the objects that have changed since `revision`. `None` for those that didn't exist.
     fn before_changes_since(&self, revision: i64) -> BTreeMap<&str, Option<&Arc<Entry>>> {
         let first = self.ring.partition_point(|(_, event)| event.revision <= revision);
@@ -354,185 +426,22 @@ impl State {
     }
 
     fn remember(&mut self, now: Instant, event: Arc<Event>) {
+        let size = |event: &Event| event.previous.as_ref().map_or(0, |entry| entry.json.len());
+        self.ring_bytes += size(&event);
         self.ring.push_back((now, event));
-        while self.ring.len() > RING_MIN {
-            let Some((at, oldest)) = self.ring.front() else {
-                break;
-            };
-            if self.ring.len() <= RING_MAX && now.duration_since(*at) < RING_AGE {
-                break;
-            }
-            let dropped = oldest.revision;
-            self.ring.pop_front();
+        while let Some((at, oldest)) = self.ring.front() {
+            let is_full = self.ring.len() > RING_MAX || self.ring_bytes > RING_BYTES;
+            let is_old = self.ring.len() > RING_MIN && now.duration_since(*at) >= RING_AGE;
             // A revision is dropped whole, or a watch could start in its middle.
-            while self
-                .ring
-                .front()
-                .is_some_and(|(_, event)| event.revision == dropped)
-            {
-                self.ring.pop_front();
+            if !is_full && !is_old && oldest.revision > self.history_after {
+                break;
             }
-            self.history_after = dropped;
+            self.history_after = self.history_after.max(oldest.revision);
+            self.ring_bytes -= size(oldest);
+            self.ring.pop_front();
         }
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::{CacheError, Start, WATCHER_QUEUE, WatchCache};
-    use crate::cache::{Change, Entry, Filter, Reading, stored_bytes};
-    use serde_json::json;
-    use std::collections::BTreeMap;
-    use std::sync::Arc;
-    use std::time::Duration;
-
-    fn entry(name: &str, tier: &str, revision: i64) -> Entry {
-        let reading = Reading {
-            fields: Arc::new(|_| BTreeMap::new()),
-            definition: None,
-        };
-        let object = json!({"kind": "ConfigMap", "apiVersion": "v1",
-            "metadata": {"name": name, "namespace": "ns", "labels": {"tier": tier}}});
-        Entry::decode(format!("ns/{name}"), &stored_bytes(&object), revision, &reading).expect("an object")
-    }
-
-    fn put(cache: &WatchCache, name: &str, tier: &str, revision: i64) {
-        let change = (format!("ns/{name}"), revision, Some(entry(name, tier, revision)));
-        cache.apply(vec![change], revision);
-    }
-
-    fn front() -> Filter {
-        Filter {
-            labels: Some(Arc::new(|labels| {
-                labels.get("tier").is_some_and(|tier| tier == "front")
-            })),
-            ..Filter::default()
-        }
-    }
-
-    fn filled() -> WatchCache {
-        let cache = WatchCache::new("/registry/configmaps/".to_owned());
-        cache.fill(BTreeMap::new(), 10);
-        cache
-    }
-
-    #[tokio::test]
-    async fn objects_enter_and_leave_a_selection() {
-        let cache = filled();
-        put(&cache, "a", "front", 11);
-        let mut watch = cache.subscribe(Start::Snapshot, front()).expect("a watch");
-        assert_eq!(watch.initial.len(), 1);
-        put(&cache, "a", "back", 12);
-        put(&cache, "b", "back", 13);
-        put(&cache, "b", "front", 14);
-        put(&cache, "b", "front", 15);
-        cache.apply(vec![("ns/b".to_owned(), 16, None)], 16);
-        let mut seen = Vec::new();
-        while let Ok((change, event)) = watch.queue.try_recv() {
-            seen.push((change, event.revision));
-        }
-        let expected = [
-            (Change::Deleted, 12),
-            (Change::Added, 14),
-            (Change::Modified, 15),
-            (Change::Deleted, 16),
-        ];
-        assert_eq!(seen, expected);
-        let resumed = cache.subscribe(Start::After(13), front()).expect("a watch");
-        assert_eq!(resumed.initial.len(), 3);
-        let lost = cache.subscribe(Start::After(9), front());
-        assert!(matches!(
-            lost.map(|_| ()),
-            Err(CacheError::TooOld {
-                wanted: 9,
-                oldest: 10
-            })
-        ));
-    }
-
-    #[tokio::test]
-    async fn a_watcher_that_does_not_keep_up_is_let_go_and_the_others_stay() {
-        let cache = filled();
-        let mut slow = cache
-            .subscribe(Start::Snapshot, Filter::default())
-            .expect("a watch");
-        let mut quick = cache
-            .subscribe(Start::Snapshot, Filter::default())
-            .expect("a watch");
-        let count = i64::try_from(WATCHER_QUEUE).expect("small") + 10;
-        for revision in 11..11 + count {
-            put(&cache, "a", "front", revision);
-            assert_eq!(quick.queue.try_recv().expect("an event").1.revision, revision);
-        }
-        let mut received = 0;
-        while slow.queue.recv().await.is_some() {
-            received += 1;
-        }
-        assert_eq!(received, WATCHER_QUEUE);
-    }
-
-    /// Against the plain truth: a copy of all keys and revisions after each change.
-    #[tokio::test]
-    async fn pages_show_the_state_of_their_first_page() {
-        let cache = filled();
-        let random = support::Random::seeded(7);
-        let mut states: Vec<BTreeMap<String, i64>> = vec![BTreeMap::new()];
-        for revision in 11..200 {
-            let mut byte = [0; 2];
-            random.fill(&mut byte);
-            let name = format!("{:02}", byte[0] % 40);
-            let mut state = states.last().cloned().expect("one at least");
-            if byte[1] % 3 == 0 {
-                cache.apply(vec![(format!("ns/{name}"), revision, None)], revision);
-                state.remove(&name);
-            } else {
-                put(&cache, &name, "front", revision);
-                state.insert(name, revision);
-            }
-            states.push(state);
-        }
-        for (state, at) in states.iter().zip(10..) {
-            let (mut seen, mut start) = (BTreeMap::new(), String::new());
-            loop {
-                let page = cache.page(&Filter::default(), &start, 7, at).expect("history");
-                seen.extend(
-                    page.entries
-                        .iter()
-                        .map(|entry| (entry.name.clone(), entry.revision)),
-                );
-                assert_eq!(page.remaining, state.len() - seen.len(), "revision {at}");
-                match page.entries.last() {
-                    Some(last) if page.remaining > 0 => start = format!("{}\0", last.key),
-                    _ => break,
-                }
-            }
-            assert_eq!(seen, *state, "revision {at}");
-        }
-        assert!(matches!(
-            cache.page(&Filter::default(), "", 7, 9),
-            Err(CacheError::TooOld { .. })
-        ));
-        assert!(matches!(
-            cache.page(&Filter::default(), "", 7, 999),
-            Err(CacheError::Behind { .. })
-        ));
-    }
-
-    #[tokio::test]
-    async fn a_reader_waits_for_its_revision_and_not_for_ever() {
-        let cache = Arc::new(filled());
-        let waiting = Arc::clone(&cache);
-        let waiter = tokio::spawn(async move { waiting.wait_until(12, Duration::from_secs(3)).await });
-        tokio::task::yield_now().await;
-        cache.progress(12);
-        assert!(waiter.await.expect("no panic").is_ok());
-        let late = cache.wait_until(99, Duration::from_millis(20)).await;
-        assert!(matches!(
-            late,
-            Err(CacheError::Behind {
-                wanted: 99,
-                current: 12
-            })
-        ));
-    }
-}
+mod tests;

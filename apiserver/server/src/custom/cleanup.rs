@@ -38,7 +38,7 @@ impl Cleanups {
         if self.names.insert(definition.name().to_owned()) {
             let (state, definition) = (Arc::clone(&self.state), Arc::clone(definition));
             self.tasks.spawn(async move {
-                clean_up(&state, &definition).await;
+                support::panics::supervise("CRD clean-up", || clean_up(&state, &definition)).await;
                 definition.name().to_owned()
             });
         }
@@ -51,12 +51,8 @@ impl Cleanups {
             Some(Ok(name)) => {
                 self.names.remove(&name);
             }
-            // One that panicked is begun again with the next change of its definition.
-            Some(Err(error)) => {
-                tracing::error!(%error, "clean-up of custom resources");
-                self.names.clear();
-                self.tasks.abort_all();
-            }
+            // The runtime is shutting down.
+            Some(Err(_)) => {}
         }
     }
 }
@@ -101,6 +97,7 @@ async fn delete_objects(state: &State, resource: &Resource) -> Result<usize, Api
         .fresh(&cache)
         .await
         .map_err(|error| read_error(&error))?;
+    cache.check_readable(&Filter::default())?;
     let (entries, _) = cache.list(&Filter::default());
     let options = DeleteOptions::default();
     let mut writer = Writer::loopback(state.now());

@@ -29,10 +29,9 @@ pub(super) async fn find_route(
     if !info.is_resource_request {
         return Ok(None);
     }
-    let resource = crate::custom::resource_of(state, info)
-        .await
-        .ok_or_else(ApiError::path_not_found)?;
+    let resource = crate::custom::resource_of(state, info).await?;
     let route = route(method.as_str(), info, &resource)?;
+    verbs::check_admission_rules(state, &resource, route, &info.namespace).await?;
     Ok(Some((resource, route)))
 }
 

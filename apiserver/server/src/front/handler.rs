@@ -15,14 +15,13 @@ use crate::user::UserInfo;
 use apiserver_core::routes::Route;
 use apiserver_core::{ApiError, RequestInfo};
 use bytes::Bytes;
-use futures::FutureExt as _;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName};
 use http::{HeaderValue, Method, Request, StatusCode};
 use hyper::body::Incoming;
 use jiff::{SignedDuration, Timestamp};
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
+use support::panics;
 use support::traces::Span;
 use tokio::time::Instant;
 
@@ -99,7 +98,7 @@ impl Front {
         let span = Span::of_request(&request_headers, method.as_str());
         // Boxed, so that the handling of a request isn't on the stack several times.
         let treated = Box::pin(self.treat(peer, parts, body, &mut seen));
-        let guarded = AssertUnwindSafe(treated).catch_unwind();
+        let guarded = panics::contained("request", treated);
         let mut response = match span.run(guarded).await {
             Ok(Ok(response)) => response,
             Ok(Err(error)) => refusal(&error, &request_headers),
@@ -286,6 +285,8 @@ impl Front {
                 self.metrics.write(&mut text);
                 self.lanes.write_metrics(&mut text);
                 self.state.webhooks.metrics.render(&mut text);
+                text.push_str(&self.state.caches.metrics());
+                text.push_str(&panics::metrics());
                 text.extend(self.more_metrics.as_ref().map(|more| more()));
                 let kind = "text/plain; version=0.0.4; charset=utf-8";
                 Some(bytes_response(StatusCode::OK, kind, text))

@@ -5,7 +5,7 @@ use super::Response;
 use http::Request;
 use hyper::body::Incoming as IncomingBody;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use std::convert::Infallible;
 use std::future::Future;
@@ -14,7 +14,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use support::tls::{PeerIdentity, ServerTls};
-use support::{Listener, WallClock};
+use support::{Listener, WallClock, panics};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -31,6 +31,18 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Peer {
     pub remote: SocketAddr,
     pub identity: Option<Arc<PeerIdentity>>,
+    /// Closes the connection at once, and frees what it hasn't sent.
+    pub hang_up: CancellationToken,
+}
+
+/// Runs each HTTP/2 stream, with its response body, inside a panic boundary.
+#[derive(Clone)]
+struct StreamExecutor;
+
+impl<F: Future<Output: Send> + Send + 'static> hyper::rt::Executor<F> for StreamExecutor {
+    fn execute(&self, stream: F) {
+        panics::spawn("HTTP/2 stream", stream);
+    }
 }
 
 /// Answers requests. Never fails: errors are responses.
@@ -52,7 +64,7 @@ pub(crate) async fn serve<H: Handler>(
 ) {
     let mut incoming = support::incoming(listener, tls);
     let connections = TaskTracker::new();
-    let mut builder = Builder::new(TokioExecutor::new());
+    let mut builder = Builder::new(StreamExecutor);
     builder
         .http1()
         .timer(TokioTimer::new())
@@ -84,7 +96,9 @@ pub(crate) async fn serve<H: Handler>(
             }
             None => break,
         };
+        let hang_up = CancellationToken::new();
         let peer = Peer {
+            hang_up: hang_up.clone(),
             remote: connection.info().remote,
             identity: connection.info().identity.clone(),
         };
@@ -97,7 +111,7 @@ pub(crate) async fn serve<H: Handler>(
         let connection = builder
             .serve_connection_with_upgrades(TokioIo::new(connection), service)
             .into_owned();
-        connections.spawn(async move {
+        let serving = async move {
             let mut connection = pin!(connection);
             let outcome = tokio::select! {
                 outcome = connection.as_mut() => outcome,
@@ -109,7 +123,11 @@ pub(crate) async fn serve<H: Handler>(
             if let Err(error) = outcome {
                 tracing::debug!(%error, "connection ended");
             }
-        });
+        };
+        connections.spawn(panics::contained(
+            "connection",
+            hang_up.run_until_cancelled_owned(serving),
+        ));
     }
     drop(incoming);
     connections.close();
@@ -135,3 +153,6 @@ fn last_request(
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

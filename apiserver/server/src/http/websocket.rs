@@ -68,7 +68,7 @@ impl WebSocketUpgrade {
             headers.insert(SEC_WEBSOCKET_PROTOCOL, protocol);
         }
         let upgrade = self.upgrade;
-        tokio::spawn(async move {
+        support::panics::spawn("WebSocket", async move {
             let connection = match upgrade.await {
                 Ok(connection) => TokioIo::new(connection),
                 Err(error) => return tracing::debug!(%error, "upgrade to a WebSocket failed"),

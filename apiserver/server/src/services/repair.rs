@@ -41,6 +41,8 @@ pub(crate) async fn repair(state: &State, suspects: &mut BTreeMap<String, i64>) 
                 .await;
         }
     }
+    // An unreadable Service may own any reservation.
+    services.check_readable(&Filter::default())?;
     let mut unowned = BTreeMap::new();
     for prefix in [PORTS, "/registry/networking.k8s.io/ipaddresses/"] {
         let end = crate::cache::prefix_end(prefix);

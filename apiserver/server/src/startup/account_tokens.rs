@@ -21,7 +21,7 @@ const ACCOUNT: &str = "kubernetes.io/service-account.name";
 const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
 
 /// Fills Secrets until the task is dropped.
-pub(super) async fn follow(state: &State) {
+pub(crate) async fn follow(state: &State) {
     loop {
         if let (Some(mut secrets), Some(mut accounts)) = (
             subscribe(state, "secrets", of_tokens()).await,

@@ -86,6 +86,17 @@ impl StoreClient {
         self.endpoints.cluster()
     }
 
+    /// Completes only if the store turns out to hold another API server's data.
+    pub(crate) async fn foreign_data(&self) -> StoreError {
+        loop {
+            match self.endpoints.home().await {
+                Ok(_) => return std::future::pending().await,
+                Err(error @ StoreError::ForeignData(_)) => return error,
+                Err(_) => tokio::time::sleep(Duration::from_secs(1)).await,
+            }
+        }
+    }
+
     /// The endpoints that belong to other clusters' stores; empty without any.
     pub(crate) fn refused_endpoints(&self) -> String {
         self.endpoints.refused()
@@ -140,12 +151,7 @@ impl StoreClient {
             })
             .await?;
         let revision = revision_of(response.header.as_ref());
-        let stored = response
-            .kvs
-            .into_iter()
-            .next()
-            .map(|kv| self.codec.open(kv))
-            .transpose()?;
+        let stored = response.kvs.into_iter().next().map(|kv| self.codec.read(kv));
         Ok((stored, revision))
     }
 
@@ -176,11 +182,7 @@ impl StoreClient {
                 ..Default::default()
             })
             .await?;
-        let items = response
-            .kvs
-            .into_iter()
-            .map(|kv| self.codec.open(kv))
-            .collect::<Result<Vec<_>, _>>()?;
+        let items = response.kvs.into_iter().map(|kv| self.codec.read(kv)).collect();
         Ok(Page {
             items,
             revision: revision_of(response.header.as_ref()),
@@ -238,7 +240,7 @@ impl StoreClient {
             Some(kv) if retried && kv.value == sealed => Ok(Put::Done {
                 revision: kv.mod_revision,
             }),
-            found => Ok(Put::Conflict(found.map(|kv| self.codec.open(kv)).transpose()?)),
+            found => Ok(Put::Conflict(found.map(|kv| self.codec.read(kv)))),
         }
     }
 
@@ -258,7 +260,7 @@ impl StoreClient {
         match found_instead(&response) {
             // Gone after an attempt of unknown fate: what was asked for has happened.
             None if retried => Ok(Put::Done { revision }),
-            found => Ok(Put::Conflict(found.map(|kv| self.codec.open(kv)).transpose()?)),
+            found => Ok(Put::Conflict(found.map(|kv| self.codec.read(kv)))),
         }
     }
 

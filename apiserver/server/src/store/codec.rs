@@ -13,7 +13,7 @@ use bytes::Bytes;
 use proto::mvccpb::KeyValue;
 use support::Random;
 
-const PREFIX: &[u8] = b"k8s:enc:aesgcm:v1:key1:";
+pub(super) const PREFIX: &[u8] = b"k8s:enc:aesgcm:v1:key1:";
 const NONCE_BYTES: usize = 12;
 /// Store keys whose values are sealed begin with one of these.
 pub const SEALED_FOLDERS: &[&str] = &["/registry/secrets/"];
@@ -72,6 +72,18 @@ impl Codec {
             .encrypt(Nonce::from_slice(&nonce), payload)
             .expect("AES-GCM fails only beyond 64 GiB");
         [PREFIX, &nonce, &sealed].concat().into()
+    }
+
+    /// A value that no key opens stays sealed. It is then one unreadable object, and doesn't fail its whole range.
+    pub(crate) fn read(&self, kv: KeyValue) -> Stored {
+        let sealed = kv.value.strip_prefix(PREFIX);
+        let opened = sealed.and_then(|sealed| self.unseal(&kv.key, sealed).ok());
+        Stored {
+            value: opened.unwrap_or(kv.value),
+            key: kv.key,
+            mod_revision: kv.mod_revision,
+            lease: kv.lease,
+        }
     }
 
     pub(crate) fn open(&self, kv: KeyValue) -> Result<Stored, StoreError> {

@@ -8,7 +8,7 @@
 
 use super::error::is_transient;
 use super::home::{self, Seen, Undecided};
-use super::{StoreError, client};
+use super::{StoreError, client, foreign};
 use crate::config::StoreConfig;
 use bytes::Bytes;
 use futures::StreamExt as _;
@@ -282,6 +282,12 @@ impl Endpoints {
             .find(|(seen, _)| seen == ours)
             .expect("the choice is one of them");
         let endpoint = &members[ours.endpoint];
+        if known.is_none() && ours.used {
+            match record {
+                Some(_) => foreign::check_namespaces(&endpoint.channel).await?,
+                None => foreign::check_all(&endpoint.channel).await?,
+            }
+        }
         let record = settle(endpoint, ours, record.as_ref()).await?;
         if cluster != Some(ours.cluster) {
             tracing::info!(cluster = %format!("{:016x}", ours.cluster), "store found");

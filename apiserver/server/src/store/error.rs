@@ -20,6 +20,8 @@ pub(crate) enum StoreError {
     /// A value can't be read: wrong key or damaged bytes.
     #[error("stored value of {key}: {reason}")]
     Corrupt { key: String, reason: String },
+    #[error("refusing to use a store with another API server's data: {0}")]
+    ForeignData(super::Unreadable),
 }
 
 impl From<Status> for StoreError {

@@ -141,7 +141,7 @@ impl StoreWatch {
                     }
                 } else {
                     StoreEvent::Put {
-                        stored: store.codec.open(kv)?,
+                        stored: store.codec.read(kv),
                     }
                 });
             }

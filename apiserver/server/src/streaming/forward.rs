@@ -46,7 +46,7 @@ pub(crate) async fn pass_on(
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
         .await
         .map_err(failed)?;
-    tokio::spawn(async move {
+    support::panics::spawn("backend connection", async move {
         if let Err(error) = connection.with_upgrades().await {
             tracing::debug!(%error, "connection to a backend ended");
         }
@@ -94,7 +94,7 @@ pub(crate) async fn pass_on(
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     *response.headers_mut() = answer.headers().clone();
     let cancel = state.cancel.clone();
-    tokio::spawn(async move {
+    support::panics::spawn("backend connection", async move {
         // The client's half is there only once it got our answer.
         match tokio::try_join!(client, backend) {
             Ok((client, backend)) => copy(TokioIo::new(client), TokioIo::new(backend), cancel).await,
@@ -125,7 +125,7 @@ pub(crate) async fn exchange(
         .await
         .map_err(|error| broken(&error))?;
     // Ends with the sender.
-    tokio::spawn(connection);
+    support::panics::spawn("backend connection", connection);
     let answer = sender.send_request(request).await;
     let (parts, body) = answer.map_err(|error| broken(&error))?.into_parts();
     let body = Limited::new(body, ANSWER_BYTES).collect().await;

@@ -45,7 +45,7 @@ pub(super) async fn answer(
     };
     let response = socket.answer();
     let cancel = state.cancel.clone();
-    tokio::spawn(async move {
+    support::panics::spawn("WebSocket", async move {
         match upgrade.await {
             Ok(io) => {
                 let io = WebSocketStream::from_raw_socket(TokioIo::new(io), Role::Server, None).await;

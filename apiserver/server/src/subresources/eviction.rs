@@ -148,6 +148,7 @@ async fn spend_budget(state: &State, pod: &Value, writer: &mut Writer) -> Result
         namespace: Some(tree::namespace(pod).to_owned()),
         ..Filter::default()
     };
+    cache.check_readable(&filter)?;
     let (entries, _) = cache.list(&filter);
     let mut matching = entries
         .iter()

@@ -32,6 +32,9 @@ pub(crate) async fn delete(
     call: &mut Call,
 ) -> Result<Response, ApiError> {
     let options = delete_options(call)?;
+    if options.ignore_read_errors {
+        return super::unreadable::delete(state, resource, call, &options).await;
+    }
     let mut writer = Writer::of(
         call,
         &WriteOptions {

@@ -1,9 +1,11 @@
 //! GET of one object.
 
 use super::object::{parse, shown};
+use crate::cache::Filter;
 use crate::front::Call;
 use crate::http::{Encoding, Response, View, bytes_response};
 use crate::state::{State, read_error, store_error};
+use crate::store::check_object;
 use apiserver_core::resource_version::{ReadAt, of_get};
 use apiserver_core::{ApiError, Resource};
 use http::StatusCode;
@@ -31,6 +33,7 @@ pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Resu
                 .map_err(|error| store_error(&error))?;
             let stored = stored.ok_or_else(missing)?;
             if is_plain(call, resource) && !resource.custom {
+                check_object(&stored.value).map_err(|defect| defect.at(&stored.key))?;
                 (
                     Some(crate::cache::with_resource_version(
                         &stored.value,
@@ -55,6 +58,11 @@ pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Resu
                 .map_err(|error| read_error(&error.into()))?;
             let key = resource.key(namespace, name);
             let key = key.strip_prefix(&cache.prefix).unwrap_or(&key);
+            cache.check_readable(&Filter {
+                namespace: resource.namespaced.then(|| namespace.clone()),
+                name: Some(name.clone()),
+                ..Filter::default()
+            })?;
             let entry = cache.get(key).ok_or_else(missing)?;
             if is_plain(call, resource) {
                 (Some(entry.json.clone()), None)

@@ -213,9 +213,11 @@ async fn from_store(
             next = [&stored.key[..], b"\0"].concat();
             let key = String::from_utf8_lossy(&stored.key);
             let key = key.strip_prefix(&all).unwrap_or(&key).to_owned();
-            let Some(entry) = Entry::decode(key, &stored.value, stored.mod_revision, &reading) else {
+            if !filter.could_match(&key) {
                 continue;
-            };
+            }
+            let entry = Entry::decode(key, &stored.value, stored.mod_revision, &reading)
+                .map_err(|defect| defect.at(&stored.key))?;
             if filter.matches(&entry) {
                 entries.push(Arc::new(entry));
             }

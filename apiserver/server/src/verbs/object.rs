@@ -2,14 +2,13 @@
 
 use crate::cache::stored_bytes;
 use crate::state::{State, store_error};
-use crate::store::Stored;
+use crate::store::{Stored, read_object};
 use apiserver_core::{ApiError, Resource};
 use serde_json::Value;
 
 /// The tree of a stored object, with its resourceVersion.
 pub(crate) fn parse(stored: &Stored) -> Result<Value, ApiError> {
-    let mut value: Value = serde_json::from_slice(&stored.value)
-        .map_err(|error| ApiError::internal(format!("{}: {error}", String::from_utf8_lossy(&stored.key))))?;
+    let mut value = read_object(&stored.value).map_err(|defect| defect.at(&stored.key))?;
     set_resource_version(&mut value, stored.mod_revision);
     Ok(value)
 }

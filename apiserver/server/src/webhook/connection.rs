@@ -117,7 +117,7 @@ pub(super) async fn open(
     let (sender, connection) = handshake(TokioIo::new(stream))
         .await
         .map_err(|error| error.to_string())?;
-    tokio::spawn(async move {
+    support::panics::spawn("backend connection", async move {
         if let Err(error) = connection.await {
             tracing::debug!(%error, "connection to a webhook ended");
         }

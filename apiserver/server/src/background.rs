@@ -1,0 +1,52 @@
+//! The server's background loops. Each starts again after a panic, and ends with the server.
+
+use std::sync::Arc;
+use support::panics::supervise;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+pub(crate) struct Background<'a> {
+    pub tasks: &'a TaskTracker,
+    pub cancel: &'a CancellationToken,
+}
+
+impl Background<'_> {
+    /// `unit` names the loop in the log and in the metric of panics.
+    pub(crate) fn run<S, F>(
+        &self,
+        unit: &'static str,
+        shared: &Arc<S>,
+        start: impl Fn(Arc<S>, CancellationToken) -> F + Send + 'static,
+    ) where
+        S: Send + Sync + 'static,
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let (shared, cancel) = (Arc::clone(shared), self.cancel.clone());
+        let work = supervise(unit, move || Box::pin(start(Arc::clone(&shared), cancel.clone())));
+        self.tasks
+            .spawn(self.cancel.clone().run_until_cancelled_owned(work));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Arc, Background, CancellationToken, TaskTracker};
+    use std::sync::atomic::{AtomicU8, Ordering};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_loop_starts_again_after_a_panic_and_ends_with_the_server() {
+        let (tasks, cancel) = (&TaskTracker::new(), &CancellationToken::new());
+        let starts = Arc::new(AtomicU8::new(0));
+        Background { tasks, cancel }.run("test loop", &starts, |starts, cancel| async move {
+            assert!(
+                starts.fetch_add(1, Ordering::Relaxed) > 0,
+                "the first start fails"
+            );
+            cancel.cancel();
+            std::future::pending().await
+        });
+        tasks.close();
+        tasks.wait().await;
+        assert_eq!(starts.load(Ordering::Relaxed), 2);
+    }
+}

@@ -1,0 +1,68 @@
+use super::{Handler, Peer, serve};
+use crate::http::{Response, empty, stream_body};
+use http::Request;
+use http_body_util::{BodyExt as _, Empty};
+use hyper::body::{Bytes, Incoming};
+use hyper::client::conn::{http1, http2};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use std::sync::Arc;
+use support::{Env, panics};
+use tokio_util::sync::CancellationToken;
+
+struct Faulty;
+
+impl Handler for Faulty {
+    async fn handle(self: Arc<Self>, peer: Peer, request: Request<Incoming>) -> Response {
+        Response::new(match request.uri().path() {
+            "/panic" => stream_body(futures::stream::poll_fn(|_| panic!("a faulty body"))),
+            "/hang-up" => {
+                peer.hang_up.cancel();
+                stream_body(futures::stream::pending())
+            }
+            _ => empty(),
+        })
+    }
+}
+
+async fn is_complete(response: hyper::Result<http::Response<Incoming>>) -> bool {
+    let Ok(response) = response else { return false };
+    response.into_body().collect().await.is_ok()
+}
+
+#[tokio::test]
+async fn a_panic_in_a_body_ends_only_its_stream_and_is_counted() {
+    let env = Env::production();
+    let listener = env.net.listen("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    tokio::spawn(serve(
+        listener,
+        None,
+        Arc::new(Faulty),
+        Arc::clone(&env.clock),
+        CancellationToken::new(),
+    ));
+    let connect = async || TokioIo::new(env.net.connect(&address).await.unwrap());
+    let get = |path| {
+        Request::get(format!("http://{address}{path}"))
+            .body(Empty::<Bytes>::new())
+            .unwrap()
+    };
+
+    let (mut client, connection) = http1::handshake(connect().await).await.unwrap();
+    tokio::spawn(connection);
+    assert!(!is_complete(client.send_request(get("/panic")).await).await);
+
+    let (mut client, connection) = http2::handshake(TokioExecutor::new(), connect().await)
+        .await
+        .unwrap();
+    tokio::spawn(connection);
+    assert!(!is_complete(client.send_request(get("/panic")).await).await);
+    assert!(is_complete(client.send_request(get("/")).await).await);
+    assert!(!is_complete(client.send_request(get("/hang-up")).await).await);
+    for unit in ["connection", "HTTP/2 stream"] {
+        assert!(
+            panics::metrics().contains(&format!("{{unit=\"{unit}\"}} 1")),
+            "{unit}"
+        );
+    }
+}

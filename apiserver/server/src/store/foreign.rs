@@ -1,0 +1,77 @@
+//! Recognizes the data of another API server, before anything is served from the store or written to it.
+//!
+//! A store without our record must be readable as a whole. A store with the record may contain damaged values, which must
+//! not stop the cluster. It is refused only if its first namespaces are all unreadable.
+
+use super::{Defect, StoreError, client, codec};
+use bytes::Bytes;
+use proto::etcdserverpb::{RangeRequest, RangeResponse};
+use proto::mvccpb::KeyValue;
+use std::time::Duration;
+use tonic::transport::Channel;
+
+/// The values below these prefixes aren't objects.
+const OTHER_DATA: [&str; 3] = [
+    "/registry/trireme/",
+    "/registry/masterleases/",
+    "/registry/health",
+];
+const PAGE: i64 = 200;
+const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Every cluster has this many namespaces.
+const NAMESPACES: i64 = 4;
+
+/// Checks a store without our record.
+pub(super) async fn check_all(channel: &Channel) -> Result<(), StoreError> {
+    let mut start = Bytes::from_static(b"/registry/");
+    loop {
+        let page = read(channel, start, "/registry0", PAGE).await?;
+        page.kvs.iter().try_for_each(check)?;
+        match page.kvs.last() {
+            Some(last) if page.more => start = [&last.key[..], b"\0"].concat().into(),
+            _ => return Ok(()),
+        }
+    }
+}
+
+/// Checks a store with our record. Earlier versions wrote that into any store.
+pub(super) async fn check_namespaces(channel: &Channel) -> Result<(), StoreError> {
+    let page = read(
+        channel,
+        "/registry/namespaces/".into(),
+        "/registry/namespaces0",
+        NAMESPACES,
+    )
+    .await?;
+    page.kvs.iter().map(check).reduce(Result::or).unwrap_or(Ok(()))
+}
+
+fn check(kv: &KeyValue) -> Result<(), StoreError> {
+    let is_ours = kv.value.starts_with(b"{")
+        || kv.value.starts_with(codec::PREFIX)
+        || OTHER_DATA
+            .iter()
+            .any(|prefix| kv.key.starts_with(prefix.as_bytes()));
+    if is_ours {
+        Ok(())
+    } else {
+        Err(StoreError::ForeignData(Defect::of(&kv.value).at(&kv.key)))
+    }
+}
+
+async fn read(
+    channel: &Channel,
+    key: Bytes,
+    end: &'static str,
+    limit: i64,
+) -> Result<RangeResponse, StoreError> {
+    let request = RangeRequest {
+        key,
+        range_end: end.into(),
+        limit,
+        ..RangeRequest::default()
+    };
+    let response = tokio::time::timeout(PAGE_TIMEOUT, client::kv(channel.clone()).range(request)).await;
+    let response = response.map_err(|_| StoreError::Unavailable("no answer in time".to_owned()))?;
+    Ok(response?.into_inner())
+}

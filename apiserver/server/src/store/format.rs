@@ -1,0 +1,65 @@
+//! Tells stored objects from values that this server can't read. No error contains any part of a value.
+
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::Value;
+
+/// Why a stored value is unreadable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Defect {
+    #[error("it is in kube-apiserver's protobuf format")]
+    Protobuf,
+    #[error("no configured encryption key opens it")]
+    Encrypted,
+    #[error("it isn't a valid object in JSON")]
+    Malformed,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("failed to read the stored value of {key}: {defect}")]
+pub(crate) struct Unreadable {
+    pub key: String,
+    pub defect: Defect,
+}
+
+impl Defect {
+    pub(super) fn of(value: &[u8]) -> Self {
+        if kubeschema::protobuf::is_protobuf(value) {
+            Self::Protobuf
+        } else if value.starts_with(b"k8s:enc:") {
+            Self::Encrypted
+        } else {
+            Self::Malformed
+        }
+    }
+
+    pub(crate) fn at(self, key: impl AsRef<[u8]>) -> Unreadable {
+        Unreadable {
+            key: String::from_utf8_lossy(key.as_ref()).into_owned(),
+            defect: self,
+        }
+    }
+}
+
+pub(crate) fn read_object(value: &[u8]) -> Result<Value, Defect> {
+    let object = apiserver_core::json::parse(value).ok();
+    object
+        .filter(|object| object["metadata"]["name"].is_string())
+        .ok_or_else(|| Defect::of(value))
+}
+
+/// Checks a value that is sent on as it is. This is much cheaper than [`read_object`].
+pub(crate) fn check_object(value: &[u8]) -> Result<(), Defect> {
+    #[derive(Deserialize)]
+    struct Object {
+        metadata: Metadata,
+    }
+    #[derive(Deserialize)]
+    struct Metadata {
+        name: Option<IgnoredAny>,
+    }
+    match serde_json::from_slice::<Object>(value) {
+        Ok(object) if object.metadata.name.is_some() => Ok(()),
+        _ => Err(Defect::of(value)),
+    }
+}
