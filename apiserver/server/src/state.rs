@@ -17,13 +17,18 @@ use jiff::Timestamp;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use support::Env;
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
+
+/// Lists that read from the store at once. Each makes its own copy of the objects, so further ones wait.
+const STORE_LISTS: usize = 4;
 
 pub(crate) struct State {
     pub config: ApiServerConfig,
     pub env: Env,
     pub store: Arc<StoreClient>,
     pub caches: Arc<Caches>,
+    pub store_lists: Semaphore,
     pub event_leases: EventLeases,
     pub quotas: crate::quota::QuotaLines,
     pub tokens: TokenKeys,
@@ -69,6 +74,7 @@ impl State {
         Self {
             caches: Arc::new(Caches::new(Arc::clone(&store), env.clone(), cancel.clone())),
             store,
+            store_lists: Semaphore::new(STORE_LISTS),
             event_leases: EventLeases::default(),
             quotas: crate::quota::QuotaLines::default(),
             tokens,

@@ -1,10 +1,12 @@
 //! The verbs of the API, one in each file. They work in the same way for all resources.
 
+mod chunk;
 mod create;
 mod delete;
 mod delete_collection;
 mod get;
 mod list;
+mod list_body;
 mod object;
 mod patch;
 mod present;

@@ -85,7 +85,7 @@ async fn main_resource(
             let upgrade = websocket_upgrade(&mut owned.parts);
             let events = verbs::watch(state, resource, owned).await?;
             Ok(match upgrade {
-                Some(upgrade) => upgrade.send(events, state.cancel.clone()),
+                Some(upgrade) => upgrade.send(events, call.peer.clone(), state.cancel.clone()),
                 None => events,
             })
         }

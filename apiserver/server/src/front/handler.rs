@@ -2,6 +2,7 @@
 
 use super::call::Call;
 use super::dispatch::{dispatch, find_route};
+use super::in_flight::{InFlight, Kind, Transfer};
 use super::lanes::{Lanes, Place};
 use super::render::{PLAIN, api_error_response, refusal};
 use crate::audit::{Asked, AuditLog, Record};
@@ -32,11 +33,18 @@ struct Seen {
     long_running: bool,
     audit_id: String,
     record: Option<Record>,
-    /// Sent with every response.
-    headers: Vec<(HeaderName, HeaderValue)>,
+    seat: Option<Place>,
+    transfer: Option<Arc<Transfer>>,
 }
 
 impl Seen {
+    fn admit(&self, response: Response) -> Result<Response, ApiError> {
+        match &self.transfer {
+            Some(transfer) => transfer.admit(response),
+            None => Ok(response),
+        }
+    }
+
     fn refused(&mut self, error: &ApiError) {
         if let Some(record) = &mut self.record {
             record.decided(Some(&error.message));
@@ -52,6 +60,7 @@ pub(crate) struct Front {
     more_metrics: Option<MoreMetrics>,
     audit: Option<Arc<AuditLog>>,
     lanes: Arc<Lanes>,
+    in_flight: InFlight,
 }
 
 impl Front {
@@ -63,6 +72,7 @@ impl Front {
     ) -> Self {
         Self {
             lanes: Arc::new(Lanes::new(&state.config.limits)),
+            in_flight: InFlight::default(),
             more_metrics,
             audit,
             metrics: Metrics::default(),
@@ -71,9 +81,9 @@ impl Front {
         }
     }
 
-    /// Follows the cluster's rules of priority and fairness until dropped.
+    /// Follows the cluster's rules of priority and fairness, and looks for stalled clients, until dropped.
     pub(crate) async fn follow(&self) {
-        self.lanes.follow(&self.state).await;
+        futures::future::join(self.lanes.follow(&self.state), self.in_flight.watch_clients()).await;
     }
 
     async fn answer(&self, peer: Peer, request: Request<Incoming>) -> Response {
@@ -99,7 +109,8 @@ impl Front {
         // Boxed, so that the handling of a request isn't on the stack several times.
         let treated = Box::pin(self.treat(peer, parts, body, &mut seen));
         let guarded = panics::contained("request", treated);
-        let mut response = match span.run(guarded).await {
+        let outcome = span.run(guarded).await;
+        let mut response = match outcome.map(|response| seen.admit(response?)) {
             Ok(Ok(response)) => response,
             Ok(Err(error)) => refusal(&error, &request_headers),
             Err(_) => {
@@ -113,7 +124,9 @@ impl Front {
             }
         };
         let headers = response.headers_mut();
-        headers.extend(seen.headers.drain(..).map(|(name, value)| (Some(name), value)));
+        for (name, value) in seen.seat.iter().flat_map(Place::headers) {
+            headers.insert(name, value);
+        }
         if let Some(audit_id) = audit_id {
             headers.insert(HeaderName::from_static("audit-id"), audit_id);
         }
@@ -134,7 +147,10 @@ impl Front {
         if method == Method::HEAD {
             *response.body_mut() = crate::http::empty();
         }
-        response
+        match seen.transfer {
+            Some(transfer) => transfer.send(response, seen.seat),
+            None => response,
+        }
     }
 
     async fn treat(
@@ -174,12 +190,14 @@ impl Front {
             true => state.config.limits.request_timeout,
             false => request_timeout(query, state.config.limits.request_timeout)?,
         };
-        let place = if long_running {
-            None
-        } else {
-            Some(self.lanes.enter(&user, &info).await?)
-        };
-        seen.headers = place.as_ref().map(Place::headers).unwrap_or_default();
+        if !long_running {
+            seen.seat = Some(self.lanes.enter(&user, &info).await?);
+        }
+        let transfer =
+            self.in_flight
+                .begin(&user, transfer_kind(&parts.method, &info), peer.hang_up.clone())?;
+        parts.extensions.insert(Arc::clone(&transfer));
+        seen.transfer = Some(transfer);
         let authorized = authorize(state, &user, &info, selectors(&info, query)).await;
         if let Some(record) = &mut seen.record {
             record.decided(authorized.as_ref().err().map(|error| error.message.as_str()));
@@ -286,6 +304,7 @@ impl Front {
                 self.lanes.write_metrics(&mut text);
                 self.state.webhooks.metrics.render(&mut text);
                 text.push_str(&self.state.caches.metrics());
+                text.push_str(&self.in_flight.metrics());
                 text.push_str(&panics::metrics());
                 text.extend(self.more_metrics.as_ref().map(|more| more()));
                 let kind = "text/plain; version=0.0.4; charset=utf-8";
@@ -358,4 +377,16 @@ fn is_long_running(info: &RequestInfo) -> bool {
         "exec" | "attach" | "portforward" | "proxy" | "log"
     );
     info.is_resource_request && (info.verb == "watch" || is_stream)
+}
+
+fn transfer_kind(method: &Method, info: &RequestInfo) -> Kind {
+    if !method.is_safe() {
+        Kind::Write
+    } else if info.verb == "watch" {
+        Kind::Watch
+    } else if is_long_running(info) {
+        Kind::Stream
+    } else {
+        Kind::Read
+    }
 }

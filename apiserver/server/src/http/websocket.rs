@@ -2,7 +2,7 @@
 //!
 //! Follows apiserver/pkg/endpoints/handlers/watch.go, HandleWS (Kubernetes 1.36).
 
-use super::{Response, empty};
+use super::{Peer, Response, empty};
 use futures::{SinkExt as _, StreamExt as _};
 use http::header::{CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
 use http::request::Parts;
@@ -11,9 +11,9 @@ use http_body_util::BodyExt as _;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio_tungstenite::WebSocketStream;
-use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
-use tokio_tungstenite::tungstenite::protocol::Role;
+use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
+use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 use tokio_util::sync::CancellationToken;
 
 /// Browsers send their token this way.
@@ -53,8 +53,8 @@ fn protocol(headers: &HeaderMap) -> Option<HeaderValue> {
 }
 
 impl WebSocketUpgrade {
-    /// Sends the lines of a streamed answer as messages, until it ends, the client leaves or `cancel`.
-    pub(crate) fn send(self, answer: Response, cancel: CancellationToken) -> Response {
+    /// Sends the lines of a streamed answer as messages, until it ends, the client leaves or is disconnected, or `cancel`.
+    pub(crate) fn send(self, answer: Response, peer: Peer, cancel: CancellationToken) -> Response {
         if answer.status() != StatusCode::OK {
             return answer;
         }
@@ -73,10 +73,11 @@ impl WebSocketUpgrade {
                 Ok(connection) => TokioIo::new(connection),
                 Err(error) => return tracing::debug!(%error, "upgrade to a WebSocket failed"),
             };
-            let socket = WebSocketStream::from_raw_socket(connection, Role::Server, None).await;
+            let socket = WebSocketStream::from_raw_socket(connection, Role::Server, Some(send_only())).await;
             tokio::select! {
                 biased;
                 () = cancel.cancelled() => {}
+                () = peer.hang_up.cancelled() => {}
                 () = messages(socket, answer) => {}
             }
         });
@@ -84,10 +85,17 @@ impl WebSocketUpgrade {
     }
 }
 
+/// The settings of a socket that ignores its client's messages. By default, it would buffer 64 MiB of them.
+pub(crate) fn send_only() -> WebSocketConfig {
+    let limit = Some(64 << 10);
+    WebSocketConfig::default()
+        .max_message_size(limit)
+        .max_frame_size(limit)
+}
+
 async fn messages(socket: WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>, answer: Response) {
     let (mut out, mut incoming) = socket.split();
     let mut body = answer.into_body();
-    let mut rest = Vec::new();
     loop {
         let frame = tokio::select! {
             frame = body.frame() => frame,
@@ -99,10 +107,11 @@ async fn messages(socket: WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>, an
         };
         let Some(Ok(frame)) = frame else { break };
         let Ok(data) = frame.into_data() else { continue };
-        rest.extend_from_slice(&data);
-        while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
-            let line: Vec<u8> = rest.drain(..=end).collect();
-            let text = String::from_utf8_lossy(&line[..end]).into_owned();
+        // A frame of a watch consists of whole lines.
+        for line in data.split_inclusive(|byte| *byte == b'\n') {
+            let line = data.slice_ref(line.strip_suffix(b"\n").unwrap_or(line));
+            let text = Utf8Bytes::try_from(line.clone())
+                .unwrap_or_else(|_| String::from_utf8_lossy(&line).into_owned().into());
             if out.send(Message::text(text)).await.is_err() {
                 return;
             }

@@ -48,7 +48,12 @@ pub(super) async fn answer(
     support::panics::spawn("WebSocket", async move {
         match upgrade.await {
             Ok(io) => {
-                let io = WebSocketStream::from_raw_socket(TokioIo::new(io), Role::Server, None).await;
+                let io = WebSocketStream::from_raw_socket(
+                    TokioIo::new(io),
+                    Role::Server,
+                    Some(crate::http::send_only()),
+                )
+                .await;
                 tokio::select! {
                     biased;
                     () = cancel.cancelled() => {}

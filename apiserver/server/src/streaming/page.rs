@@ -3,6 +3,7 @@
 use super::Target;
 use super::links::View;
 use super::pass_on;
+use crate::front::{Charge, Transfer};
 use crate::http::{Body, Response, full, stream_body};
 use crate::state::State;
 use apiserver_core::{ApiError, RequestInfo};
@@ -52,13 +53,14 @@ pub(super) async fn answer(
         // Uncompressed, because the links have to be read.
         request.headers_mut().remove(ACCEPT_ENCODING);
     }
+    let charge = Transfer::of(request.extensions())?.reserve(0)?;
     let stream = target.backend.connect(state).await?;
     let (host, path) = (&target.backend.address, &target.path_and_query);
     let response = pass_on(state, stream, host, path, add, request).await?;
-    Ok(seen(response, &view).await)
+    Ok(seen(response, &view, charge).await)
 }
 
-async fn seen(mut response: Response, view: &View) -> Response {
+async fn seen(mut response: Response, view: &View, charge: Charge) -> Response {
     let headers = response.headers_mut();
     if let Some(location) = headers.get(LOCATION).and_then(|value| value.to_str().ok())
         && let Ok(location) = HeaderValue::from_str(&view.link(location))
@@ -71,7 +73,7 @@ async fn seen(mut response: Response, view: &View) -> Response {
         return response;
     }
     let (mut parts, body) = response.into_parts();
-    let (body, complete) = read(body).await;
+    let (body, complete) = read(body, charge).await;
     match body {
         Read::Whole(bytes) if complete => {
             let page = match std::str::from_utf8(&bytes) {
@@ -92,11 +94,12 @@ enum Read {
     Longer(Body),
 }
 
-/// Reads a body up to the size of the largest page. The flag says whether it is complete.
-async fn read(body: Body) -> (Read, bool) {
+/// Reads a body up to the size of the largest page, or to its user's limit. The flag says whether it is complete.
+async fn read(body: Body, mut charge: Charge) -> (Read, bool) {
     let mut stream = body.into_data_stream();
     let mut whole = BytesMut::new();
     while let Some(chunk) = stream.next().await {
+        let fits = charge.grow(chunk.as_ref().map_or(0, Bytes::len));
         match chunk {
             Ok(chunk) => whole.extend_from_slice(&chunk),
             Err(error) => {
@@ -104,8 +107,11 @@ async fn read(body: Body) -> (Read, bool) {
                 return (Read::Whole(whole.freeze()), false);
             }
         }
-        if whole.len() > LARGEST_PAGE {
-            let begin = futures::stream::iter([Ok(whole.freeze())]);
+        if !fits || whole.len() > LARGEST_PAGE {
+            let begin = futures::stream::once(async move {
+                drop(charge);
+                Ok(whole.freeze())
+            });
             return (Read::Longer(stream_body(begin.chain(stream))), false);
         }
     }

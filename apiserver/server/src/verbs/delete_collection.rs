@@ -1,23 +1,22 @@
 //! DELETE of everything that a list would show.
 
 use super::delete::{Deleted, delete_object, delete_options};
-use super::list::list_entries;
-use super::object::shown;
+use super::list::{Listed, list_entries};
 use super::write::Writer;
-use crate::front::{Call, value_response};
-use crate::http::Response;
+use crate::front::Call;
+use crate::http::{Response, View};
 use crate::state::State;
 use apiserver_core::options::{ListOptions, WriteOptions};
 use apiserver_core::{ApiError, Resource};
 use futures::{StreamExt as _, TryStreamExt as _};
-use serde_json::{Value, json};
+use std::sync::Arc;
 
 /// Deletions under way at once: the store commits them together.
 const CONCURRENT: usize = 16;
 
 pub(crate) async fn delete_collection(
     state: &State,
-    resource: &Resource,
+    resource: &Arc<Resource>,
     call: &mut Call,
 ) -> Result<Response, ApiError> {
     let selected = ListOptions::from_query(call.query())?;
@@ -33,21 +32,18 @@ pub(crate) async fn delete_collection(
         let mut own = writer.clone_without_warnings();
         let deleted = delete_object(state, resource, &mut own, &entry.namespace, &entry.name, options).await;
         match deleted {
-            Ok(Deleted::Removed(_) | Deleted::Waiting(_)) => {
-                shown(state, entry.value(), resource).await.map(Some)
-            }
+            Ok(Deleted::Removed(_) | Deleted::Waiting(_)) => Ok(Some(entry)),
             // Gone already: as wanted.
             Err(error) if error.code == 404 => Ok(None),
             Err(error) => Err(error),
         }
     });
-    let items: Vec<Option<Value>> = deletions.buffered(CONCURRENT).try_collect().await?;
-    let items: Vec<Value> = items.into_iter().flatten().collect();
-    let mut metadata = json!({"resourceVersion": listed.revision.to_string()});
-    if let Some(token) = listed.continue_token {
-        metadata["continue"] = json!(token);
-    }
-    let list = json!({"kind": resource.list_kind, "apiVersion": resource.api_version(), "metadata": metadata,
-        "items": items});
-    Ok(value_response(200, &list, call.accepted))
+    let deleted: Vec<_> = deletions.buffered(CONCURRENT).try_collect().await?;
+    let deleted = Listed {
+        entries: deleted.into_iter().flatten().collect(),
+        remaining: None,
+        ..listed
+    };
+    call.accepted.view = View::Object;
+    super::list_body::respond(state, call, resource, deleted).await
 }

@@ -1,19 +1,17 @@
 //! LIST: from the watch cache; from the store only at revisions whose history the cache has lost.
 
-use super::get::{WAIT_FOR_REVISION, is_plain};
+use super::get::WAIT_FOR_REVISION;
 use super::object::all_shown;
 use super::selection::{after_conversion, filter};
-use super::tables::{table, table_options};
 use crate::cache::{Entry, Filter, Page, WatchCache};
 use crate::front::Call;
-use crate::http::{Encoding, Response, View, bytes_response};
+use crate::http::Response;
 use crate::state::{State, read_error, store_error};
 use crate::store::StoreError;
 use apiserver_core::continue_token::ContinueToken;
 use apiserver_core::options::ListOptions;
 use apiserver_core::resource_version::{ReadAt, of_list};
 use apiserver_core::{ApiError, Resource};
-use http::StatusCode;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -28,10 +26,23 @@ pub(super) struct Listed {
     pub remaining: Option<i64>,
 }
 
-pub(crate) async fn list(state: &State, resource: &Resource, call: &Call) -> Result<Response, ApiError> {
+impl Listed {
+    pub(super) fn metadata(&self) -> Value {
+        let mut metadata = json!({"resourceVersion": self.revision.to_string()});
+        if let Some(token) = &self.continue_token {
+            metadata["continue"] = json!(token);
+        }
+        if let Some(remaining) = self.remaining {
+            metadata["remainingItemCount"] = json!(remaining);
+        }
+        metadata
+    }
+}
+
+pub(crate) async fn list(state: &State, resource: &Arc<Resource>, call: &Call) -> Result<Response, ApiError> {
     let options = ListOptions::from_query(call.query())?;
     let listed = list_entries(state, resource, &call.info.namespace, &call.info.name, &options).await?;
-    render(state, call, resource, &listed).await
+    super::list_body::respond(state, call, resource, listed).await
 }
 
 pub(super) async fn list_entries(
@@ -186,6 +197,7 @@ async fn from_store(
     revision: i64,
     limit: usize,
 ) -> Result<Listed, ApiError> {
+    let _turn = state.store_lists.acquire().await.map_err(ApiError::internal)?;
     let all = resource.key_prefix("");
     let reading = state.reading_of(resource);
     let end = crate::cache::prefix_end(prefix);
@@ -268,59 +280,4 @@ fn list_error(error: &StoreError, revision: i64, start: &str) -> ApiError {
         StoreError::Future => ApiError::resource_version_too_large(u64::try_from(revision).unwrap_or(0), 0),
         other => store_error(other),
     }
-}
-
-async fn render(
-    state: &State,
-    call: &Call,
-    resource: &Resource,
-    listed: &Listed,
-) -> Result<Response, ApiError> {
-    let mut metadata = json!({"resourceVersion": listed.revision.to_string()});
-    if let Some(token) = &listed.continue_token {
-        metadata["continue"] = json!(token);
-    }
-    if let Some(remaining) = listed.remaining {
-        metadata["remainingItemCount"] = json!(remaining);
-    }
-    if is_plain(call, resource) {
-        let head = format!(
-            "{{\"kind\":\"{}\",\"apiVersion\":\"{}\",\"metadata\":{metadata},\"items\":[",
-            resource.list_kind,
-            resource.api_version()
-        );
-        let size = head.len()
-            + 3
-            + listed
-                .entries
-                .iter()
-                .map(|entry| entry.json.len() + 1)
-                .sum::<usize>();
-        let mut body = Vec::with_capacity(size);
-        body.extend_from_slice(head.as_bytes());
-        for (index, entry) in listed.entries.iter().enumerate() {
-            if index > 0 {
-                body.push(b',');
-            }
-            body.extend_from_slice(&entry.json);
-        }
-        body.extend_from_slice(b"]}\n");
-        return Ok(bytes_response(StatusCode::OK, Encoding::Json.media_type(), body));
-    }
-    let items = listed.entries.iter().map(|entry| entry.value()).collect();
-    let items: Vec<Value> = all_shown(state, items, resource).await?;
-    let value = match call.accepted.view {
-        View::Table(version) => table(resource, &items, metadata, table_options(call, version)?),
-        View::PartialMetadata(version) => {
-            let items: Vec<Value> = items
-                .iter()
-                .map(|item| crate::front::partial(item, version))
-                .collect();
-            json!({"kind": "PartialObjectMetadataList", "apiVersion": format!("meta.k8s.io/{version}"),
-                "metadata": metadata, "items": items})
-        }
-        View::Object | View::Discovery(_) => json!({"kind": resource.list_kind,
-            "apiVersion": resource.api_version(), "metadata": metadata, "items": items}),
-    };
-    Ok(crate::front::value_response(200, &value, call.accepted))
 }

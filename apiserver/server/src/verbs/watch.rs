@@ -1,11 +1,12 @@
 //! WATCH: a stream of changes, with bookmarks.
 
+use super::chunk::Chunks;
 use super::get::is_plain;
 use super::object::shown;
 use super::selection::{after_conversion, filter};
 use super::tables::{table_of_one, table_options};
-use crate::cache::{Change, Entry, Event, Start, Subscription, WatchCache, watch_line};
-use crate::front::{Call, partial};
+use crate::cache::{Change, Entry, Event, Filter, Start, Subscription, WatchCache, watch_line};
+use crate::front::{Call, Charge, Transfer, partial};
 use crate::http::{Encoding, Response, View, stream_body};
 use crate::state::{State, read_error};
 use apiserver_core::field_selector::FieldSelector;
@@ -16,10 +17,9 @@ use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, StatusCode};
 use serde_json::{Value, json};
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::mpsc::{self, error::TryRecvError};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -28,8 +28,8 @@ const MIN_TIMEOUT: Duration = Duration::from_secs(1800);
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// The last bookmark comes this long before the end, so that the client's next watch starts from there.
 const BOOKMARK_BEFORE_END: Duration = Duration::from_secs(2);
-/// Lines that are ready go out in one chunk of about this size.
-const CHUNK: usize = 64 << 10;
+/// Clients send the largest number for "no limit", which no clock can represent.
+const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
 pub(crate) async fn watch(
     state: &Arc<State>,
@@ -43,7 +43,7 @@ pub(crate) async fn watch(
     let filter = filter(resource, &call.info.namespace, &call.info.name, &options)?;
     let cache = state.cache_of(resource);
     let from = of_watch(&options.resource_version)?;
-    let opened = open(state, &cache, from, &options, filter).await;
+    let opened = open(state, &cache, from, &options, filter.clone()).await;
     let encoding = call.accepted.encoding;
     let (subscription, skip_to) = match opened {
         Ok(opened) => opened,
@@ -58,10 +58,17 @@ pub(crate) async fn watch(
         Err(error) => return Err(error),
     };
     let timeout = match options.timeout_seconds {
-        Some(seconds) if seconds > 0 => Duration::from_secs(seconds),
+        Some(seconds) if seconds > 0 => Duration::from_secs(seconds).min(MAX_TIMEOUT),
         _ => state.env.random.jitter(MIN_TIMEOUT, 1.0),
     };
     let now = Instant::now();
+    let initial = Initial {
+        _charge: Transfer::of(&call.parts.extensions)?
+            .reserve(subscription.initial.len() * size_of::<Event>())?,
+        events: subscription.initial.into_iter(),
+        end_bookmark: (options.send_initial_events == Some(true) && options.allow_watch_bookmarks)
+            .then_some(subscription.revision),
+    };
     let view = WatchView {
         state: Arc::clone(state),
         plain: is_plain(&call, resource),
@@ -72,7 +79,10 @@ pub(crate) async fn watch(
     };
     let mut stream = WatchStream {
         cache,
-        lines: VecDeque::new(),
+        filter,
+        initial: Some(initial),
+        lines: Chunks::default(),
+        bookmark_due: None,
         queue: subscription.queue,
         view,
         skip_to,
@@ -84,13 +94,8 @@ pub(crate) async fn watch(
         cancel: state.cancel.clone(),
         ended: false,
     };
-    for (change, event) in subscription.initial {
-        stream.push(change, &event).await?;
-    }
-    if options.send_initial_events == Some(true) && options.allow_watch_bookmarks {
-        let line = stream.view.bookmark(subscription.revision, true);
-        stream.lines.push_back(line);
-    }
+    // An error in the first events still gets its own status code.
+    stream.encode_ready().await?;
     Ok(response(
         futures::stream::unfold(stream, |mut stream| async move {
             stream.next_chunk().await.map(|chunk| (Ok(chunk), stream))
@@ -126,7 +131,7 @@ async fn open(
     cache: &WatchCache,
     from: WatchFrom,
     options: &ListOptions,
-    filter: crate::cache::Filter,
+    filter: Filter,
 ) -> Result<(Subscription, i64), ApiError> {
     let failed = |error: crate::cache::CacheError| read_error(&error.into());
     state.caches.ready(cache).await.map_err(failed)?;
@@ -158,7 +163,7 @@ async fn open(
         Start::After(revision) => revision,
         Start::Snapshot => 0,
     };
-    Ok((cache.subscribe(start, filter).map_err(failed)?, skip_to))
+    Ok((cache.subscribe_client(start, filter).map_err(failed)?, skip_to))
 }
 
 /// How events look to this client.
@@ -193,7 +198,7 @@ impl WatchView {
         if self.plain {
             return Ok(event.line(change));
         }
-        let value = serde_json::from_slice(&event.object(change)).unwrap_or(Value::Null);
+        let value = apiserver_core::json::parse(&event.object(change)).map_err(ApiError::internal)?;
         let value = shown(&self.state, value, &self.resource).await?;
         let shown = match self.call.accepted.view {
             View::Object | View::Discovery(_) => value,
@@ -241,13 +246,26 @@ impl WatchView {
     }
 }
 
+/// The events from before the watch.
+struct Initial {
+    events: std::vec::IntoIter<(Change, Arc<Event>)>,
+    /// The revision of the bookmark that marks their end, if the client wants one.
+    end_bookmark: Option<i64>,
+    _charge: Charge,
+}
+
+/// Encodes events only as fast as the client reads them.
 struct WatchStream {
     cache: Arc<WatchCache>,
-    lines: VecDeque<Bytes>,
+    filter: Filter,
+    initial: Option<Initial>,
+    lines: Chunks,
+    /// The revision of a bookmark that follows the events in the queue.
+    bookmark_due: Option<i64>,
     queue: mpsc::Receiver<(Change, Arc<Event>)>,
     view: WatchView,
     skip_to: i64,
-    /// Everything up to here was sent or is in `lines`.
+    /// Everything up to here was sent, or is in `initial` or `lines`.
     seen: i64,
     deadline: Instant,
     next_bookmark: Option<Instant>,
@@ -261,21 +279,57 @@ impl WatchStream {
             && let Some(change) = self.view.change(change, event).await?
         {
             let line = self.view.line(change, event).await?;
-            self.lines.push_back(line);
+            self.lines.push(line);
         }
         self.seen = self.seen.max(event.revision);
         Ok(())
     }
 
+    /// Encodes waiting events until a chunk is full.
+    async fn encode_ready(&mut self) -> Result<(), ApiError> {
+        while !self.lines.is_full() && !self.ended {
+            match self.next_ready() {
+                Ok((change, event)) => self.push(change, &event).await?,
+                Err(TryRecvError::Empty) => {
+                    if let Some(revision) = self.bookmark_due.take() {
+                        self.seen = self.seen.max(revision).max(self.skip_to);
+                        self.lines.push(self.view.bookmark(self.seen, false));
+                    }
+                    break;
+                }
+                // The client was too slow, the history is lost, or a value is unreadable.
+                Err(TryRecvError::Disconnected) => {
+                    self.ended = true;
+                    self.cache.check_readable(&self.filter)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn next_ready(&mut self) -> Result<(Change, Arc<Event>), TryRecvError> {
+        if let Some(event) = self.initial.as_mut().and_then(|initial| initial.events.next()) {
+            return Ok(event);
+        }
+        if let Some(revision) = self.initial.take().and_then(|initial| initial.end_bookmark) {
+            self.lines.push(self.view.bookmark(revision, true));
+        }
+        self.queue.try_recv()
+    }
+
+    /// Nothing follows an error, because the client would miss an event.
+    fn fail(&mut self, error: &ApiError) {
+        self.lines.push(self.view.encode("ERROR", &error.to_status()));
+        self.ended = true;
+    }
+
     /// The next bytes for the client; `None` ends the watch.
     async fn next_chunk(&mut self) -> Option<Bytes> {
         loop {
-            while let Ok((change, event)) = self.queue.try_recv() {
-                if self.push(change, &event).await.is_err() {
-                    self.ended = true;
-                }
+            if let Err(error) = self.encode_ready().await {
+                self.fail(&error);
             }
-            if let Some(chunk) = self.take_lines() {
+            if let Some(chunk) = self.lines.pop() {
                 return Some(chunk);
             }
             if self.ended {
@@ -285,50 +339,22 @@ impl WatchStream {
             tokio::select! {
                 biased;
                 () = self.cancel.cancelled() => return None,
-                received = self.queue.recv() => match received {
-                    Some((change, event)) => {
-                        if self.push(change, &event).await.is_err() {
-                            self.ended = true;
-                        }
+                received = self.queue.recv() => {
+                    if let Some((change, event)) = received
+                        && let Err(error) = self.push(change, &event).await
+                    {
+                        self.fail(&error);
                     }
-                    // Too slow, or the history is lost: the client starts again from what it saw.
-                    None => return None,
-                },
+                }
                 () = tokio::time::sleep_until(self.deadline) => return None,
-                () = tokio::time::sleep_until(bookmark), if self.next_bookmark.is_some() => self.add_bookmark().await,
+                () = tokio::time::sleep_until(bookmark), if self.next_bookmark.is_some() => self.add_bookmark(),
             }
         }
     }
 
-    fn take_lines(&mut self) -> Option<Bytes> {
-        let first = self.lines.pop_front()?;
-        if self.lines.is_empty() || first.len() >= CHUNK {
-            return Some(first);
-        }
-        let mut chunk = Vec::with_capacity(CHUNK);
-        chunk.extend_from_slice(&first);
-        while let Some(line) = self.lines.front() {
-            if chunk.len() + line.len() > CHUNK {
-                break;
-            }
-            chunk.extend_from_slice(line);
-            self.lines.pop_front();
-        }
-        Some(chunk.into())
-    }
-
-    async fn add_bookmark(&mut self) {
-        // The revision first: the queue then holds all events up to it.
-        let revision = self.cache.revision();
-        while let Ok((change, event)) = self.queue.try_recv() {
-            if self.push(change, &event).await.is_err() {
-                self.ended = true;
-                return;
-            }
-        }
-        self.seen = self.seen.max(revision).max(self.skip_to);
-        let line = self.view.bookmark(self.seen, false);
-        self.lines.push_back(line);
+    fn add_bookmark(&mut self) {
+        // The queue holds all events up to this revision.
+        self.bookmark_due = Some(self.cache.revision());
         let last = self.deadline - BOOKMARK_BEFORE_END.min(self.deadline - Instant::now());
         let next = Instant::now() + BOOKMARK_INTERVAL;
         self.next_bookmark = if next < last {

@@ -1,4 +1,3 @@
-
 use super::{CacheError, RING_BYTES, Start, Update, WATCHER_QUEUE, WatchCache};
 use crate::cache::{Change, Entry, Filter, Reading, stored_bytes};
 use serde_json::json;

@@ -1,0 +1,215 @@
+//! Limits the memory of responses that clients haven't read yet.
+//!
+//! - Bytes are charged to their user until the connection has written them.
+//! - Beyond a limit, reads with a large or streamed response get 429. Small responses pass, such as heartbeats.
+//! - A response keeps its seat while its client reads. If the client reads nothing for a minute, it is disconnected.
+
+mod body;
+#[cfg(test)]
+mod tests;
+
+use super::lanes::Place;
+use crate::user::UserInfo;
+use apiserver_core::ApiError;
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicUsize};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// The limit of one user. It is enough for about a hundred large lists at once.
+const USER_BYTES: usize = 128 << 20;
+/// From this total on, a user's limit is [`CROWDED_USER_BYTES`].
+const CROWDED_BYTES: usize = 384 << 20;
+const CROWDED_USER_BYTES: usize = 2 << 20;
+/// From this total on, only administrators, nodes and the control plane get large responses.
+const TOTAL_BYTES: usize = 512 << 20;
+/// Writes and running watches continue until their user is this far beyond the limit.
+const MARGIN_BYTES: usize = 16 << 20;
+/// Upstream's time limit for a whole response.
+const STALL_SECONDS: u32 = 60;
+
+#[derive(Default)]
+pub(super) struct InFlight {
+    total: Arc<AtomicUsize>,
+    open: Mutex<Open>,
+}
+
+#[derive(Default)]
+struct Open {
+    users: BTreeMap<String, Arc<AtomicUsize>>,
+    transfers: Vec<Weak<Transfer>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Read,
+    /// It can only be refused before it is executed.
+    Write,
+    Watch,
+    /// Logs and proxies. Their reader may pause, for example in a pager.
+    Stream,
+}
+
+/// The account of one response. Handlers find it in the request's extensions.
+pub(crate) struct Transfer {
+    kind: Kind,
+    is_system: bool,
+    own: AtomicUsize,
+    user: Arc<AtomicUsize>,
+    total: Arc<AtomicUsize>,
+    stalled_seconds: AtomicU32,
+    seat: Mutex<Option<Place>>,
+    hang_up: CancellationToken,
+}
+
+/// Bytes that count until this is dropped.
+pub(crate) struct Charge {
+    transfer: Arc<Transfer>,
+    bytes: usize,
+}
+
+impl InFlight {
+    /// # Errors
+    /// 429 for a write of a user who is well beyond the limit.
+    pub(super) fn begin(
+        &self,
+        user: &UserInfo,
+        kind: Kind,
+        hang_up: CancellationToken,
+    ) -> Result<Arc<Transfer>, ApiError> {
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let transfer = Arc::new(Transfer {
+            kind,
+            is_system: user.in_group("system:masters")
+                || user.in_group("system:nodes")
+                || user.username.starts_with("system:kube-"),
+            own: AtomicUsize::new(0),
+            user: Arc::clone(open.users.entry(user.username.clone()).or_default()),
+            total: Arc::clone(&self.total),
+            stalled_seconds: AtomicU32::new(0),
+            seat: Mutex::new(None),
+            hang_up,
+        });
+        if kind == Kind::Write && transfer.exceeds_limit_by(MARGIN_BYTES) {
+            return Err(overloaded());
+        }
+        open.transfers.push(Arc::downgrade(&transfer));
+        Ok(transfer)
+    }
+
+    /// Looks for stalled clients until dropped.
+    pub(super) async fn watch_clients(&self) {
+        loop {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            self.tick();
+        }
+    }
+
+    fn tick(&self) {
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        open.transfers
+            .retain(|transfer| transfer.upgrade().inspect(|transfer| transfer.tick()).is_some());
+        open.users.retain(|_, bytes| Arc::strong_count(bytes) > 1);
+    }
+
+    pub(super) fn metrics(&self) -> String {
+        let name = "trireme_apiserver_response_bytes_in_flight";
+        format!("# TYPE {name} gauge\n{name} {}\n", self.total.load(Relaxed))
+    }
+}
+
+impl Transfer {
+    pub(crate) fn of(extensions: &http::Extensions) -> Result<Arc<Self>, ApiError> {
+        extensions
+            .get()
+            .cloned()
+            .ok_or_else(|| ApiError::internal("the request has no account for its response"))
+    }
+
+    /// Charges memory that the response needs. Only the user's other responses count against it, so no list is too large.
+    ///
+    /// # Errors
+    /// 429 if the user is at the limit.
+    pub(crate) fn reserve(self: &Arc<Self>, bytes: usize) -> Result<Charge, ApiError> {
+        self.check()?;
+        Ok(self.charge(bytes))
+    }
+
+    fn check(&self) -> Result<(), ApiError> {
+        if self.kind != Kind::Write && self.exceeds_limit_by(0) {
+            return Err(overloaded());
+        }
+        Ok(())
+    }
+
+    fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
+        let mut charge = Charge {
+            transfer: Arc::clone(self),
+            bytes: 0,
+        };
+        charge.add(bytes);
+        charge
+    }
+
+    fn counters(&self) -> [&AtomicUsize; 3] {
+        [&self.own, &self.user, &self.total]
+    }
+
+    fn exceeds_limit_by(&self, margin: usize) -> bool {
+        let [own, user, total] = self.counters().map(|bytes| bytes.load(Relaxed));
+        let others = user.saturating_sub(own);
+        match total.saturating_sub(own) {
+            // The margin doesn't apply here, or it would add up over many users.
+            TOTAL_BYTES.. if !self.is_system => margin == 0 || others > 0,
+            CROWDED_BYTES.. if !self.is_system => others >= CROWDED_USER_BYTES + margin,
+            _ => others >= USER_BYTES + margin,
+        }
+    }
+
+    fn set_seat(&self, seat: Option<Place>) {
+        *self.seat.lock().unwrap_or_else(PoisonError::into_inner) = seat;
+    }
+
+    fn tick(&self) {
+        let seconds = self.stalled_seconds.fetch_add(1, Relaxed);
+        if seconds > 0 {
+            self.set_seat(None);
+        }
+        if self.own.load(Relaxed) == 0 {
+            // The response waits for the server, not for its client.
+            self.stalled_seconds.fetch_min(1, Relaxed);
+        } else if seconds >= STALL_SECONDS && (self.kind != Kind::Stream || self.exceeds_limit_by(0)) {
+            self.hang_up.cancel();
+        }
+    }
+}
+
+impl Charge {
+    /// Charges more bytes. Returns whether the user is still below the limit.
+    pub(crate) fn grow(&mut self, bytes: usize) -> bool {
+        self.add(bytes);
+        !self.transfer.exceeds_limit_by(0)
+    }
+
+    fn add(&mut self, bytes: usize) {
+        self.bytes += bytes;
+        for counter in self.transfer.counters() {
+            counter.fetch_add(bytes, Relaxed);
+        }
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        for counter in self.transfer.counters() {
+            counter.fetch_sub(self.bytes, Relaxed);
+        }
+        self.transfer.stalled_seconds.store(0, Relaxed);
+    }
+}
+
+fn overloaded() -> ApiError {
+    ApiError::too_many_requests("Too many unread responses, please try again later.", 1)
+}

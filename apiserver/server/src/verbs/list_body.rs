@@ -1,0 +1,262 @@
+//! The response to a list. Items are encoded one by one, as fast as the client reads.
+
+use super::chunk::Chunks;
+use super::list::Listed;
+use super::object::{all_shown, convert};
+use super::tables::{table, table_options};
+use crate::front::{Call, Charge, Transfer, partial};
+use crate::http::{Compressible, Encoding, Response, View, bytes_response, encode, full, stream_body};
+use crate::state::State;
+use apiserver_core::table::{TableOptions, partial_list};
+use apiserver_core::{ApiError, GroupVersionKind, Resource, tree};
+use bytes::Bytes;
+use http::StatusCode;
+use kubeschema::protobuf;
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+/// Smaller lists are sent in one piece, with their length.
+const STREAM_FROM_BYTES: usize = 128 << 10;
+/// The memory of a stream itself: a chunk and the state of its compression.
+const STREAM_BYTES: usize = 512 << 10;
+
+pub(super) async fn respond(
+    state: &State,
+    call: &Call,
+    resource: &Arc<Resource>,
+    listed: Listed,
+) -> Result<Response, ApiError> {
+    let transfer = Transfer::of(&call.parts.extensions)?;
+    let shape = Shape::of(call)?;
+    let head = shape.empty_list(resource, listed.metadata());
+    let mut items: Vec<Bytes> = listed
+        .entries
+        .into_iter()
+        .map(|entry| entry.json.clone())
+        .collect();
+    let size: usize = items.iter().map(Bytes::len).sum();
+    let reserve = |bytes| {
+        (size >= STREAM_FROM_BYTES)
+            .then(|| transfer.reserve(bytes))
+            .transpose()
+    };
+    if resource.has_conversion_webhook() {
+        // A failure must be known before the status is sent. The review and its response are copies.
+        let _copies = reserve(size * 4)?;
+        let values = items.iter().map(parse).collect();
+        let converted = all_shown(state, values, resource).await?;
+        items = converted
+            .into_iter()
+            .map(|item| item.to_string().into())
+            .collect();
+    }
+    let mut format = Format {
+        resource: Arc::clone(resource),
+        shape,
+        encoding: call.accepted.encoding,
+    };
+    // Items from the store or from a webhook aren't shared with the cache.
+    let copies: usize = items.iter().filter(|item| item.is_unique()).map(Bytes::len).sum();
+    let charge = reserve(STREAM_BYTES + size_of_val(&*items) + copies)?;
+    if format.encoding == Encoding::Protobuf {
+        match format.protobuf(&head, &items) {
+            Some(message) => {
+                return Ok(bytes_response(
+                    StatusCode::OK,
+                    format.encoding.media_type(),
+                    message,
+                ));
+            }
+            None => format.encoding = Encoding::Json,
+        }
+    }
+    let mut response = bytes_response(StatusCode::OK, format.encoding.media_type(), Bytes::new());
+    let body = ListBody::new(format, head, items, charge);
+    if size < STREAM_FROM_BYTES {
+        *response.body_mut() = full(body.collect::<Vec<_>>().concat());
+    } else {
+        *response.body_mut() = stream_body(futures::stream::iter(body.map(Ok)));
+        response.extensions_mut().insert(Compressible);
+    }
+    Ok(response)
+}
+
+fn parse(item: &Bytes) -> Value {
+    apiserver_core::json::parse(item).expect("the item was parsed when it was read from the store")
+}
+
+#[derive(Clone, Copy)]
+enum Shape {
+    Objects,
+    Metadata(&'static str),
+    Table(TableOptions),
+}
+
+impl Shape {
+    fn of(call: &Call) -> Result<Self, ApiError> {
+        Ok(match call.accepted.view {
+            View::Object | View::Discovery(_) => Self::Objects,
+            View::PartialMetadata(version) => Self::Metadata(version),
+            View::Table(version) => Self::Table(table_options(call, version)?),
+        })
+    }
+
+    fn field(self) -> &'static str {
+        match self {
+            Self::Objects | Self::Metadata(_) => "items",
+            Self::Table(_) => "rows",
+        }
+    }
+
+    fn empty_list(self, resource: &Resource, metadata: Value) -> Value {
+        match self {
+            Self::Objects => {
+                json!({"kind": resource.list_kind, "apiVersion": resource.api_version(), "metadata": metadata})
+            }
+            Self::Metadata(version) => partial_list([], metadata, version),
+            Self::Table(options) => table(resource, &[], metadata, options),
+        }
+    }
+}
+
+struct Format {
+    resource: Arc<Resource>,
+    shape: Shape,
+    encoding: Encoding,
+}
+
+impl Format {
+    fn needs_conversion(&self) -> bool {
+        self.resource.needs_conversion() && !self.resource.has_conversion_webhook()
+    }
+
+    fn value(&self, item: &Bytes) -> Value {
+        let mut object = parse(item);
+        if self.needs_conversion() {
+            object = convert(object, &self.resource);
+        }
+        match self.shape {
+            Shape::Objects => object,
+            Shape::Metadata(version) => partial(&object, version),
+            Shape::Table(options) => {
+                let options = TableOptions {
+                    headers: false,
+                    ..options
+                };
+                table(&self.resource, &[object], Value::Null, options)["rows"][0].take()
+            }
+        }
+    }
+
+    /// The text before the first item.
+    fn opening(&self, mut head: Value, is_empty: bool) -> String {
+        let field = self.shape.field();
+        tree::remove(&mut head, &[field]);
+        if self.encoding == Encoding::Yaml {
+            return format!("{}{field}:{}\n", yaml(&head), if is_empty { " []" } else { "" });
+        }
+        let mut text = "{".to_owned();
+        for key in ["kind", "apiVersion", "metadata", "columnDefinitions"] {
+            match (head.get(key), self.encoding) {
+                (Some(value), Encoding::PrettyJson) => {
+                    text += &format!("\n\"{key}\": {value:#},").replace('\n', "\n  ")
+                }
+                (Some(value), _) => text += &format!("\"{key}\":{value},"),
+                (None, _) => {}
+            }
+        }
+        match self.encoding {
+            Encoding::PrettyJson => format!("{text}\n  \"{field}\": ["),
+            _ => format!("{text}\"{field}\":["),
+        }
+    }
+
+    fn item(&self, item: Bytes) -> Bytes {
+        match (self.encoding, self.shape) {
+            (Encoding::Yaml, _) => yaml(&Value::Array(vec![self.value(&item)])).into(),
+            (Encoding::PrettyJson, _) => format!("\n{:#}", self.value(&item))
+                .replace('\n', "\n    ")
+                .into(),
+            (_, Shape::Objects) if !self.needs_conversion() => item,
+            _ => self.value(&item).to_string().into(),
+        }
+    }
+
+    /// The text after the last item.
+    fn closing(&self, is_empty: bool) -> &'static str {
+        match self.encoding {
+            Encoding::Yaml => "",
+            Encoding::PrettyJson if is_empty => "]\n}\n",
+            Encoding::PrettyJson => "\n  ]\n}\n",
+            Encoding::Json | Encoding::Protobuf => "]}\n",
+        }
+    }
+
+    /// The whole message, because its length comes first. Returns `None` for a kind without a protobuf form.
+    fn protobuf(&self, head: &Value, items: &[Bytes]) -> Option<Vec<u8>> {
+        let kind = GroupVersionKind::from_api_version(
+            tree::text(head, &["apiVersion"]),
+            tree::text(head, &["kind"]),
+        );
+        let lists_of_one = items
+            .iter()
+            .map(|item| json!({self.shape.field(): [self.value(item)]}));
+        // Concatenated messages are one message with all of their items.
+        let mut message = Vec::new();
+        for part in std::iter::once(head.clone()).chain(lists_of_one) {
+            let sealed = protobuf::encode_as(&kind, &part).ok()?;
+            message.extend_from_slice(protobuf::open(&sealed).ok()?.raw);
+        }
+        Some(protobuf::seal(&kind, &message))
+    }
+}
+
+/// YAML without the marker that may end a document.
+fn yaml(value: &Value) -> String {
+    let mut text = String::from_utf8_lossy(&encode(value, Encoding::Yaml)).into_owned();
+    if text.ends_with("\n...\n") {
+        text.truncate(text.len() - "...\n".len());
+    }
+    text
+}
+
+struct ListBody {
+    format: Format,
+    items: std::iter::Enumerate<std::vec::IntoIter<Bytes>>,
+    chunks: Chunks,
+    /// Empty once it is in `chunks`.
+    closing: &'static str,
+    _charge: Option<Charge>,
+}
+
+impl ListBody {
+    fn new(format: Format, head: Value, items: Vec<Bytes>, charge: Option<Charge>) -> Self {
+        let mut chunks = Chunks::default();
+        chunks.push(format.opening(head, items.is_empty()));
+        Self {
+            closing: format.closing(items.is_empty()),
+            items: items.into_iter().enumerate(),
+            format,
+            chunks,
+            _charge: charge,
+        }
+    }
+}
+
+impl Iterator for ListBody {
+    type Item = Bytes;
+
+    fn next(&mut self) -> Option<Bytes> {
+        while !self.chunks.is_full() {
+            let Some((index, item)) = self.items.next() else {
+                self.chunks.push(std::mem::take(&mut self.closing));
+                break;
+            };
+            if index > 0 && self.format.encoding != Encoding::Yaml {
+                self.chunks.push(",");
+            }
+            self.chunks.push(self.format.item(item));
+        }
+        self.chunks.pop()
+    }
+}
