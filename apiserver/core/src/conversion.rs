@@ -117,7 +117,7 @@ fn autoscaler_to_v1(object: &mut Value) {
 fn autoscaler_to_v2(object: &mut Value) {
     let mut parked = |key: &str| {
         let text = tree::remove(object, &["metadata", "annotations", key])?;
-        serde_json::from_str::<Value>(text.as_str()?).ok()
+        kubeschema::json::parse(text.as_str()?.as_bytes()).ok()
     };
     let (metrics, current) = (parked(METRICS), parked(CURRENT_METRICS));
     let (conditions, behavior) = (parked(CONDITIONS), parked(BEHAVIOR));

@@ -18,7 +18,6 @@ pub mod field_error;
 pub mod field_selector;
 pub mod field_validation;
 pub mod flow_control;
-pub mod json;
 pub mod label_selector;
 pub mod limits;
 pub mod metadata;

@@ -1,8 +1,8 @@
 //! The size and depth of objects. Whatever is stored must be readable for every component.
 
 use crate::field_error::{FieldError, FieldPath};
-use crate::json::RESERVED_KEY;
 use crate::{ApiError, Resource, tree};
+use kubeschema::json::RESERVED_KEY;
 use serde_json::Value;
 
 /// Levels of maps and lists, `managedFields` included. Clients read 127, and lists and reviews add a few.

@@ -289,7 +289,7 @@ impl Record {
         let mut object: Value = if kubeschema::protobuf::is_protobuf(body) {
             kubeschema::protobuf::decode(body).ok()?.1
         } else {
-            apiserver_core::json::parse(body).ok()?
+            kubeschema::json::parse(body).ok()?
         };
         if self.wanted.omit_managed_fields {
             tree::remove(&mut object, &["metadata", "managedFields"]);

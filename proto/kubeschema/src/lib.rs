@@ -11,6 +11,7 @@
 
 pub mod custom;
 mod discovery;
+pub mod json;
 mod parse;
 pub mod protobuf;
 mod schema;

@@ -32,10 +32,12 @@ impl PathElement {
         Some(match kind {
             "f" => Self::Field(rest.to_owned()),
             "k" => {
-                let keys: Value = serde_json::from_str(rest).ok().filter(Value::is_object)?;
+                let keys: Value = kubeschema::json::parse(rest.as_bytes())
+                    .ok()
+                    .filter(Value::is_object)?;
                 Self::Key(sorted(keys).to_string())
             }
-            "v" => Self::Value(serde_json::from_str::<Value>(rest).ok()?.to_string()),
+            "v" => Self::Value(kubeschema::json::parse(rest.as_bytes()).ok()?.to_string()),
             "i" => Self::Index(rest.parse().ok()?),
             _ => return None,
         })
@@ -64,8 +66,9 @@ impl fmt::Display for PathElement {
         match self {
             Self::Field(name) => write!(f, ".{name}"),
             Self::Key(json) => {
-                let keys: Map<String, Value> = serde_json::from_str(json).unwrap_or_default();
-                let parts: Vec<String> = keys.iter().map(|(k, v)| format!("{k}={v}")).collect();
+                let keys = kubeschema::json::parse(json.as_bytes()).unwrap_or_default();
+                let keys = keys.as_object().into_iter().flatten();
+                let parts: Vec<String> = keys.map(|(k, v)| format!("{k}={v}")).collect();
                 write!(f, "[{}]", parts.join(","))
             }
             Self::Value(json) => write!(f, "[={json}]"),

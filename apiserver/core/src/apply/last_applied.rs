@@ -23,7 +23,7 @@ pub(super) fn without_allowed(
 ) -> Conflicts {
     let node = Node::of(schema);
     let text = tree::annotation(live, ANNOTATION).unwrap_or_default();
-    let Ok(mut applied) = serde_json::from_str::<Value>(text) else {
+    let Ok(mut applied) = kubeschema::json::parse(text.as_bytes()) else {
         return conflicts;
     };
     if let Some(schema) = schema {

@@ -198,5 +198,5 @@ fn literal(text: &str) -> Option<Value> {
             return Some(Value::String(inner.replace('\\', "")));
         }
     }
-    serde_json::from_str(text).ok()
+    kubeschema::json::parse(text.as_bytes()).ok()
 }

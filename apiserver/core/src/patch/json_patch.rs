@@ -35,7 +35,8 @@ fn fitting(value: &Value, path: &[String]) -> Option<Extent> {
 }
 
 pub(super) fn apply(patch: &[u8], current: &Value) -> Result<Value, ApiError> {
-    let operations: Value = crate::json::parse(patch).map_err(|e| ApiError::bad_request(e.to_string()))?;
+    let operations: Value =
+        kubeschema::json::parse(patch).map_err(|e| ApiError::bad_request(e.to_string()))?;
     let Value::Array(operations) = operations else {
         return Err(ApiError::bad_request(
             "json: cannot unmarshal object into Go value of type jsonpatch.Patch",

@@ -65,7 +65,7 @@ async fn list_of_resources(remote: &Remote, stream: support::BoxedIo) -> Result<
     let path = format!("/apis/{}/{}", remote.group, remote.version);
     match get(remote, stream, &path, "").await? {
         (StatusCode::OK, _, body) => {
-            serde_json::from_slice(&body).map_err(|error| ApiError::service_unavailable(error.to_string()))
+            kubeschema::json::parse(&body).map_err(|error| ApiError::service_unavailable(error.to_string()))
         }
         (status, ..) => Err(ApiError::service_unavailable(format!("bad status {status}"))),
     }

@@ -83,7 +83,7 @@ async fn read(state: &State, remote: &Remote, etag: &str) -> Answer {
         availability::get(remote, stream, "/openapi/v2", etag).await
     };
     let why = match read.await {
-        Ok((StatusCode::OK, etag, body)) => match serde_json::from_slice(&body) {
+        Ok((StatusCode::OK, etag, body)) => match kubeschema::json::parse(&body) {
             Ok(document) => return Answer::New(etag, part(&document, &remote.group, &remote.version)),
             Err(error) => error.to_string(),
         },

@@ -79,7 +79,7 @@ impl Entry {
     }
 
     pub(crate) fn value(&self) -> Value {
-        apiserver_core::json::parse(&self.json).unwrap_or(Value::Null)
+        kubeschema::json::parse(&self.json).unwrap_or(Value::Null)
     }
 
     /// The same object as of another revision, as a DELETED event shows it.

@@ -42,7 +42,7 @@ impl Defect {
 }
 
 pub(crate) fn read_object(value: &[u8]) -> Result<Value, Defect> {
-    let object = apiserver_core::json::parse(value).ok();
+    let object = kubeschema::json::parse(value).ok();
     object
         .filter(|object| object["metadata"]["name"].is_string())
         .ok_or_else(|| Defect::of(value))

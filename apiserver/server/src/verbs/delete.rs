@@ -109,7 +109,7 @@ fn options_kind(call: &Call) -> GroupVersionKind {
             .map(|envelope| envelope.api_version)
             .ok()
     } else {
-        let value = apiserver_core::json::parse(&call.body).ok();
+        let value = kubeschema::json::parse(&call.body).ok();
         value.and_then(|value| Some(value.get("apiVersion")?.as_str()?.to_owned()))
     };
     match api_version.as_deref() {

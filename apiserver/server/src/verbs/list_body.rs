@@ -82,7 +82,7 @@ pub(super) async fn respond(
 }
 
 fn parse(item: &Bytes) -> Value {
-    apiserver_core::json::parse(item).expect("the item was parsed when it was read from the store")
+    kubeschema::json::parse(item).expect("the item was parsed when it was read from the store")
 }
 
 #[derive(Clone, Copy)]

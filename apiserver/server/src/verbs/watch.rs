@@ -198,7 +198,7 @@ impl WatchView {
         if self.plain {
             return Ok(event.line(change));
         }
-        let value = apiserver_core::json::parse(&event.object(change)).map_err(ApiError::internal)?;
+        let value = kubeschema::json::parse(&event.object(change)).map_err(ApiError::internal)?;
         let value = shown(&self.state, value, &self.resource).await?;
         let shown = match self.call.accepted.view {
             View::Object | View::Discovery(_) => value,

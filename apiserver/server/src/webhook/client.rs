@@ -46,7 +46,7 @@ pub(crate) async fn call(
     }
     match answer {
         Ok(Ok((status, answer))) if status.is_success() => {
-            serde_json::from_slice(&answer).map_err(|error| format!("couldn't decode the answer: {error}"))
+            kubeschema::json::parse(&answer).map_err(|error| format!("couldn't decode the answer: {error}"))
         }
         Ok(Ok((StatusCode::NOT_FOUND, _))) => {
             Err("the server could not find the requested resource".to_owned())

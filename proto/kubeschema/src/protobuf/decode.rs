@@ -256,7 +256,7 @@ fn any(kind: AnyKind, name: &str, bytes: &[u8], depth: usize) -> Result<Option<V
             Some(super::decode(raw)?.1)
         }
         _ if raw.is_empty() => None,
-        _ => Some(serde_json::from_slice(raw).map_err(|e| ProtobufError::Json {
+        _ => Some(crate::json::parse(raw).map_err(|e| ProtobufError::Json {
             field: name.to_owned(),
             reason: e.to_string(),
         })?),

@@ -85,7 +85,7 @@ fn decode_unknown(unknown: &Unknown, gvk: &GroupVersionKind) -> Result<Value, Pr
     match unknown.content_type.as_str() {
         "" | "application/vnd.kubernetes.protobuf" => {}
         "application/json" => {
-            return serde_json::from_slice(unknown.raw).map_err(|e| ProtobufError::Json {
+            return crate::json::parse(unknown.raw).map_err(|e| ProtobufError::Json {
                 field: "raw".to_owned(),
                 reason: e.to_string(),
             });

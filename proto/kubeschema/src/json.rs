@@ -9,7 +9,8 @@ use serde::de::{self, Deserialize as _, DeserializeSeed, Deserializer, MapAccess
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
-pub(crate) const RESERVED_KEY: &str = "$serde_json::private::RawValue";
+/// No stored object may have this key, because typed clients would misread it.
+pub const RESERVED_KEY: &str = "$serde_json::private::RawValue";
 /// Enough for the deepest request body together with its `managedFields`.
 const MAX_DEPTH: usize = 160;
 /// A second parser continues at this depth, before the first one reaches its limit.
@@ -128,11 +129,11 @@ mod tests {
         let value = json!([{RESERVED_KEY: "[1]"}, null, true, -1, u64::MAX, 0.5, "\n"]);
         let text = value.to_string();
         assert_eq!(parse(text.as_bytes()).unwrap(), value);
+        let revision = json!({"apiVersion": "apps/v1", "kind": "ControllerRevision", "data": {"a": value}});
+        let message = crate::protobuf::encode(&revision).unwrap();
         assert_eq!(
-            crate::field_validation::parse_json(text.as_bytes(), None)
-                .unwrap()
-                .value,
-            value
+            crate::protobuf::decode(&message).unwrap().1["data"],
+            revision["data"]
         );
     }
 }
