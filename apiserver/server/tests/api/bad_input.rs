@@ -103,3 +103,45 @@ async fn wrong_requests_are_refused_and_change_nothing() {
     let (_, list) = client.get(CONFIGMAPS).await;
     assert_eq!(list["items"], json!([]), "nothing was written");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn extreme_numbers_in_requests_cause_no_internal_error() {
+    let cluster = Cluster::start().await;
+    crate::pods::with_running_pod(&cluster).await;
+    let client = cluster.client();
+    let pods = "/api/v1/namespaces/default/pods";
+    for number in [i64::MAX, i64::MAX / 1000, 999_999_999_999, -1, i64::MIN] {
+        let mut watch = client
+            .watch(&format!(
+                "{pods}?watch=1&allowWatchBookmarks=1&timeoutSeconds={number}"
+            ))
+            .await;
+        assert_eq!(watch.next_name().await.1, "p");
+        let (grace, expiration) = (
+            json!({"gracePeriodSeconds": number}),
+            json!({"expirationSeconds": number}),
+        );
+        for (method, path, body) in [
+            (
+                Method::GET,
+                format!("{pods}?limit={number}&timeoutSeconds={number}"),
+                Value::Null,
+            ),
+            (Method::GET, format!("{pods}?timeout={number}s"), Value::Null),
+            (
+                Method::POST,
+                format!("{pods}/p/eviction?dryRun=All"),
+                json!({"deleteOptions": grace}),
+            ),
+            (Method::DELETE, format!("{pods}/p"), grace),
+            (
+                Method::POST,
+                "/api/v1/namespaces/default/serviceaccounts/default/token".to_owned(),
+                json!({"spec": expiration}),
+            ),
+        ] {
+            let (code, status) = client.json(method, &path, &body).await;
+            assert!(code < 500, "{path} {body}: {status}");
+        }
+    }
+}

@@ -177,7 +177,7 @@ impl Etcd {
     }
 
     /// The output of the command, or why it failed.
-    fn try_etcdctl(&self, args: &[&str]) -> Result<String, String> {
+    pub fn try_etcdctl(&self, args: &[&str]) -> Result<String, String> {
         let done = Command::new("etcdctl")
             .env("ETCDCTL_API", "3")
             .args(["--endpoints", &self.address])
@@ -218,6 +218,14 @@ pub struct Server {
 }
 
 impl Server {
+    /// The error with which the server stops by itself.
+    pub async fn failure(self) -> String {
+        let stopped = tokio::time::timeout(DEADLINE, self.task)
+            .await
+            .expect("stops in time");
+        stopped.expect("no panic").expect_err("an error").to_string()
+    }
+
     /// A clean stop, waited for.
     pub async fn stop(self) {
         self.cancel.cancel();
@@ -276,6 +284,12 @@ impl Cluster {
     }
 
     async fn add(&mut self, advertised: &str, more: impl FnOnce(ApiServer) -> ApiServer) {
+        self.launch(advertised, more).await;
+        self.ready(self.servers.len() - 1).await;
+    }
+
+    /// Starts a server, and doesn't wait until it is ready.
+    pub async fn launch(&mut self, advertised: &str, more: impl FnOnce(ApiServer) -> ApiServer) {
         let config = ApiServerConfig {
             listen: vec!["127.0.0.1:0".to_owned()],
             advertise_address: advertised.to_owned(),
@@ -316,7 +330,6 @@ impl Cluster {
             cancel,
             task,
         });
-        self.ready(self.servers.len() - 1).await;
     }
 
     /// Waits until a server is ready.
@@ -457,6 +470,11 @@ impl Client {
 
     pub async fn get(&self, path: &str) -> (u16, Value) {
         self.json(Method::GET, path, &Value::Null).await
+    }
+
+    pub async fn text(&self, path: &str) -> (u16, String) {
+        let (status, _, body) = self.send(Method::GET, path, &[], Bytes::new()).await;
+        (status.as_u16(), String::from_utf8_lossy(&body).into_owned())
     }
 
     pub async fn post(&self, path: &str, body: Value) -> (u16, Value) {
