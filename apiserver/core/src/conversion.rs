@@ -115,12 +115,18 @@ fn autoscaler_to_v1(object: &mut Value) {
 }
 
 fn autoscaler_to_v2(object: &mut Value) {
-    let mut parked = |key: &str| {
+    let mut parked = |key: &str, part: &str, field: &str| {
         let text = tree::remove(object, &["metadata", "annotations", key])?;
-        kubeschema::json::parse(text.as_str()?.as_bytes()).ok()
+        let value = kubeschema::json::parse(text.as_str()?.as_bytes()).ok()?;
+        // A value of the wrong type is ignored, as upstream. It would fail the whole list in a typed client.
+        let schema = kubeschema::schema_for("autoscaling", "v2", "HorizontalPodAutoscaler")?;
+        crate::field_validation::normalize(&mut json!({part: {field: value}}), schema).ok()?;
+        Some(value)
     };
-    let (metrics, current) = (parked(METRICS), parked(CURRENT_METRICS));
-    let (conditions, behavior) = (parked(CONDITIONS), parked(BEHAVIOR));
+    let metrics = parked(METRICS, "spec", "metrics");
+    let behavior = parked(BEHAVIOR, "spec", "behavior");
+    let current = parked(CURRENT_METRICS, "status", "currentMetrics");
+    let conditions = parked(CONDITIONS, "status", "conditions");
     if tree::at(object, &["metadata", "annotations"]).is_some_and(tree::is_empty) {
         tree::remove(object, &["metadata", "annotations"]);
     }

@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn no_key_has_a_special_meaning() {
-        let value = json!([{RESERVED_KEY: "[1]"}, null, true, -1, u64::MAX, 0.5, "\n"]);
+        let value = json!([{RESERVED_KEY: "[1]"}, null, true, -1, u64::MAX, f64::MAX, "\n"]);
         let text = value.to_string();
         assert_eq!(parse(text.as_bytes()).unwrap(), value);
         let revision = json!({"apiVersion": "apps/v1", "kind": "ControllerRevision", "data": {"a": value}});

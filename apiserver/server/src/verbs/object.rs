@@ -55,24 +55,28 @@ pub(crate) async fn all_shown(
 /// The bytes to store of an object in the version of `resource`.
 ///
 /// # Errors
-/// 500 when the webhook of a definition doesn't convert it.
+/// 500 when the webhook of a definition doesn't convert it; 413 or 422 when the result is beyond a limit.
 pub(crate) async fn to_storage(
     state: &State,
     value: &Value,
     resource: &Resource,
 ) -> Result<Vec<u8>, ApiError> {
-    if resource.needs_conversion() && resource.has_conversion_webhook() {
-        let objects = vec![value.clone()];
-        let stored = crate::custom::to_version(state, objects, resource, &resource.storage_kind).await?;
-        return Ok(stored.first().map(stored_bytes).unwrap_or_default());
+    if !resource.needs_conversion() {
+        return Ok(stored_bytes(value));
     }
-    Ok(if resource.needs_conversion() {
-        let mut stored = value.clone();
-        apiserver_core::conversion::convert(&mut stored, &resource.storage_kind);
-        stored_bytes(&stored)
+    let mut stored = value.clone();
+    if resource.has_conversion_webhook() {
+        let mut converted =
+            crate::custom::to_version(state, vec![stored], resource, &resource.storage_kind).await?;
+        stored = converted
+            .pop()
+            .ok_or_else(|| ApiError::internal("the conversion webhook returned no object"))?;
     } else {
-        stored_bytes(value)
-    })
+        apiserver_core::conversion::convert(&mut stored, &resource.storage_kind);
+    }
+    // A conversion can turn the text of an annotation into fields.
+    apiserver_core::limits::check(&stored, Some(value), resource)?;
+    Ok(stored_bytes(&stored))
 }
 
 /// The object as the store has it now, in the version of `resource`.

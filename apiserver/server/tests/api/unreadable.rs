@@ -193,3 +193,19 @@ async fn a_very_deep_object_is_refused_but_a_stored_one_is_read_and_deleted() {
     }
     assert_eq!(admin.get(&path).await.0, 404);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_conversion_cannot_make_an_unreadable_object() {
+    let cluster = Cluster::start().await;
+    let admin = cluster.client();
+    let path = |version| format!("/apis/autoscaling/{version}/namespaces/default/horizontalpodautoscalers");
+    let deep = format!("{}1{}", "{\"a\":".repeat(160), "}".repeat(160));
+    for (behavior, expected) in [(deep.as_str(), 422), ("{\"scaleUp\": 5}", 201)] {
+        let autoscaler = json!({"metadata": {"name": "a", "annotations": {"autoscaling.alpha.kubernetes.io/behavior": behavior}},
+            "spec": {"maxReplicas": 2, "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "d"}}});
+        let (code, status) = admin.post(&path("v1"), autoscaler).await;
+        assert_eq!(code, expected, "{status}");
+    }
+    let (code, list) = admin.get(&path("v2")).await;
+    assert_eq!((code, list["items"][0]["spec"].get("behavior")), (200, None));
+}
