@@ -24,6 +24,31 @@ impl Schedule {
             When::Fields(fields) => fields.next(after, &self.zone),
         }
     }
+
+    /// The last time up to `until` at which the schedule is due, given that it was due at `due`. The effort doesn't
+    /// depend on the number of times in between.
+    pub fn latest(&self, due: Timestamp, until: Timestamp) -> Timestamp {
+        if let When::Every(every) = &self.when {
+            let elapsed = until.duration_since(due).as_secs().max(0);
+            let whole_periods = elapsed - elapsed % every.as_secs().max(1);
+            return due
+                .checked_add(SignedDuration::from_secs(whole_periods))
+                .unwrap_or(due);
+        }
+        // A bisection: the schedule isn't due after `end`, up to `until`.
+        let (mut latest, mut end) = (due, until.as_second());
+        while latest.as_second() < end {
+            let middle = latest.as_second() + (end - latest.as_second()) / 2;
+            match Timestamp::from_second(middle)
+                .ok()
+                .and_then(|middle| self.next(middle))
+            {
+                Some(next) if next <= until => latest = next,
+                _ => end = middle,
+            }
+        }
+        latest
+    }
 }
 
 fn whole_second(time: Timestamp) -> Timestamp {
@@ -38,15 +63,19 @@ impl Fields {
     /// Advances each field to its next matching value. When a field starts again at its beginning, all fields are
     /// checked again.
     fn next(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
+        // A field such as `,` has no value. Trying every minute of five years would take long.
+        if self.minute == 0 || self.hour == 0 {
+            return None;
+        }
         let next_minute = (after.as_second().div_euclid(MINUTE) + 1) * MINUTE;
         let mut time = Timestamp::from_second(next_minute).ok()?.to_zoned(zone.clone());
         let last_year = time.year() + YEARS;
         while time.year() <= last_year {
             if !has(self.month, time.month()) {
                 let next_month = time.date().first_of_month().checked_add(Span::new().months(1));
-                time = start_of(next_month.ok()?, zone)?;
+                time = skip_to(next_month.ok()?, &time)?;
             } else if !self.is_day(&time) {
-                time = start_of(time.date().tomorrow().ok()?, zone)?;
+                time = skip_to(time.date().tomorrow().ok()?, &time)?;
             } else if !has(self.hour, time.hour()) {
                 let into_hour = i64::from(time.minute()) * MINUTE;
                 time = later(&time, 3600 - into_hour)?;
@@ -70,9 +99,18 @@ impl Fields {
     }
 }
 
-/// The first moment of a day, even if clocks skip midnight.
-fn start_of(date: Date, zone: &TimeZone) -> Option<Zoned> {
-    date.to_datetime(Time::midnight()).to_zoned(zone.clone()).ok()
+/// The first moment of a day, even if clocks skip midnight. Where clocks were set back across midnight, that moment
+/// may be before `from`. Then this is the next minute, so that the search always advances.
+fn skip_to(date: Date, from: &Zoned) -> Option<Zoned> {
+    let start = date
+        .to_datetime(Time::midnight())
+        .to_zoned(from.time_zone().clone())
+        .ok()?;
+    if start > *from {
+        Some(start)
+    } else {
+        later(from, MINUTE)
+    }
 }
 
 /// Advances by elapsed time, not by the clock: hours that the clock skips never appear, and others appear twice.
@@ -153,5 +191,31 @@ mod tests {
         let day = due("0 0 * * *", "America/Havana", "2026-03-07T12:00:00Z", 2);
         assert_eq!(day, ["2026-03-09T04:00", "2026-03-10T04:00"]);
         assert!(zone("europe/berlin").is_none() && zone("Nowhere").is_none());
+    }
+
+    fn parsed(text: &str) -> Schedule {
+        Schedule::parse(text, jiff::tz::TimeZone::UTC).unwrap()
+    }
+
+    #[test]
+    fn clocks_that_go_back_across_midnight_do_not_stop_the_search() {
+        let schedule = parsed("TZ=America/St_Johns 30 0 * * 0");
+        let next = schedule.next("2006-10-28T12:00:00Z".parse().unwrap());
+        assert_eq!(next.unwrap().to_string(), "2006-10-29T04:00:00Z");
+    }
+
+    #[test]
+    fn the_latest_time_is_found_after_thousands_of_years() {
+        for (text, latest) in [
+            ("* * * * *", "2026-08-10T12:34:00Z"),
+            ("* * * 1-6 *", "2026-06-30T23:59:00Z"),
+            ("0,1 0 * * *", "2026-08-10T00:01:00Z"),
+            ("@every 10s", "2026-08-10T12:34:50Z"),
+        ] {
+            let (due, until) = ("0000-01-01T00:00:00Z", "2026-08-10T12:34:56Z");
+            let found = parsed(text).latest(due.parse().unwrap(), until.parse().unwrap());
+            assert_eq!(found.to_string(), latest, "{text}");
+            assert_eq!(parsed(text).next(jiff::Timestamp::MAX), None, "{text}");
+        }
     }
 }
