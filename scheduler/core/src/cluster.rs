@@ -16,7 +16,7 @@ pub use topology::{NO_VALUE, Topology};
 
 use crate::devices::Devices;
 use crate::pod_info::PodInfo;
-use crate::resources::Amounts;
+use crate::resources::{Amounts, Total};
 use crate::selector::Labels;
 use kinds::KindId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +33,8 @@ pub struct Cluster {
     pub(crate) requested: Vec<Amounts>,
     /// Requests with defaults, for scores.
     pub(crate) score_requested: Vec<Amounts>,
+    /// The exact sums behind `requested` and `score_requested`.
+    totals: Vec<(Total, Total)>,
     /// How evenly `requested` uses each node, for scores.
     pub(crate) balances: Vec<i64>,
     node_slots: BTreeMap<String, NodeSlot>,
@@ -48,7 +50,10 @@ pub struct Cluster {
     promise_ranks: BTreeSet<(i32, PodSlot)>,
     kinds: Kinds,
 
+    /// Only for labels that some node has, because pods can name any number of others.
     topologies: BTreeMap<String, Topology>,
+    /// How many nodes have each label.
+    label_nodes: BTreeMap<String, usize>,
     /// On how many nodes each image is.
     image_nodes: BTreeMap<String, usize>,
     /// How many pods use each claim, by `namespace/name`.
@@ -62,7 +67,7 @@ pub(crate) struct Node {
     pub(crate) name: String,
     pub(crate) info: Option<NodeInfo>,
     pub(crate) pods: BTreeSet<PodSlot>,
-    pub(crate) scalars_requested: BTreeMap<String, i64>,
+    pub(crate) scalars_requested: BTreeMap<String, i128>,
 }
 
 #[derive(Debug, Clone)]
@@ -124,8 +129,24 @@ impl Cluster {
         for (key, topology) in &mut self.topologies {
             topology.set(slot, info.labels.get(key).map(String::as_str));
         }
-        if self.nodes[slot].info.replace(info).is_none() {
-            self.known_nodes += 1;
+        let known_labels = self.label_nodes.len();
+        for key in info.labels.keys() {
+            *self.label_nodes.entry(key.clone()).or_insert(0) += 1;
+        }
+        let has_new_label = self.label_nodes.len() > known_labels;
+        match self.nodes[slot].info.replace(info) {
+            Some(old) => self.forget_labels(&old),
+            None => self.known_nodes += 1,
+        }
+        if has_new_label {
+            let placed: Vec<_> = self
+                .kinds
+                .with_affinity()
+                .map(|kind| Arc::clone(&kind.like))
+                .collect();
+            for key in placed.iter().flat_map(|like| like.affinity.topology_keys()) {
+                self.index_topology(key);
+            }
         }
     }
 
@@ -138,7 +159,8 @@ impl Cluster {
         for topology in self.topologies.values_mut() {
             topology.set(slot, None);
         }
-        if self.nodes[slot].info.take().is_some() {
+        if let Some(old) = self.nodes[slot].info.take() {
+            self.forget_labels(&old);
             self.known_nodes -= 1;
         }
         self.release_if_unused(slot);
@@ -197,7 +219,7 @@ impl Cluster {
     }
 
     pub fn index_topology(&mut self, key: &str) {
-        if self.topologies.contains_key(key) {
+        if self.topologies.contains_key(key) || !self.label_nodes.contains_key(key) {
             return;
         }
         let mut topology = Topology::default();
@@ -208,6 +230,7 @@ impl Cluster {
         self.topologies.insert(key.to_owned(), topology);
     }
 
+    /// `None` if no node has the label.
     pub(crate) fn topology(&self, key: &str) -> Option<&Topology> {
         self.topologies.get(key)
     }
@@ -255,6 +278,7 @@ impl Cluster {
             self.requested.push(Amounts::default());
             self.score_requested.push(Amounts::default());
             self.balances.push(0);
+            self.totals.push(Default::default());
         }
         name.clone_into(&mut self.nodes[slot].name);
         self.node_slots.insert(name.to_owned(), slot);
@@ -271,6 +295,18 @@ impl Cluster {
         self.score_requested[slot] = Amounts::default();
         self.node_slots.remove(&node.name);
         self.free_nodes.push(slot);
+    }
+
+    fn forget_labels(&mut self, node: &NodeInfo) {
+        for key in node.labels.keys() {
+            if let Some(count) = self.label_nodes.get_mut(key) {
+                *count -= 1;
+                if *count == 0 {
+                    self.label_nodes.remove(key);
+                    self.topologies.remove(key);
+                }
+            }
+        }
     }
 
     fn forget_images(&mut self, slot: NodeSlot) {

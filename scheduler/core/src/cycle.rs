@@ -1,7 +1,8 @@
 //! One scheduling decision: a pod and the cluster in, a node or the reasons out.
 
 use crate::cluster::{Cluster, NodeInfo, NodeSlot};
-use crate::diagnosis::{Diagnosis, Reason};
+use crate::diagnosis::{Diagnosis, Plugins, Reason};
+use crate::effort::{MAX_COMPARISONS, allowed_passes};
 use crate::filters::{AffinityState, PreFiltered};
 use crate::pod_info::{PodInfo, SpreadConstraint};
 use crate::scores;
@@ -31,6 +32,13 @@ pub fn schedule(
     group: Option<&Selector>,
     pick: impl FnOnce(u64) -> u64,
 ) -> Result<String, NoFit> {
+    if allowed_passes(cluster, volumes, pod) == 0 {
+        let message = format!("the pod's scheduling rules need more than {MAX_COMPARISONS} comparisons");
+        return Err(NoFit {
+            diagnosis: Diagnosis::of_pod(cluster.node_count(), message, Plugins::NONE),
+            candidates: Vec::new(),
+        });
+    }
     cluster.index_topologies_of(pod);
     cluster.devices.prepare(pod);
     let defaults = defaults(cluster, group);

@@ -26,14 +26,18 @@ use crate::pod_info::{DeviceClaim, PodInfo};
 use crate::selector::NodeTerms;
 use k8s_openapi::api::resource::v1::{AllocationResult, DeviceClass, ResourceClaim, ResourceSlice};
 use pools::{PoolId, Pools};
-use search::Search;
+use search::{SHARED_EFFORT, Search};
 use selectors::Selectors;
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use wants::Wanted;
 
 /// Keeps a claim from being deleted while it has devices.
 pub(crate) const DEVICE_FINALIZER: &str = "resource.kubernetes.io/delete-protection";
+
+/// The unallocated claims of one pod and their requests, together. The search recurses for each of them.
+const MAX_REQUESTS: usize = 512;
 
 /// Everything about devices that scheduling reads.
 #[derive(Debug, Default)]
@@ -73,6 +77,8 @@ pub(crate) struct DeviceNeeds<'a> {
     /// Where the claims that have devices can be used.
     places: Vec<NodeTerms>,
     wanted: Vec<Wanted<'a>>,
+    /// What is left for long searches, on all nodes together.
+    effort: Cell<usize>,
 }
 
 impl Devices {
@@ -131,11 +137,8 @@ impl Devices {
             selectors,
             ..
         } = self;
-        for claim in claims_of(claims, pod).filter(|claim| allocation_of(claim).is_none()) {
-            for expression in wants::expressions(claim, classes) {
-                selectors.judge(expression, pools);
-            }
-        }
+        let open = claims_of(claims, pod).filter(|claim| allocation_of(claim).is_none());
+        selectors.judge(open.flat_map(|claim| wants::expressions(claim, classes)), pools);
     }
 
     /// # Errors
@@ -145,7 +148,9 @@ impl Devices {
             devices: self,
             places: Vec::new(),
             wanted: Vec::new(),
+            effort: Cell::new(SHARED_EFFORT),
         };
+        let mut requests = 0;
         for reference in &pod.device_claims {
             let (name, is_generated) = match reference {
                 DeviceClaim::Named(name) => (name, false),
@@ -187,6 +192,11 @@ impl Devices {
                 return Err(NotReady::because(message));
             }
             let wanted = Wanted::new(key, claim, &self.classes).map_err(NotReady::because)?;
+            requests += 1 + wanted.requests.len();
+            if requests > MAX_REQUESTS {
+                let message = format!("pod has more than {MAX_REQUESTS} resource claims and device requests");
+                return Err(NotReady::because(message));
+            }
             needs.wanted.push(wanted);
         }
         Ok(needs)
@@ -209,13 +219,12 @@ impl Devices {
             let Some(claim) = self.claims.get(&key) else {
                 continue;
             };
-            if actions.iter().all(|action| action.claim != key) {
-                actions.push(ClaimAction {
-                    uid: claim.metadata.uid.clone().unwrap_or_default(),
-                    allocation: allocations.remove(&key),
-                    claim: key,
-                });
-            }
+
+            actions.push(ClaimAction {
+                uid: claim.metadata.uid.clone().unwrap_or_default(),
+                allocation: allocations.remove(&key),
+                claim: key,
+            });
         }
         actions
     }
@@ -279,7 +288,7 @@ impl DeviceNeeds<'_> {
 
     /// Devices of the node for all claims that have none, in their order.
     fn allocate(&self, name: &str, node: &NodeInfo) -> Result<Vec<AllocationResult>, Reason> {
-        Search::new(self.devices, &self.wanted, name, &node.labels).run()
+        Search::new(self.devices, &self.wanted, &self.effort, name, &node.labels).run()
     }
 
     /// Whether one of the claims has a request with alternatives in order of preference.

@@ -37,12 +37,7 @@ impl<'a> PreFiltered<'a> {
         volumes: &'a Volumes,
         pod: &'a PodInfo,
     ) -> Result<Self, Diagnosis> {
-        let claim_in_use =
-            !pod.claims.is_empty() && volumes.for_one_pod(pod).any(|claim| cluster.uses_claim(&claim));
-        let all_volumes = volumes;
-        let volumes = volumes
-            .needs(pod)
-            .map_err(|message| Diagnosis::of_pod(cluster.node_count(), message, Plugins::VOLUME_BINDING))?;
+        let others = Self::without_devices(cluster, volumes, pod)?;
         let devices = if pod.device_claims.is_empty() {
             None
         } else {
@@ -54,6 +49,21 @@ impl<'a> PreFiltered<'a> {
             });
             Some(needs?)
         };
+        Ok(Self { devices, ..others })
+    }
+
+    /// As [`PreFiltered::new`], for nodes that are known to have the pod's devices.
+    pub(crate) fn without_devices(
+        cluster: &'a Cluster,
+        volumes: &'a Volumes,
+        pod: &'a PodInfo,
+    ) -> Result<Self, Diagnosis> {
+        let claim_in_use =
+            !pod.claims.is_empty() && volumes.for_one_pod(pod).any(|claim| cluster.uses_claim(&claim));
+        let all_volumes = volumes;
+        let volumes = volumes
+            .needs(pod)
+            .map_err(|message| Diagnosis::of_pod(cluster.node_count(), message, Plugins::VOLUME_BINDING))?;
         let names = pod.required_nodes.as_ref().and_then(|terms| terms.names());
         let only = names.map(|names| {
             let mut slots: Vec<_> = names.iter().filter_map(|name| cluster.slot(name)).collect();
@@ -69,7 +79,7 @@ impl<'a> PreFiltered<'a> {
             volumes,
             all_volumes,
             claim_in_use,
-            devices,
+            devices: None,
         })
     }
 
@@ -129,5 +139,5 @@ fn ports_are_free(cluster: &Cluster, slot: NodeSlot, pod: &PodInfo) -> bool {
     cluster
         .pods_on(slot)
         .flat_map(|placed| &placed.info.host_ports)
-        .all(|used| pod.host_ports.iter().all(|wanted| !wanted.conflicts(used)))
+        .all(|used| !used.conflicts(&pod.host_ports))
 }

@@ -7,6 +7,7 @@ mod cluster;
 mod cycle;
 mod devices;
 mod diagnosis;
+mod effort;
 mod filters;
 mod pod_info;
 mod preemption;

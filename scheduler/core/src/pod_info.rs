@@ -11,7 +11,7 @@ use crate::selector::{Labels, NodeTerm, NodeTerms, Selector};
 use crate::taints::Tolerations;
 use k8s_openapi::api::core::v1::{Pod, PodSpec, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Immutable once made; shared by the queue and the cluster.
 #[derive(Debug, Clone, Default)]
@@ -42,6 +42,7 @@ pub struct PodInfo {
     pub scalars: Scalars,
     /// Requests with defaults for containers that ask for nothing, for scores.
     pub score_requests: Amounts,
+    /// Sorted.
     pub host_ports: Vec<HostPort>,
     pub tolerations: Tolerations,
     pub node_selector: Selector,
@@ -84,19 +85,24 @@ impl DeviceClaim {
 /// A port on the node itself.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostPort {
+    pub port: i32,
+    pub protocol: String,
     /// `0.0.0.0` for every address.
     pub ip: String,
-    pub protocol: String,
-    pub port: i32,
 }
 
 impl HostPort {
-    /// Whether both can't be used on one node (upstream: `framework.HostPortInfo.CheckConflict`).
-    pub fn conflicts(&self, other: &Self) -> bool {
+    /// Whether this port and one of `sorted` can't be used on one node (upstream:
+    /// `framework.HostPortInfo.CheckConflict`).
+    pub fn conflicts(&self, sorted: &[Self]) -> bool {
         const ANY: &str = "0.0.0.0";
-        self.port == other.port
-            && self.protocol == other.protocol
-            && (self.ip == other.ip || self.ip == ANY || other.ip == ANY)
+        let order = |other: &Self| (other.port, &other.protocol).cmp(&(self.port, &self.protocol));
+        let has = |ip: &str| {
+            sorted
+                .binary_search_by(|other| order(other).then(other.ip.as_str().cmp(ip)))
+                .is_ok()
+        };
+        sorted.binary_search_by(order).is_ok() && (self.ip == ANY || has(&self.ip) || has(ANY))
     }
 }
 
@@ -211,6 +217,8 @@ impl PodInfo {
                 self.ephemeral_claims.push(name);
             }
         }
+        let mut seen = BTreeSet::new();
+        self.claims.retain(|name| seen.insert(name.clone()));
     }
 
     /// Whether the pod may run on a node with this name and these labels.
@@ -231,18 +239,24 @@ impl PodInfo {
 /// Source: `resourceclaim.Name` (1.36).
 fn device_claims(spec: &PodSpec, status: Option<&PodStatus>) -> Vec<DeviceClaim> {
     let made = status.and_then(|status| status.resource_claim_statuses.as_ref());
+    let made: BTreeMap<_, _> = made
+        .into_iter()
+        .flatten()
+        .map(|made| (&made.name, made))
+        .collect();
+    let mut seen = BTreeSet::new();
     let claims = spec.resource_claims.iter().flatten();
     claims
         .filter_map(|claim| {
             if let Some(name) = &claim.resource_claim_name {
                 return Some(DeviceClaim::Named(name.clone()));
             }
-            let made = made.into_iter().flatten().find(|made| made.name == claim.name);
-            match made {
+            match made.get(&claim.name) {
                 None => Some(DeviceClaim::Missing),
                 Some(made) => made.resource_claim_name.clone().map(DeviceClaim::Generated),
             }
         })
+        .filter(|claim| seen.insert(claim.name().map(str::to_owned)))
         .collect()
 }
 

@@ -4,6 +4,7 @@
 //! same order of preference between nodes.
 
 use crate::cluster::{Cluster, NodeSlot, PodSlot};
+use crate::effort::allowed_passes;
 use crate::filters::{PreFiltered, has_room};
 use crate::pod_info::PodInfo;
 use crate::selector::{Labels, Selector};
@@ -64,11 +65,12 @@ fn least_harmful(
     let limit = MIN_CANDIDATES.max(cluster.node_count() / 10);
     let mut best: Option<Preemption> = None;
     let mut found = 0;
-    for &node in candidates {
+    let mut passes = allowed_passes(cluster, volumes, pod);
+    for node in with_devices(cluster, pod, candidates) {
         if found == limit {
             break;
         }
-        if let Some(preemption) = on_node(cluster, volumes, pod, budgets, node) {
+        if let Some(preemption) = on_node(cluster, volumes, pod, budgets, node, &mut passes) {
             found += 1;
             if best.as_ref().is_none_or(|best| preemption.rank() < best.rank()) {
                 best = Some(preemption);
@@ -76,6 +78,33 @@ fn least_harmful(
         }
     }
     best
+}
+
+/// The candidates that have the pod's devices. Preemption frees no devices, so they are searched only once.
+fn with_devices(cluster: &Cluster, pod: &PodInfo, candidates: &[NodeSlot]) -> Vec<NodeSlot> {
+    if pod.device_claims.is_empty() {
+        return candidates.to_vec();
+    }
+    let Ok(needs) = cluster.devices.needs(pod) else {
+        return Vec::new();
+    };
+    let has_victims = |&slot: &NodeSlot| {
+        cluster
+            .pods_on(slot)
+            .any(|placed| placed.info.priority < pod.priority)
+    };
+    let has_devices = |&slot: &NodeSlot| {
+        let node = &cluster.nodes[slot];
+        node.info
+            .as_ref()
+            .is_some_and(|info| needs.check(&node.name, info).is_ok())
+    };
+    candidates
+        .iter()
+        .copied()
+        .filter(has_victims)
+        .filter(has_devices)
+        .collect()
 }
 
 /// Whether pods that were evicted for this one are still terminating.
@@ -119,6 +148,7 @@ fn on_node(
     pod: &PodInfo,
     budgets: &[Budget],
     node: NodeSlot,
+    passes: &mut usize,
 ) -> Option<Preemption> {
     let mut lesser: Vec<Lesser> = cluster.nodes[node]
         .pods
@@ -129,6 +159,8 @@ fn on_node(
     if lesser.is_empty() {
         return None;
     }
+    // The filters run once without these pods, and once for each that may be spared.
+    *passes = passes.checked_sub(lesser.len() + 1)?;
     for (slot, _) in &lesser {
         cluster.lift(*slot);
     }
@@ -189,5 +221,6 @@ fn fits(cluster: &Cluster, volumes: &Volumes, pod: &PodInfo, node: NodeSlot) -> 
     };
     // The checks that only concern the node come first, because the others look at the whole cluster.
     has_room(cluster, node, info, pod)
-        && PreFiltered::new(cluster, volumes, pod).is_ok_and(|state| state.check(cluster, node, info).is_ok())
+        && PreFiltered::without_devices(cluster, volumes, pod)
+            .is_ok_and(|state| state.check(cluster, node, info).is_ok())
 }

@@ -132,7 +132,7 @@ impl SchedulingQueue {
         let events = self.events;
         let entry = self.entries.get_mut(&key)?;
         entry.place = Place::InAttempt { events };
-        entry.attempts += 1;
+        entry.attempts = entry.attempts.saturating_add(1);
         Some(Attempt {
             pod: Arc::clone(&entry.pod),
             number: entry.attempts,
@@ -147,6 +147,9 @@ impl SchedulingQueue {
         let Place::InAttempt { events } = entry.place else {
             return;
         };
+        // Otherwise, a few old pods with slow attempts would always be ahead of all newer ones. Source:
+        // `AddUnschedulableIfNotPresent` (1.36).
+        entry.added = now;
         if plugins.bits().any(|bit| self.latest[bit] > events) {
             self.back_off(key, now, self.idle_backoff());
         } else {
@@ -474,5 +477,16 @@ mod tests {
         queue.refused("default/a", Plugins::NODE_AFFINITY, at(0));
         assert!(pop(&mut queue, 299_999).is_none());
         assert!(pop(&mut queue, 300_000).is_some());
+    }
+
+    #[test]
+    fn a_refused_pod_lines_up_behind_those_that_waited_meanwhile() {
+        let mut queue = SchedulingQueue::default();
+        queue.add(pod("slow", 0), at(0));
+        pop(&mut queue, 0);
+        queue.add(pod("new", 0), at(1));
+        queue.refused("default/slow", Plugins::ALL, at(2));
+        queue.wake(Plugins::ALL, at(5000));
+        assert_eq!(pop(&mut queue, 5000).as_deref(), Some("new"));
     }
 }

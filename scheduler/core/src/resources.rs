@@ -25,18 +25,38 @@ impl Amounts {
         self.pods = self.pods.saturating_add(other.pods);
     }
 
-    pub fn subtract(&mut self, other: &Self) {
-        self.milli_cpu = self.milli_cpu.saturating_sub(other.milli_cpu);
-        self.memory = self.memory.saturating_sub(other.memory);
-        self.ephemeral_storage = self.ephemeral_storage.saturating_sub(other.ephemeral_storage);
-        self.pods = self.pods.saturating_sub(other.pods);
-    }
-
     fn max(&mut self, other: &Self) {
         self.milli_cpu = self.milli_cpu.max(other.milli_cpu);
         self.memory = self.memory.max(other.memory);
         self.ephemeral_storage = self.ephemeral_storage.max(other.ephemeral_storage);
         self.pods = self.pods.max(other.pods);
+    }
+}
+
+/// An exact sum of amounts. A sum that saturates would be too small once a huge request is subtracted again.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Total([i128; 4]);
+
+impl Total {
+    /// Adds `amounts` this many `times`, and returns the saturated sum.
+    pub(crate) fn add(&mut self, amounts: &Amounts, times: i128) -> Amounts {
+        let parts = [
+            amounts.milli_cpu,
+            amounts.memory,
+            amounts.ephemeral_storage,
+            amounts.pods,
+        ];
+        for (sum, part) in self.0.iter_mut().zip(parts) {
+            *sum += times * i128::from(part);
+        }
+        let [milli_cpu, memory, ephemeral_storage, pods] =
+            self.0.map(|sum| i64::try_from(sum).unwrap_or(i64::MAX));
+        Amounts {
+            milli_cpu,
+            memory,
+            ephemeral_storage,
+            pods,
+        }
     }
 }
 
@@ -51,19 +71,21 @@ pub struct Resources {
 }
 
 impl Resources {
-    /// Parses a resource list. Invalid values count as missing.
+    /// Parses a resource list. Invalid and negative values count as missing.
     pub fn from_list(list: Option<&BTreeMap<String, Quantity>>) -> Self {
         let mut resources = Self::default();
         for (name, quantity) in list.into_iter().flatten() {
             let text = quantity.0.as_str();
             let amounts = &mut resources.amounts;
             match name.as_str() {
-                "cpu" => amounts.milli_cpu = quantity::milli(text),
-                "memory" => amounts.memory = quantity::whole(text),
-                "ephemeral-storage" => amounts.ephemeral_storage = quantity::whole(text),
-                "pods" => amounts.pods = quantity::whole(text),
+                "cpu" => amounts.milli_cpu = quantity::milli(text).max(0),
+                "memory" => amounts.memory = quantity::whole(text).max(0),
+                "ephemeral-storage" => amounts.ephemeral_storage = quantity::whole(text).max(0),
+                "pods" => amounts.pods = quantity::whole(text).max(0),
                 _ => {
-                    resources.scalars.insert(name.clone(), quantity::whole(text));
+                    resources
+                        .scalars
+                        .insert(name.clone(), quantity::whole(text).max(0));
                 }
             }
         }
@@ -95,9 +117,11 @@ impl Resources {
 /// While containers are resized they count for the most that they may have: what was asked for, what their node granted and
 /// what they really have. A size that the node will never grant doesn't count.
 pub fn pod_requests(spec: &PodSpec, status: Option<&PodStatus>) -> (Resources, Amounts) {
+    let statuses = status.map(statuses).unwrap_or_default();
+    let infeasible = status.is_some_and(is_infeasible);
     let exact = total(spec, |container| {
         let asked = Resources::from_list(requests(container));
-        let Some(has) = status.and_then(|status| status_of(status, &container.name)) else {
+        let Some(has) = statuses.get(container.name.as_str()) else {
             return asked;
         };
         let real = has
@@ -106,7 +130,7 @@ pub fn pod_requests(spec: &PodSpec, status: Option<&PodStatus>) -> (Resources, A
             .and_then(|resources| resources.requests.as_ref());
         let mut most = Resources::from_list(has.allocated_resources.as_ref());
         most.max(&Resources::from_list(real));
-        if most == Resources::default() || !status.is_some_and(is_infeasible) {
+        if most == Resources::default() || !infeasible {
             most.max(&asked);
         }
         most
@@ -126,10 +150,10 @@ pub fn pod_requests(spec: &PodSpec, status: Option<&PodStatus>) -> (Resources, A
     (exact, defaulted.amounts)
 }
 
-fn status_of<'a>(status: &'a PodStatus, container: &str) -> Option<&'a ContainerStatus> {
+fn statuses(status: &PodStatus) -> BTreeMap<&str, &ContainerStatus> {
     let containers = status.container_statuses.iter().flatten();
-    let mut all = containers.chain(status.init_container_statuses.iter().flatten());
-    all.find(|status| status.name == container)
+    let all = containers.chain(status.init_container_statuses.iter().flatten());
+    all.map(|status| (status.name.as_str(), status)).collect()
 }
 
 fn is_infeasible(status: &PodStatus) -> bool {
@@ -155,9 +179,12 @@ fn total(spec: &PodSpec, of: impl Fn(&Container) -> Resources) -> Resources {
         if container.restart_policy.as_deref() == Some("Always") {
             sum.add(&peak);
             sidecars.add(&peak);
-            peak = sidecars.clone();
-        } else {
-            peak.add(&sidecars);
+            continue;
+        }
+        peak.amounts.add(&sidecars.amounts);
+        // For resources that only the sidecars ask for, the sum is at least as large.
+        for (name, amount) in &mut peak.scalars {
+            *amount = amount.saturating_add(sidecars.scalars.get(name).copied().unwrap_or(0));
         }
         most.max(&peak);
     }

@@ -76,6 +76,11 @@ impl Selector {
         self.0.extend(other.0);
     }
 
+    /// The number of requirements.
+    pub(crate) fn size(&self) -> usize {
+        self.0.len()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -91,8 +96,8 @@ impl Requirement {
     fn holds(&self, value: Option<&str>) -> bool {
         match &self.test {
             Test::Equals(wanted) => value == Some(wanted),
-            Test::In(values) => value.is_some_and(|value| values.iter().any(|v| v == value)),
-            Test::NotIn(values) => value.is_none_or(|value| values.iter().all(|v| v != value)),
+            Test::In(values) => value.is_some_and(|value| has(values, value)),
+            Test::NotIn(values) => value.is_none_or(|value| !has(values, value)),
             Test::Exists => value.is_some(),
             Test::DoesNotExist => value.is_none(),
             Test::GreaterThan(bound) => number(value).is_some_and(|value| value > *bound),
@@ -102,12 +107,17 @@ impl Requirement {
     }
 }
 
+fn has(sorted: &[String], value: &str) -> bool {
+    sorted.binary_search_by(|other| other.as_str().cmp(value)).is_ok()
+}
+
 fn number(value: Option<&str>) -> Option<i64> {
     value?.parse().ok()
 }
 
-fn test(operator: &str, values: Vec<String>) -> Test {
+fn test(operator: &str, mut values: Vec<String>) -> Test {
     let bound = values.first().and_then(|value| value.parse().ok());
+    values.sort_unstable();
     match (operator, bound) {
         ("In", _) => Test::In(values),
         ("NotIn", _) => Test::NotIn(values),
@@ -149,6 +159,10 @@ impl NodeTerm {
             && self.labels.matches(labels)
     }
 
+    pub(crate) fn size(&self) -> usize {
+        (self.labels.size() + self.fields.size()).max(1)
+    }
+
     /// The node names that the term allows, when it names them.
     fn names(&self) -> Option<&[String]> {
         self.fields
@@ -168,6 +182,10 @@ impl NodeTerms {
 
     pub fn matches(&self, name: &str, labels: &Labels) -> bool {
         self.0.iter().any(|term| term.matches(name, labels))
+    }
+
+    pub(crate) fn size(&self) -> usize {
+        self.0.iter().map(NodeTerm::size).sum()
     }
 
     /// The only nodes that can match, when every term names its nodes: daemons are pinned this way.

@@ -55,6 +55,10 @@ impl Tolerations {
         )
     }
 
+    pub(crate) fn size(&self) -> usize {
+        self.0.len()
+    }
+
     pub fn tolerate(&self, key: &str, value: &str, effect: &str) -> bool {
         self.0.iter().any(|tolerated| {
             (tolerated.effect.is_empty() || tolerated.effect == effect)

@@ -15,7 +15,7 @@ use crate::selector::{Labels, NodeTerms, Selector};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The annotation for a claim's class from before `spec.storageClassName` existed. It still takes precedence.
 const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
@@ -388,6 +388,14 @@ impl Volumes {
 }
 
 impl VolumeNeeds<'_> {
+    /// The number of comparisons with each volume that the unbound claims may take.
+    pub(crate) fn size(&self) -> usize {
+        let claims = self.unbound.iter();
+        claims
+            .map(|(_, claim, _)| claim.modes.len().max(1) + claim.selector.as_ref().map_or(0, Selector::size))
+            .sum()
+    }
+
     pub(crate) fn check(&self, name: &str, node: &NodeInfo) -> Result<(), Reason> {
         if !self.bound.iter().all(|volume| volume.reaches(name, &node.labels)) {
             return Err(Reason::VolumeNodeAffinity);
@@ -405,7 +413,7 @@ impl VolumeNeeds<'_> {
     fn plan(&self, name: &str, node: &NodeInfo) -> Option<Vec<VolumeAction>> {
         let all = self.all?;
         let mut actions = Vec::new();
-        let mut taken: Vec<&str> = Vec::new();
+        let mut taken: BTreeSet<&str> = BTreeSet::new();
         for (key, claim, class) in &self.unbound {
             let selected = all.assumed.node_of.get(key).unwrap_or(&claim.selected_node);
             if !selected.is_empty() {
@@ -433,7 +441,7 @@ impl VolumeNeeds<'_> {
                 .min_by_key(|(_, volume)| (volume.claim.is_empty(), volume.size));
             match found {
                 Some((volume, _)) => {
-                    taken.push(volume);
+                    taken.insert(volume);
                     actions.push(VolumeAction::Reserve {
                         claim: key.clone(),
                         volume: volume.clone(),

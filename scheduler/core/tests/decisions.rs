@@ -698,3 +698,81 @@ fn nobody_follows_a_pod_that_room_is_only_kept_for() {
     cluster.assume(&leader, "n1");
     assert_eq!(decide(&mut cluster, follower), Ok("n1".to_owned()));
 }
+
+#[test]
+fn huge_requests_leave_no_trace_in_the_usage_of_a_node() {
+    let requests = json!({"cpu": "9E", "memory": "9E", "example.com/x": "9E"});
+    let huge = json!({"nodeName": "n1", "containers": [{"name": "c", "resources": {"requests": requests}}]});
+    let pods = vec![
+        pod("plain", json!({"nodeName": "n1"})),
+        pod("a", huge.clone()),
+        pod("b", huge),
+    ];
+    let mut cluster = cluster(vec![node("n1", json!({}))], pods);
+    assert!(decide(&mut cluster, pod("new", json!({}))).is_err());
+    cluster.remove_pod("default/a");
+    cluster.remove_pod("default/b");
+    let (used, _) = cluster.usage("n1").expect("a node");
+    assert_eq!((used.milli_cpu, used.memory), (1000, 1 << 30));
+}
+
+#[test]
+fn a_node_with_extreme_numbers_does_not_stop_decisions() {
+    for (amount, size) in [("-99E", i64::MIN), ("99E", i64::MAX)] {
+        let images = json!([{"names": ["a:1"], "sizeBytes": size}]);
+        let odd = json!({"status": {"allocatable": {"cpu": amount, "memory": amount}, "images": images}});
+        let mut cluster = cluster(
+            vec![node("n1", odd), node("n2", json!({}))],
+            vec![pod("old", json!({"nodeName": "n1"}))],
+        );
+        for spec in [
+            json!({}),
+            json!({"containers": vec![json!({"name": "c", "image": "a:1"}); 3]}),
+        ] {
+            assert!(decide(&mut cluster, pod("new", spec)).is_ok());
+        }
+    }
+}
+
+#[test]
+fn a_pod_whose_rules_would_hold_up_the_scheduler_is_refused() {
+    let mut cluster = cluster(
+        (0..100).map(|at| node(&format!("n{at}"), json!({}))).collect(),
+        vec![],
+    );
+    let mut spread = |count| {
+        let rule = |at| json!({"maxSkew": i32::MAX, "topologyKey": format!("k{at}"), "whenUnsatisfiable": "ScheduleAnyway"});
+        let rules: Value = (0..count).map(rule).collect();
+        decide(
+            &mut cluster,
+            pod("p", json!({"topologySpreadConstraints": rules})),
+        )
+    };
+    assert!(spread(100).is_ok());
+    assert!(
+        spread(1000)
+            .expect_err("too many")
+            .ends_with("more than 50000000 comparisons.")
+    );
+}
+
+#[test]
+fn anti_affinity_applies_once_a_node_gets_its_topology_label() {
+    let term = json!({"topologyKey": "rack", "labelSelector": {}});
+    let away = json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}});
+    let mut cluster = cluster(
+        vec![],
+        vec![pod("old", json!({"nodeName": "n1", "affinity": away}))],
+    );
+    for key in ["other", "rack", "other", "rack"] {
+        let labelled = node("n1", json!({"metadata": {"labels": {key: "r"}}}));
+        cluster.set_node(
+            "n1",
+            NodeInfo::new(&serde_json::from_value(labelled).expect("a node")),
+        );
+        assert_eq!(
+            decide(&mut cluster, pod("new", json!({}))).is_err(),
+            key == "rack"
+        );
+    }
+}

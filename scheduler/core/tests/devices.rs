@@ -487,3 +487,88 @@ fn a_claim_is_written_step_by_step_whatever_happened_to_it() {
     assert!(status.reserved_for.as_ref().is_some_and(Vec::is_empty) && status.allocation.is_some());
     assert_eq!(action.undo(&free, &pod), ClaimWrite::Done);
 }
+
+#[test]
+fn endless_alternatives_are_given_up_and_an_easy_node_is_still_found() {
+    let mut cluster = cluster(&["n1", "n2"]);
+    let numbered = |count| {
+        (0..count)
+            .map(|at| json!({"name": format!("d{at}"), "attributes": {"n": {"int": at}}}))
+            .collect()
+    };
+    let request = |at| {
+        let selector = json!({"cel": {"expression": format!("device.attributes['{GPU}'].n == {at}")}});
+        let option = |name| {
+            json!({"name": format!("o{name}"), "deviceClassName": "gpu",
+            "allocationMode": "All", "selectors": [selector]})
+        };
+        json!({"name": format!("r{at}"), "firstAvailable": (0..8).map(option).collect::<Value>()})
+    };
+    ask(
+        &mut cluster,
+        "c",
+        json!({"requests": (0..16).map(request).collect::<Value>()}),
+    );
+    offer(&mut cluster, "n1", on("n1"), numbered(15));
+    assert!(
+        devices(&mut cluster, &["c"])
+            .expect_err("one is missing")
+            .contains("1 timed out trying to allocate devices")
+    );
+    offer(&mut cluster, "n2", on("n2"), numbered(16));
+    assert_eq!(devices(&mut cluster, &["c"]).expect("n2").len(), 16);
+}
+
+#[test]
+fn the_number_of_claims_does_not_exhaust_the_stack() {
+    let mut cluster = cluster(&["n1"]);
+    offer(&mut cluster, "n1", on("n1"), plain(&["a", "b", "c", "d"]));
+    let names: Vec<String> = (0..257).map(|at| format!("c{at}")).collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    for name in &names {
+        ask(
+            &mut cluster,
+            name,
+            exactly(json!({"adminAccess": true, "count": 4})),
+        );
+    }
+    assert_eq!(
+        devices(&mut cluster, &names[..256]).expect("the most").len(),
+        1024
+    );
+    assert!(
+        devices(&mut cluster, &names)
+            .expect_err("too many")
+            .contains("more than 512")
+    );
+    assert_eq!(
+        devices(&mut cluster, &vec!["c0"; 20_000])
+            .expect("one claim")
+            .len(),
+        4
+    );
+}
+
+#[test]
+fn costly_selectors_are_evaluated_over_several_attempts() {
+    let mut cluster = cluster(&["n1"]);
+    offer(
+        &mut cluster,
+        "n1",
+        on("n1"),
+        (0..128).map(|at| json!({"name": format!("d{at}")})).collect(),
+    );
+    let list = format!("{:?}", [1; 28]);
+    let expression = format!("{list}.all(a, {list}.all(b, {list}.all(c, a == c)))");
+    ask(
+        &mut cluster,
+        "c",
+        exactly(json!({"selectors": [{"cel": {"expression": expression}}]})),
+    );
+    assert!(
+        devices(&mut cluster, &["c"])
+            .expect_err("unfinished")
+            .contains("too costly")
+    );
+    assert!(devices(&mut cluster, &["c"]).is_ok());
+}

@@ -70,12 +70,16 @@ impl Cluster {
             return false;
         }
         self.kinds.subtract(placed.kind, placed.node, info.terminating);
-        self.requested[placed.node].subtract(&info.requests);
-        self.score_requested[placed.node].subtract(&info.score_requests);
+        let (total, score_total) = &mut self.totals[placed.node];
+        self.requested[placed.node] = total.add(&info.requests, -1);
+        self.score_requested[placed.node] = score_total.add(&info.score_requests, -1);
         self.balances[placed.node] = evenness(&self.allocatable[placed.node], &self.requested[placed.node]);
         for (name, amount) in &info.scalars {
             if let Some(sum) = node.scalars_requested.get_mut(name) {
-                *sum -= amount;
+                *sum -= i128::from(*amount);
+                if *sum == 0 {
+                    node.scalars_requested.remove(name);
+                }
             }
         }
         for name in &info.claims {
@@ -100,11 +104,12 @@ impl Cluster {
             return;
         }
         self.kinds.add(placed.kind, placed.node, info.terminating);
-        self.requested[placed.node].add(&info.requests);
-        self.score_requested[placed.node].add(&info.score_requests);
+        let (total, score_total) = &mut self.totals[placed.node];
+        self.requested[placed.node] = total.add(&info.requests, 1);
+        self.score_requested[placed.node] = score_total.add(&info.score_requests, 1);
         self.balances[placed.node] = evenness(&self.allocatable[placed.node], &self.requested[placed.node]);
         for (name, amount) in &info.scalars {
-            *node.scalars_requested.entry(name.clone()).or_insert(0) += amount;
+            *node.scalars_requested.entry(name.clone()).or_insert(0) += i128::from(*amount);
         }
         for name in &info.claims {
             let key = format!("{}/{name}", info.namespace);

@@ -14,12 +14,19 @@ use k8s_openapi::api::resource::v1::{
     AllocationResult, Device, DeviceAttribute, DeviceTaint, DeviceToleration,
 };
 use quantity::Quantity;
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 /// `AllocationResultsMaxSize`: a claim has no more devices than this.
 const MAX_DEVICES: usize = 32;
-/// Devices that are chosen before the search is given up. Upstream gives up after 10 s a node.
+/// The devices for all claims of a pod. The search recurses for each of them.
+const MAX_POD_DEVICES: usize = 1024;
+/// Devices and alternatives that are tried before the search on a node is given up. Upstream gives up after 10 s a node.
 const MAX_STEPS: u32 = 20_000;
+/// Every node gets this many steps, so that long searches elsewhere don't hide an easy solution.
+const FREE_STEPS: u32 = 64;
+/// Further steps may look at this many devices, on all nodes together.
+pub(super) const SHARED_EFFORT: usize = 2_000_000;
 
 pub(super) struct Search<'a> {
     devices: &'a Devices,
@@ -27,6 +34,7 @@ pub(super) struct Search<'a> {
     pools: Vec<NodePool<'a>>,
     chosen: Vec<Chosen<'a>>,
     steps: u32,
+    effort: &'a Cell<usize>,
 }
 
 /// A device for a request of the claim with this index.
@@ -45,13 +53,20 @@ struct At {
 }
 
 impl<'a> Search<'a> {
-    pub(super) fn new(devices: &'a Devices, wanted: &'a [Wanted<'a>], node: &str, labels: &Labels) -> Self {
+    pub(super) fn new(
+        devices: &'a Devices,
+        wanted: &'a [Wanted<'a>],
+        effort: &'a Cell<usize>,
+        node: &str,
+        labels: &Labels,
+    ) -> Self {
         Self {
             devices,
             wanted,
             pools: devices.pools.of_node(node, labels),
             chosen: Vec::new(),
             steps: 0,
+            effort,
         }
     }
 
@@ -87,6 +102,7 @@ impl<'a> Search<'a> {
             });
         };
         for want in &request.options {
+            self.step()?;
             let found = match want.amount {
                 Amount::All => self.take_all(at, want)?,
                 Amount::Exactly(count) if self.has_space(at, count) => self.pick(at, want, count, 0)?,
@@ -99,9 +115,23 @@ impl<'a> Search<'a> {
         Ok(false)
     }
 
+    /// Accounts for one look at all devices of the node.
+    fn step(&mut self) -> Result<(), Reason> {
+        self.steps += 1;
+        if self.steps <= FREE_STEPS {
+            return Ok(());
+        }
+        let devices: usize = self.pools.iter().map(|pool| pool.devices.len()).sum();
+        self.effort.set(self.effort.get().saturating_sub(devices + 1));
+        if self.steps > MAX_STEPS || self.effort.get() == 0 {
+            return Err(Reason::Devices("timed out trying to allocate devices".to_owned()));
+        }
+        Ok(())
+    }
+
     fn has_space(&self, at: At, count: usize) -> bool {
         let own = self.chosen.iter().filter(|chosen| chosen.claim == at.claim);
-        own.count().saturating_add(count) <= MAX_DEVICES
+        own.count().saturating_add(count) <= MAX_DEVICES && self.chosen.len() + count <= MAX_POD_DEVICES
     }
 
     /// Chooses `left` devices, beginning with the one at `from`, and continues with the next request.
@@ -124,11 +154,7 @@ impl<'a> Search<'a> {
             if possible.len() - number < left {
                 break;
             }
-            self.steps += 1;
-            if self.steps > MAX_STEPS {
-                let text = "timed out trying to allocate devices";
-                return Err(Reason::Devices(text.to_owned()));
-            }
+            self.step()?;
             self.chosen.push(Chosen {
                 claim: at.claim,
                 want,

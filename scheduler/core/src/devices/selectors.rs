@@ -3,14 +3,19 @@
 //! An expression is compiled once, and evaluated once for each device until the driver publishes the device again.
 //! Thousands of nodes can then be compared without evaluating anything.
 
-use super::pools::{Pools, Slice};
+use super::pools::Pools;
 use apiserver_cel::{Attribute, Device, Env, Program, Run, SELECTOR_BUDGET, device_env};
 use k8s_openapi::api::resource::v1::{Device as Published, DeviceAttribute};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The number of cached expressions. Clusters have a handful; more than this means that somebody generates new ones
 /// all the time.
 const MAX_EXPRESSIONS: usize = 500;
+/// The CEL cost of one attempt to schedule a pod. The next attempt continues with the remaining devices.
+const ATTEMPT_BUDGET: u64 = 10 * SELECTOR_BUDGET;
+/// The cost of presenting a device to an expression.
+const DEVICE_COST: u64 = 20;
+const NOT_EVALUATED: &str = "not evaluated, because the pod's selectors are too many or too costly";
 
 #[derive(Debug, Default)]
 pub(super) struct Selectors {
@@ -29,31 +34,53 @@ struct Judge {
 pub(super) type Verdict = Result<bool, String>;
 
 impl Selectors {
-    /// Evaluates an expression for every device for which this hasn't been done.
-    pub(super) fn judge(&mut self, expression: &str, pools: &Pools) {
-        if !self.by_expression.contains_key(expression) {
-            if self.by_expression.len() >= MAX_EXPRESSIONS {
-                self.by_expression.clear();
+    /// Evaluates the expressions of one pod for every device for which this hasn't been done, as far as the limits allow.
+    pub(super) fn judge<'a>(&mut self, expressions: impl Iterator<Item = &'a str>, pools: &Pools) {
+        let mut wanted = BTreeSet::new();
+        for expression in expressions {
+            wanted.insert(expression);
+            if wanted.len() == MAX_EXPRESSIONS {
+                break;
             }
-            let env = self.env.get_or_insert_with(device_env);
-            let program = env.compile(expression);
-            let judge = Judge {
-                program: program.map_err(|error| format!("CEL compile error: {error}")),
-                verdicts: BTreeMap::new(),
-            };
-            self.by_expression.insert(expression.to_owned(), judge);
         }
-        let Some(judge) = self.by_expression.get_mut(expression) else {
-            return;
-        };
-        let Ok(program) = &judge.program else {
-            return;
-        };
+        wanted.iter().for_each(|expression| self.compile(expression));
+        if self.by_expression.len() > MAX_EXPRESSIONS {
+            self.by_expression
+                .retain(|expression, _| wanted.contains(expression.as_str()));
+        }
+        let mut judges: Vec<_> = self
+            .by_expression
+            .iter_mut()
+            .filter(|(expression, _)| wanted.contains(expression.as_str()))
+            .collect();
+        let mut spent = 0;
+        // Slice by slice, so that some nodes can be chosen even if the budget runs out.
         for (name, slice) in pools.slices() {
-            if !judge.verdicts.contains_key(name) {
-                judge.verdicts.insert(name.clone(), verdicts(program, slice));
+            for (_, judge) in &mut judges {
+                let Ok(program) = &judge.program else { continue };
+                let done = judge.verdicts.get(name).map_or(0, Vec::len);
+                for device in slice.devices().iter().skip(done) {
+                    if spent >= ATTEMPT_BUDGET {
+                        return;
+                    }
+                    let verdict = verdict(program, &slice.object.spec.driver, device, &mut spent);
+                    let verdict = verdict.map_err(|error| format!("CEL runtime error: {error}"));
+                    judge.verdicts.entry(name.clone()).or_default().push(verdict);
+                }
             }
         }
+    }
+
+    fn compile(&mut self, expression: &str) {
+        if self.by_expression.contains_key(expression) {
+            return;
+        }
+        let program = self.env.get_or_insert_with(device_env).compile(expression);
+        let judge = Judge {
+            program: program.map_err(|error| format!("CEL compile error: {error}")),
+            verdicts: BTreeMap::new(),
+        };
+        self.by_expression.insert(expression.to_owned(), judge);
     }
 
     /// Removes the results for the devices of a slice.
@@ -66,10 +93,7 @@ impl Selectors {
     /// # Errors
     /// When the expression has no value for the device, or was never asked.
     pub(super) fn selects(&self, expression: &str, (slice, index): (&str, usize)) -> Result<bool, &str> {
-        let judge = self
-            .by_expression
-            .get(expression)
-            .ok_or("the selector wasn't evaluated")?;
+        let judge = self.by_expression.get(expression).ok_or(NOT_EVALUATED)?;
         if let Err(error) = &judge.program {
             return Err(error);
         }
@@ -77,20 +101,13 @@ impl Selectors {
         match verdict {
             Some(Ok(selected)) => Ok(*selected),
             Some(Err(error)) => Err(error),
-            None => Err("the selector wasn't evaluated"),
+            None => Err(NOT_EVALUATED),
         }
     }
 }
 
-fn verdicts(program: &Program, slice: &Slice) -> Vec<Verdict> {
-    let driver = &slice.object.spec.driver;
-    let devices = slice.devices().iter();
-    devices
-        .map(|device| verdict(program, driver, device).map_err(|error| format!("CEL runtime error: {error}")))
-        .collect()
-}
-
-fn verdict(program: &Program, driver: &str, device: &Published) -> Verdict {
+fn verdict(program: &Program, driver: &str, device: &Published, spent: &mut u64) -> Verdict {
+    *spent += DEVICE_COST;
     let attributes = device.attributes.iter().flatten();
     let attributes = attributes.map(|(name, value)| {
         let value =
@@ -108,7 +125,9 @@ fn verdict(program: &Program, driver: &str, device: &Published) -> Verdict {
     };
     let mut run = Run::with_budget(SELECTOR_BUDGET);
     run.set("device", device.value()?);
-    run.test(program).map_err(|error| error.to_string())
+    let verdict = run.test(program).map_err(|error| error.to_string());
+    *spent += run.spent().min(SELECTOR_BUDGET);
+    verdict
 }
 
 fn attribute(value: &DeviceAttribute) -> Option<Attribute<'_>> {

@@ -33,7 +33,7 @@ pub(super) fn check(cluster: &Cluster, slot: NodeSlot, node: &NodeInfo, pod: &Po
             .get(name)
             .copied()
             .unwrap_or(0);
-        if asks > has - used {
+        if i128::from(asks) > i128::from(has) - used {
             larger_than_node |= asks > has;
             extended.push(name.clone());
         }

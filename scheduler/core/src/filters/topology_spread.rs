@@ -2,7 +2,7 @@
 //!
 //! Follows upstream's `podtopologyspread/filtering.go`.
 
-use crate::cluster::{Cluster, NO_VALUE, NodeInfo, NodeSlot};
+use crate::cluster::{Cluster, NO_VALUE, NodeInfo, NodeSlot, Topology};
 use crate::diagnosis::Reason;
 use crate::pod_info::{NodePolicy, PodInfo, SpreadConstraint};
 
@@ -21,10 +21,11 @@ struct Constraint {
 impl SpreadState {
     pub(super) fn new(cluster: &Cluster, pod: &PodInfo) -> Self {
         let hard: Vec<&SpreadConstraint> = pod.spread.iter().filter(|c| c.hard).collect();
+        let unlabelled = Topology::default();
         let constraints = hard
             .iter()
-            .filter_map(|constraint| {
-                let topology = cluster.topology(&constraint.topology_key)?;
+            .map(|constraint| {
+                let topology = cluster.topology(&constraint.topology_key).unwrap_or(&unlabelled);
                 let mut counts: Vec<Option<i64>> = vec![None; topology.len()];
                 let counted = |slot: NodeSlot, node: &NodeInfo| {
                     counts_node(cluster, constraint, pod, slot, node)
@@ -64,13 +65,13 @@ impl SpreadState {
                 } else {
                     0
                 };
-                Some(Constraint {
+                Constraint {
                     topology_key: constraint.topology_key.clone(),
                     max_skew: constraint.max_skew,
                     counts,
                     least,
                     own: i64::from(constraint.selects(&pod.labels)),
-                })
+                }
             })
             .collect();
         Self(constraints)

@@ -36,7 +36,7 @@ impl PodAffinity {
                 .flatten()
             {
                 let term = compile(&preferred.pod_affinity_term);
-                compiled.preferred.push((i64::from(preferred.weight), term));
+                compiled.preferred.push((weight(preferred.weight), term));
             }
         }
         if let Some(away) = &affinity.pod_anti_affinity {
@@ -48,7 +48,7 @@ impl PodAffinity {
                 .flatten()
             {
                 let term = compile(&preferred.pod_affinity_term);
-                compiled.preferred.push((-i64::from(preferred.weight), term));
+                compiled.preferred.push((-weight(preferred.weight), term));
             }
         }
         compiled
@@ -58,13 +58,16 @@ impl PodAffinity {
         self.required.is_empty() && self.required_anti.is_empty() && self.preferred.is_empty()
     }
 
-    /// The topologies of all terms.
-    pub fn topology_keys(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn terms(&self) -> impl Iterator<Item = &AffinityTerm> {
         self.required
             .iter()
             .chain(&self.required_anti)
             .chain(self.preferred.iter().map(|(_, term)| term))
-            .map(|term| term.topology_key.as_str())
+    }
+
+    /// The topologies of all terms.
+    pub fn topology_keys(&self) -> impl Iterator<Item = &str> {
+        self.terms().map(|term| term.topology_key.as_str())
     }
 }
 
@@ -99,6 +102,12 @@ impl AffinityTerm {
         }
     }
 
+    /// The number of comparisons that matching one pod may take.
+    pub(crate) fn size(&self) -> usize {
+        let selectors = self.selector.iter().chain(&self.namespace_selector);
+        1 + selectors.map(Selector::size).sum::<usize>()
+    }
+
     pub fn matches(&self, namespace: &str, labels: &Labels, namespaces: &BTreeMap<String, Labels>) -> bool {
         self.selects_namespace(namespace, namespaces)
             && self
@@ -119,4 +128,9 @@ impl AffinityTerm {
                 .is_some_and(|labels| selector.matches(labels)),
         }
     }
+}
+
+/// Keeps a weight within the range of the API, so that sums over all pods can't overflow.
+fn weight(given: i32) -> i64 {
+    given.clamp(0, 100).into()
 }

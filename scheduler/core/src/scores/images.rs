@@ -26,7 +26,7 @@ pub(super) fn locality(cluster: &Cluster, slot: NodeSlot, pod: &PodInfo) -> i64 
             let spread = i64::try_from(cluster.image_spread(image)).unwrap_or(0);
             Some(i64::try_from(i128::from(*size) * i128::from(spread) / i128::from(nodes)).unwrap_or(0))
         })
-        .sum();
+        .fold(0, i64::saturating_add);
     let most = MOST_PER_CONTAINER.saturating_mul(pod.containers.max(1));
     MAX_SCORE * (present.clamp(LEAST, most) - LEAST) / (most - LEAST)
 }

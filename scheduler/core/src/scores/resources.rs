@@ -38,8 +38,8 @@ pub(super) fn balanced(cluster: &Cluster, slot: NodeSlot, pod: &PodInfo) -> i64 
     let used = &cluster.requested[slot];
     let after = balance(
         &cluster.allocatable[slot],
-        used.milli_cpu + pod.requests.milli_cpu,
-        used.memory + pod.requests.memory,
+        used.milli_cpu.saturating_add(pod.requests.milli_cpu),
+        used.memory.saturating_add(pod.requests.memory),
     );
     MAX_SCORE / 2 + (MAX_SCORE / 2 + after - cluster.balances[slot]) / 2
 }

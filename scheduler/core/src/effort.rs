@@ -1,0 +1,53 @@
+//! Limits the work for one pod, because all other pods wait meanwhile.
+//!
+//! The API accepts tens of thousands of rules in a pod, and each may be compared with every node, pod or volume. The
+//! work is estimated before it begins, in comparisons instead of time, so that decisions stay deterministic. Devices have
+//! limits of their own.
+
+use crate::cluster::Cluster;
+use crate::pod_info::{AffinityTerm, PodInfo};
+use crate::selector::NodeTerms;
+use crate::volumes::Volumes;
+
+/// A pod with no more rules than this is never limited, however large the cluster is.
+const ORDINARY_RULES: usize = 256;
+/// The comparisons for one decision, and again for one preemption.
+pub(crate) const MAX_COMPARISONS: usize = 50_000_000;
+/// A rule that allocates memory for each node counts as this many.
+const ALLOCATING: usize = 8;
+
+/// How often all filters may run for `pod`. With 0, it can't be scheduled.
+pub(crate) fn allowed_passes(cluster: &Cluster, volumes: &Volumes, pod: &PodInfo) -> usize {
+    let spread = pod.spread.len();
+    let required = pod.node_selector.size()
+        + pod.required_nodes.as_ref().map_or(0, NodeTerms::size)
+        + pod.tolerations.size();
+    let preferred: usize = pod.preferred_nodes.iter().map(|(_, term)| term.size()).sum();
+    let allocating = spread + pod.affinity.terms().count() + pod.scalars.len();
+    // Each spread constraint applies the pod's rules and the other constraints to every node again.
+    let for_nodes = (required + spread) * (1 + spread)
+        + ALLOCATING * allocating
+        + preferred
+        + pod.images.len()
+        + pod.claims.len();
+    let of_spread = pod
+        .spread
+        .iter()
+        .map(|constraint| 1 + constraint.selector.size() + required);
+    let for_pods: usize = pod
+        .affinity
+        .terms()
+        .map(AffinityTerm::size)
+        .chain(of_spread)
+        .sum();
+    let for_volumes = volumes.needs(pod).map_or(0, |needs| needs.size());
+    if for_nodes + for_pods + for_volumes <= ORDINARY_RULES {
+        return usize::MAX;
+    }
+    let comparisons = for_volumes
+        .saturating_mul(volumes.volumes.len())
+        .saturating_add(for_nodes)
+        .saturating_mul(cluster.node_count())
+        .saturating_add(for_pods.saturating_mul(cluster.pod_count()));
+    MAX_COMPARISONS / comparisons.max(1)
+}
