@@ -5,6 +5,11 @@
 //!   fails with a conflict and is made again, instead of doing harm.
 //! - Actions are executed in order, and the first failure ends the plan. [`Action::Batch`] is the exception: its
 //!   members are independent, run concurrently in growing batches, and the first failing batch ends it.
+//! - No plan exceeds the limits of [`Actions`].
+
+mod bounded;
+
+pub use bounded::Actions;
 
 use crate::object::{Key, MetaView, Object, ResourceType};
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -16,7 +21,7 @@ use std::time::Duration;
 /// The actions for one key, and when to plan again without a change.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Plan {
-    pub actions: Vec<Action>,
+    pub actions: Actions,
     pub again_after: Option<Duration>,
     /// The owner of the created and deleted pods, claims and Jobs. It gets an event for each of them.
     pub owner: Option<ObjectReference>,
@@ -45,6 +50,12 @@ impl Plan {
 
 impl From<Vec<Action>> for Plan {
     fn from(actions: Vec<Action>) -> Self {
+        Actions::from_iter(actions).into()
+    }
+}
+
+impl From<Actions> for Plan {
+    fn from(actions: Actions) -> Self {
         Self {
             actions,
             ..Self::default()
@@ -146,6 +157,9 @@ pub enum Action {
     Record(Note),
     /// Independent actions in slow-start batches of 1, 2, 4, ...
     Batch(Vec<Action>),
+    /// A batch for unrelated objects. If the server refuses a member, the others are still executed, and the plan keeps
+    /// its period.
+    Sweep(Vec<Action>),
 }
 
 /// A reference to this version of `object`.
@@ -283,7 +297,9 @@ impl Action {
                 named("delete all", resource, &Key::cluster(namespace))
             }
             Self::Record(note) => format!("event {}: {}", note.reason, note.message),
-            Self::Batch(members) => members.iter().map(Self::summary).collect::<Vec<_>>().join("; "),
+            Self::Batch(members) | Self::Sweep(members) => {
+                members.iter().map(Self::summary).collect::<Vec<_>>().join("; ")
+            }
         }
     }
 }

@@ -16,6 +16,7 @@ mod tests;
 use crate::action::Plan;
 use crate::garbage_collector::Monitor;
 use crate::object::{Key, ResourceType};
+use crate::path_segment::path_segment;
 use crate::runner::{Cache, Context, Controller, Informers, SyncError, Watches};
 use crate::selector;
 use futures::future::BoxFuture;
@@ -33,6 +34,8 @@ use std::time::Duration;
 
 /// Interval between two plans. Source: `--horizontal-pod-autoscaler-sync-period` (1.36).
 const PERIOD: Duration = Duration::from_secs(15);
+/// Each metric costs a request and a sample of each pod. Further ones count as failed, which prevents scaling down.
+const MAX_METRICS: usize = 100;
 
 pub struct AutoscalingController {
     autoscalers: Cache<HorizontalPodAutoscaler>,
@@ -82,8 +85,9 @@ impl AutoscalingController {
         };
         let (version, plural) = (resource.api_version(), &resource.plural);
         let url = format!("{root}/{version}/namespaces/{namespace}/{plural}");
+        let name = path_segment(&reference.name).map_err(|error| error.to_string())?;
         let request = Request::new(url)
-            .get_subresource("scale", &reference.name)
+            .get_subresource("scale", &name)
             .map_err(|error| error.to_string())?;
         let scale = context.client.request::<Scale>(request).await;
         match scale {
@@ -180,6 +184,10 @@ impl Controller for AutoscalingController {
             let mut readings = Vec::new();
             if let (Ok(_), Ok(pods)) = (&target, &pods) {
                 for metric in spec.metrics.iter().flatten() {
+                    if readings.len() == MAX_METRICS {
+                        readings.push(Err(format!("only the first {MAX_METRICS} metrics are read")));
+                        break;
+                    }
                     readings.push(self.metrics.read(metric, &key.namespace, pods, context).await);
                 }
             }

@@ -2,6 +2,7 @@
 //! `pkg/controller/disruption/disruption.go` (1.36).
 
 use crate::action::{Action, Plan};
+use crate::count::{saturated, sum};
 use crate::object::{Key, MetaView};
 use crate::pod_state;
 use crate::proportion::{Round, scaled};
@@ -64,7 +65,7 @@ pub fn plan(observed: &Observed) -> Plan {
     let healthy = i32::try_from(healthy).unwrap_or(i32::MAX);
     let (expected, desired) = expectation(observed, &selected);
     let allowed = if expected > 0 {
-        (healthy - desired).max(0)
+        healthy.saturating_sub(desired).max(0)
     } else {
         0
     };
@@ -99,12 +100,12 @@ fn expectation(observed: &Observed, selected: &[&Arc<Pod>]) -> (i32, i32) {
             scales.insert(&owner.uid, *scale);
         }
     }
-    let scaled_total: i32 = scales.values().sum();
+    let scaled_total = saturated(sum(scales.into_values()));
     let count = i32::try_from(selected.len()).unwrap_or(i32::MAX);
     match (&spec.max_unavailable, &spec.min_available) {
         (Some(max), _) => {
             let unavailable = scaled(max, scaled_total, Round::Up).unwrap_or(0);
-            (scaled_total, (scaled_total - unavailable).max(0))
+            (scaled_total, scaled_total.saturating_sub(unavailable).max(0))
         }
         (None, Some(IntOrString::Int(min))) => (count, *min),
         (None, Some(percent)) => (

@@ -13,6 +13,7 @@ mod tests;
 use crate::action::Plan;
 use crate::discovery::list_metadata;
 use crate::object::{Key, MetaView};
+use crate::path_segment::path_segment;
 use crate::runner::{Context, Controller, SyncError, Watches};
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
@@ -93,8 +94,9 @@ impl GarbageCollector {
         } else {
             format!("{root}/{version}/{plural}")
         };
+        let name = path_segment(&reference.name).map_err(|error| SyncError::Other(error.to_string()))?;
         let request = Request::new(url)
-            .get_metadata(&reference.name, &GetParams::default())
+            .get_metadata(&name, &GetParams::default())
             .map_err(|error| SyncError::Other(error.to_string()))?;
         match context.client.request::<PartialObjectMeta>(request).await {
             Ok(owner) if owner.metadata.uid() == reference.uid => Ok(Owner::state_of(&owner.metadata)),

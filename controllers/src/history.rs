@@ -45,7 +45,8 @@ pub fn history(
             revision.metadata.name().to_owned(),
         )
     });
-    let next = all.last().map_or(0, |last| last.revision) + 1;
+    let newest = all.last().map_or(0, |last| last.revision);
+    let next = newest.saturating_add(1);
     let wanted = canonical(template);
     let found = all
         .iter()
@@ -54,7 +55,7 @@ pub fn history(
     if let Some(found) = found {
         let mut update = found.as_ref().clone();
         let mut action = None;
-        if update.revision + 1 != next {
+        if update.revision != newest {
             // An old template is current again, so its revision becomes the newest.
             update.revision = next;
             action = Some(Action::update(&update));

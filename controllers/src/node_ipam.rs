@@ -176,7 +176,7 @@ pub fn plan(nodes: &[Arc<Node>], range: ClusterRange, given: &mut Given) -> Plan
             )),
         }
     }
-    actions.into()
+    vec![Action::Sweep(actions)].into()
 }
 
 pub struct NodeIpamController {
@@ -223,7 +223,7 @@ impl Controller for NodeIpamController {
 mod tests {
     use super::{ClusterRange, Given, plan};
     use crate::action::Action;
-    use crate::testing::object;
+    use crate::testing::{flat, object};
     use k8s_openapi::api::core::v1::Node;
     use serde_json::json;
     use std::sync::Arc;
@@ -240,7 +240,7 @@ mod tests {
             other => other.summary(),
         };
         let plan = plan(nodes, range, remembered);
-        plan.actions.iter().map(cidr).collect()
+        flat(&plan.actions).into_iter().map(cidr).collect()
     }
 
     #[test]
@@ -285,7 +285,7 @@ mod tests {
             range,
             &mut Given::new(),
         );
-        let Action::Patch { patch, .. } = &plan.actions[0] else {
+        let Action::Patch { patch, .. } = flat(&plan.actions)[0] else {
             panic!("{plan:?}");
         };
         assert_eq!(

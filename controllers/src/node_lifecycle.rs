@@ -143,7 +143,7 @@ impl Controller for NodeLifecycleController {
         let nodes = self.nodes.list();
         let decision = plan(&Observed {
             nodes: nodes.clone(),
-            pods: self.pods.list(),
+            pods: context.in_turns(self.pods.list()),
             heard: lock(&self.signs).look(at),
             evicted: memory.evicted.clone(),
             was_dark: memory.was_dark,
@@ -159,7 +159,7 @@ impl Controller for NodeLifecycleController {
         let mut plan = decision.plan;
         // Comes first, so that a later failure doesn't repeat these events.
         let news = memory.news(&nodes);
-        plan.actions.splice(0..0, news);
+        plan.actions.prepend(news);
         plan
     }
 }

@@ -31,44 +31,30 @@ pub struct Observed {
 }
 
 pub fn plan(observed: &Observed) -> Plan {
-    let mut actions = Vec::new();
     let known: BTreeMap<&str, &Node> = observed
         .nodes
         .iter()
         .map(|node| (node.metadata.name(), node.as_ref()))
         .collect();
-    for pod in &observed.pods {
+    let forced = observed.pods.iter().filter_map(|pod| {
         let node = pod_state::node(pod);
         let terminating = pod.metadata.is_terminating();
-        if node.is_empty() {
-            if terminating {
-                actions.extend(force(pod, None, observed.now));
-            }
-            continue;
-        }
-        match known.get(node) {
+        let disruption = match known.get(node) {
+            _ if node.is_empty() => terminating.then_some(None),
             None => {
-                let since = observed.missing_since.get(node).copied().unwrap_or(observed.now);
-                if is_lost(since, observed.now) {
-                    actions.extend(force(pod, Some("PodGC: node no longer exists"), observed.now));
-                }
+                let since = observed.missing_since.get(node)?;
+                is_lost(*since, observed.now).then_some(Some("PodGC: node no longer exists"))
             }
-            Some(node) if terminating && is_out_of_service(node) => {
-                actions.extend(force(pod, Some("PodGC: node is out of service"), observed.now));
+            Some(node) => {
+                (terminating && is_out_of_service(node)).then_some(Some("PodGC: node is out of service"))
             }
-            Some(_) => {}
-        }
-    }
-    actions.extend(surplus(observed));
-    Plan {
-        actions: if actions.is_empty() {
-            actions
-        } else {
-            vec![Action::Batch(actions)]
-        },
-        again_after: Some(PERIOD),
-        ..Plan::default()
-    }
+        }?;
+        Some(Action::Batch(force(pod, disruption, observed.now)))
+    });
+    let mut plan = Plan::nothing();
+    plan.actions.sweep(forced.chain(surplus(observed)));
+    plan.look_again(PERIOD);
+    plan
 }
 
 fn is_lost(missing_since: Timestamp, now: Timestamp) -> bool {
@@ -99,6 +85,18 @@ fn force(pod: &Arc<Pod>, disruption: Option<&str>, now: Timestamp) -> Vec<Action
             status["conditions"] = json!(conditions);
         }
         actions.push(Action::patch_status_seen(pod.as_ref(), json!({"status": status})));
+    }
+    let has_finalizers = pod
+        .metadata
+        .finalizers
+        .as_ref()
+        .is_some_and(|all| !all.is_empty());
+    if has_finalizers
+        && pod.metadata.is_terminating()
+        && pod.metadata.deletion_grace_period_seconds == Some(0)
+    {
+        // Another deletion would have no effect, and take the place of one that has.
+        return actions;
     }
     actions.push(Action::Delete(Deletion {
         target: Target::of(pod.as_ref()),
@@ -191,7 +189,7 @@ impl Controller for PodGcController {
 
     fn sync<'a>(&'a self, _key: &'a Key, context: &'a Context) -> BoxFuture<'a, Result<Plan, SyncError>> {
         Box::pin(async move {
-            let (pods, mut nodes) = (self.pods.list(), self.nodes.list());
+            let (pods, mut nodes) = (context.in_turns(self.pods.list()), self.nodes.list());
             let missing_since = self.missing(&pods, &nodes, context.now);
             for (name, _) in missing_since
                 .iter()
@@ -252,5 +250,21 @@ mod tests {
                 "delete Pod default/unassigned; patch Pod default/lost; delete Pod default/lost; delete Pod default/old"
             ]
         );
+    }
+
+    #[test]
+    fn pods_that_wait_for_finalizers_leave_room_for_others() {
+        let unassigned = |name: &str, finalizers: &[&str]| {
+            let meta = json!({"deletionTimestamp": ago(1), "deletionGracePeriodSeconds": 0, "finalizers": finalizers});
+            pod(name, None, json!({"metadata": meta, "spec": {"nodeName": null}}))
+        };
+        let observed = Observed {
+            pods: vec![unassigned("held", &["example.com/held"]), unassigned("free", &[])],
+            nodes: Vec::new(),
+            missing_since: BTreeMap::new(),
+            threshold: 0,
+            now: now(),
+        };
+        assert_eq!(story(&plan(&observed)), ["delete Pod default/free"]);
     }
 }

@@ -36,7 +36,8 @@ fn pods_prefix(owner: &str) -> String {
     }
 }
 
-/// The template as comparable data: without the hash label, without fields that hold nothing.
+/// The template as comparable data: without the hash label, without fields that hold nothing. Source:
+/// `deployment/util.EqualIgnoreHash` (1.36).
 pub fn canonical(template: &PodTemplateSpec) -> Value {
     let mut template = template.clone();
     if let Some(labels) = template.metadata.as_mut().and_then(|meta| meta.labels.as_mut()) {
@@ -45,11 +46,6 @@ pub fn canonical(template: &PodTemplateSpec) -> Value {
     let mut value = serde_json::to_value(template).expect("API types have string keys only");
     prune(&mut value);
     value
-}
-
-/// Compares templates without the hash label. Source: `deployment/util.EqualIgnoreHash` (1.36).
-pub fn same_template(a: &PodTemplateSpec, b: &PodTemplateSpec) -> bool {
-    canonical(a) == canonical(b)
 }
 
 /// A short, stable name for a template. `collisions` results in another one if the first is taken. The text uses
@@ -97,7 +93,7 @@ fn prune(value: &mut Value) {
 
 #[cfg(test)]
 mod tests {
-    use super::{same_template, template_hash};
+    use super::{canonical, template_hash};
     use k8s_openapi::api::core::v1::PodTemplateSpec;
     use serde_json::json;
 
@@ -115,8 +111,8 @@ mod tests {
         );
         let other =
             template(json!({"metadata": {"labels": {"app": "a"}}, "spec": {"containers": [{"name": "d"}]}}));
-        assert!(same_template(&plain, &hashed));
-        assert!(!same_template(&plain, &other));
+        assert_eq!(canonical(&plain), canonical(&hashed));
+        assert_ne!(canonical(&plain), canonical(&other));
         assert_eq!(template_hash(&plain, None), template_hash(&hashed, None));
         assert_ne!(template_hash(&plain, None), template_hash(&plain, Some(1)));
     }

@@ -1,5 +1,6 @@
 //! Numbers given as a count or a percentage. Source: apimachinery `intstr.GetScaledValueFromIntOrPercent` (1.36).
 
+use crate::count::saturated;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,12 +15,12 @@ pub fn scaled(value: &IntOrString, total: i32, round: Round) -> Option<i32> {
         IntOrString::Int(count) => Some(*count),
         IntOrString::String(text) => {
             let percent: i64 = text.strip_suffix('%')?.parse().ok()?;
-            let product = percent * i64::from(total);
+            let product = percent.saturating_mul(total.into());
             let count = match round {
-                Round::Up => (product + 99).div_euclid(100),
+                Round::Up => product.saturating_add(99).div_euclid(100),
                 Round::Down => product.div_euclid(100),
             };
-            i32::try_from(count).ok()
+            Some(saturated(count))
         }
     }
 }

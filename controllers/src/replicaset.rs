@@ -67,7 +67,7 @@ pub fn plan(observed: &Observed) -> Plan {
     );
     let mut plan = decision.pods.telling(set);
     if let Some(update) = status_update(set, &decision.status, observed.now) {
-        plan.actions.insert(0, update);
+        plan.actions.prepend([update]);
     }
     plan
 }

@@ -8,6 +8,7 @@
 //! - A new leader makes its first plan from caches that show everything that previous leaders wrote: each kind is
 //!   listed again after the lease was acquired.
 //! - A conflict isn't an error. It means that the plan was outdated, and it is made again.
+//! - A panic ends one plan, or the mapping of one change to keys. The plan is retried with back-off.
 
 mod cache;
 mod executor;
@@ -15,6 +16,8 @@ mod fence;
 mod informers;
 mod metrics;
 mod outcomes;
+#[cfg(test)]
+mod tests;
 mod watches;
 mod worker;
 
@@ -28,6 +31,7 @@ pub(crate) use worker::Runner;
 
 use crate::action::Plan;
 use crate::object::Key;
+use crate::pod_template::fnv1a;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
@@ -38,6 +42,18 @@ pub struct Context {
     /// Why the last attempt to execute a plan for this key failed, if it did.
     pub failure: Option<String>,
     pub client: kube::Client,
+}
+
+impl Context {
+    /// Orders the objects of a sweep. After a failure, it begins at a varying place, so that objects whose writes are
+    /// always refused can't fill every plan.
+    pub fn in_turns<T>(&self, mut objects: Vec<T>) -> Vec<T> {
+        if self.failure.is_some() && !objects.is_empty() {
+            let first = fnv1a(&self.now.as_nanosecond().to_le_bytes()) as usize % objects.len();
+            objects.rotate_left(first);
+        }
+        objects
+    }
 }
 
 /// An error before a plan could be made.

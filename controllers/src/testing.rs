@@ -71,3 +71,14 @@ pub fn owned_by(api_version: &str, kind: &str, name: &str) -> Value {
 pub fn story(plan: &Plan) -> Vec<String> {
     plan.actions.iter().map(Action::summary).collect()
 }
+
+/// The actions in their order, with the members of batches and sweeps in place of these.
+pub fn flat(actions: &[Action]) -> Vec<&Action> {
+    actions
+        .iter()
+        .flat_map(|action| match action {
+            Action::Batch(members) | Action::Sweep(members) => flat(members),
+            single => vec![single],
+        })
+        .collect()
+}

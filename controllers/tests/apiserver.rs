@@ -6,7 +6,7 @@ mod cluster;
 
 use cluster::{Cluster, wait};
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
-use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Pod, Service, ServiceAccount};
+use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Pod, ResourceQuota, Service, ServiceAccount};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use kube::{Api, Client};
@@ -96,6 +96,58 @@ async fn a_deployment_lives_from_creation_to_garbage() {
         namespaces.get_opt(NAMESPACE).await.ok()?.is_none().then_some(())
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn huge_workloads_stop_at_their_quota_and_others_roll_out() {
+    let cluster = Cluster::start().await;
+    let client = &cluster.client;
+    let create = async |path: String, body: serde_json::Value| {
+        let request = http::Request::post(path).header("content-type", "application/json");
+        client
+            .request_text(request.body(body.to_string().into_bytes()).unwrap())
+            .await
+    };
+    wait("the API server", || async {
+        Api::<Namespace>::all(client.clone()).get("default").await.ok()
+    })
+    .await;
+    let job = json!({"completionMode": "Indexed", "completions": 2_000_000_000, "parallelism": 100_000,
+        "manualSelector": true, "successPolicy": {"rules": [{"succeededIndexes": "0-1999999999"}]}});
+    let parallel = json!({"podManagementPolicy": "Parallel", "replicas": 10_000_000});
+    for (namespace, group, kind, mut spec) in [
+        ("a", "apps", "StatefulSet", parallel),
+        ("b", "apps", "ReplicaSet", json!({"replicas": i32::MAX})),
+        ("c", "batch", "Job", job),
+        (NAMESPACE, "apps", "Deployment", json!({"replicas": 10})),
+    ] {
+        let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
+        create("/api/v1/namespaces".to_owned(), object).await.unwrap();
+        let quotas: Api<ResourceQuota> = Api::namespaced(client.clone(), namespace);
+        let quota = json!({"metadata": {"name": "q"}, "spec": {"hard": {"pods": "10"}}});
+        quotas
+            .create(&PostParams::default(), &serde_json::from_value(quota).unwrap())
+            .await
+            .unwrap();
+        wait("the quota", || async { quotas.get("q").await.ok()?.status?.hard }).await;
+        let restart = if kind == "Job" { "Never" } else { "Always" };
+        spec["selector"] = json!({"matchLabels": {"app": "web"}});
+        spec["template"] = json!({"metadata": {"labels": {"app": "web"}},
+            "spec": {"restartPolicy": restart, "containers": [{"name": "c", "image": "v1"}]}});
+        let object = json!({"apiVersion": format!("{group}/v1"), "kind": kind, "metadata": {"name": "web"}, "spec": spec});
+        create(
+            format!("/apis/{group}/v1/namespaces/{namespace}/{}s", kind.to_lowercase()),
+            object,
+        )
+        .await
+        .unwrap();
+        let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
+        wait(kind, || async {
+            (pods.list(&ListParams::default()).await.ok()?.items.len() >= 10).then_some(())
+        })
+        .await;
+    }
+    rolled_out(client, 10, "1").await;
 }
 
 async fn merge(deployments: &Api<Deployment>, patch: serde_json::Value) {

@@ -1,5 +1,6 @@
 //! Recent recommendations and changes. A new leader begins with the current size.
 
+use crate::count::{saturated, sum};
 use jiff::{SignedDuration, Timestamp};
 
 /// No stabilization window and no policy's period is longer (the API server's limits are an hour and half an hour).
@@ -39,7 +40,7 @@ impl History {
             && after == current
         {
             self.changes.retain(|(at, _)| *at + KEPT > now);
-            self.changes.push((now, after - before));
+            self.changes.push((now, after.saturating_sub(before)));
         }
     }
 
@@ -47,6 +48,6 @@ impl History {
     pub fn size_before(&self, period_seconds: i32, current: i32, now: Timestamp) -> i32 {
         let since = now - SignedDuration::from_secs(period_seconds.into());
         let recent = self.changes.iter().filter(|(at, _)| *at > since);
-        current - recent.map(|(_, change)| change).sum::<i32>()
+        saturated(i64::from(current) - sum(recent.map(|(_, change)| *change)))
     }
 }

@@ -164,7 +164,11 @@ impl Bounds<'_> {
             .unwrap_or_default();
         let reached = policies.iter().map(|policy| {
             let from = history.size_before(policy.period_seconds, self.current, self.now);
-            let change = if grows { policy.value } else { -policy.value };
+            let change = if grows {
+                policy.value
+            } else {
+                policy.value.saturating_neg()
+            };
             if policy.type_ == "Pods" {
                 return from.saturating_add(change);
             }

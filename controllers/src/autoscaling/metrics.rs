@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::core::{ApiResource, GroupVersionKind, Selector};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The value of one pod in thousandths.
@@ -125,10 +125,11 @@ impl Metrics {
         let path = format!("/apis/metrics.k8s.io/v1beta1/namespaces/{namespace}/pods");
         let samples = match get::<List<PodMetrics>>(context, &path).await {
             Ok(list) => {
+                let names = names(pods);
                 let mine = list
                     .items
                     .into_iter()
-                    .filter(|item| pods.iter().any(|pod| pod.metadata.name() == item.metadata.name()));
+                    .filter(|item| names.contains(item.metadata.name()));
                 mine.filter_map(|item| sample(&item, resource, container, context.now))
                     .collect()
             }
@@ -142,6 +143,10 @@ impl Metrics {
         };
         Ok(Reading::Pods(samples))
     }
+}
+
+fn names(pods: &[Arc<Pod>]) -> BTreeSet<&str> {
+    pods.iter().map(|pod| pod.metadata.name()).collect()
 }
 
 /// A pod only counts if there are values for all its containers.
@@ -187,11 +192,12 @@ async fn of_pods(
         .await
         .map_err(|error| format!("unable to get metric {}: {error}", metric.name))?;
     let mut samples = Samples::new();
+    let names = names(pods);
     for item in list.items {
         let Some(object) = &item.described_object else {
             continue;
         };
-        if pods.iter().any(|pod| pod.metadata.name() == object.name) {
+        if names.contains(object.name.as_str()) {
             let sample = Sample {
                 value: quantity::milli(&item.value),
                 at: item.timestamp.unwrap_or(context.now),
@@ -211,7 +217,8 @@ async fn of_object(
 ) -> Result<Reading, String> {
     let (name, selected) = (&metric.name, selected("metricLabelSelector", metric));
     let path = if object.kind == "Namespace" {
-        format!("namespaces/{}/metrics/{name}{selected}", object.name)
+        // An autoscaler may not read the metrics of another namespace. Source: `GetObjectMetric` (1.36).
+        format!("namespaces/{namespace}/metrics/{name}{selected}")
     } else {
         let version = object.api_version.as_deref().unwrap_or_default();
         let (group, version) = version.split_once('/').unwrap_or(("", version));

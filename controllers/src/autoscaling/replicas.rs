@@ -2,6 +2,7 @@
 //! `metrics/utilization.go` (1.36).
 
 use super::metrics::Samples;
+use crate::count::saturated;
 use crate::object::MetaView;
 use crate::pod_state;
 use jiff::{SignedDuration, Timestamp};
@@ -58,11 +59,11 @@ pub enum Aim {
 impl Aim {
     /// The ratio of actual to desired usage, the average, and the percentage.
     fn ratio(&self, samples: &Samples) -> Result<(f64, i64, Option<i32>), String> {
-        let count = |count: usize| i64::try_from(count.max(1)).unwrap_or(i64::MAX);
+        let mean = |sum: i128, count: usize| narrow(sum / count.max(1) as i128);
         match self {
             Self::Value(target) => {
-                let sum: i64 = samples.values().map(|sample| sample.value).sum();
-                let average = sum / count(samples.len());
+                let sum = samples.values().map(|sample| i128::from(sample.value)).sum();
+                let average = mean(sum, samples.len());
                 Ok((ratio(average, *target), average, None))
             }
             Self::Utilization { percent, requests } => {
@@ -70,13 +71,13 @@ impl Aim {
                     .iter()
                     .filter_map(|(pod, sample)| Some((sample.value, *requests.get(pod)?)));
                 let known: Vec<(i64, i64)> = known.collect();
-                let used: i64 = known.iter().map(|(used, _)| used).sum();
-                let requested: i64 = known.iter().map(|(_, requested)| requested).sum();
+                let used: i128 = known.iter().map(|&(used, _)| i128::from(used)).sum();
+                let requested: i128 = known.iter().map(|&(_, requested)| i128::from(requested)).sum();
                 if requested == 0 {
                     return Err("no metrics returned matched known pods".to_owned());
                 }
-                let now = i32::try_from(used.saturating_mul(100) / requested).unwrap_or(i32::MAX);
-                let average = used / count(known.len());
+                let now = saturated(narrow(used * 100 / requested));
+                let average = mean(used, known.len());
                 Ok((f64::from(now) / f64::from(*percent), average, Some(now)))
             }
         }
@@ -88,10 +89,14 @@ impl Aim {
             Self::Value(target) => *target,
             Self::Utilization { percent, requests } => {
                 let request = requests.get(pod).copied().unwrap_or(0);
-                request * i64::from(*percent.max(&100)) / 100
+                narrow(i128::from(request) * i128::from(*percent.max(&100)) / 100)
             }
         }
     }
+}
+
+fn narrow(value: i128) -> i64 {
+    i64::try_from(value).unwrap_or(if value < 0 { i64::MIN } else { i64::MAX })
 }
 
 fn ratio(value: i64, target: i64) -> f64 {
@@ -223,10 +228,10 @@ impl Replicas<'_> {
             .as_ref()
             .map_or(Timestamp::UNIX_EPOCH, |time| time.0);
         let unready = ready.status == "False";
-        if started.0 + STARTING > self.now {
-            unready || sample.at < changed + sample.window
+        if self.now.duration_since(started.0) < STARTING {
+            unready || sample.at.duration_since(changed) < sample.window
         } else {
-            unready && started.0 + FIRST_READY > changed
+            unready && changed.duration_since(started.0) < FIRST_READY
         }
     }
 }
@@ -251,7 +256,7 @@ pub fn requests(
     let mut all = BTreeMap::new();
     for pod in pods {
         let name = pod.metadata.name();
-        let spec = pod.spec.clone().unwrap_or_default();
+        let Some(spec) = &pod.spec else { continue };
         let whole = spec
             .resources
             .as_ref()
@@ -288,7 +293,7 @@ pub fn requests(
                 let container = &of.name;
                 format!("missing request for {resource} in container {container} of Pod {name}")
             })?;
-            sum += quantity::milli(&amount.0);
+            sum = quantity::milli(&amount.0).saturating_add(sum);
         }
         all.insert(name.to_owned(), sum);
     }

@@ -255,3 +255,33 @@ fn policies_limit_how_fast_a_target_changes() {
     };
     assert_eq!(bounds.apply(2, &mut History::default()).replicas, 10);
 }
+
+#[test]
+fn any_time_window_and_amount_gives_a_result() {
+    let measure = |over: Value, value, window| {
+        let sample = Sample {
+            value,
+            at: now(),
+            window,
+        };
+        let reading = Reading::Pods([("p0".into(), sample), ("p1".into(), sample)].into());
+        size(&look(
+            &autoscaler(json!({})),
+            pods(2, &over),
+            Ok(reading),
+            &mut History::default(),
+        ))
+    };
+    let late = json!({"status": {"startTime": jiff::Timestamp::MAX}});
+    assert_eq!(measure(late.clone(), 100, SignedDuration::ZERO), Some(4));
+    assert_eq!(measure(late.clone(), 100, SignedDuration::MIN), Some(4));
+    assert_eq!(
+        measure(late, 100, SignedDuration::MAX),
+        None,
+        "the window begins before the pods were ready"
+    );
+    let huge = json!({"name": "c", "resources": {"requests": {"cpu": "9E"}}});
+    let huge = json!({"spec": {"containers": [huge, huge]}});
+    assert_eq!(measure(huge, i64::MAX, SignedDuration::ZERO), Some(4));
+    assert_eq!(measure(json!({}), i64::MIN, SignedDuration::ZERO), None);
+}

@@ -25,7 +25,9 @@ pub struct Due {
 pub fn due(cron: &CronJob, schedule: &Schedule, now: Timestamp) -> Result<Due, String> {
     let mut earliest = last_start(cron);
     if let Some(seconds) = cron.spec.starting_deadline_seconds {
-        let oldest = now.checked_sub(SignedDuration::from_secs(seconds)).unwrap_or(now);
+        let oldest = now
+            .checked_sub(SignedDuration::from_secs(seconds.max(0)))
+            .unwrap_or(Timestamp::MIN);
         earliest = earliest.max(oldest);
     }
     let Some(first) = schedule.next(earliest).filter(|first| *first <= now) else {
@@ -42,18 +44,10 @@ pub fn due(cron: &CronJob, schedule: &Schedule, now: Timestamp) -> Result<Due, S
     if period < 1 {
         return Err("time difference between two schedules is less than 1 second".to_owned());
     }
-    // There may be millions of missed starts, so they aren't counted one by one. Only those after about one period
-    // before the last one are examined.
+    // There may be billions of missed starts, so their number is an estimate.
     let missed = now.duration_since(first).as_secs() / period + 1;
-    let near = SignedDuration::from_secs((missed - 2).max(0) * period);
-    let mut time = first.checked_add(near).unwrap_or(first);
-    let mut last = None;
-    while let Some(next) = schedule.next(time).filter(|next| *next <= now) {
-        last = Some(next);
-        time = next;
-    }
     Ok(Due {
-        start: last.or(Some(second)),
+        start: Some(schedule.latest(second, now)),
         missed_many: missed > MANY,
     })
 }

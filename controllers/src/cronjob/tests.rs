@@ -186,3 +186,16 @@ fn schedules_are_in_their_time_zone_and_rest_while_suspended() {
         ["event UnknownTimeZone: invalid timeZone: \"Moon/Crater\": unknown time zone Moon/Crater"]
     );
 }
+
+#[test]
+fn the_latest_start_is_due_whatever_the_deadline_and_the_last_start_are() {
+    let expected = format!("create Job default/backup-{}", at("05:00").as_second() / 60);
+    let long_ago = json!({"lastScheduleTime": "0000-01-01T00:00:00Z"});
+    for over in [
+        json!({"spec": {"startingDeadlineSeconds": i64::MAX}}),
+        json!({"spec": {"schedule": "0 3-5 * * *"}, "status": long_ago}),
+    ] {
+        let cron = hourly(merged(json!({"spec": {"schedule": "0 5 * * *"}}), over));
+        assert!(story(&look(&cron, &[], "12:00")).contains(&expected));
+    }
+}

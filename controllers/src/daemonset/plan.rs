@@ -20,8 +20,6 @@ use std::time::Duration;
 /// A failed daemon pod is replaced no sooner than this after it was created. Upstream: 1 s growing to 15 min; the
 /// node agent's own restarts come first, so failed daemon pods are rare (evicted or refused ones).
 const FAILED_PAUSE: SignedDuration = SignedDuration::from_secs(10);
-/// Pods created or deleted in one plan. Source: `BurstReplicas`.
-const BURST: usize = 250;
 
 pub struct Observed {
     pub set: Arc<DaemonSet>,
@@ -86,23 +84,13 @@ pub fn plan(observed: &Observed) -> Plan {
         create = step.create;
         delete = step.delete;
     }
-    let deletions: Vec<Action> = delete
+    let idle = delete.is_empty() && create.is_empty();
+    plan.actions
+        .batch(delete.into_iter().map(|pod| Action::delete(pod.as_ref())));
+    let pods = create
         .into_iter()
-        .take(BURST)
-        .map(|pod| Action::delete(pod.as_ref()))
-        .collect();
-    let creations: Vec<Action> = create
-        .into_iter()
-        .take(BURST)
-        .map(|node| Action::create(&pod_for(set, &spec.template, node, &hash)))
-        .collect();
-    let idle = deletions.is_empty() && creations.is_empty();
-    plan.actions.extend(
-        [deletions, creations]
-            .into_iter()
-            .filter(|batch| !batch.is_empty())
-            .map(Action::Batch),
-    );
+        .map(|node| pod_for(set, &spec.template, node, &hash));
+    plan.actions.batch(pods.map(|pod| Action::create(&pod)));
     if idle {
         let limit = spec.revision_history_limit.unwrap_or(10);
         plan.actions

@@ -1,6 +1,7 @@
 //! The input of the plan for a Deployment, and the numbers derived from its spec.
 
 use crate::object::MetaView;
+use crate::pod_template::canonical;
 use crate::proportion::{Round, scaled};
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, ReplicaSet};
@@ -36,7 +37,7 @@ pub struct Wishes {
 impl Wishes {
     /// Source: `deployment/util.ResolveFenceposts`, `MaxUnavailable`, `MaxSurge`, `HasProgressDeadline` (1.36).
     pub fn of(spec: &DeploymentSpec) -> Self {
-        let replicas = spec.replicas.unwrap_or(1);
+        let replicas = spec.replicas.unwrap_or(1).max(0);
         let strategy = spec.strategy.as_ref();
         let rolling = strategy.and_then(|strategy| strategy.type_.as_deref()) != Some("Recreate");
         let update = strategy.and_then(|strategy| strategy.rolling_update.as_ref());
@@ -64,6 +65,11 @@ impl Wishes {
             paused: spec.paused.unwrap_or(false),
         }
     }
+
+    /// The largest sum of all sizes during a roll-out.
+    pub fn max_total(&self) -> i32 {
+        self.replicas.saturating_add(self.max_surge)
+    }
 }
 
 /// The ReplicaSets of a Deployment: the one of the current template, and the others from old to new.
@@ -77,10 +83,10 @@ impl Revisions {
     /// Source: `deployment/util.FindNewReplicaSet`, `FindOldReplicaSets` (1.36).
     pub fn sort(deployment: &DeploymentSpec, mut owned: Vec<Arc<ReplicaSet>>) -> Self {
         owned.sort_by_key(|set| (set.metadata.created_at(), set.metadata.name().to_owned()));
+        let wanted = canonical(&deployment.template);
         let current = owned.iter().position(|set| {
             let template = set.spec.as_ref().and_then(|spec| spec.template.as_ref());
-            template
-                .is_some_and(|template| crate::pod_template::same_template(template, &deployment.template))
+            template.is_some_and(|template| canonical(template) == wanted)
         });
         let new = current.map(|at| owned.remove(at));
         Self { new, old: owned }
@@ -93,7 +99,11 @@ impl Revisions {
 
 /// `spec.replicas`, which the API server defaults to one.
 pub fn wanted(set: &ReplicaSet) -> i32 {
-    set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1)
+    set.spec
+        .as_ref()
+        .and_then(|spec| spec.replicas)
+        .unwrap_or(1)
+        .max(0)
 }
 
 pub fn available(set: &ReplicaSet) -> i32 {
@@ -101,8 +111,9 @@ pub fn available(set: &ReplicaSet) -> i32 {
         .as_ref()
         .and_then(|status| status.available_replicas)
         .unwrap_or(0)
+        .max(0)
 }
 
 pub fn actual(set: &ReplicaSet) -> i32 {
-    set.status.as_ref().map_or(0, |status| status.replicas)
+    set.status.as_ref().map_or(0, |status| status.replicas).max(0)
 }

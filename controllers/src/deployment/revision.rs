@@ -38,7 +38,11 @@ pub fn of(meta: &ObjectMeta) -> i64 {
 }
 
 fn next(old: &[Arc<ReplicaSet>]) -> i64 {
-    old.iter().map(|set| of(&set.metadata)).max().unwrap_or(0) + 1
+    old.iter()
+        .map(|set| of(&set.metadata))
+        .max()
+        .unwrap_or(0)
+        .saturating_add(1)
 }
 
 /// Updates the annotations and `minReadySeconds` of the current ReplicaSet, and the Deployment's revision. A
@@ -98,10 +102,12 @@ fn annotate(annotations: &mut BTreeMap<String, String>, deployment: &Deployment,
             .map(str::to_owned)
             .collect();
         numbers.push(before.to_string());
-        while numbers.iter().map(|number| number.len() + 1).sum::<usize>() > HISTORY_LENGTH {
-            numbers.remove(0);
-        }
-        *history = numbers.join(",");
+        let mut length = 0;
+        let too_old = numbers.iter().rposition(|number| {
+            length += number.len() + 1;
+            length > HISTORY_LENGTH
+        });
+        *history = numbers[too_old.map_or(0, |at| at + 1)..].join(",");
     }
     annotations.insert(REVISION.to_owned(), revision.to_string());
 }
@@ -144,7 +150,8 @@ pub fn create(
         .insert(POD_TEMPLATE_HASH.to_owned(), hash.clone());
     if observed.sets.iter().any(|set| set.metadata.name() == name) {
         let mut counted = deployment.clone();
-        counted.status.get_or_insert_default().collision_count = Some(collisions.unwrap_or(0) + 1);
+        counted.status.get_or_insert_default().collision_count =
+            Some(collisions.unwrap_or(0).checked_add(1).unwrap_or(0));
         return vec![Action::update_status(&counted)];
     }
     let mut selector = spec.selector.clone();

@@ -8,6 +8,7 @@
 use super::observed::{Observed, Revisions, Wishes, available, wanted};
 use super::{revision, scaling};
 use crate::action::Action;
+use crate::count::{saturated, sum};
 use k8s_openapi::api::apps::v1::{DeploymentSpec, ReplicaSet};
 use std::sync::Arc;
 
@@ -39,8 +40,8 @@ pub fn roll(
 
 /// The size that the current ReplicaSet may have now. Source: `NewRSNewReplicas` (1.36).
 pub fn new_size(wishes: &Wishes, revisions: &Revisions, current: i32) -> i32 {
-    let total: i32 = revisions.all().map(|set| wanted(set)).sum();
-    let room = wishes.replicas + wishes.max_surge - total;
+    let total = sum(revisions.all().map(|set| wanted(set)));
+    let room = saturated(sum([wishes.replicas, wishes.max_surge]) - total);
     if room <= 0 {
         return current;
     }
@@ -54,10 +55,10 @@ pub fn shrunk_sizes(
     new: &ReplicaSet,
     old: &[Arc<ReplicaSet>],
 ) -> Vec<(Arc<ReplicaSet>, i32)> {
-    let total: i32 = old.iter().map(|set| wanted(set)).sum::<i32>() + wanted(new);
-    let min_available = wishes.replicas - wishes.max_unavailable;
-    let new_unavailable = wanted(new) - staying(new);
-    let removable = total - min_available - new_unavailable;
+    let total = sum(old.iter().map(|set| wanted(set)).chain([wanted(new)]));
+    let min_available = i64::from(wishes.replicas - wishes.max_unavailable);
+    let new_unavailable = i64::from(wanted(new) - staying(new));
+    let removable = saturated(total - min_available - new_unavailable);
     if removable <= 0 || old.iter().all(|set| wanted(set) == 0) {
         return Vec::new();
     }
@@ -68,8 +69,8 @@ pub fn shrunk_sizes(
         *size -= broken;
         unhealthy -= broken;
     }
-    let available_now: i32 = old.iter().map(|set| staying(set)).sum::<i32>() + staying(new);
-    let mut spare = (available_now - min_available).max(0);
+    let available_now = sum(old.iter().map(|set| staying(set)).chain([staying(new)]));
+    let mut spare = saturated(available_now - min_available).max(0);
     for size in &mut sizes {
         let fewer = spare.min(*size);
         *size -= fewer;

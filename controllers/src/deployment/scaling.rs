@@ -4,6 +4,7 @@
 use super::observed::{Revisions, Wishes, available, wanted};
 use super::revision::{DESIRED_REPLICAS, MAX_REPLICAS};
 use crate::action::Action;
+use crate::count::{saturated, sum};
 use crate::object::MetaView;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -18,10 +19,7 @@ fn number(meta: &ObjectMeta, annotation: &str) -> Option<i32> {
 /// Records the Deployment's size, so that a later change can be detected.
 pub fn annotate(annotations: &mut BTreeMap<String, String>, wishes: &Wishes) {
     annotations.insert(DESIRED_REPLICAS.to_owned(), wishes.replicas.to_string());
-    annotations.insert(
-        MAX_REPLICAS.to_owned(),
-        (wishes.replicas + wishes.max_surge).to_string(),
-    );
+    annotations.insert(MAX_REPLICAS.to_owned(), wishes.max_total().to_string());
 }
 
 /// Whether the Deployment's size has changed since its active ReplicaSets were scaled.
@@ -111,13 +109,13 @@ fn is_saturated(wishes: &Wishes, set: &ReplicaSet) -> bool {
 /// The new sizes of all active ReplicaSets, larger ones first. The first one gets the remainder.
 fn shares(deployment: &Deployment, wishes: &Wishes, revisions: &Revisions) -> Vec<(Arc<ReplicaSet>, i32)> {
     let mut active: Vec<Arc<ReplicaSet>> = revisions.all().filter(|set| wanted(set) > 0).cloned().collect();
-    let total: i32 = active.iter().map(|set| wanted(set)).sum();
+    let total = sum(active.iter().map(|set| wanted(set)));
     let allowed = if wishes.replicas > 0 {
-        wishes.replicas + wishes.max_surge
+        wishes.max_total()
     } else {
         0
     };
-    let to_add = allowed - total;
+    let to_add = i64::from(allowed) - total;
     // Among equals, newer ones grow first and older ones shrink first.
     if to_add > 0 {
         active.sort_by_key(|set| (Reverse(wanted(set)), Reverse(set.metadata.created_at())));
@@ -129,16 +127,16 @@ fn shares(deployment: &Deployment, wishes: &Wishes, revisions: &Revisions) -> Ve
     for set in active {
         let share = share(deployment, wishes, &set, to_add, added);
         added += share;
-        let size = wanted(&set) + share;
+        let size = saturated(i64::from(wanted(&set)) + share);
         sized.push((set, size));
     }
     if let Some((_, size)) = sized.first_mut() {
-        *size = (*size + to_add - added).max(0);
+        *size = saturated(i64::from(*size) + to_add - added).max(0);
     }
     sized
 }
 
-fn share(deployment: &Deployment, wishes: &Wishes, set: &ReplicaSet, to_add: i32, added: i32) -> i32 {
+fn share(deployment: &Deployment, wishes: &Wishes, set: &ReplicaSet, to_add: i64, added: i64) -> i64 {
     if to_add == 0 || to_add == added {
         return 0;
     }
@@ -152,14 +150,14 @@ fn share(deployment: &Deployment, wishes: &Wishes, set: &ReplicaSet, to_add: i32
             .or(status_replicas)
             .filter(|&max| max > 0)
             .unwrap_or(current);
-        let after = wishes.replicas + wishes.max_surge;
+        let after = wishes.max_total();
         rounded_share(current, after, before) - current
     };
     let left = to_add - added;
     if to_add > 0 {
-        fraction.min(left)
+        i64::from(fraction).min(left)
     } else {
-        fraction.max(left)
+        i64::from(fraction).max(left)
     }
 }
 

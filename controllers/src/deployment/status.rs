@@ -4,6 +4,7 @@
 use super::observed::{Observed, Revisions, Wishes, actual, available, wanted};
 use super::revision;
 use crate::action::{Action, Plan};
+use crate::count::{saturated, sum};
 use crate::object::MetaView;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentCondition, DeploymentStatus};
@@ -43,14 +44,12 @@ fn complete(wishes: &Wishes, status: &DeploymentStatus) -> bool {
 
 fn counts(deployment: &Deployment, _wishes: &Wishes, revisions: &Revisions) -> DeploymentStatus {
     let before = deployment.status.as_ref();
-    let total: i32 = revisions.all().map(|set| actual(set)).sum();
-    let desired: i32 = revisions.all().map(|set| wanted(set)).sum();
-    let available_replicas: i32 = revisions.all().map(|set| available(set)).sum();
+    let total = saturated(sum(revisions.all().map(|set| actual(set))));
+    let desired = saturated(sum(revisions.all().map(|set| wanted(set))));
+    let available_replicas = saturated(sum(revisions.all().map(|set| available(set))));
     let status_sum = |field: fn(&k8s_openapi::api::apps::v1::ReplicaSetStatus) -> Option<i32>| -> i32 {
-        revisions
-            .all()
-            .filter_map(|set| set.status.as_ref().and_then(field))
-            .sum()
+        let sets = revisions.all();
+        saturated(sum(sets.filter_map(|set| set.status.as_ref().and_then(field))))
     };
     DeploymentStatus {
         observed_generation: deployment.metadata.generation,
@@ -160,7 +159,7 @@ fn progressing(
 
 fn made_progress(before: &DeploymentStatus, after: &DeploymentStatus) -> bool {
     let n = |value: Option<i32>| value.unwrap_or(0);
-    let old = |status: &DeploymentStatus| n(status.replicas) - n(status.updated_replicas);
+    let old = |status: &DeploymentStatus| n(status.replicas).saturating_sub(n(status.updated_replicas));
     n(after.updated_replicas) > n(before.updated_replicas)
         || old(after) < old(before)
         || n(after.ready_replicas) > n(before.ready_replicas)

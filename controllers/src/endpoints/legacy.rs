@@ -1,7 +1,9 @@
 //! Endpoints: one object for each Service, for older clients. Source:
 //! `pkg/controller/endpoint/endpoints_controller.go`, `pkg/api/v1/endpoints/util.go` (1.36).
 
-use super::pods::{Port, addresses, hostname, is_headless, is_ipv6, is_offered, ports, reference};
+use super::pods::{
+    MAX_LISTED_PORTS, Port, addresses, hostname, is_headless, is_ipv6, is_offered, ports, reference,
+};
 use super::service_slices::HEADLESS;
 use super::watch_pods;
 use crate::action::{Action, Plan};
@@ -52,6 +54,7 @@ pub fn plan(observed: &Observed) -> Plan {
     let mut subsets: BTreeMap<Vec<Port>, Subset> = BTreeMap::new();
     let mut room = CAPACITY;
     let mut over = false;
+    let mut listed_ports = 0;
     for pod in &observed.pods {
         if !is_offered(pod, publish) || !selector::includes(pod.metadata.labels.as_ref(), wanted) {
             continue;
@@ -66,6 +69,13 @@ pub fn plan(observed: &Observed) -> Plan {
         if room == 0 {
             over = true;
             break;
+        }
+        if !subsets.contains_key(&ports) {
+            listed_ports += ports.len();
+            if listed_ports > MAX_LISTED_PORTS {
+                over = true;
+                continue;
+            }
         }
         room -= 1;
         let subset = subsets.entry(ports).or_default();

@@ -81,12 +81,20 @@ fn mirror(subset: &EndpointSubset, groups: &mut BTreeMap<Group, Vec<Endpoint>>) 
         .iter()
         .flatten()
         .map(|address| (address, false));
-    for (address, ready) in ready.chain(not_ready).take(CAPACITY) {
+    let addresses = ready.chain(not_ready).take(CAPACITY);
+    let (six, four): (Vec<_>, Vec<_>) = addresses.partition(|(address, _)| is_ipv6(&address.ip));
+    for (address_type, addresses) in [("IPv4", four), ("IPv6", six)] {
+        if addresses.is_empty() {
+            continue;
+        }
         let group = Group {
-            address_type: if is_ipv6(&address.ip) { "IPv6" } else { "IPv4" },
+            address_type,
             ports: ports.clone(),
         };
-        groups.entry(group).or_default().push(endpoint(address, ready));
+        let endpoints = addresses
+            .into_iter()
+            .map(|(address, ready)| endpoint(address, ready));
+        groups.entry(group).or_default().extend(endpoints);
     }
 }
 

@@ -5,6 +5,12 @@ use crate::object::MetaView;
 use crate::pod_state;
 use k8s_openapi::api::core::v1::{ObjectReference, Pod, Service, ServicePort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
+
+/// Pods that give a named port different numbers each need their own list of all the Service's ports. Once these lists
+/// have this many entries together, pods that need another one are left out.
+pub const MAX_LISTED_PORTS: usize = 100_000;
 
 /// A port in both kinds of objects. Sorting follows the order of the fields.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,13 +53,21 @@ pub fn is_ipv6(address: &str) -> bool {
 /// The Service's ports on this pod; a named target port that the pod doesn't have is left out.
 pub fn ports(service: &Service, pod: &Pod) -> Vec<Port> {
     let wanted = service.spec.as_ref().and_then(|spec| spec.ports.as_ref());
+    let named = LazyCell::new(|| named_ports(pod));
+    let target = |wanted: &ServicePort| match &wanted.target_port {
+        Some(IntOrString::Int(0)) | None => Some(wanted.port),
+        Some(IntOrString::Int(port)) => Some(*port),
+        Some(IntOrString::String(name)) => named
+            .get(&(name.as_str(), protocol(wanted.protocol.as_ref())))
+            .copied(),
+    };
     let mut found: Vec<Port> = wanted
         .into_iter()
         .flatten()
         .filter_map(|wanted| {
             Some(Port {
                 name: wanted.name.clone().unwrap_or_default(),
-                port: target(wanted, pod)?,
+                port: target(wanted)?,
                 protocol: protocol(wanted.protocol.as_ref()).to_owned(),
                 app_protocol: wanted.app_protocol.clone(),
             })
@@ -67,27 +81,26 @@ fn protocol(protocol: Option<&String>) -> &str {
     protocol.map_or("TCP", String::as_str)
 }
 
-fn target(wanted: &ServicePort, pod: &Pod) -> Option<i32> {
-    match &wanted.target_port {
-        Some(IntOrString::Int(0)) | None => Some(wanted.port),
-        Some(IntOrString::Int(port)) => Some(*port),
-        Some(IntOrString::String(name)) => {
-            let spec = pod.spec.as_ref()?;
-            let sidecars = spec
-                .init_containers
-                .iter()
-                .flatten()
-                .filter(|container| container.restart_policy.as_deref() == Some("Always"));
-            sidecars
-                .chain(&spec.containers)
-                .flat_map(|container| container.ports.iter().flatten())
-                .find(|port| {
-                    port.name.as_ref() == Some(name)
-                        && protocol(port.protocol.as_ref()) == protocol(wanted.protocol.as_ref())
-                })
-                .map(|port| port.container_port)
+/// The numbers of a pod's ports by name and protocol. The first of a name counts.
+fn named_ports(pod: &Pod) -> BTreeMap<(&str, &str), i32> {
+    let mut named = BTreeMap::new();
+    let Some(spec) = &pod.spec else { return named };
+    let sidecars = spec
+        .init_containers
+        .iter()
+        .flatten()
+        .filter(|container| container.restart_policy.as_deref() == Some("Always"));
+    for port in sidecars
+        .chain(&spec.containers)
+        .flat_map(|container| container.ports.iter().flatten())
+    {
+        if let Some(name) = port.name.as_deref() {
+            named
+                .entry((name, protocol(port.protocol.as_ref())))
+                .or_insert(port.container_port);
         }
     }
+    named
 }
 
 pub fn reference(pod: &Pod) -> ObjectReference {

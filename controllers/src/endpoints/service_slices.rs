@@ -1,10 +1,12 @@
 //! EndpointSlice: the slices of a Service with a selector.
 //! Source: `pkg/controller/endpointslice`, `staging/src/k8s.io/endpointslice` (1.36).
 
-use super::pods::{addresses, hostname, is_headless, is_ipv6, is_offered, ports, reference};
+use super::pods::{
+    MAX_LISTED_PORTS, addresses, hostname, is_headless, is_ipv6, is_offered, ports, reference,
+};
 use super::slices::{Frame, Group, reconcile};
 use super::watch_pods;
-use crate::action::Plan;
+use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView, controller_reference};
 use crate::pod_state;
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
@@ -51,6 +53,7 @@ pub fn plan(observed: &Observed) -> Plan {
     }
     let mut groups: BTreeMap<Group, Vec<Endpoint>> = BTreeMap::new();
     let families = families(service);
+    let mut listed_ports = 0;
     for pod in &observed.pods {
         if !is_offered(pod, true) || !selector::includes(pod.metadata.labels.as_ref(), wanted) {
             continue;
@@ -65,6 +68,12 @@ pub fn plan(observed: &Observed) -> Plan {
                     address_type,
                     ports: ports.clone(),
                 };
+                if !groups.contains_key(&group) {
+                    listed_ports += ports.len();
+                    if listed_ports > MAX_LISTED_PORTS {
+                        continue;
+                    }
+                }
                 groups.entry(group).or_default().push(endpoint);
             }
         }
@@ -86,7 +95,13 @@ pub fn plan(observed: &Observed) -> Plan {
         })
         .cloned()
         .collect();
-    reconcile(&frame(service), groups, &mine).into()
+    let mut actions = reconcile(&frame(service), groups, &mine);
+    if listed_ports > MAX_LISTED_PORTS {
+        let message =
+            format!("Some pods are left out: their slices would list more than {MAX_LISTED_PORTS} ports");
+        actions.prepend([Action::record(service, true, "TooManyPorts", message)]);
+    }
+    actions.into()
 }
 
 fn frame(service: &Service) -> Frame {

@@ -8,7 +8,7 @@
 //!   with ports.
 
 use super::pods::Port;
-use crate::action::Action;
+use crate::action::{Action, Actions};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ pub fn reconcile(
     frame: &Frame,
     wanted: BTreeMap<Group, Vec<Endpoint>>,
     existing: &[Arc<EndpointSlice>],
-) -> Vec<Action> {
+) -> Actions {
     let mut by_group: BTreeMap<Group, Vec<&Arc<EndpointSlice>>> = BTreeMap::new();
     let mut gone = Vec::new();
     for slice in existing {
@@ -47,10 +47,10 @@ pub fn reconcile(
             None => gone.push(Arc::clone(slice)),
         }
     }
-    let mut writes = Vec::new();
+    let mut writes = Actions::default();
     for (group, endpoints) in wanted {
         let mine = by_group.remove(&group).unwrap_or_default();
-        writes.extend(one_group(frame, &group, endpoints, &mine, &mut gone));
+        one_group(frame, &group, endpoints, &mine, &mut gone, &mut writes);
     }
     // Add new addresses before removing old slices, so that the Service always has endpoints.
     writes.extend(gone.iter().map(|slice| Action::delete(slice.as_ref())));
@@ -63,7 +63,8 @@ fn one_group(
     endpoints: Vec<Endpoint>,
     mine: &[&Arc<EndpointSlice>],
     gone: &mut Vec<Arc<EndpointSlice>>,
-) -> Vec<Action> {
+    actions: &mut Actions,
+) {
     let placeholder = endpoints.is_empty();
     let mut missing: BTreeMap<String, Endpoint> = endpoints
         .into_iter()
@@ -93,9 +94,11 @@ fn one_group(
             stay.push(endpoint);
         }
     }
-    let mut actions = Vec::new();
     let mut nonempty = 0;
     for (slice, endpoints) in kept {
+        if actions.is_cut() {
+            return;
+        }
         if endpoints.is_empty() && !(placeholder && nonempty == 0) {
             gone.push(Arc::clone(slice));
             continue;
@@ -104,13 +107,12 @@ fn one_group(
         actions.extend(update(frame, slice, endpoints));
     }
     let mut rest: Vec<Endpoint> = missing.into_values().collect();
-    while !rest.is_empty() || (placeholder && nonempty == 0) {
+    while !actions.is_cut() && (!rest.is_empty() || (placeholder && nonempty == 0)) {
         let later = rest.split_off(rest.len().min(MAX_ENDPOINTS));
         let new = new_slice(frame, group, std::mem::replace(&mut rest, later));
         actions.push(put(frame, new, gone));
         nonempty += 1;
     }
-    actions
 }
 
 /// Writes a new slice, if possible by filling an empty one that would be deleted. Endpoints in other slices stay

@@ -35,6 +35,7 @@ fn slices_of(service: &Arc<Service>, pods: &[Arc<Pod>], slices: &[Arc<EndpointSl
         zones: BTreeMap::from([("n1".into(), "z1".into())]),
     })
     .actions
+    .to_vec()
 }
 
 /// The created slice as the server would return it.
@@ -214,4 +215,22 @@ fn endpoints_are_for_clients_near_them_if_the_service_wants_that() {
         hints(json!("PreferSameNode")),
         json!({"forZones": zone, "forNodes": [{"name": "n1"}]})
     );
+}
+
+#[test]
+fn pods_can_not_multiply_the_ports_of_a_service_without_limit() {
+    let port = |at| json!({"name": format!("p{at}"), "port": at, "targetPort": "web"});
+    let ports: Value = (1..=10_000).map(port).collect();
+    let pod = |at: i32| {
+        let container = json!({"name": "c", "ports": [{"name": "web", "containerPort": at}]});
+        offering(
+            &format!("p{at}"),
+            "10.0.0.1",
+            json!({"spec": {"containers": [container]}}),
+        )
+    };
+    let pods: Vec<_> = (1..=11).map(pod).collect();
+    let actions = slices_of(&service(json!({"spec": {"ports": ports}})), &pods, &[]);
+    assert!(actions[0].summary().starts_with("event TooManyPorts"));
+    assert_eq!(actions.len(), 3);
 }

@@ -11,7 +11,7 @@ use kubeclient::{Informer, Queue};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use support::Env;
+use support::{Env, panics};
 use tokio_util::task::AbortOnDropHandle;
 
 /// How often to check for new kinds. Upstream: 30 s.
@@ -85,22 +85,29 @@ impl Monitor {
         let weak = Arc::downgrade(self);
         let task = tokio::spawn(async move {
             while let Some(monitor) = weak.upgrade() {
-                let found = discover(&monitor.client).await;
-                let pause = match found {
-                    Ok(resources) => {
-                        monitor.follow(resources, &queue);
-                        DISCOVERY
-                    }
-                    Err(error) => {
-                        tracing::debug!(error = &error as &dyn std::error::Error, "discovery failed");
-                        DISCOVERY_RETRY
-                    }
-                };
+                let pause = panics::contained("discovery", monitor.refresh(&queue)).await;
                 drop(monitor);
-                tokio::time::sleep(pause).await;
+                tokio::time::sleep(pause.unwrap_or(DISCOVERY)).await;
             }
         });
         self.state().refresher = Some(AbortOnDropHandle::new(task));
+    }
+
+    /// Returns the time until the next discovery.
+    async fn refresh(&self, queue: &Queue<Key>) -> Duration {
+        match discover(&self.client).await {
+            Ok(resources) => {
+                self.follow(resources, queue);
+                DISCOVERY
+            }
+            Err(error) => {
+                tracing::debug!(
+                    error = &error as &dyn std::error::Error,
+                    "failed to discover resources"
+                );
+                DISCOVERY_RETRY
+            }
+        }
     }
 
     fn follow(&self, resources: Resources, queue: &Queue<Key>) {
@@ -150,27 +157,33 @@ impl Monitor {
         let task = tokio::spawn(async move {
             loop {
                 let change = changes.recv().await;
-                let mut graph = graph.lock().unwrap_or_else(PoisonError::into_inner);
-                let mut look = Vec::new();
-                let uid = |object: &PartialObjectMeta<DynamicObject>| object.metadata.uid().to_owned();
-                let new_uid = change.new.as_deref().map(uid);
-                let is_there = new_uid.is_some();
-                if let Some(old) = change.old.as_deref()
-                    && new_uid.as_deref() != Some(old.metadata.uid())
-                {
-                    look.extend(graph.remove(old.metadata.uid()));
+                let handled = panics::contain("event handler", || {
+                    let mut graph = graph.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut look = Vec::new();
+                    let uid = |object: &PartialObjectMeta<DynamicObject>| object.metadata.uid().to_owned();
+                    let new_uid = change.new.as_deref().map(uid);
+                    let is_there = new_uid.is_some();
+                    if let Some(old) = change.old.as_deref()
+                        && new_uid.as_deref() != Some(old.metadata.uid())
+                    {
+                        look.extend(graph.remove(old.metadata.uid()));
+                    }
+                    if let Some(new) = &change.new {
+                        look.extend(graph.apply(&resource, Arc::new(relevant(&new.metadata))));
+                    }
+                    drop(graph);
+                    let namespace = change.key.split_once('/').map_or("", |(namespace, _)| namespace);
+                    match (change.old.is_some(), is_there) {
+                        (false, true) => counts.add(namespace, &counted_as, 1),
+                        (true, false) => counts.add(namespace, &counted_as, -1),
+                        _ => {}
+                    }
+                    look.into_iter().for_each(|uid| queue.add(Key::cluster(&uid)));
+                });
+                if let Err(error) = handled {
+                    let (kind, key) = (&resource.kind, &change.key);
+                    tracing::error!(kind, key, %error, "failed to handle a change");
                 }
-                if let Some(new) = change.new {
-                    look.extend(graph.apply(&resource, Arc::new(relevant(&new.metadata))));
-                }
-                drop(graph);
-                let namespace = change.key.split_once('/').map_or("", |(namespace, _)| namespace);
-                match (change.old.is_some(), is_there) {
-                    (false, true) => counts.add(namespace, &counted_as, 1),
-                    (true, false) => counts.add(namespace, &counted_as, -1),
-                    _ => {}
-                }
-                look.into_iter().for_each(|uid| queue.add(Key::cluster(&uid)));
             }
         });
         Watched {

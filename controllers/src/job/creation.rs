@@ -17,8 +17,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Pods started in one plan. Source: `MaxPodCreateDeletePerSync`.
-const BURST: usize = 500;
 const INDEX_FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
 const INDEX_IGNORED: &str = "batch.kubernetes.io/job-index-ignored-failure-count";
 const BACKOFF: SignedDuration = SignedDuration::from_secs(10);
@@ -42,7 +40,7 @@ fn number(pod: &Pod, annotation: &str) -> i32 {
         .unwrap_or(0)
 }
 
-pub fn balance(plan: &mut Plan, observed: &Observed, spec: &JobSpec, tally: &Tally) -> Vec<Action> {
+pub fn balance(plan: &mut Plan, observed: &Observed, spec: &JobSpec, tally: &Tally) {
     let job = observed.job.as_ref();
     let parallelism = usize::try_from(spec.parallelism.unwrap_or(1)).unwrap_or(0);
     let wanted = match spec.completions {
@@ -53,47 +51,44 @@ pub fn balance(plan: &mut Plan, observed: &Observed, spec: &JobSpec, tally: &Tal
                 .failed_indexes
                 .as_ref()
                 .map_or(0, super::indexes::Indexes::len);
-            let left = usize::try_from(completions - tally.succeeded - failed).unwrap_or(0);
+            let left = usize::try_from(completions.saturating_sub(tally.succeeded).saturating_sub(failed))
+                .unwrap_or(0);
             left.min(parallelism)
         }
     };
     let surplus = surplus(spec, &tally.active, tally.active.len().saturating_sub(wanted));
     if !surplus.is_empty() {
-        return stop(&surplus);
+        return stop(plan, &surplus);
     }
-    let mut missing = (wanted - tally.active.len()).min(BURST);
+    let mut missing = wanted - tally.active.len();
     if replaces_only_failed(spec) {
         missing = missing.saturating_sub(tally.terminating);
     }
     if missing == 0 {
-        return Vec::new();
+        return;
     }
     // With a limit for each index, the indexes also have separate back-offs.
     let apart = spec.backoff_limit_per_index.is_some();
     if let Some(wait) = backoff(spec, tally, observed.now).filter(|_| !apart) {
         plan.look_again(wait);
-        return Vec::new();
+        return;
     }
-    let pods: Vec<Action> = if spec.completion_mode.as_deref() == Some("Indexed") {
-        free_indexes(spec, tally)
-            .filter(|index| {
-                let wait = index_backoff(tally, *index, observed.now).filter(|_| apart);
-                if let Some(wait) = wait {
-                    plan.look_again(wait);
-                }
-                wait.is_none()
-            })
-            .take(missing)
-            .map(|index| Action::create(&indexed_pod(job, spec, tally, index)))
-            .collect()
-    } else {
-        vec![Action::create(&pod(job, spec)); missing]
-    };
-    if pods.is_empty() {
-        Vec::new()
-    } else {
-        vec![Action::Batch(pods)]
+    if spec.completion_mode.as_deref() != Some("Indexed") {
+        return plan
+            .actions
+            .batch(std::iter::repeat_n(Action::create(&pod(job, spec)), missing));
     }
+    let mut waits = Vec::new();
+    let due = free_indexes(spec, tally).filter(|index| {
+        let wait = index_backoff(tally, *index, observed.now).filter(|_| apart);
+        waits.extend(wait);
+        wait.is_none()
+    });
+    let pods = due
+        .take(missing)
+        .map(|index| indexed_pod(job, spec, tally, index));
+    plan.actions.batch(pods.map(|pod| Action::create(&pod)));
+    waits.into_iter().for_each(|wait| plan.look_again(wait));
 }
 
 /// Selects at least `count` running pods to remove: first those with unwanted or duplicate indexes, then those that aren't
@@ -170,14 +165,13 @@ pub fn ended_at(pod: &Pod) -> Option<Timestamp> {
 
 /// Indexes that are neither complete nor running, beginning with the lowest.
 fn free_indexes(spec: &JobSpec, tally: &Tally) -> impl Iterator<Item = i32> {
-    let busy: BTreeSet<i32> = tally.active.iter().filter_map(|pod| index_of(pod)).collect();
-    let completions = spec.completions.unwrap_or(0);
-    let (completed, failed) = (tally.completed.clone(), tally.failed_indexes.clone());
-    (0..completions).filter(move |index| {
-        !busy.contains(index)
-            && !completed.contains(*index)
-            && !failed.as_ref().is_some_and(|failed| failed.contains(*index))
-    })
+    let mut taken = tally
+        .completed
+        .union(&tally.failed_indexes.clone().unwrap_or_default());
+    for index in tally.active.iter().filter_map(|pod| index_of(pod)) {
+        taken.insert(index);
+    }
+    taken.absent(spec.completions.unwrap_or(0))
 }
 
 fn pod(job: &Job, spec: &JobSpec) -> Pod {
@@ -216,8 +210,8 @@ fn indexed_pod(job: &Job, spec: &JobSpec, tally: &Tally, index: i32) -> Pod {
         let (mut counted, mut ignored) = (0, 0);
         if let Some(last) = tally.last_failed(index) {
             let ignores = judge(spec, last) == Verdict::Ignore;
-            counted = failures_of(last) + i32::from(!ignores);
-            ignored = number(last, INDEX_IGNORED) + i32::from(ignores);
+            counted = failures_of(last).saturating_add(i32::from(!ignores));
+            ignored = number(last, INDEX_IGNORED).saturating_add(i32::from(ignores));
         }
         annotations.insert(INDEX_FAILURES.to_owned(), counted.to_string());
         if ignored > 0 {

@@ -80,7 +80,7 @@ fn failure(observed: &Observed, spec: &JobSpec, status: &JobStatus, tally: &Tall
     }
     let all = spec
         .completions
-        .is_some_and(|completions| failed.len() + tally.completed.len() >= completions);
+        .is_some_and(|completions| failed.len().saturating_add(tally.completed.len()) >= completions);
     (failed.len() > 0 && all).then(|| Ending::new(false, "FailedIndexes", "Job has failed indexes"))
 }
 

@@ -68,13 +68,7 @@ pub fn plan(observed: &Observed) -> Plan {
         let nobody_inherits = std::mem::take(&mut tally.to_inherit);
         tally.to_release.extend(nobody_inherits);
     }
-    let pods = if job.metadata.is_terminating() {
-        Vec::new()
-    } else if ending.is_some() || suspended {
-        stop(&tally.active)
-    } else {
-        creation::balance(&mut plan, observed, spec, &tally)
-    };
+    let stops = ending.is_some() || suspended;
     if ending.as_ref().is_some_and(|ending| !ending.success) {
         tally.give_up(spec, &mut status);
     }
@@ -90,23 +84,24 @@ pub fn plan(observed: &Observed) -> Plan {
         plan.actions.extend(told);
     }
     // After the status, because a finalizer may only be removed when the status contains its pod.
-    let counted: Vec<Action> = tally.to_release.iter().map(release).collect();
-    if !counted.is_empty() {
-        plan.push(Action::Batch(counted));
+    plan.actions.batch(tally.to_release.iter().map(release));
+    if job.metadata.is_terminating() {
+        return plan;
     }
-    plan.actions.extend(pods);
+    if stops {
+        stop(&mut plan, &tally.active);
+    } else {
+        creation::balance(&mut plan, observed, spec, &tally);
+    }
     plan
 }
 
 /// Removes the finalizers of pods whose Job is gone or has ended.
 pub fn orphans(pods: impl Iterator<Item = Arc<Pod>>) -> Plan {
     let held = pods.filter(|pod| pod.metadata.has_finalizer(TRACKING));
-    let freed: Vec<Action> = held.map(|pod| release(&pod)).collect();
-    if freed.is_empty() {
-        Plan::nothing()
-    } else {
-        vec![Action::Batch(freed)].into()
-    }
+    let mut plan = Plan::nothing();
+    plan.actions.batch(held.map(|pod| release(&pod)));
+    plan
 }
 
 /// Removes the finalizer of a pod.
@@ -122,15 +117,13 @@ fn release(pod: &Arc<Pod>) -> Action {
 }
 
 /// Deletes running pods without counting them. Their finalizers are removed first.
-pub fn stop(pods: &[Arc<Pod>]) -> Vec<Action> {
+pub fn stop(plan: &mut Plan, pods: &[Arc<Pod>]) {
+    // Both writes for a pod belong in one plan, because the next one may choose other pods. The deletions trigger it.
+    let pods = &pods[..pods.len().min((plan.actions.room() / 2).max(1))];
     let held = pods.iter().filter(|pod| pod.metadata.has_finalizer(TRACKING));
-    let freed: Vec<Action> = held.map(release).collect();
-    let deleted: Vec<Action> = pods.iter().map(|pod| Action::delete(pod.as_ref())).collect();
-    [freed, deleted]
-        .into_iter()
-        .filter(|batch| !batch.is_empty())
-        .map(Action::Batch)
-        .collect()
+    plan.actions.batch(held.map(release));
+    plan.actions
+        .batch(pods.iter().map(|pod| Action::delete(pod.as_ref())));
 }
 
 fn describe(

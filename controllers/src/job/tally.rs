@@ -9,7 +9,7 @@ use crate::object::MetaView;
 use crate::pod_state;
 use k8s_openapi::api::batch::v1::{JobSpec, JobStatus};
 use k8s_openapi::api::core::v1::Pod;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A summary of the pods of a Job.
@@ -19,6 +19,7 @@ pub struct Tally {
     pub terminating: usize,
     /// All failed pods, whether they were counted or not.
     pub failed_pods: Vec<Arc<Pod>>,
+    last_failed: BTreeMap<i32, Arc<Pod>>,
     pub succeeded_pods: Vec<Arc<Pod>>,
     /// The number of successes, including those that are noted but not yet counted.
     pub succeeded: i32,
@@ -80,6 +81,7 @@ impl Tally {
             active: Vec::new(),
             terminating: 0,
             failed_pods: Vec::new(),
+            last_failed: BTreeMap::new(),
             succeeded_pods: Vec::new(),
             succeeded: 0,
             failed: 0,
@@ -140,6 +142,7 @@ impl Tally {
         tally.settled = succeeded.is_empty() && failed.is_empty() && tally.to_release.is_empty();
         tally.completed = completed;
         tally.failed_indexes = failed_indexes(spec, &tally, status);
+        tally.last_failed = last_by_index(&tally.failed_pods);
         tally.keep_for_heirs(spec);
         let list =
             |set: BTreeSet<String>| Some(set.into_iter().collect::<Vec<_>>()).filter(|all| !all.is_empty());
@@ -153,10 +156,7 @@ impl Tally {
 impl Tally {
     /// The last failed pod of an index.
     pub fn last_failed(&self, index: i32) -> Option<&Arc<Pod>> {
-        let failed = self.failed_pods.iter();
-        failed
-            .filter(|pod| index_of(pod) == Some(index))
-            .max_by_key(|pod| (all_failures_of(pod), ended_at(pod)))
+        self.last_failed.get(&index)
     }
 
     /// Source: `getPodsWithDelayedDeletionPerIndex` (1.36).
@@ -219,11 +219,20 @@ fn failed_indexes(spec: &JobSpec, tally: &Tally, status: &mut JobStatus) -> Opti
             continue;
         };
         let verdict = judge(spec, pod);
-        let failures = super::creation::failures_of(pod) + i32::from(verdict != Verdict::Ignore);
+        let failures =
+            super::creation::failures_of(pod).saturating_add(i32::from(verdict != Verdict::Ignore));
         if (verdict == Verdict::FailIndex || failures > limit) && !tally.completed.contains(index) {
             failed.insert(index);
         }
     }
     status.failed_indexes = Some(failed.to_string());
     Some(failed)
+}
+
+fn last_by_index(failed: &[Arc<Pod>]) -> BTreeMap<i32, Arc<Pod>> {
+    let mut failed = failed.to_vec();
+    failed.sort_by_cached_key(|pod| (all_failures_of(pod), ended_at(pod)));
+    let mut last = BTreeMap::new();
+    last.extend(failed.into_iter().filter_map(|pod| Some((index_of(&pod)?, pod))));
+    last
 }

@@ -142,12 +142,10 @@ fn write(service: &Service, addresses: &[IpAddr], condition: Option<Condition>) 
 fn choose(observed: &Observed, current: &[IpAddr]) -> (Vec<IpAddr>, Vec<String>) {
     let service = observed.service.as_ref();
     let ports = service_ports(service);
-    for port in &ports {
-        if let Some(other) = holder(observed, port) {
-            let (namespace, name) = (other.metadata.namespace(), other.metadata.name());
-            let text = format!("port {} by Service {namespace}/{name}", shown(port));
-            return (Vec::new(), vec![text]);
-        }
+    if let Some((port, other)) = holder(observed, &ports) {
+        let (namespace, name) = (other.metadata.namespace(), other.metadata.name());
+        let text = format!("port {} by Service {namespace}/{name}", shown(&port));
+        return (Vec::new(), vec![text]);
     }
     let serving = is_local(service).then(|| nodes_with_endpoints(observed));
     let taken = Taken::new(service, observed.pods.iter().map(AsRef::as_ref));
@@ -165,13 +163,10 @@ fn choose(observed: &Observed, current: &[IpAddr]) -> (Vec<IpAddr>, Vec<String>)
     nodes.sort_by_key(|node| node.metadata.name());
     let (mut free, mut conflicts) = (Vec::new(), Vec::new());
     for node in nodes {
-        let conflict = ports
-            .iter()
-            .find_map(|port| taken.by(node, port).map(|who| (port, who)));
-        match conflict {
+        match taken.first(node, &ports) {
             Some((port, who)) => {
                 let name = node.metadata.name();
-                conflicts.push(format!("port {} on node {name} by {who}", shown(port)));
+                conflicts.push(format!("port {} on node {name} by {who}", shown(&port)));
             }
             None => free.extend(address(node)),
         }
@@ -184,8 +179,8 @@ fn choose(observed: &Observed, current: &[IpAddr]) -> (Vec<IpAddr>, Vec<String>)
     (free, conflicts)
 }
 
-/// The Service that has this port at the nodes' addresses, as its node port or because it was first.
-fn holder<'a>(observed: &'a Observed, port: &Port) -> Option<&'a Service> {
+/// One of `ports` that another Service has at the nodes' addresses, as its node port or because it was first.
+fn holder<'a>(observed: &'a Observed, ports: &BTreeSet<Port>) -> Option<(Port, &'a Service)> {
     let own = &observed.service.metadata;
     let rank = |service: &Service| {
         // A Service with addresses keeps them.
@@ -200,17 +195,19 @@ fn holder<'a>(observed: &'a Observed, port: &Port) -> Option<&'a Service> {
     };
     let others = observed.services.iter().map(AsRef::as_ref);
     let mut others = others.filter(|other: &&Service| other.metadata.uid() != own.uid());
-    others.find(|other| {
-        let has_node_port = other
-            .spec
-            .iter()
-            .flat_map(|spec| spec.ports.iter().flatten())
-            .any(|theirs| {
-                let protocol = theirs.protocol.as_deref().unwrap_or("TCP");
-                theirs.node_port == Some(port.1) && protocol.eq_ignore_ascii_case(&port.0)
-            });
-        let competes = is_balanced(other) && !is_elsewhere(other) && service_ports(other).contains(port);
-        has_node_port || (competes && rank(other) < rank(&observed.service))
+    let own_rank = rank(&observed.service);
+    others.find_map(|other| {
+        let theirs = other.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
+        let node_ports = theirs.filter_map(|theirs| {
+            let number = theirs.node_port?;
+            Some((
+                theirs.protocol.as_deref().unwrap_or("TCP").to_ascii_lowercase(),
+                number,
+            ))
+        });
+        let was_first = is_balanced(other) && !is_elsewhere(other) && rank(other) < own_rank;
+        let served = was_first.then(|| service_ports(other)).into_iter().flatten();
+        Some((node_ports.chain(served).find(|port| ports.contains(port))?, other))
     })
 }
 

@@ -4,7 +4,7 @@ use crate::object::MetaView;
 use crate::pod_state;
 use crate::selector;
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Written by the agent: `tcp/22,tcp/10250`.
 pub const HOST_PORTS: &str = "trireme.io/host-ports";
@@ -13,7 +13,7 @@ pub const HOST_PORTS: &str = "trireme.io/host-ports";
 pub type Port = (String, i32);
 
 /// The ports at which clients outside of the cluster reach a Service.
-pub fn service_ports(service: &Service) -> Vec<Port> {
+pub fn service_ports(service: &Service) -> BTreeSet<Port> {
     let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
     ports
         .map(|port| (protocol(port.protocol.as_ref()), port.port))
@@ -58,8 +58,25 @@ impl<'a> Taken<'a> {
         Self { by_pods, service }
     }
 
-    /// The owner of the port on this node, or `None` if it is free.
-    pub fn by(&self, node: &Node, port: &Port) -> Option<String> {
+    /// The lowest of the `wanted` ports that is in use on this node, and its owner.
+    pub fn first(&self, node: &Node, wanted: &BTreeSet<Port>) -> Option<(Port, String)> {
+        let listed = node.metadata.annotation(HOST_PORTS).unwrap_or_default();
+        let of_machine = listed.split(',').filter_map(|text| {
+            let (protocol, number) = text.trim().split_once('/')?;
+            Some((protocol.to_owned(), number.parse().ok()?))
+        });
+        let of_pods = self
+            .by_pods
+            .get(node.metadata.name())
+            .into_iter()
+            .flat_map(BTreeMap::keys);
+        let used: BTreeSet<Port> = of_machine.chain(of_pods.cloned()).collect();
+        used.intersection(wanted)
+            .find_map(|port| Some((port.clone(), self.by(node, port)?)))
+    }
+
+    /// The owner of a port that is in use on this node, or `None` if the Service can share it.
+    fn by(&self, node: &Node, port: &Port) -> Option<String> {
         let pods = self.by_pods.get(node.metadata.name());
         if let Some(pod) = pods.and_then(|ports| ports.get(port)) {
             // The pod that uses the port is an endpoint of the Service, so both lead to the same place.
@@ -69,10 +86,7 @@ impl<'a> Taken<'a> {
             let (namespace, name) = (pod.metadata.namespace(), pod.metadata.name());
             return Some(format!("pod {namespace}/{name}"));
         }
-        let wanted = format!("{}/{}", port.0, port.1);
-        let listed = node.metadata.annotation(HOST_PORTS).unwrap_or_default();
-        let taken = listed.split(',').any(|text| text.trim() == wanted);
-        taken.then(|| "the machine itself".to_owned())
+        Some("the machine itself".to_owned())
     }
 
     fn is_behind(&self, pod: &Pod) -> bool {

@@ -77,12 +77,13 @@ pub fn plan(observed: &Observed) -> Decision {
     {
         let silent = !fresh && is_silent(observed, node);
         if silent && let Some(silenced) = silenced(observed, node) {
-            actions.push(silenced);
+            let mut steps = vec![silenced];
             if ready(node).is_some_and(|ready| ready.status == "True" || is_restored(ready)) {
                 let name = node.metadata.name();
                 let message = format!("Node {name} status is now: NodeNotReady");
-                actions.push(Action::record(node.as_ref(), false, "NodeNotReady", message));
+                steps.push(Action::record(node.as_ref(), false, "NodeNotReady", message));
             }
+            actions.push(Action::Batch(steps));
             // The taints follow from the new conditions, and so from the version that contains them.
             continue;
         }
@@ -108,17 +109,12 @@ pub fn plan(observed: &Observed) -> Decision {
             ));
         }
     }
-    actions.extend(unready_pods(observed));
+    let mut plan = Plan::nothing();
+    plan.actions
+        .sweep(actions.into_iter().chain(unready_pods(observed)));
+    plan.look_again(observed.config.monitor_period);
     Decision {
-        plan: Plan {
-            actions: if actions.is_empty() {
-                actions
-            } else {
-                vec![Action::Batch(actions)]
-            },
-            again_after: Some(observed.config.monitor_period),
-            ..Plan::default()
-        },
+        plan,
         evicting,
         dark: all_dark,
     }
@@ -212,7 +208,7 @@ fn eviction(observed: &Observed, node: &Node, zone: &str, state: ZoneState) -> O
     if rate <= 0.0 {
         return None;
     }
-    let pause = Duration::from_secs_f64(1.0 / rate);
+    let pause = Duration::try_from_secs_f64(1.0 / rate).unwrap_or(Duration::MAX);
     let last = observed.evicted.get(zone);
     match last.filter(|last| observed.at.saturating_sub(last.at) < pause) {
         None => Some(Eviction {
@@ -224,21 +220,21 @@ fn eviction(observed: &Observed, node: &Node, zone: &str, state: ZoneState) -> O
 }
 
 /// Pods on silent nodes may not be ready any more, so Services must stop using them.
-fn unready_pods(observed: &Observed) -> Vec<Action> {
+fn unready_pods(observed: &Observed) -> impl Iterator<Item = Action> {
     let silent: BTreeSet<&str> = observed
         .nodes
         .iter()
         .filter(|node| ready(node).is_some_and(|ready| ready.status == "Unknown" && !is_restored(ready)))
         .map(|node| node.metadata.name())
         .collect();
-    if silent.is_empty() {
-        return Vec::new();
-    }
-    observed
-        .pods
-        .iter()
-        .filter(|pod| silent.contains(pod_state::node(pod)) && pod_state::is_ready(pod))
-        .flat_map(|pod| {
+    let pods = if silent.is_empty() {
+        &[]
+    } else {
+        observed.pods.as_slice()
+    };
+    pods.iter()
+        .filter(move |pod| silent.contains(pod_state::node(pod)) && pod_state::is_ready(pod))
+        .map(|pod| {
             let mut conditions = pod
                 .status
                 .as_ref()
@@ -251,10 +247,9 @@ fn unready_pods(observed: &Observed) -> Vec<Action> {
                 condition.status = "False".into();
                 condition.last_transition_time = Some(Time(observed.now));
             }
-            [
+            Action::Batch(vec![
                 Action::patch_status_seen(pod.as_ref(), json!({"status": {"conditions": conditions}})),
                 Action::record(pod.as_ref(), true, "NodeNotReady", "Node is not ready".to_owned()),
-            ]
+            ])
         })
-        .collect()
 }

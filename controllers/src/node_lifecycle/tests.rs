@@ -52,7 +52,7 @@ fn observed(nodes: Vec<Arc<Node>>, silence: &[(&str, u64)]) -> Observed {
 /// `node: key effect, ...` for every taint write.
 fn taints(observed: &Observed) -> Vec<String> {
     let plan = plan(observed).plan;
-    let Some(Action::Batch(members)) = plan.actions.first() else {
+    let Some(Action::Sweep(members)) = plan.actions.first() else {
         return Vec::new();
     };
     members
@@ -103,10 +103,13 @@ fn a_silent_node_becomes_unknown_after_its_grace_period() {
         story(&decision.plan),
         ["patch Node a; event NodeNotReady: Node a status is now: NodeNotReady"]
     );
-    let Action::Batch(members) = &decision.plan.actions[0] else {
+    let Action::Sweep(members) = &decision.plan.actions[0] else {
         panic!("a batch")
     };
-    let Action::Patch { patch, .. } = &members[0] else {
+    let Action::Batch(steps) = &members[0] else {
+        panic!("the steps for one node")
+    };
+    let Action::Patch { patch, .. } = &steps[0] else {
         panic!("a patch")
     };
     let told: Vec<(&Value, &Value)> = patch["status"]["conditions"]

@@ -91,9 +91,13 @@ fn total(spec: &PodSpec, of: impl Fn(&Container) -> Usage) -> Usage {
         if container.restart_policy.as_deref() == Some("Always") {
             add(&mut sum, peak.clone());
             add(&mut sidecars, peak);
-            peak = sidecars.clone();
-        } else {
-            add(&mut peak, sidecars.clone());
+            continue;
+        }
+        // For resources that only the sidecars ask for, the sum is at least as large.
+        for (name, amount) in &mut peak {
+            if let Some(beside) = sidecars.get(name) {
+                *amount = *amount + *beside;
+            }
         }
         raise(&mut most, peak);
     }
@@ -105,15 +109,19 @@ fn requests(pod: &Pod, spec: &PodSpec) -> Usage {
     let of = |resources: Option<&ResourceRequirements>| {
         amounts(resources.and_then(|resources| resources.requests.as_ref()))
     };
-    let status = pod.status.as_ref();
+    let lists = pod
+        .status
+        .iter()
+        .flat_map(|status| [&status.init_container_statuses, &status.container_statuses]);
+    let statuses: BTreeMap<_, _> = lists
+        .flatten()
+        .flatten()
+        .map(|status| (&status.name, status))
+        .collect();
     let mut sum = total(spec, |container| {
         let mut asked = of(container.resources.as_ref());
         // While a pod is being resized, the larger value counts.
-        let statuses = status.into_iter().flat_map(|status| {
-            let containers = status.container_statuses.iter().flatten();
-            containers.chain(status.init_container_statuses.iter().flatten())
-        });
-        if let Some(status) = statuses.into_iter().find(|status| status.name == container.name) {
+        if let Some(status) = statuses.get(&container.name) {
             raise(&mut asked, amounts(status.allocated_resources.as_ref()));
             raise(&mut asked, of(status.resources.as_ref()));
         }

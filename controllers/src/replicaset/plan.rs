@@ -17,9 +17,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Number of pods that are created or deleted in one plan, so that a single large owner doesn't block the others.
-const BURST: usize = 500;
-
 /// The desired state of a set of replicas.
 pub struct Replicas<'a> {
     pub meta: &'a ObjectMeta,
@@ -62,22 +59,19 @@ pub fn decide(
     let mut pods = Plan::nothing();
     if !replicas.meta.is_terminating() {
         if active.len() < wanted {
-            let missing = (wanted - active.len()).min(BURST);
+            let missing = wanted - active.len();
             let pod = crate::pod_template::pod_from_template(
                 replicas.template,
                 replicas.meta,
                 replicas.reference.clone(),
             );
-            pods.push(Action::Batch(vec![Action::create(&pod); missing]));
+            pods.actions
+                .batch(std::iter::repeat_n(Action::create(&pod), missing));
         } else if active.len() > wanted {
-            let surplus = (active.len() - wanted).min(BURST);
+            let surplus = active.len() - wanted;
             let victims = ranking::victims(&active, siblings, surplus, now);
-            pods.push(Action::Batch(
-                victims
-                    .into_iter()
-                    .map(|pod| Action::delete(pod.as_ref()))
-                    .collect(),
-            ));
+            pods.actions
+                .batch(victims.into_iter().map(|pod| Action::delete(pod.as_ref())));
         }
     }
     if let Some(delay) = next_availability(&active, replicas.min_ready_seconds, now) {

@@ -55,7 +55,7 @@ pub fn plan(observed: &Observed) -> Plan {
     );
     let mut plan = decision.pods.telling(controller);
     if let Some(update) = status_update(controller, &decision.status, observed.now) {
-        plan.actions.insert(0, update);
+        plan.actions.prepend([update]);
     }
     plan
 }

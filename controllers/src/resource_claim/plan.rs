@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{Pod, PodResourceClaim, PodResourceClaimStatus};
 use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceClaimConsumerReference, ResourceClaimTemplate};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde_json::json;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,22 +33,32 @@ pub(super) fn of_pod(
     }
     let mut plan = Plan::nothing().telling(pod);
     let mut names = statuses(pod).to_vec();
+    let positions = positions(pod);
+    let own = claims
+        .iter()
+        .filter(|claim| claim.metadata.is_controlled_by(pod.metadata.uid()));
+    let by_name: BTreeMap<_, _> = own.map(|claim| (claim.metadata.name(), claim)).collect();
+    let mut made_for = BTreeMap::new();
+    for claim in by_name.values() {
+        made_for
+            .entry(claim.metadata.annotation(POD_CLAIM_NAME))
+            .or_insert(*claim);
+    }
     for wanted in pod_claims(pod) {
+        if plan.actions.is_cut() {
+            return plan;
+        }
         let Some(template_name) = &wanted.resource_claim_template_name else {
             continue;
         };
-        let known = names.iter().position(|status| status.name == wanted.name);
+        let known = positions.get(wanted.name.as_str()).copied();
         let known_name = known.map(|at| names[at].resource_claim_name.clone());
         if known_name == Some(None) {
             // The pod needs no claim here.
             continue;
         }
-        let own = |claim: &&Arc<ResourceClaim>| {
-            claim.metadata.is_controlled_by(pod.metadata.uid())
-                && (known_name.as_ref().and_then(Option::as_deref) == Some(claim.metadata.name())
-                    || claim.metadata.annotation(POD_CLAIM_NAME) == Some(&wanted.name))
-        };
-        if let Some(claim) = claims.iter().find(own) {
+        let named = known_name.flatten().and_then(|name| by_name.get(name.as_str()));
+        if let Some(claim) = named.or(made_for.get(&Some(wanted.name.as_str()))) {
             let status = PodResourceClaimStatus {
                 name: wanted.name.clone(),
                 resource_claim_name: claim.metadata.name.clone(),
@@ -83,10 +93,11 @@ pub(super) fn of_pod(
 }
 
 fn reserve(pod: &Pod, claims: &Claims, plan: &mut Plan) {
-    for name in claim_names(pod) {
-        let Some(claim) = claims.iter().find(|claim| claim.metadata.name() == name) else {
-            continue;
-        };
+    let names: BTreeSet<&str> = claim_names(pod).collect();
+    for claim in claims
+        .iter()
+        .filter(|claim| names.contains(claim.metadata.name()))
+    {
         let is_reserved = users(claim).any(|user| user.uid == pod.metadata.uid());
         if is_reserved || !has_devices(claim) || claim.metadata.is_terminating() {
             continue;
@@ -228,6 +239,15 @@ fn statuses(pod: &Pod) -> &[PodResourceClaimStatus] {
     statuses.unwrap_or_default()
 }
 
+/// The index of each name in [`statuses`].
+fn positions(pod: &Pod) -> BTreeMap<&str, usize> {
+    statuses(pod)
+        .iter()
+        .map(|status| status.name.as_str())
+        .zip(0..)
+        .collect()
+}
+
 pub(super) fn has_claims(pod: &Pod) -> bool {
     pod_claims(pod).next().is_some()
 }
@@ -238,10 +258,12 @@ pub(super) fn uses_template(pod: &Pod, template: &str) -> bool {
 
 /// The claims of a pod that exist, as far as it knows.
 pub(crate) fn claim_names(pod: &Pod) -> impl Iterator<Item = &str> {
-    pod_claims(pod).filter_map(|claim| {
+    let positions = positions(pod);
+    pod_claims(pod).filter_map(move |claim| {
         claim.resource_claim_name.as_deref().or_else(|| {
-            let made = statuses(pod).iter().find(|status| status.name == claim.name);
-            made?.resource_claim_name.as_deref()
+            statuses(pod)[*positions.get(claim.name.as_str())?]
+                .resource_claim_name
+                .as_deref()
         })
     })
 }

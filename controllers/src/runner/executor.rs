@@ -16,11 +16,17 @@ use kube::core::{ObjectMeta, Request, Status};
 use kubeclient::{EventKind, EventRecorder, LeadershipLost};
 use serde::Deserialize;
 use serde_json::Value;
+use std::time::Duration;
 use support::Sabotage;
+use tokio::time::Instant;
 
 const FIELD_MANAGER: &str = "kube-controller-manager";
 /// The largest batch of the slow start, and so the number of concurrent requests of a plan.
 const BATCH_MAX: usize = 64;
+/// A sweep with a refusal starts no batch after this time. Each refusal may take as long as a webhook's timeout.
+const SWEEP_PATIENCE: Duration = Duration::from_secs(2);
+/// Longer messages of events are cut. They may quote whole fields, and the recorder remembers thousands of them.
+const MESSAGE_CHARS: usize = 4096;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ExecuteError {
@@ -38,6 +44,13 @@ pub enum ExecuteError {
     Build(#[from] kube::core::request::Error),
     #[error(transparent)]
     LeadershipLost(#[from] LeadershipLost),
+}
+
+impl ExecuteError {
+    /// Whether writes of other objects may still succeed.
+    fn concerns_one_object(&self) -> bool {
+        matches!(self, Self::Refused(status) if status.code != 429)
+    }
 }
 
 pub(super) type Written = Vec<(ResourceType, Key, Expectation)>;
@@ -89,7 +102,11 @@ impl Executor {
             let fence = mandate.fence;
             match action {
                 Action::Record(note) => self.record(note),
-                Action::Batch(members) => return self.batch(members, mandate, written).await,
+                Action::Batch(members) => return self.batch(members, |_| false, mandate, written).await,
+                Action::Sweep(members) => {
+                    let goes_on = ExecuteError::concerns_one_object;
+                    return self.batch(members, goes_on, mandate, written).await;
+                }
                 Action::Verify(target) => self.verify(target).await?,
                 Action::Delete(deletion) => {
                     let done = self.delete(deletion, fence).await;
@@ -133,16 +150,19 @@ impl Executor {
     }
 
     /// Batches of 1, 2, 4, ... so that a request that always fails is only tried once. Source: `slowStartBatch`
-    /// (1.36).
+    /// (1.36). An error for which `goes_on` holds is returned only at the end.
     async fn batch(
         &self,
         members: &[Action],
+        goes_on: fn(&ExecuteError) -> bool,
         mandate: Mandate<'_>,
         written: &mut Written,
     ) -> Result<(), ExecuteError> {
         let mut rest = members;
         let mut size = 1;
-        while !rest.is_empty() {
+        let mut passed = None;
+        let began = Instant::now();
+        while !rest.is_empty() && (passed.is_none() || began.elapsed() < SWEEP_PATIENCE) {
             let (now, later) = rest.split_at(size.min(rest.len()));
             let attempts = now.iter().map(|member| async move {
                 let mut wrote = Written::new();
@@ -153,7 +173,8 @@ impl Executor {
             for (wrote, done) in join_all(attempts).await {
                 written.extend(wrote);
                 if let Err(error) = done {
-                    failed.get_or_insert(error);
+                    let first = if goes_on(&error) { &mut passed } else { &mut failed };
+                    first.get_or_insert(error);
                 }
             }
             if let Some(error) = failed {
@@ -162,7 +183,7 @@ impl Executor {
             rest = later;
             size = (size * 2).min(BATCH_MAX);
         }
-        Ok(())
+        passed.map_or(Ok(()), Err)
     }
 
     async fn write(&self, action: &Action, fence: &Fence) -> Result<Written, ExecuteError> {
@@ -287,7 +308,7 @@ impl Executor {
             note.regarding.clone(),
             kind,
             note.reason.clone(),
-            note.message.clone(),
+            note.message.chars().take(MESSAGE_CHARS).collect::<String>(),
         );
     }
 }

@@ -3,6 +3,7 @@
 use super::cache::Cache;
 use crate::object::{Key, MetaView, Object};
 use kubeclient::{Change, Queue};
+use support::panics;
 
 /// Collects the watches of a controller.
 pub struct Watches<'a> {
@@ -54,11 +55,15 @@ impl<'a> Watches<'a> {
         map: impl Fn(&Change<K>) -> Vec<Key> + Send + Sync + 'static,
     ) {
         let queue = self.queue.clone();
-        cache.handle(move |change| {
-            for key in map(change) {
-                queue.add(key);
-            }
-        });
+        cache.handle(
+            move |change| match panics::contain("event handler", || map(change)) {
+                Ok(keys) => keys.into_iter().for_each(|key| queue.add(key)),
+                Err(error) => {
+                    let (kind, key) = (K::kind(&()), &change.key);
+                    tracing::error!(%kind, key, %error, "failed to handle a change");
+                }
+            },
+        );
     }
 
     /// The queue itself, for controllers with their own watches.

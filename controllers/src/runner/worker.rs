@@ -5,20 +5,29 @@ use super::fence::Fence;
 use super::informers::Informers;
 use super::metrics::QueueMetrics;
 use super::watches::Watches;
-use super::{Context, Controller};
+use super::{Context, Controller, SyncError};
+use crate::action::{Action, Plan};
 use crate::object::Key;
 use futures::future::join_all;
 use kubeclient::{Processing, Queue};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use support::Env;
+use support::{Env, panics};
 use tokio::time::Instant;
 
 /// Delays between retries of a key: upstream's first delay, and a short maximum, so that the end of a fault is
 /// noticed soon.
 const RETRY_INITIAL: Duration = Duration::from_millis(5);
 const RETRY_MAX: Duration = Duration::from_secs(30);
+/// A plan may ask for a delay of thousands of years. It is made again after this time, and asks again.
+const DELAY_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// Why a key must be tried again.
+enum Failure {
+    Planning(SyncError),
+    Executing(ExecuteError),
+}
 
 pub(crate) struct Runner {
     controller: Arc<dyn Controller>,
@@ -61,62 +70,89 @@ impl Runner {
                 if let Some(metrics) = &self.metrics {
                     metrics.processed(self.controller.name(), began.elapsed(), self.queue.len());
                 }
+                // Plans without requests never wait. The thread also serves the store and the API server.
+                tokio::task::yield_now().await;
             }
         });
         join_all(workers).await;
     }
 
     async fn work(&self, work: Processing<Key>, fence: &Fence) {
-        let key = work.key().clone();
-        let context = Context {
-            now: self.env.clock.now(),
-            failure: self.failures().get(&key).cloned(),
-            client: self.executor.client().clone(),
-        };
-        let name = self.controller.name();
-        let plan = match self.controller.sync(&key, &context).await {
-            Ok(plan) => plan,
-            Err(error) => {
-                tracing::debug!(controller = name, %key, error = &error as &dyn std::error::Error, "not planned");
-                return self.retry(work);
-            }
-        };
-        let mandate = Mandate {
-            fence,
-            owner: plan.owner.as_ref(),
-        };
+        let (name, key) = (self.controller.name(), work.key().clone());
         let mut written = Written::new();
-        let mut outcome = Ok(());
-        for action in &plan.actions {
-            tracing::trace!(controller = name, %key, action = action.summary());
-            outcome = self.executor.perform(action, mandate, &mut written).await;
-            if outcome.is_err() {
-                break;
-            }
-        }
+        let outcome = panics::contained("plan", self.attempt(&key, fence, &mut written)).await;
         self.informers.show(written).await;
         match outcome {
-            Ok(()) => {
+            Ok(Ok(again_after)) => {
                 self.failures().remove(&key);
-                match plan.again_after {
+                return match again_after {
                     Some(delay) => work.again_after(delay),
                     None => work.succeeded(),
+                };
+            }
+            Ok(Err(Failure::Planning(error))) => {
+                let error = &error as &dyn std::error::Error;
+                tracing::debug!(controller = name, %key, error, "failed to make a plan");
+            }
+            Ok(Err(Failure::Executing(ExecuteError::Stale(reason)))) => {
+                tracing::debug!(controller = name, %key, reason, "planning again");
+            }
+            Ok(Err(Failure::Executing(error))) => {
+                let error = &error as &dyn std::error::Error;
+                tracing::warn!(controller = name, %key, error, "failed to execute a plan");
+                self.failures().insert(key, error.to_string());
+            }
+            Err(error) => tracing::error!(controller = name, %key, %error, "failed to finish a plan"),
+        }
+        self.retry(work);
+    }
+
+    /// Makes and executes one plan. Returns when the next one is due.
+    async fn attempt(
+        &self,
+        key: &Key,
+        fence: &Fence,
+        written: &mut Written,
+    ) -> Result<Option<Duration>, Failure> {
+        let context = Context {
+            now: self.env.clock.now(),
+            failure: self.failures().get(key).cloned(),
+            client: self.executor.client().clone(),
+        };
+        let Plan {
+            actions,
+            again_after,
+            owner,
+        } = self
+            .controller
+            .sync(key, &context)
+            .await
+            .map_err(Failure::Planning)?;
+        let again_after = again_after.map(|delay| delay.min(DELAY_MAX));
+        let mandate = Mandate {
+            fence,
+            owner: owner.as_ref(),
+        };
+        for action in &actions {
+            tracing::trace!(controller = self.controller.name(), %key, action = action.summary());
+            match self.executor.perform(action, mandate, written).await {
+                Ok(()) => {}
+                Err(ExecuteError::NamespaceTerminating) => return Ok(None),
+                Err(error) => {
+                    if let (Action::Sweep(_), Some(period)) = (action, again_after) {
+                        // The back-off for one object must not delay the others.
+                        self.queue.add_after(key.clone(), period);
+                    }
+                    return Err(Failure::Executing(error));
                 }
             }
-            Err(ExecuteError::NamespaceTerminating) => {
-                self.failures().remove(&key);
-                work.succeeded();
-            }
-            Err(ExecuteError::Stale(reason)) => {
-                tracing::debug!(controller = name, %key, reason, "planning again");
-                self.retry(work);
-            }
-            Err(error) => {
-                tracing::warn!(controller = name, %key, error = &error as &dyn std::error::Error, "plan failed");
-                self.failures().insert(key, error.to_string());
-                self.retry(work);
-            }
         }
+        // The rest of a plan that was cut waits behind the other keys.
+        Ok(if actions.is_cut() {
+            Some(Duration::ZERO)
+        } else {
+            again_after
+        })
     }
 
     fn retry(&self, work: Processing<Key>) {

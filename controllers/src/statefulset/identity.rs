@@ -9,6 +9,8 @@ use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec};
 use k8s_openapi::api::core::v1::{
     PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, Pod, PodTemplateSpec, Volume,
 };
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The ordinal in a pod's name, if the name is one of this set's.
 pub fn ordinal_of(set: &StatefulSet, pod: &Pod) -> Option<i32> {
@@ -17,6 +19,10 @@ pub fn ordinal_of(set: &StatefulSet, pod: &Pod) -> Option<i32> {
         .name()
         .strip_prefix(set.metadata.name())?
         .strip_prefix('-')?;
+    parse_ordinal(text)
+}
+
+fn parse_ordinal(text: &str) -> Option<i32> {
     text.parse()
         .ok()
         .filter(|ordinal: &i32| *ordinal >= 0 && ordinal.to_string() == text)
@@ -50,9 +56,13 @@ pub fn pod(
     pod_spec.hostname = Some(name);
     pod_spec.subdomain = spec.service_name.clone().filter(|name| !name.is_empty());
     let volumes = pod_spec.volumes.get_or_insert_default();
+    let mut names = template_names(spec);
+    volumes.retain(|other| !names.contains(other.name.as_str()));
     for template in spec.volume_claim_templates.iter().flatten() {
         let volume = template.metadata.name();
-        volumes.retain(|other| other.name != volume);
+        if !names.remove(volume) {
+            continue;
+        }
         volumes.push(Volume {
             name: volume.to_owned(),
             persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
@@ -82,27 +92,52 @@ pub fn has_claim(set: &StatefulSet, name: &str) -> bool {
     })
 }
 
-/// The new claims for an ordinal.
-pub fn claims(set: &StatefulSet, spec: &StatefulSetSpec, ordinal: i32) -> Vec<PersistentVolumeClaim> {
-    let with_set = Retention::of(spec).with_set;
-    spec.volume_claim_templates
-        .iter()
-        .flatten()
-        .map(|template| {
-            let mut claim = template.clone();
-            claim.metadata.name = Some(claim_name(set, template, ordinal));
-            claim.metadata.namespace = set.metadata.namespace.clone();
-            claim
-                .metadata
-                .labels
-                .get_or_insert_default()
-                .extend(spec.selector.match_labels.clone().unwrap_or_default());
-            if with_set {
-                claim.metadata.owner_references =
-                    Some(vec![controller_reference::<StatefulSet>(&set.metadata)]);
-            }
-            claim.status = None;
-            claim
-        })
-        .collect()
+fn template_names(spec: &StatefulSetSpec) -> BTreeSet<&str> {
+    let templates = spec.volume_claim_templates.iter().flatten();
+    templates.map(|template| template.metadata.name()).collect()
+}
+
+/// The claims of one ordinal, by the names of their templates.
+pub type Claims<'a> = BTreeMap<&'a str, &'a PersistentVolumeClaim>;
+
+/// Those of `all` claims whose names are this set's, by ordinal.
+pub fn claims_by_ordinal<'a>(
+    set: &StatefulSet,
+    spec: &StatefulSetSpec,
+    all: &'a [Arc<PersistentVolumeClaim>],
+) -> BTreeMap<i32, Claims<'a>> {
+    let (templates, suffix) = (template_names(spec), format!("-{}", set.metadata.name()));
+    let mut found: BTreeMap<i32, Claims<'a>> = BTreeMap::new();
+    for claim in all {
+        if let Some((rest, ordinal)) = claim.metadata.name().rsplit_once('-')
+            && let Some(ordinal) = parse_ordinal(ordinal)
+            && let Some(template) = rest.strip_suffix(&suffix)
+            && templates.contains(template)
+        {
+            found.entry(ordinal).or_default().insert(template, claim);
+        }
+    }
+    found
+}
+
+/// The new claim of a template for an ordinal.
+pub fn claim(
+    set: &StatefulSet,
+    spec: &StatefulSetSpec,
+    template: &PersistentVolumeClaim,
+    ordinal: i32,
+) -> PersistentVolumeClaim {
+    let mut claim = template.clone();
+    claim.metadata.name = Some(claim_name(set, template, ordinal));
+    claim.metadata.namespace = set.metadata.namespace.clone();
+    claim
+        .metadata
+        .labels
+        .get_or_insert_default()
+        .extend(spec.selector.match_labels.clone().unwrap_or_default());
+    if Retention::of(spec).with_set {
+        claim.metadata.owner_references = Some(vec![controller_reference::<StatefulSet>(&set.metadata)]);
+    }
+    claim.status = None;
+    claim
 }

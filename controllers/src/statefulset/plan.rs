@@ -5,10 +5,10 @@
 //! - A pod of an ordinal is created only when no object of that name exists, so two never run at once.
 //! - With `OrderedReady` at most one pod changes at a time, and only while all before it are healthy.
 
-use super::identity::{claims, ordinal_of, pod, pod_name};
+use super::identity::{Claims, claim, claims_by_ordinal, ordinal_of, pod, pod_name};
 use super::retention::{self, Retention};
 use super::status;
-use crate::action::{Action, Plan};
+use crate::action::{Action, Actions, Plan};
 use crate::adoption;
 use crate::history::{self, History, REVISION_HASH, history, template_of};
 use crate::object::{MetaView, controller_reference};
@@ -17,7 +17,7 @@ use crate::selector;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet, StatefulSetSpec};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub struct Observed {
@@ -35,8 +35,11 @@ pub struct Observed {
 pub struct View<'a> {
     pub observed: &'a Observed,
     pub spec: &'a StatefulSetSpec,
-    pub ordinals: std::ops::Range<i32>,
+    pub ordinals: std::ops::RangeInclusive<i32>,
     pub by_ordinal: BTreeMap<i32, Arc<Pod>>,
+    /// The ordinals whose names are in use, also by pods of other owners.
+    taken: BTreeSet<i32>,
+    claims: BTreeMap<i32, Claims<'a>>,
     /// The names of two revisions: that of the last completed roll-out, and the current one.
     pub current: String,
     pub update: String,
@@ -92,11 +95,18 @@ pub fn plan(observed: &Observed) -> Plan {
         .ordinals
         .as_ref()
         .and_then(|ordinals| ordinals.start)
-        .unwrap_or(0);
+        .unwrap_or(0)
+        .max(0);
     let view = View {
         observed,
         spec,
-        ordinals: start..start + spec.replicas.unwrap_or(1),
+        ordinals: start..=(start - 1).saturating_add(spec.replicas.unwrap_or(1)),
+        taken: observed
+            .pods
+            .iter()
+            .filter_map(|pod| ordinal_of(set, pod))
+            .collect(),
+        claims: claims_by_ordinal(set, spec, &observed.claims),
         by_ordinal: claimed
             .owned
             .iter()
@@ -131,18 +141,17 @@ pub fn plan(observed: &Observed) -> Plan {
             in_use,
         ));
     }
-    plan.actions.extend(steps);
+    plan.actions.append(steps);
     plan
 }
 
-fn steps(view: &View<'_>, history: &History) -> Vec<Action> {
+fn steps(view: &View<'_>, history: &History) -> Actions {
     let monotonic = view.spec.pod_management_policy.as_deref() != Some("Parallel");
-    let mut actions = Vec::new();
+    let mut actions = Actions::default();
+    // Each ordinal has an existing object or adds a write, so the number of replicas doesn't decide how long this takes.
     for ordinal in view.ordinals.clone() {
-        let (step, blocks) = replica(view, history, ordinal);
-        let acted = !step.is_empty();
-        actions.extend(step);
-        if monotonic && (acted || blocks) {
+        let blocks = replica(view, history, ordinal, &mut actions);
+        if actions.is_cut() || (monotonic && (blocks || !actions.is_empty())) {
             return actions;
         }
     }
@@ -152,13 +161,10 @@ fn steps(view: &View<'_>, history: &History) -> Vec<Action> {
             .rev()
             .filter(|(ordinal, _)| !view.ordinals.contains(ordinal))
     };
-    let owned: Vec<Action> = condemned()
-        .flat_map(|(ordinal, pod)| own_claims(view, *ordinal, pod))
-        .collect();
-    if monotonic && !owned.is_empty() {
-        return owned;
+    actions.extend(condemned().flat_map(|(ordinal, pod)| own_claims(view, *ordinal, pod)));
+    if monotonic && !actions.is_empty() {
+        return actions;
     }
-    actions.extend(owned);
     let first_unhealthy = view
         .by_ordinal
         .values()
@@ -186,23 +192,23 @@ fn steps(view: &View<'_>, history: &History) -> Vec<Action> {
     actions
 }
 
-/// The actions for one ordinal, and whether the following ones must wait.
-fn replica(view: &View<'_>, history: &History, ordinal: i32) -> (Vec<Action>, bool) {
+/// Adds the actions for one ordinal. Returns whether the following ones must wait.
+fn replica(view: &View<'_>, history: &History, ordinal: i32, actions: &mut Actions) -> bool {
     let set = view.observed.set.as_ref();
     let Some(present) = view.by_ordinal.get(&ordinal) else {
         let name = pod_name(set, ordinal);
-        if view.observed.pods.iter().any(|pod| pod.metadata.name() == name) {
+        if view.taken.contains(&ordinal) {
             // The name belongs to a pod of another owner, which others must delete.
-            return (Vec::new(), true);
+            return true;
         }
         if existing_claims(view, ordinal)
             .any(|claim| retention::leaves(Retention::of(view.spec), claim, &name))
         {
-            return (Vec::new(), true);
+            return true;
         }
         let revision = revision_for(view, history, ordinal);
         let template = template_of(revision).unwrap_or_else(|| view.spec.template.clone());
-        let mut actions: Vec<Action> = missing_claims(view, ordinal).iter().map(Action::create).collect();
+        actions.extend(missing_claims(view, ordinal));
         actions.push(Action::create(&pod(
             set,
             view.spec,
@@ -210,19 +216,20 @@ fn replica(view: &View<'_>, history: &History, ordinal: i32) -> (Vec<Action>, bo
             ordinal,
             revision.metadata.name(),
         )));
-        return (actions, true);
+        return true;
     };
     if pod_state::is_finished(present) && !present.metadata.is_terminating() {
-        return (vec![Action::delete(present.as_ref())], true);
+        actions.push(Action::delete(present.as_ref()));
+        return true;
     }
-    let mut claims: Vec<Action> = missing_claims(view, ordinal).iter().map(Action::create).collect();
-    claims.extend(own_claims(view, ordinal, present));
-    (claims, !view.is_healthy(present))
+    actions.extend(missing_claims(view, ordinal));
+    actions.extend(own_claims(view, ordinal, present));
+    !view.is_healthy(present)
 }
 
 /// Ordinals below the partition keep the revision of the last completed roll-out.
 fn revision_for<'h>(view: &View<'_>, history: &'h History, ordinal: i32) -> &'h ControllerRevision {
-    let below = ordinal < view.ordinals.start + partition(view.spec);
+    let below = ordinal - view.ordinals.start() < partition(view.spec);
     let current = history
         .all
         .iter()
@@ -240,29 +247,21 @@ fn partition(spec: &StatefulSetSpec) -> i32 {
         .unwrap_or(0)
 }
 
-fn missing_claims(view: &View<'_>, ordinal: i32) -> Vec<PersistentVolumeClaim> {
-    let exists = |claim: &PersistentVolumeClaim| {
-        view.observed
-            .claims
-            .iter()
-            .any(|other| other.metadata.name() == claim.metadata.name())
-    };
-    claims(view.observed.set.as_ref(), view.spec, ordinal)
-        .into_iter()
-        .filter(|claim| !exists(claim))
-        .collect()
+/// Creates the claims that an ordinal lacks.
+fn missing_claims(view: &View<'_>, ordinal: i32) -> impl Iterator<Item = Action> {
+    let existing = view.claims.get(&ordinal);
+    let templates = view.spec.volume_claim_templates.iter().flatten();
+    templates
+        .filter(move |template| existing.is_none_or(|all| !all.contains_key(template.metadata.name())))
+        .map(move |template| Action::create(&claim(&view.observed.set, view.spec, template, ordinal)))
 }
 
-fn existing_claims<'v>(
-    view: &'v View<'_>,
-    ordinal: i32,
-) -> impl Iterator<Item = &'v Arc<PersistentVolumeClaim>> {
-    let names: Vec<String> = claims(view.observed.set.as_ref(), view.spec, ordinal)
+fn existing_claims<'v>(view: &'v View<'v>, ordinal: i32) -> impl Iterator<Item = &'v PersistentVolumeClaim> {
+    view.claims
+        .get(&ordinal)
         .into_iter()
-        .map(|claim| claim.metadata.name().to_owned())
-        .collect();
-    let all = view.observed.claims.iter();
-    all.filter(move |claim| names.iter().any(|name| name == claim.metadata.name()))
+        .flat_map(Claims::values)
+        .copied()
 }
 
 /// Sets the owners of a pod's claims according to the current retention policy.
@@ -284,8 +283,8 @@ fn roll(view: &View<'_>) -> Vec<Action> {
     if strategy == Some("OnDelete") {
         return Vec::new();
     }
-    let lowest = view.ordinals.start + partition(view.spec);
-    for ordinal in (lowest..view.ordinals.end).rev() {
+    let is_updated = |ordinal: &i32| ordinal - view.ordinals.start() >= partition(view.spec);
+    for ordinal in view.ordinals.clone().rev().take_while(is_updated) {
         let Some(pod) = view.by_ordinal.get(&ordinal) else {
             return Vec::new();
         };

@@ -31,7 +31,7 @@ pub fn write(plan: &mut Plan, view: &View<'_>) {
         }
     }
     // A roll-out is complete when every pod has the new revision and is ready.
-    let wanted = view.ordinals.end - view.ordinals.start;
+    let wanted = view.spec.replicas.unwrap_or(1);
     if updated == wanted && after.replicas == wanted && ready == wanted {
         after.current_revision = Some(view.update.clone());
         current = updated;

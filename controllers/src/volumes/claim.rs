@@ -40,9 +40,8 @@ pub fn plan(observed: &Observed) -> Plan {
         asked_for(observed)
     };
     Plan {
-        actions,
         again_after: waits.then_some(AGAIN),
-        ..Plan::default()
+        ..actions.into()
     }
 }
 

@@ -8,6 +8,7 @@ use crate::pod_state;
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +21,14 @@ pub fn plan(pod: &Pod, claims: &[Arc<PersistentVolumeClaim>]) -> Plan {
     }
     let mut plan = Plan::nothing().telling(pod);
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    let claims: BTreeMap<_, _> = claims
+        .iter()
+        .map(|claim| (claim.metadata.name(), claim))
+        .collect();
     for volume in volumes {
+        if plan.actions.is_cut() {
+            break;
+        }
         let Some(template) = volume
             .ephemeral
             .as_ref()
@@ -29,7 +37,7 @@ pub fn plan(pod: &Pod, claims: &[Arc<PersistentVolumeClaim>]) -> Plan {
             continue;
         };
         let name = format!("{}-{}", pod.metadata.name(), volume.name);
-        match claims.iter().find(|claim| claim.metadata.name() == name) {
+        match claims.get(name.as_str()) {
             Some(claim) if claim.metadata.is_controlled_by(pod.metadata.uid()) => {}
             Some(_) => {
                 let namespace = pod.metadata.namespace();

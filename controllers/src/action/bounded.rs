@@ -1,0 +1,208 @@
+//! The list of a plan's actions, which can't grow beyond fixed limits.
+//!
+//! Invariants:
+//! - The list holds a prefix of the writes that were offered. That is as safe as a crash between two writes.
+//! - A list that was cut says so, and the runner plans again. So a plan must not repeat writes that had their effect.
+//! - Iterators are read only up to the first write that doesn't fit. Actions that multiply a template, or whose number
+//!   comes from a spec, must be offered lazily.
+//! - Events never take the place of writes, because the next plan may have the same events.
+
+use super::Action;
+use serde_json::Value;
+use std::ops::Deref;
+
+/// The number of writes in one plan. Source: `BurstReplicas`, `MaxPodCreateDeletePerSync` (1.36).
+const MAX_WRITES: usize = 500;
+/// A plan whose bodies take this much memory gets no further write. It holds several hundred ordinary pods.
+const MAX_BYTES: usize = 8 << 20;
+/// A status and one other write fit whatever their size is, so that a large object makes progress too.
+const MIN_WRITES: usize = 2;
+/// Further events of a plan are dropped.
+const MAX_EVENTS: usize = 1000;
+/// The smallest allocation of a map. It makes a tree of small objects thirty times as large as its JSON.
+const MAP_BYTES: usize = 640;
+
+/// Actions in the order of their execution.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Actions {
+    list: Vec<Action>,
+    writes: usize,
+    events: usize,
+    bytes: usize,
+    cut: bool,
+}
+
+impl Actions {
+    /// Appends as much of `action` as fits.
+    pub fn push(&mut self, action: Action) {
+        self.extend([action]);
+    }
+
+    /// Appends an [`Action::Batch`] of the members that fit, unless there are none.
+    pub fn batch(&mut self, members: impl IntoIterator<Item = Action>) {
+        let batch = self.group(members).map(Action::Batch);
+        self.list.extend(batch);
+    }
+
+    /// As [`Actions::batch`], for an [`Action::Sweep`].
+    pub fn sweep(&mut self, members: impl IntoIterator<Item = Action>) {
+        let sweep = self.group(members).map(Action::Sweep);
+        self.list.extend(sweep);
+    }
+
+    /// Appends as much of `later` as fits. If `later` was cut, so is this list.
+    pub fn append(&mut self, later: Self) {
+        self.extend(later.list);
+        self.cut |= later.cut;
+    }
+
+    /// Puts `earlier` in front. The last actions may lose their place.
+    pub fn prepend(&mut self, earlier: impl IntoIterator<Item = Action>) {
+        let later = std::mem::replace(self, earlier.into_iter().collect());
+        self.append(later);
+    }
+
+    /// Whether a write didn't fit. Nothing is accepted after that.
+    pub fn is_cut(&self) -> bool {
+        self.cut
+    }
+
+    /// The number of small writes that still fit.
+    pub fn room(&self) -> usize {
+        let most = if self.bytes < MAX_BYTES {
+            MAX_WRITES
+        } else {
+            MIN_WRITES
+        };
+        most.saturating_sub(self.writes)
+    }
+
+    fn group(&mut self, members: impl IntoIterator<Item = Action>) -> Option<Vec<Action>> {
+        let mut members = members.into_iter();
+        let mut admitted = Vec::new();
+        while !self.cut
+            && let Some(member) = members.next()
+        {
+            admitted.extend(self.admit(member));
+        }
+        (!admitted.is_empty()).then_some(admitted)
+    }
+
+    fn admit(&mut self, action: Action) -> Option<Action> {
+        match action {
+            Action::Batch(members) => self.group(members).map(Action::Batch),
+            Action::Sweep(members) => self.group(members).map(Action::Sweep),
+            Action::Record(_) => {
+                self.events += 1;
+                (self.events <= MAX_EVENTS).then_some(action)
+            }
+            _ if self.room() == 0 => {
+                self.cut = true;
+                None
+            }
+            _ => {
+                self.writes += 1;
+                self.bytes += body(&action).map_or(0, memory);
+                Some(action)
+            }
+        }
+    }
+}
+
+impl Extend<Action> for Actions {
+    fn extend<I: IntoIterator<Item = Action>>(&mut self, actions: I) {
+        let admitted = self.group(actions);
+        self.list.extend(admitted.unwrap_or_default());
+    }
+}
+
+impl FromIterator<Action> for Actions {
+    fn from_iter<I: IntoIterator<Item = Action>>(actions: I) -> Self {
+        let mut all = Self::default();
+        all.extend(actions);
+        all
+    }
+}
+
+impl Deref for Actions {
+    type Target = Vec<Action>;
+
+    fn deref(&self) -> &Vec<Action> {
+        &self.list
+    }
+}
+
+impl<'a> IntoIterator for &'a Actions {
+    type Item = &'a Action;
+    type IntoIter = std::slice::Iter<'a, Action>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.list.iter()
+    }
+}
+
+fn body(action: &Action) -> Option<&Value> {
+    match action {
+        Action::Create(body)
+        | Action::Update(body)
+        | Action::UpdateStatus(body)
+        | Action::UpdateSubresource(body, _) => Some(&body.value),
+        Action::Patch { patch, .. } => Some(patch),
+        _ => None,
+    }
+}
+
+/// An estimate of the bytes that `value` takes in memory.
+fn memory(value: &Value) -> usize {
+    let allocated = match value {
+        Value::String(text) => text.len(),
+        Value::Array(items) => items.iter().map(memory).sum(),
+        Value::Object(fields) => {
+            let fields = fields
+                .iter()
+                .map(|(name, value)| size_of::<String>() + name.len() + memory(value));
+            MAP_BYTES + fields.sum::<usize>()
+        }
+        _ => 0,
+    };
+    size_of::<Value>() + allocated
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Action, Actions};
+    use crate::testing::pod;
+    use serde_json::json;
+    use std::iter::{repeat, repeat_n};
+
+    fn deletion(number: usize) -> Action {
+        Action::DeletePath(number.to_string())
+    }
+
+    #[test]
+    fn nothing_follows_a_write_that_did_not_fit() {
+        let mut actions = Actions::default();
+        actions.batch((0..).map(deletion));
+        actions.push(deletion(0));
+        assert!(actions.is_cut());
+        assert_eq!(*actions, [Action::Batch((0..500).map(deletion).collect())]);
+        assert!(!(0..500).map(deletion).collect::<Actions>().is_cut());
+    }
+
+    #[test]
+    fn large_bodies_fill_a_plan_but_two_always_fit() {
+        for (bytes, fit) in [(1 << 20, 8), (9 << 20, 2)] {
+            let large = pod("a", None, json!({"spec": {"hostname": "x".repeat(bytes)}}));
+            let mut actions: Actions = repeat(Action::create(large.as_ref())).collect();
+            actions.prepend([]);
+            assert_eq!((actions.len(), actions.is_cut()), (fit, true));
+        }
+    }
+
+    #[test]
+    fn events_do_not_keep_writes_out() {
+        let event = Action::record(pod("a", None, json!({})).as_ref(), true, "Why", String::new());
+        let actions: Actions = repeat_n(event, 2000).chain([deletion(0)]).collect();
+        assert_eq!((actions.len(), actions.last()), (1001, Some(&deletion(0))));
+    }
+}

@@ -1,0 +1,39 @@
+//! Names from users' references as parts of URLs.
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b':');
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invalid resource name: may not be '.' or '..', or contain '/' or '%'")]
+pub struct InvalidName;
+
+/// Escapes a name. Otherwise, it could turn a request into a watch, which holds its worker, or lead to another object.
+/// Source: `IsValidPathSegmentName` (1.36).
+///
+/// # Errors
+/// When no object can have this name.
+pub fn path_segment(name: &str) -> Result<String, InvalidName> {
+    if matches!(name, "." | "..") || name.contains(['/', '%']) {
+        return Err(InvalidName);
+    }
+    Ok(utf8_percent_encode(name, ESCAPED).to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{InvalidName, path_segment};
+
+    #[test]
+    fn a_name_can_not_change_the_request() {
+        assert_eq!(path_segment("system:web-1.a").unwrap(), "system:web-1.a");
+        assert_eq!(path_segment("?watch=1#").unwrap(), "%3Fwatch%3D1%23");
+        for name in ["..", "web/log", "web%2Flog"] {
+            assert_eq!(path_segment(name), Err(InvalidName));
+        }
+    }
+}

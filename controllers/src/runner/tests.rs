@@ -1,0 +1,125 @@
+//! The runner with small controllers that misbehave.
+
+use super::{Cache, Context, Controller, Executor, Fence, Informers, Runner, Watches};
+use crate::action::{Action, Plan};
+use crate::object::Key;
+use crate::testing::object;
+use k8s_openapi::api::core::v1::{ConfigMap, Secret};
+use kubeclient::EventRecorder;
+use serde_json::json;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
+use test_api::{Api, Faults, Process, World};
+
+/// One worker that plans for the names of ConfigMaps.
+struct Scripted {
+    maps: Cache<ConfigMap>,
+    api: Api,
+    script: fn(&str, &Api) -> Plan,
+    plans: AtomicUsize,
+}
+
+impl Controller for Scripted {
+    fn name(&self) -> &'static str {
+        "scripted"
+    }
+
+    fn watch(&self, watches: &mut Watches<'_>) {
+        watches.on(&self.maps, |change| {
+            assert_ne!(change.key, "default/bad-change");
+            change.new.iter().map(|map| Key::of(&map.metadata)).collect()
+        });
+    }
+
+    fn plan(&self, key: &Key, _context: &Context) -> Plan {
+        self.plans.fetch_add(1, SeqCst);
+        (self.script)(&key.name, &self.api)
+    }
+
+    fn workers(&self) -> usize {
+        1
+    }
+}
+
+/// Runs for a simulated minute. Returns the server and the number of plans.
+fn run(names: &[&str], script: fn(&str, &Api) -> Plan) -> (Api, usize) {
+    World::run(0, &[], None, |world| async move {
+        for name in names {
+            world.api.create(
+                "configmaps",
+                json!({"metadata": {"name": name, "namespace": "default"}}),
+            );
+        }
+        let (client, env) = (Process::new(&world, "leader", Faults::NONE).client(), world.env());
+        let informers = Arc::new(Informers::new(client.clone(), &env));
+        let controller = Arc::new(Scripted {
+            maps: informers.of(),
+            api: world.api.clone(),
+            script,
+            plans: AtomicUsize::new(0),
+        });
+        let events = EventRecorder::new(client.clone(), &env, "test", None);
+        let executor = Arc::new(Executor::new(client, events, env.sabotage));
+        let runner = Runner::new(controller.clone(), executor, Arc::clone(&informers), &env, None);
+        let _dispatchers = informers.start();
+        tokio::time::timeout(Duration::from_secs(60), runner.run(Fence::Open))
+            .await
+            .unwrap_err();
+        (world.api, controller.plans.load(SeqCst))
+    })
+}
+
+/// Creates a Secret, unless it exists.
+fn ensure(api: &Api, name: &str) -> Option<Action> {
+    let secret = object::<Secret>(json!({"metadata": {"name": name, "namespace": "default"}}));
+    api.get("secrets", "default", name)
+        .is_none()
+        .then(|| Action::create(secret.as_ref()))
+}
+
+#[test]
+fn a_panic_ends_one_plan_or_change_and_other_objects_go_on() {
+    let (api, plans) = run(&["bad-change", "bad-plan", "good"], |name, api| {
+        assert_ne!(name, "bad-plan");
+        Vec::from_iter(ensure(api, name)).into()
+    });
+    assert!(api.get("secrets", "default", "good").is_some());
+    assert!((10..20).contains(&plans), "retries back off: {plans}");
+}
+
+#[test]
+fn a_plan_that_was_cut_is_continued_after_other_objects() {
+    let (api, plans) = run(&["large", "small"], |name, api| {
+        let count = if name == "large" { 600 } else { 1 };
+        let mut plan = Plan::nothing();
+        plan.actions
+            .batch((0..count).filter_map(|number| ensure(api, &format!("{name}-{number}"))));
+        plan
+    });
+    assert_eq!((api.list("secrets").len(), plans), (601, 3));
+    let written = |name| api.history().find(name).unwrap();
+    assert!(written("small-0") < written("large-500"));
+}
+
+#[test]
+fn a_refused_write_neither_ends_a_sweep_nor_slows_its_period() {
+    let (api, plans) = run(&["all"], |name, api| {
+        let refused = Action::DeletePath("/api/v1/namespaces/default/pods/missing".to_owned());
+        let mut plan = Plan::nothing();
+        plan.actions.sweep([refused].into_iter().chain(ensure(api, name)));
+        plan.look_again(Duration::from_secs(1));
+        plan
+    });
+    assert_eq!(api.list("secrets").len(), 1);
+    assert!(plans >= 55, "{plans}");
+}
+
+#[test]
+fn a_plan_may_ask_for_any_delay() {
+    let (_, plans) = run(&["a", "b"], |_, _| Plan {
+        again_after: Some(Duration::MAX),
+        ..Plan::default()
+    });
+    assert_eq!(plans, 2);
+}
