@@ -281,7 +281,7 @@ mod tests {
             scales: BTreeMap::from([("uid-rs".into(), 5)]),
             now: now(),
         };
-        let Some(Action::UpdateStatus(body)) = plan(&observed).actions.into_iter().next() else {
+        let Some(Action::UpdateStatus(body)) = plan(&observed).actions.first().cloned() else {
             panic!("a status")
         };
         let _: Arc<PodDisruptionBudget> = object(body.value.clone());

@@ -37,7 +37,7 @@ use wants::Wanted;
 pub(crate) const DEVICE_FINALIZER: &str = "resource.kubernetes.io/delete-protection";
 
 /// The unallocated claims of one pod and their requests, together. The search recurses for each of them.
-const MAX_REQUESTS: usize = 512;
+const MAX_REQUESTS: usize = 256;
 
 /// Everything about devices that scheduling reads.
 #[derive(Debug, Default)]

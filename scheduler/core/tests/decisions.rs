@@ -741,7 +741,10 @@ fn a_pod_whose_rules_would_hold_up_the_scheduler_is_refused() {
         vec![],
     );
     let mut spread = |count| {
-        let rule = |at| json!({"maxSkew": i32::MAX, "topologyKey": format!("k{at}"), "whenUnsatisfiable": "ScheduleAnyway"});
+        let rule = |at| {
+            json!({"maxSkew": i32::MAX, "topologyKey": format!("k{at}"),
+                "whenUnsatisfiable": "ScheduleAnyway"})
+        };
         let rules: Value = (0..count).map(rule).collect();
         decide(
             &mut cluster,

@@ -522,30 +522,27 @@ fn endless_alternatives_are_given_up_and_an_easy_node_is_still_found() {
 #[test]
 fn the_number_of_claims_does_not_exhaust_the_stack() {
     let mut cluster = cluster(&["n1"]);
-    offer(&mut cluster, "n1", on("n1"), plain(&["a", "b", "c", "d"]));
-    let names: Vec<String> = (0..257).map(|at| format!("c{at}")).collect();
+    offer(&mut cluster, "n1", on("n1"), plain(&["a", "b"]));
+    let names: Vec<String> = (0..129).map(|at| format!("c{at}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     for name in &names {
         ask(
             &mut cluster,
             name,
-            exactly(json!({"adminAccess": true, "count": 4})),
+            exactly(json!({"adminAccess": true, "count": 2})),
         );
     }
-    assert_eq!(
-        devices(&mut cluster, &names[..256]).expect("the most").len(),
-        1024
-    );
+    assert_eq!(devices(&mut cluster, &names[..128]).expect("the most").len(), 256);
     assert!(
         devices(&mut cluster, &names)
             .expect_err("too many")
-            .contains("more than 512")
+            .contains("more than 256")
     );
     assert_eq!(
         devices(&mut cluster, &vec!["c0"; 20_000])
             .expect("one claim")
             .len(),
-        4
+        2
     );
 }
 

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 /// `AllocationResultsMaxSize`: a claim has no more devices than this.
 const MAX_DEVICES: usize = 32;
 /// The devices for all claims of a pod. The search recurses for each of them.
-const MAX_POD_DEVICES: usize = 1024;
+const MAX_POD_DEVICES: usize = 256;
 /// Devices and alternatives that are tried before the search on a node is given up. Upstream gives up after 10 s a node.
 const MAX_STEPS: u32 = 20_000;
 /// Every node gets this many steps, so that long searches elsewhere don't hide an easy solution.
