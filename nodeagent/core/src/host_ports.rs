@@ -5,24 +5,42 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr};
 
-/// Higher ports are assigned to clients at random and used only briefly (`ip_local_port_range`).
-const FIRST_PASSING_PORT: u16 = 32_768;
+/// From here on, the kernel assigns ports to clients (`ip_local_port_range`).
+const FIRST_EPHEMERAL_PORT: u16 = 32_768;
+/// Keeps the node's annotation below 100 KB.
+const MAX_RESERVED: usize = 10_000;
 /// States of a socket that accepts connections: `TCP_LISTEN`, and `TCP_CLOSE` of a UDP socket without a peer.
 const TCP_LISTENS: &str = "0A";
 const UDP_LISTENS: &str = "07";
 
 /// One table of the kernel.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SocketTable {
     Tcp,
     Udp,
 }
 
-/// `tcp/22`, `udp/8472`: what `table` has at `node`'s address or at any address.
-pub fn host_ports(kind: SocketTable, table: &str, node: IpAddr) -> BTreeSet<String> {
-    let (name, listens) = match kind {
-        SocketTable::Tcp => ("tcp", TCP_LISTENS),
-        SocketTable::Udp => ("udp", UDP_LISTENS),
+pub type HostPort = (SocketTable, u16);
+
+/// The ports that load balancers must leave alone: `tcp/22,udp/8472`.
+///
+/// A listening TCP socket always belongs to a server. A UDP socket at an ephemeral port may belong to a client, so it
+/// counts only if it was also open `before`.
+pub fn reserved_ports(open: &BTreeSet<HostPort>, before: &BTreeSet<HostPort>) -> String {
+    let names = open.iter().filter_map(|socket| match socket {
+        (SocketTable::Tcp, port) => Some(format!("tcp/{port}")),
+        (SocketTable::Udp, port) => {
+            (*port < FIRST_EPHEMERAL_PORT || before.contains(socket)).then(|| format!("udp/{port}"))
+        }
+    });
+    Vec::from_iter(names.take(MAX_RESERVED)).join(",")
+}
+
+/// The ports that `table` has open at `node`'s address or at any address.
+pub fn host_ports(kind: SocketTable, table: &str, node: IpAddr) -> BTreeSet<HostPort> {
+    let listens = match kind {
+        SocketTable::Tcp => TCP_LISTENS,
+        SocketTable::Udp => UDP_LISTENS,
     };
     table
         .lines()
@@ -33,7 +51,7 @@ pub fn host_ports(kind: SocketTable, table: &str, node: IpAddr) -> BTreeSet<Stri
             let state = words.nth(1)?;
             let (address, port) = (parse_address(address)?, u16::from_str_radix(port, 16).ok()?);
             let reachable = address.is_unspecified() || address == node;
-            (state == listens && reachable && port < FIRST_PASSING_PORT).then(|| format!("{name}/{port}"))
+            (state == listens && reachable).then_some((kind, port))
         })
         .collect()
 }
@@ -59,7 +77,7 @@ fn parse_address(hex: &str) -> Option<IpAddr> {
 
 #[cfg(test)]
 mod tests {
-    use super::{SocketTable, host_ports};
+    use super::{SocketTable, host_ports, reserved_ports};
 
     const HEADER: &str =
         "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n";
@@ -67,7 +85,21 @@ mod tests {
     fn ports(kind: SocketTable, lines: &[&str]) -> Vec<String> {
         let node = "10.0.0.1".parse().expect("an address");
         let table = format!("{HEADER}{}", lines.join("\n"));
-        host_ports(kind, &table, node).into_iter().collect()
+        let open = host_ports(kind, &table, node);
+        reserved_ports(&open, &open)
+            .split(',')
+            .map(str::to_owned)
+            .collect()
+    }
+
+    #[test]
+    fn servers_keep_their_high_ports_and_brief_udp_clients_do_not() {
+        use SocketTable::{Tcp, Udp};
+        let wireguard = "   0: 00000000:CA6C 00000000:0000 07 0";
+        assert_eq!(ports(Udp, &[wireguard]), ["udp/51820"]);
+        let open = [(Tcp, 40022), (Udp, 53), (Udp, 41000), (Udp, 51820)].into();
+        let before = [(Udp, 42000), (Udp, 51820)].into();
+        assert_eq!(reserved_ports(&open, &before), "tcp/40022,udp/53,udp/51820");
     }
 
     #[test]
@@ -79,7 +111,10 @@ mod tests {
             "   3: 0100000A:0050 0200000A:C000 01 00000000:00000000 00:00000000 00000000     0        0 4 1",
             "   4: 00000000:C001 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 5 1",
         ];
-        assert_eq!(ports(SocketTable::Tcp, &tcp), ["tcp/10250", "tcp/22"]);
+        assert_eq!(
+            ports(SocketTable::Tcp, &tcp),
+            ["tcp/22", "tcp/10250", "tcp/49153"]
+        );
         let six = "   0: 00000000000000000000000000000000:192B 00000000000000000000000000000000:0000 0A 0";
         assert_eq!(ports(SocketTable::Tcp, &[six]), ["tcp/6443"]);
         let udp =

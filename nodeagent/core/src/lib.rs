@@ -31,6 +31,7 @@ mod pod_model;
 mod pod_routes;
 mod probe;
 mod proxy;
+mod ranges;
 mod runtime_spec;
 mod status;
 mod volumes;
@@ -57,7 +58,7 @@ pub use dns::{
 };
 pub use eviction::{Candidate, PodDiskUse, Scarce, has_disk_limit, is_critical, over_limit, victim};
 pub use family::Family;
-pub use host_ports::{SocketTable, host_ports};
+pub use host_ports::{HostPort, SocketTable, host_ports, reserved_ports};
 pub use image_access::{CredentialId, ImageAccess, NamedImage, PullId};
 pub use image_cleanup::{DiskUse, ImageHistory, StoredImage};
 pub use lifecycle::{
@@ -66,17 +67,22 @@ pub use lifecycle::{
 };
 pub use limits::{Budget, MAX_GRACE_SECONDS, TooLarge};
 pub use name_resolution::{DnsSettings, ResolvConf, hostname, hosts_file, resolv_conf};
-pub use network_policy::{PolicyInput, plan as plan_policies};
+pub use network_policy::{
+    BridgePort, LocalPod, PolicyInput, PolicyPlan, PolicyRefusal, PolicyScope, bridge_rules_removal,
+    exemption_rules, plan as plan_policies, policy_rules_probe,
+};
 pub use observation::{ContainerState, ObservedContainer, ObservedSandbox, PodObservation};
 pub use pod_model::{ContainerKind, PodContainer, PodModel, RestartPolicy};
-pub use pod_routes::{PodRoute, PodRoutes, RouteOrigin, plan as plan_pod_routes};
+pub use pod_routes::{
+    OVERLAY_ID, OVERLAY_PORT, POD_BRIDGE, PodRoute, PodRoutes, RouteOrigin, plan as plan_pod_routes,
+};
 pub use probe::{
     HandlerTarget, ProbeKind, ProbeOutcome, ProbeSettings, ProbeTracker, handler_target, probe_settings,
     resolve_port,
 };
 pub use proxy::{
-    HealthCheck, ProxySettings, Ruleset, RulesetChange, StaleFlow, TABLE as PROXY_TABLE, health_checks,
-    netlink_outcome,
+    HealthCheck, ProxySettings, Ruleset, RulesetChange, ServiceRefusal, StaleFlow, TABLE as PROXY_TABLE,
+    health_checks, netlink_outcome,
 };
 pub use runtime_spec::{
     CapabilitySet, ContainerConfig, Device, LinuxResources, Mount, MountPropagation, NamespaceMode,

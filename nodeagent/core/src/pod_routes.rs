@@ -10,6 +10,13 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+/// The bridge that connects the pods of a node in the built-in network.
+pub const POD_BRIDGE: &str = "cni0";
+/// The overlay's VXLAN network identifier.
+pub const OVERLAY_ID: u32 = 177;
+/// The port of VXLAN in Linux and in flannel; IANA's 4789 is often taken by the network's own.
+pub const OVERLAY_PORT: u16 = 8472;
+
 /// The machine that the routes are for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouteOrigin {

@@ -10,26 +10,24 @@ use crate::device_plugins::{self, DevicePlugins};
 use crate::endpoints;
 use crate::host::{LinuxHost, NodeHost, protect_directories};
 use crate::image_records::ImageRecords;
-use crate::network_policy;
+use crate::network_policy::{self, OwnPods};
+use crate::network_rules::{self, NetworkRules};
 use crate::node::{self, Certificates, Purpose};
 use crate::objects::Objects;
 use crate::pod::{self, PodManager, ProbeCounts};
 use crate::pod_resources;
-use crate::refused_rules::Reporting;
 use crate::runtime::{CriRuntime, Runtime};
-use crate::service_proxy::{Nft, RulesetSink, ServiceProxy};
+use crate::service_proxy::{Nft, RulesetSink};
 use crate::shutdown;
 use crate::tasks::supervised;
 use anyhow::Context as _;
 use futures::future::BoxFuture;
-use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::Api;
 use kube::runtime::watcher;
 use kubeclient::{ClientConfig, Credentials, EventKind, EventRecorder, Informer, Servers, Store};
-use nodeagent_core::{DnsSettings, Family, ProxySettings, ResolvConf};
-use std::net::IpAddr;
+use nodeagent_core::{DnsSettings, ResolvConf};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -188,6 +186,7 @@ impl NodeAgent {
             status_due: Notify::new(),
             volumes_reported: watch::Sender::new(Vec::new()),
             shutting_down: CancellationToken::new(),
+            network_rules: NetworkRules::default(),
             zone: watch::Sender::new(None),
             images,
             runtime,
@@ -221,15 +220,9 @@ impl NodeAgent {
         }
         // Before the node is registered: pods that run here need Services and DNS while no API server answers, too.
         let slices: Informer<EndpointSlice> = Informer::all(Api::all(client.clone()), &env);
-        if let Some(sink) = service_rules {
-            let sink: Arc<dyn RulesetSink> = Arc::new(Reporting {
-                context: Arc::clone(&context),
-                sink,
-            });
-            let policies = network_policy::enforce(Arc::clone(&context), Arc::clone(&sink));
-            tasks.spawn(forever(policies));
-            let proxy = service_proxy(&context, slices.store().clone(), sink);
-            tasks.spawn(forever(proxy.run(cancel.clone())));
+        if let Some(sink) = service_rules.clone() {
+            let proxy = network_rules::proxy_services(Arc::clone(&context), slices.store().clone(), sink);
+            tasks.spawn(forever(proxy));
         }
         if serves_dns {
             let (context, slices, cancel) = (Arc::clone(&context), slices.store().clone(), cancel.clone());
@@ -260,6 +253,14 @@ impl NodeAgent {
         let pods = Informer::new(Api::all(client.clone()), selection.fields(&bound), &env);
         let mirrors = pods.store().clone();
         let statics = Store::empty();
+        // Before any pod starts, because this closes the gate.
+        if let Some(sink) = service_rules {
+            let own = OwnPods {
+                bound: pods.store().clone(),
+                statics: statics.clone(),
+            };
+            tasks.spawn(forever(network_policy::enforce(Arc::clone(&context), sink, own)));
+        }
         // Before the node is registered as well: an API server may be one of its static pods.
         tasks.spawn(supervised(
             "manifest reader",
@@ -358,40 +359,6 @@ async fn follow_servers(context: Arc<Context>, servers: Servers, slices: Arc<Inf
         learned.send_replace(list.to_vec());
     });
     tokio::join!(follow, keep);
-}
-
-/// The service proxy: shares the agent's view of Services.
-fn service_proxy(
-    context: &Context,
-    slices: Store<EndpointSlice>,
-    sink: Arc<dyn RulesetSink>,
-) -> ServiceProxy {
-    let config = &context.config;
-    let dns = config.own_dns.iter();
-    let served_locally: Vec<IpAddr> = dns.filter_map(|address| address.parse().ok()).collect();
-    let networks = config.families().into_iter().map(|family| ProxySettings {
-        family,
-        node_name: config.node_name.clone(),
-        zone: None,
-        cluster_cidr: match family {
-            Family::V4 => config.cluster_cidr.parse().ok(),
-            Family::V6 => config.cluster_cidr_v6.map(IpNet::V6),
-        },
-        service_cidr: match family {
-            Family::V4 => config.service_cidr.parse().ok(),
-            Family::V6 => config.service_cidr_v6.map(IpNet::V6),
-        },
-        served_locally: served_locally.clone(),
-    });
-    ServiceProxy::new(
-        config.node_name.clone(),
-        networks.collect(),
-        context.services.clone(),
-        slices,
-        sink,
-        context.env.clone(),
-    )
-    .in_zone(context.zone.subscribe())
 }
 
 async fn forever(task: impl Future<Output = ()>) -> anyhow::Result<()> {

@@ -7,6 +7,7 @@ use crate::device_claims::DeviceClaims;
 use crate::device_plugins::DevicePlugins;
 use crate::host::{HostFacts, NodeHost};
 use crate::image_records::ImageRecords;
+use crate::network_rules::NetworkRules;
 use crate::objects::Objects;
 use crate::pod::ProbeCounts;
 use crate::runtime::Runtime;
@@ -54,6 +55,7 @@ pub(crate) struct Context {
     pub volumes_reported: watch::Sender<Vec<String>>,
     /// The machine goes down: the node takes no more pods.
     pub shutting_down: CancellationToken,
+    pub network_rules: NetworkRules,
     /// The node's zone according to the cluster.
     pub zone: watch::Sender<Option<String>>,
     /// The progress of importing images that need no registry.

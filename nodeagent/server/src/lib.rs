@@ -23,12 +23,12 @@ mod grpc_health;
 mod host;
 mod image_records;
 mod network_policy;
+mod network_rules;
 mod node;
 mod objects;
 mod pod;
 mod pod_resources;
 mod pod_routes;
-mod refused_rules;
 mod runtime;
 mod service_proxy;
 mod shutdown;
@@ -54,6 +54,6 @@ pub use {
     runtime::{FakeBehaviour, FakeRuntime},
 };
 
-pub use service_proxy::{Nft, RulesetSink, ServiceProxy};
+pub use service_proxy::{Nft, RulesetSink};
 
 const USER_AGENT: &str = concat!("trireme-agent/", env!("CARGO_PKG_VERSION"));

@@ -1,115 +1,205 @@
-//! Keeps the rules of NetworkPolicies in the kernel.
+//! Keeps the rules of NetworkPolicies in the kernel, and lets containers start once their pod's rules are there.
 //!
-//! Whose packets a policy is about follows from all pods of the cluster. They are watched only while there is a policy.
+//! Invariants:
+//! - One task writes the rules. It answers a request only from state that it read after the request arrived.
+//! - The rules are replaced only when policies, pods and sandboxes are all known. Until then, the old rules hold.
+//! - The pods of other nodes are watched only while there is a policy.
+
+mod gate;
+mod sandboxes;
+mod scopes;
+mod watches;
+
+pub(crate) use gate::{Gate, isolate};
 
 use crate::context::Context;
+use crate::network_rules::{RECHECK, Refusals, Rules};
 use crate::service_proxy::RulesetSink;
-use k8s_openapi::api::core::v1::{Namespace, Pod};
-use k8s_openapi::api::networking::v1::NetworkPolicy;
-use kube::Api;
-use kubeclient::{Changes, Informer};
-use nodeagent_core::{PolicyInput, plan_policies};
+use gate::Request;
+use k8s_openapi::api::core::v1::Pod;
+use kubeclient::Store;
+use nodeagent_core::{
+    POD_BRIDGE, PolicyInput, bridge_rules_removal, exemption_rules, plan_policies, policy_rules_probe,
+};
+use sandboxes::Sandboxes;
+use scopes::Scopes;
 use std::sync::Arc;
 use std::time::Duration;
-use support::Backoff;
-use tokio::time::{sleep, timeout};
+use support::{Backoff, panics};
+use tokio::sync::{Mutex, mpsc};
+use tokio::time::{Instant, sleep};
+use watches::Watches;
 
-/// Changes that arrive within this time are applied together.
+/// Changes that arrive within this time are applied together. Requests don't wait for it.
 const GATHER: Duration = Duration::from_millis(200);
 const RETRY_FIRST: Duration = Duration::from_millis(200);
-const RETRY_MAX: Duration = Duration::from_secs(10);
-/// After this time without an answer, a warning is logged.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// If the cluster's pods can't be listed for this long, the node isn't ready.
+const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Whom policies are about.
-struct Peers {
-    pods: Informer<Pod>,
-    pod_changes: Changes<Pod>,
-    namespaces: Informer<Namespace>,
-    namespace_changes: Changes<Namespace>,
+/// The pods that this node runs.
+#[derive(Clone)]
+pub(crate) struct OwnPods {
+    pub bound: Store<Pod>,
+    pub statics: Store<Pod>,
 }
 
-impl Peers {
-    async fn watch(context: &Context) -> Self {
-        let pods = Informer::all(Api::all(context.client.clone()), &context.env);
-        let namespaces = Informer::all(Api::all(context.client.clone()), &context.env);
-        tokio::join!(pods.synced(), namespaces.synced());
-        Self {
-            pod_changes: pods.subscribe(),
-            pods,
-            namespace_changes: namespaces.subscribe(),
-            namespaces,
-        }
-    }
-
-    /// The current objects. Marks all changes so far as seen.
-    fn look(&mut self) -> (Vec<Arc<Pod>>, Vec<Arc<Namespace>>) {
-        while self.pod_changes.try_recv().is_some() {}
-        while self.namespace_changes.try_recv().is_some() {}
-        (self.pods.store().list(), self.namespaces.store().list())
-    }
-
-    async fn changed(&mut self) {
-        tokio::select! {
-            biased;
-            () = self.pod_changes.ready() => {}
-            () = self.namespace_changes.ready() => {}
-        }
-    }
-}
-
-/// Until dropped. The rules stay: policies hold while an agent restarts.
-pub(crate) async fn enforce(context: Arc<Context>, sink: Arc<dyn RulesetSink>) {
-    let policies: Informer<NetworkPolicy> = Informer::all(Api::all(context.client.clone()), &context.env);
-    let mut changes = policies.subscribe();
-    if timeout(PATIENCE, policies.synced()).await.is_err() {
-        tracing::warn!("NetworkPolicies can't be listed: they aren't enforced on this node");
-        policies.synced().await;
-    }
-    let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX, context.env.random.fork());
-    let mut peers: Option<Peers> = None;
-    let mut applied = String::new();
-    loop {
-        while changes.try_recv().is_some() {}
-        let list = policies.store().list();
-        if list.is_empty() {
-            peers = None;
-        } else if peers.is_none() {
-            peers = Some(Peers::watch(&context).await);
-        }
-        let (pods, namespaces) = peers.as_mut().map(Peers::look).unwrap_or_default();
-        let plan = |family| {
-            plan_policies(&PolicyInput {
-                family,
-                policies: &list,
-                pods: &pods,
-                namespaces: &namespaces,
-                node_name: &context.config.node_name,
-            })
+/// Closes the gate at once. The future enforces policies until dropped, and leaves its rules in the kernel.
+pub(crate) fn enforce(
+    context: Arc<Context>,
+    sink: Arc<dyn RulesetSink>,
+    own: OwnPods,
+) -> impl Future<Output = ()> {
+    let (policies, requests) = Gate::install(&context);
+    let requests = Arc::new(Mutex::new(requests));
+    Rules::NetworkPolicies.set_pending(&context);
+    panics::supervise("policy writer", move || {
+        Rules::NetworkPolicies.set_pending(&context);
+        let writer = Writer {
+            context: Arc::clone(&context),
+            sink: Arc::clone(&sink),
+            watches: Watches::new(policies.clone(), own.clone()),
+            sandboxes: Sandboxes::default(),
+            scopes: Scopes::default(),
+            refusals: Refusals::default(),
+            written: None,
         };
-        let wanted: String = context.config.families().into_iter().map(plan).collect();
-        if wanted != applied {
-            if let Err(error) = sink.apply(&wanted).await {
-                tracing::warn!(error, "rules of NetworkPolicies not applied");
-                sleep(backoff.delay()).await;
-                continue;
-            }
-            backoff.reset();
-            applied = wanted;
-        }
-        tokio::select! {
-            biased;
-            () = changes.ready() => {}
-            () = changed(&mut peers) => {}
-        }
-        sleep(GATHER).await;
-    }
+        let requests = Arc::clone(&requests);
+        async move { writer.run(&mut *requests.lock().await).await }
+    })
 }
 
-/// For ever where nothing is watched.
-async fn changed(peers: &mut Option<Peers>) {
-    match peers {
-        Some(peers) => peers.changed().await,
-        None => std::future::pending().await,
+struct Writer {
+    context: Arc<Context>,
+    sink: Arc<dyn RulesetSink>,
+    watches: Watches,
+    sandboxes: Sandboxes,
+    scopes: Scopes,
+    refusals: Refusals,
+    /// The last transaction, and when the kernel was last known to have it.
+    written: Option<(String, Instant)>,
+}
+
+impl Writer {
+    async fn run(mut self, requests: &mut mpsc::Receiver<Request>) {
+        let mut backoff = Backoff::new(RETRY_FIRST, RECHECK, self.context.env.random.fork());
+        let mut waiting: Vec<Request> = Vec::new();
+        let mut known_at = Instant::now();
+        self.watches.manifests_read().await;
+        loop {
+            waiting.retain(|request| !request.reply.is_closed());
+            let input = self.watches.snapshot(&self.context);
+            self.scopes.update(&self.context, &self.watches.policies).await;
+            let pause = if let Some(input) = input {
+                known_at = Instant::now();
+                if self.sync(input, std::mem::take(&mut waiting)).await {
+                    backoff.reset();
+                    RECHECK
+                } else {
+                    backoff.delay()
+                }
+            } else {
+                if known_at.elapsed() > PATIENCE {
+                    Rules::NetworkPolicies.set_pending(&self.context);
+                }
+                waiting = self.admit_static_pods(waiting).await;
+                GATHER
+            };
+            tokio::select! {
+                biased;
+                _ = requests.recv_many(&mut waiting, gate::BACKLOG) => {}
+                () = async { self.watches.changed().await; sleep(GATHER).await; } => {}
+                () = sleep(pause) => {}
+            }
+        }
+    }
+
+    /// Writes the rules and answers the requests. Returns whether everything succeeded.
+    async fn sync(&mut self, mut input: PolicyInput, requests: Vec<Request>) -> bool {
+        let has_policies = !input.policies.is_empty();
+        let mut listed = Ok(());
+        if has_policies {
+            listed = self
+                .sandboxes
+                .refresh(&self.context, self.sink.as_ref(), &self.watches.own)
+                .await;
+            input.local = self.sandboxes.pods();
+        } else {
+            self.sandboxes = Sandboxes::default();
+        }
+        // While the runtime is down, changes of policies still reach the known pods.
+        let written = if listed.is_ok() || self.sandboxes.were_listed() {
+            self.write(input).await
+        } else {
+            listed.clone()
+        };
+        Rules::NetworkPolicies.report(&self.context, &written);
+        let result = written.and(listed);
+        for request in requests {
+            let answer = match result {
+                Ok(()) if has_policies => self.sandboxes.admit(&request, self.sink.as_ref()).await,
+                _ => result.clone(),
+            };
+            let _gone = request.reply.send(answer);
+        }
+        result.is_ok()
+    }
+
+    async fn write(&mut self, mut input: PolicyInput) -> Result<(), String> {
+        let config = &self.context.config;
+        let dns = config.own_dns.iter().chain(&config.cluster_dns);
+        input.dns = dns.filter_map(|address| address.parse().ok()).collect();
+        input.dns.dedup();
+        input.node_name.clone_from(&config.node_name);
+        input.families = config.families();
+        input.bridge = config.network_plugin.is_none().then_some(POD_BRIDGE);
+        let has_policies = !input.policies.is_empty();
+        let is_bridged = input.local.iter().any(|pod| pod.port.is_some());
+        let plan =
+            tokio::task::spawn_blocking(move || panics::contain("policy plan", || plan_policies(&input)));
+        let plan = plan
+            .await
+            .map_err(|error| error.to_string())?
+            .map_err(|error| error.to_string())?;
+        self.refusals
+            .report(&self.context, &self.watches.policies, plan.refused);
+        let checked_at = match self.written.take().filter(|(text, _)| *text == plan.text) {
+            Some((_, at)) if !has_policies || at.elapsed() < RECHECK => at,
+            Some(_) if self.sink.apply(&policy_rules_probe()).await.is_ok() => Instant::now(),
+            _ => {
+                self.sink.apply(&plan.text).await?;
+                if !has_policies && let Err(error) = self.sink.apply(&bridge_rules_removal()).await {
+                    tracing::debug!(error, "failed to remove the bridge's rules");
+                }
+                Instant::now()
+            }
+        };
+        self.written = Some((plan.text, checked_at));
+        if is_bridged {
+            self.sink.filter_bridges(&config.families())?;
+        }
+        Ok(())
+    }
+
+    /// Static pods can't wait for an API server, because they may be one. Returns the requests that must wait.
+    async fn admit_static_pods(&mut self, requests: Vec<Request>) -> Vec<Request> {
+        let mut waiting = Vec::new();
+        for request in requests {
+            let answer = match &request.static_pod {
+                // Its rules were written before its first container.
+                Some(_) if !request.is_first => Ok(()),
+                Some(pod) if !self.scopes.may_select(pod) => {
+                    self.written = None;
+                    self.sink
+                        .apply(&exemption_rules(&sandboxes::addresses(&request.sandbox)))
+                        .await
+                }
+                _ => {
+                    waiting.push(request);
+                    continue;
+                }
+            };
+            let _gone = request.reply.send(answer);
+        }
+        waiting
     }
 }

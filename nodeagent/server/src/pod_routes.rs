@@ -13,7 +13,7 @@ use nodeagent_core::{PodRoutes, RouteOrigin, plan_pod_routes};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::Ipv4Addr;
-use support::Env;
+use support::{Env, panics};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -42,7 +42,7 @@ pub async fn keep_pod_routes(client: Client, env: Env, config: PodRoutesConfig, 
     tokio::select! {
         biased;
         () = cancel.cancelled() => {}
-        () = follow(client, env, &config) => {}
+        () = panics::supervise("route writer", || follow(client.clone(), env.clone(), &config)) => {}
     }
     let gone = format!("add table ip {FENCE}\ndelete table ip {FENCE}\n");
     // It may never have been there.

@@ -6,29 +6,31 @@
 //! - A single change is applied at once; those that follow it closely wait for each other.
 //! - When the proxy stops, its rules stay, so traffic continues while an agent restarts.
 
+mod bridge;
 mod health;
 mod netlink;
 mod nft;
 
 pub use nft::Nft;
 
+use crate::context::Context;
+use crate::network_rules::{RECHECK, Refusals, Rules};
 use async_trait::async_trait;
 use health::HealthServers;
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kubeclient::{Change, Store};
-use nodeagent_core::{ProxySettings, Ruleset, RulesetChange, health_checks};
+use nodeagent_core::{BridgePort, Family, ProxySettings, Ruleset, RulesetChange, health_checks};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use support::{Backoff, Env};
-use tokio::sync::watch;
+use support::Backoff;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 /// Time between two transactions: what changes in between is applied together.
 const GATHER: Duration = Duration::from_millis(20);
 const RETRY_FIRST: Duration = Duration::from_millis(200);
-const RETRY_MAX: Duration = Duration::from_secs(10);
 
 /// Takes a transaction in the syntax of `nft -f`, all or nothing.
 #[async_trait]
@@ -52,60 +54,77 @@ pub trait RulesetSink: Send + Sync + 'static {
     async fn end_stale_flows(&self, _ruleset: &Ruleset) -> Result<(), String> {
         Ok(())
     }
+
+    /// Forgets all connections from and to `address`.
+    ///
+    /// # Errors
+    /// As [`apply`](Self::apply).
+    async fn end_flows_of(&self, _address: IpAddr) -> Result<(), String> {
+        Ok(())
+    }
+
+    /// The port of a sandbox on its bridge. `None` for a sink without a real network.
+    ///
+    /// # Errors
+    /// When no port is known for the sandbox.
+    async fn bridge_port(&self, _sandbox_id: &str) -> Result<Option<BridgePort>, String> {
+        Ok(None)
+    }
+
+    /// Makes packets between two ports of a bridge pass the rules.
+    ///
+    /// # Errors
+    /// When the kernel can't do this.
+    fn filter_bridges(&self, _families: &[Family]) -> Result<(), String> {
+        Ok(())
+    }
 }
 
-pub struct ServiceProxy {
-    node_name: String,
+pub(crate) struct ServiceProxy {
+    context: Arc<Context>,
     /// One for each family that the cluster has.
     tables: Vec<Table>,
-    services: Store<Service>,
     slices: Store<EndpointSlice>,
     sink: Arc<dyn RulesetSink>,
-    /// The node's zone. Endpoints there are preferred if a Service requests this.
-    zone: watch::Receiver<Option<String>>,
-    env: Env,
 }
 
 impl ServiceProxy {
-    /// `networks` are the settings for each family that the cluster has.
-    pub fn new(
-        node_name: String,
-        networks: Vec<ProxySettings>,
-        services: Store<Service>,
-        slices: Store<EndpointSlice>,
-        sink: Arc<dyn RulesetSink>,
-        env: Env,
-    ) -> Self {
-        let tables = networks.into_iter().map(Table::new);
+    pub fn new(context: Arc<Context>, slices: Store<EndpointSlice>, sink: Arc<dyn RulesetSink>) -> Self {
+        let config = &context.config;
+        let dns = config.own_dns.iter();
+        let served_locally: Vec<IpAddr> = dns.filter_map(|address| address.parse().ok()).collect();
+        let networks = config.families().into_iter().map(|family| ProxySettings {
+            family,
+            node_name: config.node_name.clone(),
+            zone: None,
+            cluster_cidr: match family {
+                Family::V4 => config.cluster_cidr.parse().ok(),
+                Family::V6 => config.cluster_cidr_v6.map(IpNet::V6),
+            },
+            service_cidr: match family {
+                Family::V4 => config.service_cidr.parse().ok(),
+                Family::V6 => config.service_cidr_v6.map(IpNet::V6),
+            },
+            served_locally: served_locally.clone(),
+        });
         Self {
-            node_name,
-            tables: tables.collect(),
-            services,
+            tables: networks.map(Table::new).collect(),
+            context,
             slices,
             sink,
-            zone: watch::channel(None).1,
-            env,
         }
     }
 
-    /// Follows the zone that the node is in.
-    #[must_use]
-    pub fn in_zone(mut self, zone: watch::Receiver<Option<String>>) -> Self {
-        self.zone = zone;
-        self
-    }
-
-    /// Runs until `cancel`led.
-    pub async fn run(mut self, cancel: CancellationToken) {
-        let mut service_changes = self.services.subscribe();
+    /// Runs until dropped.
+    pub async fn run(mut self) {
+        let context = Arc::clone(&self.context);
+        let mut service_changes = context.services.subscribe();
         let mut slice_changes = self.slices.subscribe();
-        tokio::select! {
-            biased;
-            () = cancel.cancelled() => return,
-            () = async { tokio::join!(self.services.synced(), self.slices.synced()); } => {}
-        }
-        let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX, self.env.random.clone());
-        let mut health = HealthServers::new(&self.env);
+        let mut zones = context.zone.subscribe();
+        tokio::join!(context.services.synced(), self.slices.synced());
+        let mut backoff = Backoff::new(RETRY_FIRST, RECHECK, context.env.random.clone());
+        let mut health = HealthServers::new(&context.env);
+        let mut refusals = Refusals::default();
         loop {
             while let Some(change) = service_changes.try_recv() {
                 self.take_service(&change);
@@ -113,35 +132,36 @@ impl ServiceProxy {
             while let Some(change) = slice_changes.try_recv() {
                 self.take_slice(&change);
             }
-            let zone = self.zone.borrow_and_update().clone();
-            let mut wait = None;
+            let zone = zones.borrow_and_update().clone();
+            let mut result = Ok(());
             for table in &mut self.tables {
                 table.rules.set_zone(zone.clone());
-                if let Err(error) = table.sync(self.sink.as_ref()).await {
-                    tracing::warn!(
-                        error,
-                        family = table.rules.flow_family(),
-                        "service rules not applied"
-                    );
-                    wait = Some(backoff.delay());
-                }
+                result = result.and(table.sync(self.sink.as_ref()).await);
             }
-            if wait.is_none() {
+            Rules::Services.report(&context, &result);
+            refusals.report(
+                &context,
+                &context.services,
+                self.tables.iter().flat_map(|table| table.rules.refused()),
+            );
+            let pause = if result.is_ok() {
                 backoff.reset();
-            }
+                RECHECK
+            } else {
+                backoff.delay()
+            };
             let rested = Instant::now() + GATHER;
             health.set(health_checks(
-                &self.services.list(),
+                &context.services.list(),
                 &self.slices.list(),
-                &self.node_name,
+                &context.config.node_name,
             ));
             tokio::select! {
                 biased;
-                () = cancel.cancelled() => return,
-                () = sleep_some(wait) => {}
+                () = tokio::time::sleep(pause) => {}
                 () = service_changes.ready() => {}
                 () = slice_changes.ready() => {}
-                Ok(()) = self.zone.changed() => {}
+                Ok(()) = zones.changed() => {}
             }
             tokio::time::sleep_until(rested).await;
         }
@@ -164,53 +184,46 @@ impl ServiceProxy {
 /// The rules of one family.
 struct Table {
     rules: Ruleset,
-    /// The kernel has what the rules were at the last transaction.
-    is_written: bool,
+    /// When the kernel was last known to have the table. `None` if it must be written in full.
+    checked_at: Option<Instant>,
 }
 
 impl Table {
     fn new(settings: ProxySettings) -> Self {
         Self {
             rules: Ruleset::new(settings),
-            is_written: false,
+            checked_at: None,
         }
     }
 
     async fn sync(&mut self, sink: &dyn RulesetSink) -> Result<(), String> {
-        let changes_udp_endpoints = if self.is_written {
-            let Some(change) = self.rules.change() else {
-                return Ok(());
-            };
-            let changes_udp_endpoints = change.changes_udp_endpoints;
+        let mut changes_udp_endpoints = false;
+        if self.checked_at.is_some_and(|at| at.elapsed() >= RECHECK) {
+            self.checked_at = sink.apply(&self.rules.probe()).await.is_ok().then(Instant::now);
+        }
+        if self.checked_at.is_some()
+            && let Some(change) = self.rules.change()
+        {
+            changes_udp_endpoints = change.changes_udp_endpoints;
             // The endpoints of a UDP frontend can change without a change of the rules.
-            if !change.text.is_empty() {
-                self.is_written = false;
-                sink.change(change).await?;
+            if !change.text.is_empty()
+                && let Err(error) = sink.change(change).await
+            {
+                tracing::warn!(
+                    error,
+                    "failed to change the rules for Services; writing all of them"
+                );
+                self.checked_at = None;
             }
-            changes_udp_endpoints
-        } else {
+        }
+        if self.checked_at.is_none() {
             sink.apply(&self.rules.full()).await?;
-            true
-        };
-        self.is_written = true;
+            self.checked_at = Some(Instant::now());
+            changes_udp_endpoints = true;
+        }
         if changes_udp_endpoints && let Err(error) = sink.end_stale_flows(&self.rules).await {
-            tracing::warn!(error, "UDP clients may still talk to endpoints that are gone");
+            tracing::warn!(error, "failed to end UDP flows to removed endpoints");
         }
         Ok(())
-    }
-}
-
-impl std::fmt::Debug for ServiceProxy {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ServiceProxy")
-            .field("node_name", &self.node_name)
-            .finish_non_exhaustive()
-    }
-}
-
-async fn sleep_some(wait: Option<Duration>) {
-    match wait {
-        Some(wait) => tokio::time::sleep(wait).await,
-        None => std::future::pending().await,
     }
 }

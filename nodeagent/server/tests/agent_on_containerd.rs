@@ -5,6 +5,8 @@
 mod fake_api;
 #[path = "node/image.rs"]
 mod image;
+#[path = "network/isolation.rs"]
+mod isolation;
 #[path = "node/streams.rs"]
 mod streams;
 #[path = "node/wait.rs"]

@@ -2,6 +2,8 @@
 
 #[path = "node/fake_api.rs"]
 mod fake_api;
+#[path = "network/gate.rs"]
+mod gate;
 #[path = "node/wait.rs"]
 mod wait;
 

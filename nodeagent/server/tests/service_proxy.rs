@@ -5,11 +5,14 @@
 // Real processes and packets: real time.
 #![allow(clippy::disallowed_methods)]
 
+#[path = "network/odd_objects.rs"]
+mod odd_objects;
+#[path = "network/packets.rs"]
+mod packets;
+
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use nodeagent_core::{
-    Family, PROXY_TABLE, PolicyInput, ProxySettings, Ruleset, RulesetChange, plan_policies,
-};
+use nodeagent_core::{Family, PROXY_TABLE, ProxySettings, Ruleset, RulesetChange};
 use nodeagent_server::{Nft, RulesetSink as _};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::{Value, json};
@@ -17,6 +20,7 @@ use std::io::Write as _;
 use std::os::fd::AsFd as _;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 /// Namespaces of this test, removed when it ends.
@@ -28,7 +32,12 @@ struct World {
 impl World {
     /// `node` routes between a LAN side (`client`) and a bridge with the pods `p1` and `p2`.
     fn new() -> Self {
-        let tag = std::process::id();
+        static WORLDS: AtomicUsize = AtomicUsize::new(0);
+        let tag = format!(
+            "{}-{}",
+            std::process::id(),
+            WORLDS.fetch_add(1, Ordering::Relaxed)
+        );
         let name = |part: &str| format!("sp{tag}-{part}");
         let world = Self {
             names: ["node", "client", "p1", "p2"].map(name).to_vec(),
@@ -43,13 +52,15 @@ impl World {
             run(&format!("ip -n {namespace} link set lo up"));
         }
         let [node, client, p1, p2] = [0, 1, 2, 3].map(|i| world.names[i].clone());
-        run(&format!("ip -n {node} link add br0 type bridge"));
+        run(&format!(
+            "ip -n {node} link add br0 address 02:00:00:00:00:01 type bridge"
+        ));
         run(&format!("ip -n {node} addr add 10.244.1.1/24 dev br0"));
         run(&format!("ip -n {node} addr add fd00:244::1/64 dev br0 nodad"));
         run(&format!("ip -n {node} link set br0 up"));
         for (index, pod) in [&p1, &p2].into_iter().enumerate() {
             run(&format!(
-                "ip -n {node} link add v{index} type veth peer name eth0 netns {pod}"
+                "ip -n {node} link add v{index} type veth peer name eth0 address 02:00:00:00:00:1{index} netns {pod}"
             ));
             run(&format!("ip -n {node} link set v{index} master br0 up"));
             // A pod that is a client of its own Service comes back through its own port.
@@ -441,39 +452,4 @@ fn changes_without_nft_leave_what_nft_would() {
             }
         }
     }
-}
-
-#[test]
-fn a_policy_is_felt() {
-    const NODE: usize = 0;
-    const P1: usize = 2;
-    let mut world = World::new();
-    world.serve(3, "two");
-    world.wait_for(P1, "10.244.1.3:8080");
-    let pod = |name: &str, ip: &str| {
-        let pod = json!({"metadata": {"name": name, "namespace": "ns", "labels": {"app": name}},
-            "spec": {"nodeName": "n1", "containers": []}, "status": {"podIP": ip, "phase": "Running"}});
-        Arc::new(serde_json::from_value(pod).expect("a pod"))
-    };
-    let pods = [pod("p1", "10.244.1.2"), pod("p2", "10.244.1.3")];
-    let apply = |ingress: Value| {
-        let policy = json!({"metadata": {"name": "np", "namespace": "ns"}, "spec": {
-            "podSelector": {"matchLabels": {"app": "p2"}}, "policyTypes": ["Ingress"], "ingress": ingress}});
-        world.apply(&plan_policies(&PolicyInput {
-            family: Family::V4,
-            policies: &[Arc::new(serde_json::from_value(policy).expect("a policy"))],
-            pods: &pods,
-            namespaces: &[],
-            node_name: "n1",
-        }));
-    };
-    apply(json!([]));
-    assert_eq!(world.get(P1, "10.244.1.3:8080"), None);
-    // Probes come from the node.
-    assert_eq!(world.get(NODE, "10.244.1.3:8080").as_deref(), Some("two"));
-    let from = json!([{"podSelector": {"matchLabels": {"app": "p1"}}}]);
-    apply(json!([{"from": from, "ports": [{"port": 8080}]}]));
-    assert_eq!(world.get(P1, "10.244.1.3:8080").as_deref(), Some("two"));
-    apply(json!([{"from": from, "ports": [{"port": 81}]}]));
-    assert_eq!(world.get(P1, "10.244.1.3:8080"), None);
 }

@@ -1,6 +1,7 @@
 //! The endpoints of one port of a Service, and which of them this node sends to.
 
 use super::settings::ProxySettings;
+use crate::ranges::port_number;
 use k8s_openapi::api::core::v1::ServicePort;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use std::collections::BTreeSet;
@@ -42,10 +43,11 @@ impl Backends {
                 .flatten()
                 .find(|p| p.name.as_deref().unwrap_or_default() == wanted)
                 .and_then(|p| p.port)
-                .and_then(|p| u16::try_from(p).ok());
+                .and_then(port_number);
             let Some(number) = number else { continue };
             for endpoint in slice.endpoints.iter().flatten() {
-                let Some(address) = endpoint.addresses.first().and_then(|a| a.parse().ok()) else {
+                let address = endpoint.addresses.first().and_then(|a| a.parse().ok());
+                let Some(address) = address.filter(|address| settings.family.has(*address)) else {
                     continue;
                 };
                 let backend = Backend {

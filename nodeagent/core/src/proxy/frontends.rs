@@ -8,6 +8,7 @@ use super::part::{
 };
 use super::settings::ProxySettings;
 use super::structure::{Choice, Match, Structure};
+use crate::ranges::{Ranges, port_number, range_of};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -15,8 +16,10 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+const MARKS: u32 = 0x3fff;
 const OTHER_PROXY: &str = "service.kubernetes.io/service-proxy-name";
 const DEFAULT_AFFINITY_SECONDS: i32 = 10_800;
+const MAX_AFFINITY_SECONDS: i32 = 86_400;
 
 /// The rules of one Service on this node. `slices` are those of the Service in the family of the rules.
 pub(super) fn part<'a>(
@@ -32,7 +35,8 @@ pub(super) fn part<'a>(
     if !spec.ip_families.as_ref().is_none_or(has_family) {
         return part;
     }
-    for port in spec.ports.iter().flatten() {
+    let ports = spec.ports.iter().flatten();
+    for port in ports.filter(|port| port_number(port.port).is_some()) {
         let backends = Backends::read(slices.clone(), port, settings);
         add_port(&mut part, settings, service, spec, port, &backends);
     }
@@ -71,7 +75,7 @@ fn add_port(
         let seconds = config
             .and_then(|c| c.timeout_seconds)
             .unwrap_or(DEFAULT_AFFINITY_SECONDS);
-        Choice::Remembered(u32::try_from(seconds).unwrap_or_default().max(1))
+        Choice::Remembered(seconds.clamp(1, MAX_AFFINITY_SECONDS).unsigned_abs())
     };
     let choice = if stays { remembered() } else { Choice::Random };
     // Only a client on this node can be sent to itself here.
@@ -139,7 +143,7 @@ fn add_port(
             &chosen,
         );
     }
-    if let Some(node_port) = port.node_port.filter(|p| *p != 0) {
+    if let Some(node_port) = port.node_port.and_then(port_number) {
         let refusal = if backends.is_empty() {
             REJECTED_PORTS
         } else {
@@ -192,7 +196,9 @@ fn add_endpoints(part: &mut Part, dispatch: &str, frontend: &str, structure: Str
             continue;
         };
         // Two endpoints with one mark would be one to their clients.
-        let mark = (0..).map(|n| mark(*backend, n)).find(|mark| marks.insert(*mark));
+        let mark = (0..MARKS)
+            .map(|n| mark(*backend, n))
+            .find(|mark| marks.insert(*mark));
         let mark = format!("{:#x}", mark.unwrap_or_default());
         part.insert(&choices, format!("{destination} . {index}"), mark.clone());
         part.insert(&map, format!("{destination} . {mark}"), endpoint);
@@ -211,7 +217,7 @@ fn mark(backend: Backend, attempt: u32) -> u32 {
     for byte in bytes {
         hash = (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
     }
-    (hash ^ (hash >> 14)).wrapping_add(attempt) % 0x3fff + 1
+    ((hash ^ (hash >> 14)) % MARKS + attempt) % MARKS + 1
 }
 
 /// `loadBalancerSourceRanges`: the clients that may use the address of a load balancer.
@@ -222,8 +228,7 @@ fn limit_sources(
     protocol: &str,
     frontend: &str,
 ) {
-    let ranges = spec.load_balancer_source_ranges.iter().flatten();
-    let ranges: Vec<IpNet> = ranges.filter_map(|range| range.trim().parse().ok()).collect();
+    let ranges = spec.load_balancer_source_ranges.as_deref().unwrap_or_default();
     if ranges.is_empty() {
         return;
     }
@@ -232,13 +237,15 @@ fn limit_sources(
         return;
     };
     let destination = without_protocol(frontend, protocol);
-    // The kernel takes no ranges that overlap.
-    for range in IpNet::aggregate(&ranges)
-        .into_iter()
+    // An invalid range allows nobody.
+    let ranges = ranges
+        .iter()
+        .filter_map(|range| range.trim().parse::<IpNet>().ok());
+    let ranges: Ranges = ranges
         .filter(|range| settings.family.has(range.addr()))
-    {
-        part.insert(allowed, format!("{destination} . {range}"), String::new());
-    }
+        .map(range_of)
+        .collect();
+    part.insert(allowed, destination, ranges.addresses(settings.family).join(" "));
 }
 
 /// The key of a frontend in maps and sets for its protocol.
@@ -287,7 +294,7 @@ pub(super) fn udp_endpoints<'a>(
     let ports = spec.ports.iter().flatten();
     for port in ports.filter(|port| protocol(port) == "udp") {
         let serving = Backends::read(slices.clone(), port, settings).serving();
-        let number = |port: Option<i32>| u16::try_from(port?).ok().filter(|port| *port != 0);
+        let number = |port: Option<i32>| port_number(port?);
         let addresses = cluster_addresses(spec)
             .into_iter()
             .chain(external_addresses(service, spec));

@@ -146,7 +146,7 @@ pub fn netlink_outcome(bytes: &[u8]) -> Option<i32> {
         if kind == ERROR.to_ne_bytes() {
             let code = word(rest, 16)?.cast_signed();
             if code != 0 {
-                return Some(-code);
+                return Some(code.saturating_neg());
             }
             // The header of the message that this is about follows.
             if word(rest, 20 + 8) == Some(LAST) {

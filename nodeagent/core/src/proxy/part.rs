@@ -1,6 +1,7 @@
 //! The part of the ruleset for one Service: elements of maps and sets, and the structures that they need.
 
 use super::structure::Structure;
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const SERVICES: &str = "services";
@@ -22,6 +23,19 @@ pub(super) const REJECTED: &str = "rejected";
 pub(super) const REJECTED_PORTS: &str = "rejected_ports";
 pub(super) const DROPPED: &str = "dropped";
 pub(super) const DROPPED_PORTS: &str = "dropped_ports";
+
+/// The kernel's elements for one key and value. All source ranges of a frontend are one value, so that the ranges of two
+/// Services with the same frontend are never mixed. The kernel would refuse them if they overlapped.
+pub(super) fn kernel_elements<'a>(
+    map: &str,
+    key: &'a str,
+    value: &'a str,
+) -> impl Iterator<Item = (Cow<'a, str>, &'a str)> + use<'a> {
+    let has_ranges = ALLOWED.iter().any(|(_, set)| map == *set);
+    let ranges = if has_ranges { value } else { "" }.split_whitespace();
+    let ranges = ranges.map(move |range| (Cow::Owned(format!("{key} . {range}")), ""));
+    ranges.chain((!has_ranges).then_some((Cow::Borrowed(key), value)))
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Part {

@@ -7,8 +7,9 @@
 use super::flows::UdpEndpoints;
 use super::frame::{TABLE, frame};
 use super::frontends::{part, udp_endpoints};
+use super::limits::{ServiceRefusal, Sizes};
 use super::messages::Messages;
-use super::part::Part;
+use super::part::{Part, kernel_elements};
 use super::settings::ProxySettings;
 use super::structure::Structure;
 use k8s_openapi::api::core::v1::Service;
@@ -20,6 +21,8 @@ use std::sync::Arc;
 pub(super) const SERVICE_NAME: &str = "kubernetes.io/service-name";
 /// Elements in one `add element` statement: keeps lines, and nft's parser stack, short.
 const BATCH: usize = 200;
+/// Unused chains stay, because they may be needed again. Beyond this number they are removed.
+const MAX_UNUSED_CHAINS: usize = 256;
 
 /// `namespace/name`.
 type ServiceKey = Arc<str>;
@@ -55,8 +58,10 @@ pub struct Ruleset {
     changed: BTreeSet<ServiceKey>,
     /// The zone of the last merge.
     merged_zone: Option<String>,
-    /// Unused structures stay, because there are few of them, and they may be needed again.
-    structures: BTreeSet<Structure>,
+    /// The structures in the kernel, each with the number of Services that use it.
+    structures: BTreeMap<Structure, usize>,
+    sizes: Sizes,
+    refused: BTreeMap<ServiceKey, ServiceRefusal>,
     /// UDP frontends that went with the last merge.
     left: UdpEndpoints,
     elements: BTreeMap<String, BTreeMap<String, Claims>>,
@@ -107,8 +112,9 @@ impl Ruleset {
     /// The whole ruleset as one transaction that replaces whatever the table held.
     pub fn full(&mut self) -> String {
         self.merge();
+        self.take_unused();
         let mut out = frame(&self.settings);
-        for structure in &self.structures {
+        for structure in self.structures.keys() {
             out.push_str(&structure.definition(TABLE, self.settings.family));
         }
         for (map, elements) in &self.elements {
@@ -124,7 +130,7 @@ impl Ruleset {
         let (touched, changes_udp_endpoints) = self.merge();
         let (ip, mut out) = (self.settings.family.header(), String::new());
         let mut messages = Some(Messages::new(self.settings.family));
-        for structure in self.structures.difference(&known) {
+        for structure in self.structures.keys().filter(|new| !known.contains_key(new)) {
             messages = None;
             out.push_str(&structure.definition(TABLE, self.settings.family));
         }
@@ -135,8 +141,11 @@ impl Ruleset {
             let differs = |(key, old): &(&String, &Option<String>)| now(key) != old.as_deref();
             let differing = elements.iter().filter(differs);
             // Deletions first, in all maps: an element whose value changes is deleted and added again.
-            let gone = differing.clone().filter(|(_, old)| old.is_some());
-            let gone: Vec<&str> = gone.map(|(key, _)| key.as_str()).collect();
+            let gone = differing
+                .clone()
+                .filter_map(|(key, old)| Some((key, old.as_ref()?)));
+            let gone = Vec::from_iter(gone.flat_map(|(key, old)| kernel_elements(map, key, old)));
+            let gone: Vec<&str> = gone.iter().map(|(key, _)| key.as_ref()).collect();
             for batch in gone.chunks(BATCH) {
                 let _ = writeln!(
                     out,
@@ -150,12 +159,26 @@ impl Ruleset {
             self.add(&mut added, map, new);
         }
         out.push_str(&added);
+        for structure in self.take_unused() {
+            messages = None;
+            let _ = writeln!(out, "delete chain {ip} {TABLE} {}", structure.chain());
+        }
         let is_change = !out.is_empty() || changes_udp_endpoints;
         is_change.then(|| RulesetChange {
             text: out,
             messages: messages.map(Messages::finish),
             changes_udp_endpoints,
         })
+    }
+
+    /// A transaction that changes nothing, and fails if the table is gone.
+    pub fn probe(&self) -> String {
+        format!("add chain {} {TABLE} dispatch\n", self.settings.family.header())
+    }
+
+    /// The Services that the last transaction left without rules, by `namespace/name`.
+    pub fn refused(&self) -> impl Iterator<Item = (&str, ServiceRefusal)> {
+        self.refused.iter().map(|(key, refusal)| (key.as_ref(), *refusal))
     }
 
     /// The endpoints of all UDP frontends, and of those that were just removed.
@@ -194,8 +217,34 @@ impl Ruleset {
         (slice.address_type == self.settings.family.name()).then(|| format!("{namespace}/{name}"))
     }
 
+    /// Forgets the unused structures if there are too many.
+    fn take_unused(&mut self) -> Vec<Structure> {
+        let unused = self.structures.iter().filter(|(_, users)| **users == 0);
+        let unused: Vec<Structure> = unused.map(|(structure, _)| *structure).collect();
+        if unused.len() <= MAX_UNUSED_CHAINS {
+            return Vec::new();
+        }
+        self.structures.retain(|_, users| *users > 0);
+        unused
+    }
+
+    /// A change of one Service can make room for another, or take it away. That one counts as changed too.
+    fn apply_limits(&mut self) {
+        for key in &self.changed {
+            if let Some(Followed { now, .. }) = self.services.get(key) {
+                self.sizes
+                    .update(key, now.service.as_deref(), now.slices.values());
+            }
+        }
+        let before = std::mem::replace(&mut self.refused, self.sizes.refused());
+        let either = before.keys().chain(self.refused.keys());
+        let flipped = either.filter(|key| before.contains_key(*key) != self.refused.contains_key(*key));
+        self.changed.extend(flipped.cloned());
+    }
+
     /// Updates the elements. Also returns whether the endpoints of UDP frontends have changed.
     fn merge(&mut self) -> (Touched, bool) {
+        self.apply_limits();
         let mut touched = Touched::new();
         let mut changes_udp_endpoints = false;
         self.left = UdpEndpoints::default();
@@ -207,8 +256,11 @@ impl Ruleset {
             let Some(followed) = self.services.get_mut(&service) else {
                 continue;
             };
-            let now = followed.now.clone();
+            let mut now = followed.now.clone();
             let is_gone = now.service.is_none() && now.slices.is_empty();
+            if self.refused.contains_key(&service) {
+                now = Inputs::default();
+            }
             let merged = std::mem::replace(&mut followed.merged, now.clone());
             let old = merged.part(&before);
             let served = merged.udp_endpoints(&before);
@@ -220,7 +272,14 @@ impl Ruleset {
                 self.services.remove(&service);
             }
             let new = now.part(&self.settings);
-            self.structures.extend(new.structures);
+            for structure in old.structures {
+                self.structures
+                    .entry(structure)
+                    .and_modify(|users| *users = users.saturating_sub(1));
+            }
+            for structure in new.structures {
+                *self.structures.entry(structure).or_default() += 1;
+            }
             for (map, elements) in old.elements {
                 for key in elements.into_keys() {
                     self.touch(&mut touched, &map, &key, |claims| {
@@ -262,6 +321,7 @@ impl Ruleset {
 
     fn add<'a>(&self, out: &mut String, map: &str, elements: impl Iterator<Item = (&'a String, &'a str)>) {
         let ip = self.settings.family.header();
+        let elements = elements.flat_map(|(key, value)| kernel_elements(map, key, value));
         for (index, (key, value)) in elements.enumerate() {
             if index % BATCH == 0 {
                 let end = if index == 0 { "" } else { " }\n" };

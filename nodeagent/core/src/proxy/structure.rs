@@ -127,8 +127,9 @@ impl Structure {
             rule(format!("{to} {destination} . {index} map @{map}"));
             return out;
         };
+        // All timeouts share a map, because the kernel allocates memory for its full size.
         let clients = format!(
-            "{}_clients_{}_{seconds}",
+            "{}_clients_{}",
             self.protocol,
             match self.by {
                 Match::Address => "addr",
@@ -150,7 +151,7 @@ impl Structure {
         if family == Family::V6 {
             rule(format!("meta mark set {client}"));
         }
-        let remember = format!("update @{clients} {{ {client} : meta mark }}");
+        let remember = format!("update @{clients} {{ {client} timeout {seconds}s : meta mark }}");
         // Its time begins again with each connection.
         rule(format!("meta mark set {kind} map @{clients} {remember}"));
         rule(format!("{to} {destination} . meta mark map @{map}"));
@@ -163,7 +164,7 @@ impl Structure {
         rule(remember);
         rule(format!("{to} {destination} . meta mark map @{map}"));
         format!(
-            "add map {ip} {table} {clients} {{ typeof {kind} : meta mark; flags dynamic,timeout; timeout {seconds}s; \
+            "add map {ip} {table} {clients} {{ typeof {kind} : meta mark; flags dynamic,timeout; \
              size {AFFINITY_CLIENTS}; }}\n{out}"
         )
     }

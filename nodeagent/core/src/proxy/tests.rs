@@ -1,5 +1,6 @@
 //! The rules of whole Services, and how they follow changes.
 
+use super::ServiceRefusal;
 use super::ruleset::{Ruleset, SERVICE_NAME};
 use super::settings::ProxySettings;
 use crate::family::Family;
@@ -331,14 +332,8 @@ fn only_the_ranges_of_a_load_balancer_may_use_its_address() {
     let rules = ruleset(&Arc::new(service), &slice(&[("10.244.1.2", "n1", true)]));
     let limited: Vec<&str> = rules.elements_of("limited").map(|(key, _)| key).collect();
     assert_eq!(limited, ["203.0.113.9 . tcp . 80"]);
-    let allowed: Vec<&str> = rules.elements_of("allowed_tcp").map(|(key, _)| key).collect();
-    assert_eq!(
-        allowed,
-        [
-            "203.0.113.9 . 80 . 10.0.0.0/8",
-            "203.0.113.9 . 80 . 192.168.1.0/24"
-        ]
-    );
+    let allowed = "allowed_tcp { 203.0.113.9 . 80 . 10.0.0.0-10.255.255.255, 203.0.113.9 . 80 . 192.168.1.0-192.168.1.255 }";
+    assert!(rules.clone().full().contains(allowed));
 }
 
 #[test]
@@ -373,5 +368,51 @@ fn a_client_with_affinity_is_remembered_by_its_endpoint() {
         element(&rules, "tcp_epmark", &format!("10.96.0.5 . 80 . {mark}")),
         Some("10.244.1.2 . 8080")
     );
-    assert!(rules.full().contains("tcp_clients_addr_60"));
+    assert!(rules.full().contains("timeout 60s"));
+}
+
+fn many_endpoints(count: u32) -> Arc<EndpointSlice> {
+    let address = |index| std::net::Ipv4Addr::from_bits(0x0a00_0000 + index).to_string();
+    let addresses: Vec<String> = (0..count).map(address).collect();
+    slice(&Vec::from_iter(
+        addresses.iter().map(|address| (address.as_str(), "n2", true)),
+    ))
+}
+
+#[test]
+fn a_service_beyond_a_limit_has_no_rules_until_it_shrinks() {
+    let (mut wide, mut sticky) = (plain(), plain());
+    wide["externalIPs"] = (1..=250).map(|last| format!("192.0.2.{last}")).collect();
+    sticky["sessionAffinity"] = json!("ClientIP");
+    for (spec, endpoints, refusal) in [
+        (wide, 1000, ServiceRefusal::TooLarge),
+        (sticky, 16_384, ServiceRefusal::TooManyEndpoints),
+    ] {
+        let (few, many) = (many_endpoints(1), many_endpoints(endpoints));
+        let mut rules = ruleset(&service(spec), &few);
+        let before = rules.full();
+        rules.set_slice("ns/web-0", Some(&few), Some(Arc::clone(&many)));
+        rules.change().expect("a change");
+        assert_eq!(Vec::from_iter(rules.refused()), [("ns/web", refusal)]);
+        assert!(!rules.full().contains("add element"));
+        rules.set_slice("ns/web-0", Some(&many), Some(few));
+        assert_eq!(rules.full(), before);
+        assert_eq!(rules.refused().count(), 0);
+    }
+}
+
+#[test]
+fn changing_affinity_timeouts_leave_no_pile_of_chains() {
+    let mut rules = ruleset(&service(plain()), &many_endpoints(1));
+    let mut chains = 0;
+    for seconds in 1..=1500 {
+        let mut spec = plain();
+        spec["sessionAffinity"] = json!("ClientIP");
+        spec["sessionAffinityConfig"] = json!({"clientIP": {"timeoutSeconds": seconds}});
+        rules.set_service("ns/web", Some(service(spec)));
+        let text = rules.change().expect("a change").text;
+        chains += text.matches("add chain").count();
+        chains -= text.matches("delete chain").count();
+    }
+    assert!(chains <= 260, "{chains}");
 }

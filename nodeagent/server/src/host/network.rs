@@ -1,6 +1,7 @@
 //! The node's part of the pod network: forwarding and the CNI configuration.
 
 use ipnet::IpNet;
+use nodeagent_core::POD_BRIDGE;
 use serde_json::{Value, json};
 use std::fs;
 use std::io;
@@ -88,7 +89,7 @@ impl PodNetworkFiles {
             "plugins": [
                 {
                     "type": "bridge",
-                    "bridge": "cni0",
+                    "bridge": POD_BRIDGE,
                     "isGateway": true,
                     "forceAddress": true,
                     "hairpinMode": true,

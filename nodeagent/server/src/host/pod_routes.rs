@@ -6,7 +6,7 @@
 //! - One route that the kernel refuses doesn't stop the others.
 
 use ipnet::{Ipv4Net, Ipv6Net};
-use nodeagent_core::{PodRoutes, RouteOrigin};
+use nodeagent_core::{OVERLAY_ID, OVERLAY_PORT, POD_BRIDGE, PodRoutes, RouteOrigin};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::io;
@@ -20,13 +20,10 @@ use tokio::process::Command;
 const ROUTE_PROTOCOL: &str = "177";
 /// The overlay's device.
 const OVERLAY: &str = "trireme-pods";
-const OVERLAY_ID: u32 = 177;
-/// The port of VXLAN in Linux and in flannel; IANA's 4789 is often taken by the network's own.
-const OVERLAY_PORT: u16 = 8472;
 /// The room in an Ethernet frame without VXLAN's own headers. Pods learn it by ICMP.
 const OVERLAY_MTU: u32 = 1450;
 /// Interfaces whose subnets hold no nodes.
-const NO_LINKS: [&str; 3] = ["lo", "cni0", OVERLAY];
+const NO_LINKS: [&str; 3] = ["lo", POD_BRIDGE, OVERLAY];
 
 /// The machine's addresses with their subnets, without those of its pods.
 pub(crate) async fn links() -> io::Result<Vec<Ipv4Net>> {

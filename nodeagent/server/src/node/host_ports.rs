@@ -3,7 +3,7 @@
 use crate::context::Context;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, Patch, PatchParams};
-use nodeagent_core::{SocketTable, host_ports};
+use nodeagent_core::{HostPort, SocketTable, host_ports, reserved_ports};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -24,11 +24,14 @@ const TABLES: [(SocketTable, &str); 4] = [
 pub(crate) async fn report_host_ports(context: Arc<Context>) {
     let nodes: Api<Node> = Api::all(context.client.clone());
     let mut reported = None;
+    let mut before = open_ports(&context).await;
     let mut ticks = interval(context.config.status_interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let ports = used_ports(&context).await;
+        let open = open_ports(&context).await;
+        let ports = reserved_ports(&open, &before);
+        before = open;
         if reported.as_ref() == Some(&ports) {
             continue;
         }
@@ -48,6 +51,11 @@ pub(crate) async fn report_host_ports(context: Arc<Context>) {
 }
 
 pub(super) async fn used_ports(context: &Context) -> String {
+    let open = open_ports(context).await;
+    reserved_ports(&open, &open)
+}
+
+async fn open_ports(context: &Context) -> BTreeSet<HostPort> {
     let mut ports = BTreeSet::new();
     for (kind, path) in TABLES {
         // A machine without IPv6 lacks two of them.
@@ -56,5 +64,5 @@ pub(super) async fn used_ports(context: &Context) -> String {
             ports.extend(host_ports(kind, &table, context.config.node_ip));
         }
     }
-    ports.into_iter().collect::<Vec<_>>().join(",")
+    ports
 }

@@ -41,6 +41,7 @@ const MIN_DISK_SHARE: i64 = 20;
 
 /// Reports until dropped. `nodes` is the cluster's view.
 pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
+    context.network_rules.attempted().await;
     let mut last: Option<(NodeStatus, Instant)> = None;
     let mut ready = None;
     let mut ending = false;
@@ -192,10 +193,17 @@ fn is_contradicted(node: &Node, status: &NodeStatus) -> bool {
 
 /// Heart beats alone are no difference.
 fn differs(old: &NodeStatus, new: &NodeStatus) -> bool {
-    let conditions = |s: &NodeStatus| -> Vec<(String, String, Option<String>)> {
+    let conditions = |s: &NodeStatus| -> Vec<_> {
         let own = s.conditions.iter().flatten();
         own.filter(|c| OWNED.contains(&c.type_.as_str()))
-            .map(|c| (c.type_.clone(), c.status.clone(), c.reason.clone()))
+            .map(|c| {
+                (
+                    c.type_.clone(),
+                    c.status.clone(),
+                    c.reason.clone(),
+                    c.message.clone(),
+                )
+            })
             .collect()
     };
     conditions(old) != conditions(new)
@@ -219,8 +227,10 @@ pub(super) async fn compute(context: &Context, old: Option<&NodeStatus>) -> Node
             (false, "node is shutting down".to_owned(), version)
         }
         Ok(health) if health.network_ready => {
-            let text = "kubelet is posting ready status".to_owned();
-            (true, text, format!("{}://{}", health.name, health.version))
+            let problem = context.network_rules.problem();
+            let ready = problem.is_none();
+            let text = problem.unwrap_or_else(|| "kubelet is posting ready status".to_owned());
+            (ready, text, format!("{}://{}", health.name, health.version))
         }
         Ok(health) => (
             false,

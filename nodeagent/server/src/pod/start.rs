@@ -55,6 +55,9 @@ pub(super) async fn start(
         container: Some(container.name()),
     };
     let image = images::ensure(context, model, wanted, &shared.pulls).await?;
+    crate::network_policy::isolate(context, model, observed, &shared.pulls.ending)
+        .await
+        .map_err(|error| shared.failure(&target.name, "ContainerCreating", error.to_string()))?;
     let id = create(context, model, observed, shared, target, container, &image).await?;
     log_files::announce(context, model, &target.name, target.attempt, &id).await;
     if shared.pulls.ending.is_cancelled() {

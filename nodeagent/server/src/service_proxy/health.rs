@@ -5,7 +5,7 @@ use nodeagent_core::HealthCheck;
 use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
-use support::{BoxedIo, Env, Listener};
+use support::{BoxedIo, Env, Listener, panics};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -48,7 +48,9 @@ impl HealthServers {
                 }
                 None => {
                     let (sender, answers) = watch::channel(answer);
-                    let serving = tokio::spawn(serve(self.env.clone(), port, answers));
+                    let env = self.env.clone();
+                    let serve = move || serve(env.clone(), port, answers.clone());
+                    let serving = tokio::spawn(panics::supervise("health check server", serve));
                     self.running
                         .insert(port, (sender, AbortOnDropHandle::new(serving)));
                 }
@@ -71,7 +73,7 @@ async fn serve(env: Env, port: u16, answers: watch::Receiver<Answer>) {
         match listener.accept().await {
             Ok((stream, _)) => {
                 let answer = answers.borrow().clone();
-                tokio::spawn(timeout(PATIENCE, reply(stream, answer)));
+                panics::spawn("health check", timeout(PATIENCE, reply(stream, answer)));
             }
             Err(error) => {
                 tracing::debug!(%error, port, "accept failed");

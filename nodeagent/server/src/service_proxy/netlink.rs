@@ -21,7 +21,7 @@ impl Netlink {
     /// What the kernel had against it.
     pub async fn send(&self, batch: Vec<u8>) -> Result<(), String> {
         let socket = Arc::clone(&self.socket);
-        let sent = tokio::task::spawn_blocking(move || {
+        let send = move || {
             let mut socket = socket.lock().unwrap_or_else(PoisonError::into_inner);
             // After a failure, answers may be left in it.
             let open = match socket.take() {
@@ -31,8 +31,10 @@ impl Netlink {
             exchange(&open, &batch)?;
             *socket = Some(open);
             Ok(())
-        });
+        };
+        let sent = tokio::task::spawn_blocking(|| support::panics::contain("netlink request", send));
         let sent = sent.await.map_err(|error| error.to_string())?;
+        let sent = sent.map_err(|error| error.to_string())?;
         sent.map_err(|error: Errno| format!("the kernel refused a change of service rules: {error}"))
     }
 }

@@ -1,13 +1,21 @@
 //! The real sink: the kernel's tables in the network namespace that this process runs in. `nft` writes them; changes of
 //! elements alone go to the kernel directly.
 
-use super::RulesetSink;
 use super::netlink::Netlink;
+use super::{RulesetSink, bridge};
 use async_trait::async_trait;
-use nodeagent_core::{Ruleset, RulesetChange};
+use nodeagent_core::{BridgePort, Family, Ruleset, RulesetChange};
+use std::net::IpAddr;
 use std::process::Stdio;
+use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
+use tokio::time::timeout;
+
+/// A tool that takes longer hangs. The largest rules within the limits need a fraction of this.
+const PATIENCE: Duration = Duration::from_secs(120);
+/// The length of each line of an error. `nft` repeats the statement, which can have megabytes.
+const MAX_ERROR_LINE: usize = 200;
 
 /// Runs Debian's `nft`; the kernel applies a transaction whole or not at all.
 #[derive(Debug, Clone, Default)]
@@ -27,18 +35,24 @@ impl RulesetSink for Nft {
             .spawn()
             .map_err(|error| format!("nft could not be started: {error}"))?;
         let mut input = child.stdin.take().ok_or("nft has no standard input")?;
-        let written = input.write_all(transaction.as_bytes()).await;
-        drop(input);
-        let output = child
-            .wait_with_output()
-            .await
-            .map_err(|error| format!("nft: {error}"))?;
+        let write = async move { input.write_all(transaction.as_bytes()).await };
+        let ended = timeout(PATIENCE, async { tokio::join!(write, child.wait_with_output()) });
+        let (written, output) = ended.await.map_err(|_| "nft timed out")?;
+        let output = output.map_err(|error| format!("nft: {error}"))?;
         if output.status.success() {
             return written.map_err(|error| format!("nft did not read its input: {error}"));
         }
         let text = String::from_utf8_lossy(&output.stderr);
         // The first lines name the statement; the rest repeats the input.
-        Err(text.lines().take(4).collect::<Vec<_>>().join("; "))
+        let lines = text
+            .lines()
+            .take(2)
+            .map(|line| format!("; {line:.MAX_ERROR_LINE$}"));
+        Err(format!(
+            "nft ended with {}{}",
+            output.status,
+            String::from_iter(lines)
+        ))
     }
 
     async fn change(&self, change: RulesetChange) -> Result<(), String> {
@@ -46,6 +60,26 @@ impl RulesetSink for Nft {
             Some(messages) => self.kernel.send(messages).await,
             None => self.apply(&change.text).await,
         }
+    }
+
+    async fn bridge_port(&self, sandbox_id: &str) -> Result<Option<BridgePort>, String> {
+        bridge::port(sandbox_id).await.map(Some)
+    }
+
+    fn filter_bridges(&self, families: &[Family]) -> Result<(), String> {
+        families.iter().copied().try_for_each(bridge::enable_filter)
+    }
+
+    async fn end_flows_of(&self, address: IpAddr) -> Result<(), String> {
+        let address = &address.to_string();
+        let end = |side: &'static str| async move {
+            match conntrack(&["-D", side, address]).await {
+                Err(error) if !error.contains(" 0 flow entries") => Err(error),
+                _ => Ok(()),
+            }
+        };
+        let (opened, accepted) = tokio::join!(end("--orig-src"), end("--reply-src"));
+        opened.and(accepted)
     }
 
     async fn end_stale_flows(&self, ruleset: &Ruleset) -> Result<(), String> {
@@ -76,11 +110,10 @@ impl RulesetSink for Nft {
 }
 
 async fn conntrack(words: &[&str]) -> Result<String, String> {
-    let output = Command::new("conntrack")
-        .args(words)
-        .kill_on_drop(true)
-        .output()
+    let output = Command::new("conntrack").args(words).kill_on_drop(true).output();
+    let output = timeout(PATIENCE, output)
         .await
+        .map_err(|_| "conntrack timed out")?
         .map_err(|error| format!("conntrack could not be started: {error}"))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());

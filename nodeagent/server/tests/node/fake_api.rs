@@ -95,6 +95,10 @@ impl FakeApi {
     }
 
     fn tell(&self, state: &mut State, path: &str, kind: &str, object: &Value) {
+        // Stands for a watch that lags: only lists show such an object.
+        if object["metadata"]["labels"]["unwatched"] == "true" {
+            return;
+        }
         let event = json!({"type": kind, "object": object});
         state
             .history

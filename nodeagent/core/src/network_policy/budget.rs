@@ -1,0 +1,92 @@
+//! Limits on what policies expand to on one node, for each address family.
+//!
+//! An entry is one range of addresses or ports. Rules and sets count for more, by the time that `nft` needs for them.
+
+use super::PolicyRefusal;
+
+pub(super) const JUMP: usize = 2;
+pub(super) const RULE: usize = 20;
+/// The kernel needs quadratic time in the number of sets.
+pub(super) const SET: usize = 200;
+
+/// The limits of one namespace. One policy may use half, so that it can't block the others.
+const ENTRIES: usize = 200_000;
+const COMPARISONS: usize = 10_000_000;
+/// Entries that each namespace gets, whatever other namespaces use.
+const RESERVED_ENTRIES: usize = 5_000;
+/// Further entries come from this pool.
+const SHARED_ENTRIES: usize = 400_000;
+
+/// What a node has left.
+pub(super) struct Budget {
+    shared: usize,
+    /// The use of the current namespace.
+    entries: usize,
+    comparisons: usize,
+}
+
+/// What one policy may use, and has used.
+pub(super) struct Meter {
+    entries: usize,
+    max_entries: usize,
+    comparisons: usize,
+    max_comparisons: usize,
+}
+
+impl Budget {
+    pub fn new() -> Self {
+        Self {
+            shared: SHARED_ENTRIES,
+            entries: 0,
+            comparisons: 0,
+        }
+    }
+
+    pub fn next_namespace(&mut self) {
+        let borrowed = self.entries.saturating_sub(RESERVED_ENTRIES);
+        *self = Self {
+            shared: self.shared.saturating_sub(borrowed),
+            ..Self::new()
+        };
+    }
+
+    /// Expands one policy. A refused policy uses no entries, but the comparisons that it made still count.
+    pub fn spend<T>(
+        &mut self,
+        expand: impl FnOnce(&mut Meter) -> Result<T, PolicyRefusal>,
+    ) -> Result<T, PolicyRefusal> {
+        let entries = ENTRIES.min(RESERVED_ENTRIES + self.shared);
+        let mut meter = Meter {
+            entries: 0,
+            max_entries: entries.saturating_sub(self.entries).min(ENTRIES / 2),
+            comparisons: 0,
+            max_comparisons: COMPARISONS.saturating_sub(self.comparisons).min(COMPARISONS / 2),
+        };
+        let result = expand(&mut meter);
+        self.comparisons += meter.comparisons;
+        result.inspect(|_| self.entries += meter.entries)
+    }
+}
+
+impl Meter {
+    pub fn has_room(&self, entries: usize) -> Result<(), PolicyRefusal> {
+        if self.entries.saturating_add(entries) > self.max_entries {
+            return Err(PolicyRefusal::TooLarge(self.max_entries));
+        }
+        Ok(())
+    }
+
+    pub fn add_entries(&mut self, count: usize) -> Result<(), PolicyRefusal> {
+        self.has_room(count).map(|()| self.entries += count)
+    }
+
+    /// Must be called before the comparisons are made.
+    pub fn add_comparisons(&mut self, count: usize) -> Result<(), PolicyRefusal> {
+        let total = self.comparisons.saturating_add(count);
+        if total > self.max_comparisons {
+            return Err(PolicyRefusal::TooSlow(self.max_comparisons));
+        }
+        self.comparisons = total;
+        Ok(())
+    }
+}

@@ -1,0 +1,114 @@
+//! Which policies isolate which pods of this node.
+
+use super::LocalPod;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::networking::v1::NetworkPolicy;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The pods that a policy isolates.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct PolicyScope {
+    namespace: String,
+    selector: LabelSelector,
+}
+
+impl PolicyScope {
+    pub fn of(policy: &NetworkPolicy) -> Self {
+        let selector = policy.spec.as_ref().and_then(|spec| spec.pod_selector.clone());
+        Self {
+            namespace: namespace(&policy.metadata).to_owned(),
+            selector: selector.unwrap_or_default(),
+        }
+    }
+
+    pub fn selects(&self, pod: &Pod) -> bool {
+        namespace(&pod.metadata) == self.namespace && matches(&self.selector, &pod.metadata)
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Direction {
+    Ingress,
+    Egress,
+}
+
+impl Direction {
+    /// The directions in which a policy isolates.
+    pub fn of(policy: &NetworkPolicy) -> impl Iterator<Item = Self> + use<> {
+        let spec = policy.spec.as_ref();
+        let types = spec
+            .and_then(|spec| spec.policy_types.as_deref())
+            .unwrap_or_default();
+        let egress = spec.and_then(|spec| spec.egress.as_deref()).unwrap_or_default();
+        let names = |name: &str| types.iter().any(|listed| listed == name);
+        let ingress = (names("Ingress") || types.is_empty()).then_some(Self::Ingress);
+        let egress = (names("Egress") || types.is_empty() && !egress.is_empty()).then_some(Self::Egress);
+        ingress.into_iter().chain(egress)
+    }
+}
+
+/// Pods are identified by their index in `local`.
+pub(super) struct Selection<'a> {
+    pub local: &'a [LocalPod],
+    /// By namespace, oldest first, each with the pods that it selects. Policies that select none are left out.
+    pub policies: BTreeMap<&'a str, Vec<(&'a NetworkPolicy, Vec<usize>)>>,
+    pub isolated: BTreeSet<(usize, Direction)>,
+}
+
+impl<'a> Selection<'a> {
+    pub fn new(all: &'a [Arc<NetworkPolicy>], local: &'a [LocalPod]) -> Self {
+        let mut policies: BTreeMap<&str, Vec<(&NetworkPolicy, Vec<usize>)>> = BTreeMap::new();
+        let mut isolated = BTreeSet::new();
+        for policy in all {
+            let scope = PolicyScope::of(policy);
+            let mut selected = Vec::new();
+            for (index, local) in local.iter().enumerate() {
+                match &local.pod {
+                    Some(pod) if scope.selects(pod) => selected.push(index),
+                    None if local.namespace == scope.namespace => {}
+                    _ => continue,
+                }
+                isolated.extend(Direction::of(policy).map(|direction| (index, direction)));
+            }
+            if !selected.is_empty() {
+                policies
+                    .entry(namespace(&policy.metadata))
+                    .or_default()
+                    .push((policy, selected));
+            }
+        }
+        for list in policies.values_mut() {
+            list.sort_by_key(|(policy, _)| policy.metadata.creation_timestamp.as_ref().map(|time| time.0));
+        }
+        Self {
+            local,
+            policies,
+            isolated,
+        }
+    }
+}
+
+pub(super) fn namespace(meta: &ObjectMeta) -> &str {
+    meta.namespace.as_deref().unwrap_or_default()
+}
+
+pub(super) fn matches(selector: &LabelSelector, meta: &ObjectMeta) -> bool {
+    let label = |key: &String| meta.labels.as_ref()?.get(key);
+    let mut equal = selector.match_labels.iter().flatten();
+    let mut expressions = selector.match_expressions.iter().flatten();
+    equal.all(|(key, value)| label(key) == Some(value))
+        && expressions.all(|expression| {
+            let value = label(&expression.key);
+            let listed = value.is_some_and(|value| expression.values.iter().flatten().any(|v| v == value));
+            match expression.operator.as_str() {
+                "In" => listed,
+                "NotIn" => !listed,
+                "Exists" => value.is_some(),
+                "DoesNotExist" => value.is_none(),
+                _ => false,
+            }
+        })
+}

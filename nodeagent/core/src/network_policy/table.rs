@@ -1,0 +1,168 @@
+//! The table of one address family. A hook leads to the chain of a pod, and that to one chain for each of its policies.
+
+use super::allowance::Allowance;
+use super::budget::{Budget, JUMP};
+use super::peers::{Peers, member};
+use super::selection::{Direction, Selection};
+use super::{PolicyInput, PolicyPlan, TABLE, dispatch, replacement};
+use crate::family::Family;
+use crate::pod_routes::{OVERLAY_ID, OVERLAY_PORT};
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::net::IpAddr;
+
+/// A transaction that changes nothing, and fails if the policies' table is gone.
+pub fn policy_rules_probe() -> String {
+    format!("add chain ip {TABLE} egress\n")
+}
+
+/// A transaction that lifts the isolation of these addresses until the next plan, and leaves all other rules alone.
+pub fn exemption_rules(addresses: &[IpAddr]) -> String {
+    let mut text = String::new();
+    for address in addresses {
+        let ip = if address.is_ipv4() { Family::V4 } else { Family::V6 }.header();
+        let _ = writeln!(text, "add table {ip} {TABLE}");
+        for (chain, field) in [("egress", "saddr"), ("ingress", "daddr")] {
+            let _ = writeln!(text, "add chain {ip} {TABLE} {chain}");
+            let _ = writeln!(
+                text,
+                "insert rule {ip} {TABLE} {chain} {ip} {field} {address} accept"
+            );
+        }
+    }
+    text
+}
+
+/// Numbered chains by their rules, so that equal ones are written once.
+#[derive(Default)]
+struct Chains {
+    numbers: BTreeMap<String, usize>,
+    text: String,
+}
+
+impl Chains {
+    fn name(&mut self, rules: String) -> String {
+        let next = self.numbers.len();
+        let number = self.numbers.entry(rules).or_insert_with_key(|rules| {
+            let _ = writeln!(self.text, "chain rules{next} {{\n{rules}}}");
+            next
+        });
+        format!("rules{number}")
+    }
+}
+
+/// Adds the table to `plan`.
+pub(super) fn write(plan: &mut PolicyPlan, input: &PolicyInput, selection: &Selection<'_>, family: Family) {
+    let mut chains = Chains::default();
+    let peers = Peers::new(input, selection.local, family);
+    let mut jumps = policy_chains(plan, &mut chains, selection, &peers);
+    let [egress, ingress] = [Direction::Egress, Direction::Ingress].map(|direction| {
+        let mut verdicts = BTreeMap::new();
+        for (index, pod) in selection.local.iter().enumerate() {
+            let verdict = if selection.isolated.contains(&(index, direction)) {
+                let jumps = jumps.remove(&(index, direction)).unwrap_or_default();
+                format!("goto {}", chains.name(jumps + "drop\n"))
+            } else {
+                "accept".to_owned()
+            };
+            let addresses = pod.addresses.iter().filter(|address| family.has(**address));
+            verdicts.extend(addresses.map(|address| (address.to_string(), verdict.clone())));
+        }
+        verdicts
+    });
+    let ip = family.header();
+    let mut from_pods = dispatch(&format!("{ip} saddr"), &egress);
+    let mut to_pods = dispatch(&format!("{ip} daddr"), &ingress);
+    if let Some(bridge) = input.bridge {
+        let _ = writeln!(from_pods, "iifname \"{bridge}\" drop");
+        // The bridge's table keeps broadcasts and multicasts from isolated pods.
+        let _ = writeln!(
+            to_pods,
+            "oifname \"{bridge}\" fib daddr type != {{ broadcast, multicast }} drop"
+        );
+        if !egress.is_empty() {
+            let own = Vec::from_iter(egress.into_keys()).join(", ");
+            to_pods.insert_str(
+                0,
+                &format!("iifname != \"{bridge}\" {ip} saddr {{ {own} }} drop\n"),
+            );
+        }
+    }
+    let (chains, hooks) = (chains.text, hooks(input, family));
+    let all = format!("{chains}chain egress {{\n{from_pods}}}\nchain ingress {{\n{to_pods}}}\n{hooks}");
+    plan.text.push_str(&replacement(ip, &all));
+}
+
+/// Writes the chains of all policies that fit. Returns the jumps to them for each pod and direction.
+fn policy_chains(
+    plan: &mut PolicyPlan,
+    chains: &mut Chains,
+    selection: &Selection<'_>,
+    peers: &Peers<'_>,
+) -> BTreeMap<(usize, Direction), String> {
+    let mut jumps: BTreeMap<(usize, Direction), String> = BTreeMap::new();
+    let mut budget = Budget::new();
+    for (namespace, policies) in &selection.policies {
+        budget.next_namespace();
+        for (policy, pods) in policies {
+            let selected = pods
+                .iter()
+                .filter_map(|pod| member(selection.local.get(*pod)?, peers.family));
+            let selected: &[_] = &Vec::from_iter(selected);
+            let expanded = budget.spend(|meter| {
+                let mut expanded = Vec::new();
+                for direction in Direction::of(policy) {
+                    let rules = Allowance {
+                        policy,
+                        direction,
+                        selected,
+                        peers,
+                    }
+                    .rules(meter)?;
+                    if !rules.is_empty() {
+                        meter.add_entries(pods.len().saturating_mul(JUMP))?;
+                        expanded.push((direction, rules));
+                    }
+                }
+                Ok(expanded)
+            });
+            if let Err(refusal) = expanded {
+                let name = policy.metadata.name.as_deref().unwrap_or_default();
+                plan.refused.insert(format!("{namespace}/{name}"), refusal);
+            }
+            for (direction, rules) in expanded.unwrap_or_default() {
+                let chain = chains.name(rules);
+                for pod in pods {
+                    let _ = writeln!(jumps.entry((*pod, direction)).or_default(), "jump {chain}");
+                }
+            }
+        }
+    }
+    jumps
+}
+
+/// Each direction has its own hook, so a packet between two pods of this node must be accepted by both.
+fn hooks(input: &PolicyInput, family: Family) -> String {
+    let ip = family.header();
+    let mut always = "ct state established,related accept\n".to_owned();
+    if family == Family::V6 {
+        always.push_str("icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } ip6 hoplimit 255 accept\n");
+    }
+    // A node would unpack these packets, and trust the source address inside.
+    let overlay = input.bridge.map_or_else(String::new, |bridge| {
+        let packet = format!("udp dport {OVERLAY_PORT} @th,96,24 {OVERLAY_ID}");
+        format!("{packet} iifname \"{bridge}\" drop\n{packet} ct status dnat drop\n")
+    });
+    let mut dns = String::new();
+    for server in input.dns.iter().filter(|server| family.has(**server)) {
+        let _ = writeln!(
+            dns,
+            "{ip} daddr {server} meta l4proto {{ tcp, udp }} th dport 53 accept"
+        );
+    }
+    format!(
+        "chain forward {{\ntype filter hook forward priority 5; policy accept;\n{overlay}{always}goto egress\n}}\n\
+         chain deliver {{\ntype filter hook forward priority 6; policy accept;\n{always}goto ingress\n}}\n\
+         chain input {{\ntype filter hook input priority 5; policy accept;\n{overlay}{always}{dns}goto egress\n}}\n"
+    )
+}

@@ -1,0 +1,173 @@
+//! The step between a pod's sandbox and each of its containers: waits until the pod is isolated.
+//!
+//! Policies and pods arrive through separate watches, so a pod can overtake a policy that was created before it. The gate
+//! therefore lists the policies of the pod's namespace, and waits until the watch has caught up.
+
+use crate::context::Context;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::networking::v1::NetworkPolicy;
+use kube::ResourceExt as _;
+use kube::api::{Api, ListParams};
+use kubeclient::{EventKind, Informer, Store};
+use nodeagent_core::{ObservedSandbox, PodModel, PodObservation};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+/// Requests in the writer's queue. Further containers wait for room.
+pub(super) const BACKLOG: usize = 256;
+/// After this time, the pod gets an event and its worker asks again.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// How long pods that can run without an API server wait for one.
+const API_PATIENCE: Duration = Duration::from_secs(2);
+/// A watch that is this far behind is started again.
+const WATCH_PATIENCE: Duration = Duration::from_secs(1);
+
+pub(crate) struct Gate {
+    policies: Informer<NetworkPolicy>,
+    requests: mpsc::Sender<Request>,
+}
+
+/// Asks the writer whether a container may start in a sandbox.
+pub(super) struct Request {
+    pub sandbox: ObservedSandbox,
+    /// The sandbox has had no container yet.
+    pub is_first: bool,
+    pub static_pod: Option<Arc<Pod>>,
+    pub reply: oneshot::Sender<Result<(), String>>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NotIsolated {
+    #[error("failed to list the pod's NetworkPolicies: {0}")]
+    Policies(Box<kube::Error>),
+    #[error("failed to write the pod's network rules: {0}")]
+    Rules(String),
+    #[error("the pod's network rules are not written yet")]
+    Pending,
+}
+
+/// Returns when a container of the pod may start in its current sandbox.
+///
+/// # Errors
+/// When the pod's rules aren't in the kernel, or the pod is `ending`.
+pub(crate) async fn isolate(
+    context: &Context,
+    model: &PodModel,
+    observed: &PodObservation,
+    ending: &CancellationToken,
+) -> Result<(), NotIsolated> {
+    let Some(gate) = context.network_rules.gate.get().filter(|_| !model.host_network()) else {
+        return Ok(());
+    };
+    let passed = ending.run_until_cancelled(timeout(PATIENCE, gate.pass(context, model, observed)));
+    let passed = passed.await.ok_or(NotIsolated::Pending)?;
+    passed.unwrap_or(Err(NotIsolated::Pending)).inspect_err(|error| {
+        let message = format!("network is not ready: {error}");
+        context.event(model, None, EventKind::Warning, "NetworkNotReady", message);
+    })
+}
+
+impl Gate {
+    /// Makes all containers wait for the receiver's answers.
+    pub(super) fn install(context: &Context) -> (Store<NetworkPolicy>, mpsc::Receiver<Request>) {
+        let (requests, receiver) = mpsc::channel(BACKLOG);
+        let policies = Informer::all(Api::all(context.client.clone()), &context.env);
+        let gate = context
+            .network_rules
+            .gate
+            .get_or_init(|| Self { policies, requests });
+        (gate.policies.store().clone(), receiver)
+    }
+
+    async fn pass(
+        &self,
+        context: &Context,
+        model: &PodModel,
+        observed: &PodObservation,
+    ) -> Result<(), NotIsolated> {
+        let sandbox = observed.ready_sandbox().ok_or(NotIsolated::Pending)?.clone();
+        let is_first = !observed
+            .containers
+            .iter()
+            .any(|container| container.sandbox_id == sandbox.id);
+        // Every pod from the API server has a version.
+        let is_static = model.pod.metadata.resource_version.is_none();
+        let caught_up = self.catch_up(context, &model.namespace);
+        if observed.containers.is_empty() && !is_static {
+            caught_up
+                .await
+                .map_err(|error| NotIsolated::Policies(Box::new(error)))?;
+        } else if is_first {
+            let _unreachable = timeout(API_PATIENCE, caught_up).await;
+        }
+        let (reply, answer) = oneshot::channel();
+        let static_pod = is_static.then(|| Arc::clone(&model.pod));
+        let request = Request {
+            sandbox,
+            is_first,
+            static_pod,
+            reply,
+        };
+        self.requests
+            .send(request)
+            .await
+            .map_err(|_| NotIsolated::Pending)?;
+        answer
+            .await
+            .map_err(|_| NotIsolated::Pending)?
+            .map_err(NotIsolated::Rules)
+    }
+
+    /// Returns when the cache has every change that was made to the namespace's policies before this call.
+    async fn catch_up(&self, context: &Context, namespace: &str) -> kube::Result<()> {
+        let api: Api<NetworkPolicy> = Api::namespaced(context.client.clone(), namespace);
+        let store = self.policies.store();
+        loop {
+            let list = api.list_metadata(&ListParams::default()).await?;
+            let listed = versions(list.items.iter());
+            let listed_at = number(list.metadata.resource_version.as_deref());
+            let is_current = || {
+                let cached = versions(store.list_namespace(namespace).iter().map(AsRef::as_ref));
+                listed
+                    .iter()
+                    .all(|(name, version)| cached.get(name) >= Some(version))
+                    && cached
+                        .iter()
+                        .all(|(name, version)| listed.contains_key(name) || *version > listed_at)
+            };
+            let caught_up = async {
+                store.synced().await;
+                let mut changes = store.subscribe();
+                while !is_current() {
+                    changes.ready().await;
+                    while changes.try_recv().is_some() {}
+                }
+            };
+            if timeout(WATCH_PATIENCE, caught_up).await.is_ok() {
+                return Ok(());
+            }
+            self.policies.refreshed().await;
+        }
+    }
+}
+
+fn versions<'a, K: kube::Resource + 'a>(
+    objects: impl Iterator<Item = &'a K>,
+) -> BTreeMap<String, Option<u64>> {
+    objects
+        .map(|object| {
+            (
+                object.name_any(),
+                number(object.meta().resource_version.as_deref()),
+            )
+        })
+        .collect()
+}
+
+fn number(version: Option<&str>) -> Option<u64> {
+    version?.parse().ok()
+}

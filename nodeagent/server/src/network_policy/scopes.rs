@@ -1,0 +1,64 @@
+//! Remembers on disk which pods the policies select, for static pods that start while no API server answers.
+
+use crate::context::Context;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::networking::v1::NetworkPolicy;
+use kubeclient::Store;
+use nodeagent_core::PolicyScope;
+use std::io;
+
+const FILE: &str = "policy-scopes.json";
+
+#[derive(Default)]
+pub(super) struct Scopes {
+    /// `None` while the file can't be read.
+    known: Option<Vec<PolicyScope>>,
+    is_saved: bool,
+}
+
+impl Scopes {
+    pub fn may_select(&self, pod: &Pod) -> bool {
+        self.known
+            .as_ref()
+            .is_none_or(|scopes| scopes.iter().any(|scope| scope.selects(pod)))
+    }
+
+    /// Follows `policies` once they are listed, and the file until then.
+    pub async fn update(&mut self, context: &Context, policies: &Store<NetworkPolicy>) {
+        if context.config.static_pods.is_none() {
+            return;
+        }
+        let path = context.config.data_dir.join(FILE);
+        if !policies.is_synced() {
+            if self.known.is_none() {
+                self.known = match context.host.read_file(&path).await {
+                    Ok(file) => serde_json::from_slice(&file).ok(),
+                    Err(error) => (error.kind() == io::ErrorKind::NotFound).then(Vec::new),
+                };
+            }
+            return;
+        }
+        let scopes: Vec<PolicyScope> = policies
+            .list()
+            .iter()
+            .map(|policy| PolicyScope::of(policy))
+            .collect();
+        if self.is_saved && self.known.as_ref() == Some(&scopes) {
+            return;
+        }
+        let saved = async {
+            context
+                .host
+                .replace_file(&path, &serde_json::to_vec(&scopes)?)
+                .await
+        }
+        .await;
+        if let Err(error) = &saved {
+            tracing::warn!(%error, "failed to write {}", path.display());
+        }
+        *self = Self {
+            known: Some(scopes),
+            is_saved: saved.is_ok(),
+        };
+    }
+}

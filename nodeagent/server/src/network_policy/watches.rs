@@ -1,0 +1,94 @@
+//! The API objects that the rules of policies depend on.
+
+use super::OwnPods;
+use crate::context::Context;
+use k8s_openapi::api::core::v1::{Namespace, Pod};
+use k8s_openapi::api::networking::v1::NetworkPolicy;
+use kube::Api;
+use kubeclient::{Changes, Informer, Store};
+use nodeagent_core::PolicyInput;
+use std::time::Duration;
+
+/// A directory of manifests that can't be read must not block other pods.
+const MANIFEST_PATIENCE: Duration = Duration::from_secs(5);
+
+pub(super) struct Watches {
+    pub policies: Store<NetworkPolicy>,
+    pub own: OwnPods,
+    policy_changes: Changes<NetworkPolicy>,
+    peers: Option<Peers>,
+}
+
+/// What matters only while there is a policy.
+struct Peers {
+    pods: Informer<Pod>,
+    namespaces: Informer<Namespace>,
+    pod_changes: Changes<Pod>,
+    own_changes: Changes<Pod>,
+    namespace_changes: Changes<Namespace>,
+}
+
+impl Watches {
+    pub fn new(policies: Store<NetworkPolicy>, own: OwnPods) -> Self {
+        Self {
+            policy_changes: policies.subscribe(),
+            policies,
+            own,
+            peers: None,
+        }
+    }
+
+    /// Until then, running static pods would be taken for unknown ones.
+    pub async fn manifests_read(&self) {
+        let _unreadable = tokio::time::timeout(MANIFEST_PATIENCE, self.own.statics.synced()).await;
+    }
+
+    /// The current objects, or `None` while some are not listed yet. Marks all changes so far as seen.
+    pub fn snapshot(&mut self, context: &Context) -> Option<PolicyInput> {
+        while self.policy_changes.try_recv().is_some() {}
+        let policies = self.policies.is_synced().then(|| self.policies.list())?;
+        if policies.is_empty() {
+            self.peers = None;
+            return Some(PolicyInput::default());
+        }
+        let peers = self.peers.get_or_insert_with(|| Peers::watch(context, &self.own));
+        while peers.pod_changes.try_recv().is_some() {}
+        while peers.own_changes.try_recv().is_some() {}
+        while peers.namespace_changes.try_recv().is_some() {}
+        let (pods, namespaces) = (peers.pods.store(), peers.namespaces.store());
+        (pods.is_synced() && namespaces.is_synced() && self.own.bound.is_synced()).then(|| PolicyInput {
+            policies,
+            pods: pods.list(),
+            namespaces: namespaces.list(),
+            ..PolicyInput::default()
+        })
+    }
+
+    /// Safe to cancel.
+    pub async fn changed(&mut self) {
+        let Some(peers) = &mut self.peers else {
+            return self.policy_changes.ready().await;
+        };
+        tokio::select! {
+            biased;
+            () = self.policy_changes.ready() => {}
+            () = peers.pod_changes.ready() => {}
+            () = peers.own_changes.ready() => {}
+            () = peers.namespace_changes.ready() => {}
+        }
+    }
+}
+
+impl Peers {
+    fn watch(context: &Context, own: &OwnPods) -> Self {
+        let pods = Informer::all(Api::all(context.client.clone()), &context.env);
+        let namespaces = Informer::all(Api::all(context.client.clone()), &context.env);
+        Self {
+            pod_changes: pods.subscribe(),
+            own_changes: own.bound.subscribe(),
+            namespace_changes: namespaces.subscribe(),
+            pods,
+            namespaces,
+        }
+    }
+}

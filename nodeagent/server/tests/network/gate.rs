@@ -1,0 +1,200 @@
+//! The order of rules and containers, with a kernel in memory.
+
+use super::{World, eventually};
+use nodeagent_server::{FakeRuntime, NodeHost as _, RulesetSink};
+use serde_json::{Value, json};
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+const POLICY: &str = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies/np";
+const ISOLATES: &str = ": goto rules";
+
+struct Kernel {
+    runtime: Arc<FakeRuntime>,
+    refuses: AtomicBool,
+    panics: AtomicBool,
+    /// Each transaction, with the number of containers that were running.
+    log: Mutex<Vec<(String, usize)>>,
+}
+
+#[async_trait::async_trait]
+impl RulesetSink for Kernel {
+    async fn apply(&self, transaction: &str) -> Result<(), String> {
+        assert!(!(transaction.contains(ISOLATES) && self.panics.swap(false, Ordering::SeqCst)));
+        if self.refuses.load(Ordering::SeqCst) {
+            return Err("No buffer space".to_owned());
+        }
+        let entry = (transaction.to_owned(), self.runtime.running().len());
+        self.log.lock().expect("the log").push(entry);
+        Ok(())
+    }
+
+    async fn end_flows_of(&self, _address: IpAddr) -> Result<(), String> {
+        self.apply("end flows").await
+    }
+}
+
+impl Kernel {
+    /// Starts an agent, and returns when its node is ready.
+    async fn with_agent(world: &World) -> Arc<Self> {
+        let kernel = Arc::new(Self {
+            runtime: Arc::clone(&world.runtime),
+            refuses: AtomicBool::new(false),
+            panics: AtomicBool::new(false),
+            log: Mutex::default(),
+        });
+        kernel.start_agent(world);
+        node_is(world, "True").await;
+        kernel
+    }
+
+    fn start_agent(self: &Arc<Self>, world: &World) {
+        let agent = world.agent().with_service_rules(Arc::clone(self) as _);
+        tokio::spawn(agent.run(world.cancel.clone()));
+    }
+
+    fn containers_at_first(&self, text: &str) -> Option<usize> {
+        let log = self.log.lock().expect("the log");
+        log.iter()
+            .find(|(rules, _)| rules.contains(text))
+            .map(|(_, running)| *running)
+    }
+}
+
+fn policy(spec: Value) -> Value {
+    json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy",
+        "metadata": {"name": "np", "namespace": "default"}, "spec": spec})
+}
+
+fn one_container() -> Value {
+    json!({"containers": [{"name": "c", "image": "busybox:1"}]})
+}
+
+async fn node_is(world: &World, ready: &str) {
+    eventually(&format!("a node with Ready={ready}"), || {
+        let node = world.api.get("/api/v1/nodes/n1").unwrap_or_default();
+        let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
+        conditions.any(|c| c["type"] == "Ready" && c["status"] == ready)
+    })
+    .await;
+}
+
+async fn event(world: &World, kind: &str, reason: &str) {
+    eventually(&format!("{reason} of a {kind}"), || {
+        let events = world.api.list("/api/v1/namespaces/default/events/");
+        events
+            .iter()
+            .any(|event| event["involvedObject"]["kind"] == kind && event["reason"] == reason)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_pod_that_overtakes_its_policy_is_isolated_before_its_first_container() {
+    let world = World::new().await;
+    let kernel = Kernel::with_agent(&world).await;
+    let mut late = policy(json!({"policyTypes": ["Egress"]}));
+    late["metadata"]["labels"] = json!({"unwatched": "true"});
+    world.api.put(POLICY, late);
+    world.pod(one_container());
+    world.phase("Running").await;
+    assert_eq!(kernel.containers_at_first(ISOLATES), Some(0));
+    assert_eq!(kernel.containers_at_first("end flows"), Some(0));
+}
+
+#[tokio::test]
+async fn a_node_that_cannot_write_rules_is_not_ready_and_holds_pods_back_until_it_can() {
+    let world = World::new().await;
+    let kernel = Kernel::with_agent(&world).await;
+    kernel.refuses.store(true, Ordering::SeqCst);
+    world.api.put(POLICY, policy(json!({})));
+    world.pod(one_container());
+    node_is(&world, "False").await;
+    event(&world, "Pod", "NetworkNotReady").await;
+    assert!(world.runtime.running().is_empty());
+    kernel.refuses.store(false, Ordering::SeqCst);
+    node_is(&world, "True").await;
+    world.phase("Running").await;
+}
+
+#[tokio::test]
+async fn pods_in_the_nodes_network_need_no_rules() {
+    let world = World::new().await;
+    let kernel = Kernel::with_agent(&world).await;
+    kernel.refuses.store(true, Ordering::SeqCst);
+    world.api.put(POLICY, policy(json!({})));
+    node_is(&world, "False").await;
+    let mut spec = one_container();
+    spec["hostNetwork"] = json!(true);
+    world.pod(spec);
+    world.phase("Running").await;
+}
+
+#[tokio::test]
+async fn a_panic_of_the_writer_only_delays_a_pod() {
+    let world = World::new().await;
+    let kernel = Kernel::with_agent(&world).await;
+    kernel.panics.store(true, Ordering::SeqCst);
+    world.api.put(POLICY, policy(json!({})));
+    world.pod(one_container());
+    world.phase("Running").await;
+    assert_eq!(kernel.containers_at_first(ISOLATES), Some(0));
+}
+
+#[tokio::test]
+async fn oversized_objects_get_an_event_and_leave_the_node_ready() {
+    let world = World::new().await;
+    Kernel::with_agent(&world).await;
+    let rule = json!({"ports": [{"port": 1}, {"port": 3}]});
+    world.api.put(POLICY, policy(json!({"ingress": vec![rule; 500]})));
+    let ports: Value = (1..=1000).map(|port| json!({"port": port})).collect();
+    let addresses: Value = (1..=250).map(|last| format!("192.0.2.{last}")).collect();
+    let service = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "s", "namespace": "default"},
+        "spec": {"ports": ports, "externalIPs": addresses}});
+    world.api.put("/api/v1/namespaces/default/services/s", service);
+    world.pod(one_container());
+    world.phase("Running").await;
+    event(&world, "NetworkPolicy", "NetworkRulesRefused").await;
+    event(&world, "Service", "NetworkRulesRefused").await;
+    node_is(&world, "True").await;
+}
+
+#[tokio::test]
+async fn without_an_api_server_only_static_pods_that_no_policy_selected_start() {
+    let mut world = World::new().await;
+    world.config.static_pods = Some("/manifests".into());
+    world.api.put(
+        POLICY,
+        policy(json!({"podSelector": {"matchLabels": {"app": "guarded"}}})),
+    );
+    let kernel = Kernel::with_agent(&world).await;
+    std::mem::take(&mut world.cancel).cancel();
+    kernel.log.lock().expect("the log").clear();
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    world.config.api_servers = vec![silent.local_addr().expect("an address").to_string()];
+    kernel.start_agent(&world);
+    // The second round ends long after the guarded pod has asked.
+    for (names, running) in [(&["guarded", "first"][..], 1), (&["second"], 2)] {
+        for name in names {
+            let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "labels": {"app": name}},
+                "spec": one_container()});
+            let (path, text) = (Path::new("/manifests").join(name), pod.to_string());
+            world
+                .host
+                .write_file(&path, text.as_bytes(), 0o600)
+                .await
+                .expect("a file");
+        }
+        eventually("a static pod", || world.runtime.running().len() >= running).await;
+    }
+    let pods = nodeagent_server::Runtime::list_pods(world.runtime.as_ref())
+        .await
+        .expect("pods");
+    let held = pods.values().filter(|pod| pod.containers.is_empty());
+    assert_eq!(Vec::from_iter(held.map(|pod| pod.name.as_str())), ["guarded-n1"]);
+    assert_eq!(kernel.containers_at_first("insert rule"), Some(0));
+    assert_eq!(kernel.containers_at_first("flush table"), None);
+    assert_eq!(kernel.containers_at_first("delete table"), None);
+}

@@ -1,0 +1,92 @@
+//! NetworkPolicies with real pods, in both address families.
+
+use super::{World, eventually, is_ready, ran_in_a_namespace};
+use serde_json::{Value, json};
+use std::process::Command;
+
+const IMAGE: &str = "localhost/test/busybox:1";
+const SERVER: [&str; 2] = ["10.244.77.2", "[fd00:244::2]"];
+
+fn path(name: &str) -> String {
+    format!("/api/v1/namespaces/default/pods/{name}")
+}
+
+/// Runs a web server with a probe. Returns how many of `targets` the first command of its init container reached.
+async fn reached(world: &World, name: &str, targets: &[&str]) -> usize {
+    let seconds = if name.starts_with("denied") { 2 } else { 20 };
+    let fetch = |target| {
+        format!("busybox timeout {seconds} wget -qO- http://{target}:8080/ >> /dev/termination-log & ")
+    };
+    let first = String::from_iter(targets.iter().map(fetch)) + "wait";
+    let pod = json!({"apiVersion": "v1", "kind": "Pod",
+        "metadata": {"name": name, "namespace": "default", "labels": {"app": name}},
+        "spec": {"nodeName": world.config.node_name,
+            "initContainers": [{"name": "first", "image": IMAGE, "command": ["sh", "-c", first]}],
+            "containers": [{"name": "web", "image": IMAGE,
+                "command": ["sh", "-c", "echo page > /tmp/index.html; exec httpd -f -p 8080 -h /tmp"],
+                "readinessProbe": {"httpGet": {"port": 8080, "path": "/"}, "periodSeconds": 1}}]}});
+    world.api.put(&path(name), pod);
+    let status = || -> Value { world.api.get(&path(name)).unwrap_or_default()["status"].take() };
+    eventually(name, || is_ready(&status())).await;
+    let message = status()["initContainerStatuses"][0]["state"]["terminated"]["message"].to_string();
+    message.matches("page").count()
+}
+
+fn deny(world: &World, name: &str) {
+    let policy = json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy",
+        "metadata": {"name": name, "namespace": "default"},
+        "spec": {"podSelector": {"matchLabels": {"app": name}}, "policyTypes": ["Ingress", "Egress"]}});
+    world.api.put(
+        &format!("/apis/networking.k8s.io/v1/namespaces/default/networkpolicies/{name}"),
+        policy,
+    );
+}
+
+fn nft(command: &str) -> String {
+    String::from_utf8_lossy(&Command::new("nft").arg(command).output().expect("nft").stdout).into_owned()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_command_of_a_pod_is_isolated_also_after_a_restart_of_the_agent() {
+    if ran_in_a_namespace(
+        "isolation::the_first_command_of_a_pod_is_isolated_also_after_a_restart_of_the_agent",
+    ) {
+        return;
+    }
+    let mut world = World::new().await;
+    world.config.cluster_cidr_v6 = "fd00:244::/48".parse().ok();
+    let node_path = format!("/api/v1/nodes/{}", world.config.node_name);
+    let mut node = world.api.get(&node_path).expect("a node");
+    node["spec"]["podCIDRs"] = json!(["10.244.77.0/24", "fd00:244::/64"]);
+    world.api.put(&node_path, node);
+    world.images();
+    let agent = world.start();
+    world.node_is_ready().await;
+    reached(&world, "server", &[]).await;
+    deny(&world, "denied");
+    assert_eq!(reached(&world, "denied", &SERVER).await, 0);
+
+    world.cancel.cancel();
+    agent.await.expect("a task").expect("a clean end");
+    deny(&world, "denied-later");
+    let agent = world.start();
+    let counts = tokio::join!(
+        reached(&world, "denied-later", &SERVER),
+        reached(&world, "free", &SERVER)
+    );
+    assert_eq!(counts, (0, 2));
+
+    nft("flush ruleset");
+    eventually("the rules to return", || {
+        let rules = nft("list ruleset");
+        rules.matches("arp saddr ip").count() == 4 && rules.contains("trireme-proxy")
+    })
+    .await;
+
+    for name in ["server", "denied", "denied-later", "free"] {
+        world.api.delete_pod(&path(name), 1);
+    }
+    eventually("the pods to be gone", || world.api.list(&path("")).is_empty()).await;
+    world.cancel.cancel();
+    agent.await.expect("a task").expect("a clean end");
+}

@@ -1,0 +1,245 @@
+//! Real packets through the rules of NetworkPolicies.
+
+use super::{World, run};
+use nodeagent_core::{BridgePort, Family, LocalPod, PolicyInput, exemption_rules, plan_policies};
+use nodeagent_server::{Nft, RulesetSink as _};
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use serde_json::{Value, json};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::os::fd::AsFd as _;
+use std::time::Duration;
+
+/// A namespace of the [`World`] and an address in it.
+type End = (usize, &'static str);
+
+const P1: End = (2, "10.244.1.2");
+const P2: End = (3, "10.244.1.3");
+const NODE: End = (0, "10.244.1.1");
+const FAMILIES: [[End; 3]; 2] = [
+    [P1, P2, NODE],
+    [(2, "fd00:244::2"), (3, "fd00:244::3"), (0, "fd00:244::1")],
+];
+
+/// The pods `p1` and `p2`, and a policy for `p2`.
+pub fn input(mut spec: Value) -> PolicyInput {
+    spec["podSelector"] = json!({"matchLabels": {"app": "p2"}});
+    let policy = json!({"metadata": {"name": "np", "namespace": "ns"}, "spec": spec});
+    let local = [0, 1].map(|index| {
+        let ports = [80, 80, 0, 65_535, 65_536].map(|port| json!({"name": "web", "containerPort": port}));
+        let pod = json!({"metadata": {"namespace": "ns", "labels": {"app": format!("p{}", index + 1)}},
+            "spec": {"containers": [{"name": "c", "ports": ports}]}});
+        LocalPod {
+            namespace: "ns".to_owned(),
+            pod: Some(serde_json::from_value(pod).expect("a pod")),
+            addresses: FAMILIES.map(|ends| address(ends[index])).to_vec(),
+            port: BridgePort::new(&format!("v{index}"), &format!("02:00:00:00:00:1{index}")),
+        }
+    });
+    PolicyInput {
+        node_name: "n1".to_owned(),
+        families: Family::ALL.to_vec(),
+        bridge: Some("br0"),
+        dns: vec![address(NODE)],
+        local: local.to_vec(),
+        policies: vec![serde_json::from_value(policy).expect("a policy")],
+        ..PolicyInput::default()
+    }
+}
+
+fn deny_all() -> PolicyInput {
+    input(json!({"policyTypes": ["Ingress", "Egress"]}))
+}
+
+fn address(end: End) -> IpAddr {
+    end.1.parse().expect("an address")
+}
+
+/// Sends the header of the overlay's packets, which means nothing at other ports.
+#[track_caller]
+fn send(from: &UdpSocket, to: &UdpSocket, arrives: bool) {
+    let mut target = to.local_addr().expect("an address");
+    if let SocketAddr::V6(target) = &mut target {
+        target.set_scope_id(0);
+    }
+    from.send_to(&[8, 0, 0, 0, 0, 0, 177, 0], target).expect("sent");
+    let patience = Duration::from_millis(if arrives { 20_000 } else { 150 });
+    to.set_read_timeout(Some(patience)).expect("a timeout");
+    assert_eq!(to.recv(&mut [0; 8]).is_ok(), arrives, "{from:?} to {target}");
+}
+
+impl World {
+    pub(crate) fn enforce(&self, input: &PolicyInput) {
+        self.apply(&plan_policies(input).text);
+    }
+
+    fn inside<T: Send>(&self, index: usize, work: impl FnOnce() -> T + Send) -> T {
+        let namespace =
+            std::fs::File::open(format!("/run/netns/{}", self.names[index])).expect("a namespace");
+        let entered = || {
+            move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).expect("entered");
+            work()
+        };
+        std::thread::scope(|scope| scope.spawn(entered).join().expect("no panic"))
+    }
+
+    fn socket(&self, end: End, port: u16) -> UdpSocket {
+        let socket = self
+            .inside(end.0, || UdpSocket::bind((end.1, port)))
+            .expect("a socket");
+        socket.set_broadcast(true).expect("broadcasts");
+        socket
+    }
+
+    /// Sends the first packet of a new connection.
+    #[track_caller]
+    fn check(&self, from: End, to: End, arrives: bool) {
+        send(&self.socket(from, 0), &self.socket(to, 0), arrives);
+    }
+
+    fn ip(&self, index: usize, words: &str) {
+        run(&format!("ip -n {} {words}", self.names[index]));
+    }
+}
+
+#[test]
+fn a_policy_allows_only_its_peers_and_ports_with_any_network_plugin() {
+    for bridge in [Some("br0"), None] {
+        let world = World::new();
+        let rule =
+            json!({"from": [{"podSelector": {}}], "ports": [{"protocol": "UDP", "port": 80, "endPort": 81}]});
+        world.enforce(&PolicyInput {
+            bridge,
+            ..input(json!({"policyTypes": ["Ingress", "Egress"], "ingress": [rule]}))
+        });
+        for [p1, p2, _] in FAMILIES {
+            let (client, server) = (world.socket(p1, 0), world.socket(p2, 81));
+            send(&client, &server, true);
+            send(&server, &client, true);
+            world.check(p1, p2, false);
+            world.check(p2, p1, false);
+        }
+    }
+}
+
+#[test]
+fn link_local_and_broadcast_addresses_do_not_reach_an_isolated_pod() {
+    let world = World::new();
+    world.ip(P1.0, "addr add fe80::2/64 dev eth0 nodad");
+    world.ip(P2.0, "addr add fe80::3/64 dev eth0 nodad");
+    let (one, two) = ((P1.0, "fe80::2%eth0"), (P2.0, "fe80::3%eth0"));
+    let paths = [(one, two), (two, one), (P1, (P2.0, "10.244.1.255"))];
+    let check = |arrives| paths.map(|(from, to)| world.check(from, to, arrives));
+    check(true);
+    for families in [vec![Family::V4], Family::ALL.to_vec()] {
+        world.enforce(&PolicyInput {
+            families,
+            ..deny_all()
+        });
+        check(false);
+    }
+    world.enforce(&input(json!({"policyTypes": ["Egress"]})));
+    world.check(P1, (P2.0, "10.244.1.255"), true);
+}
+
+#[test]
+fn an_isolated_pod_reaches_only_dns_on_its_node_and_answers_probes() {
+    let world = World::new();
+    world.check(P2, NODE, true);
+    world.enforce(&deny_all());
+    for [p1, p2, node] in FAMILIES {
+        let (prober, server) = (world.socket(node, 0), world.socket(p2, 0));
+        send(&prober, &server, true);
+        send(&server, &prober, true);
+        world.check(p2, node, false);
+        world.check(p1, node, true);
+    }
+    send(&world.socket(P2, 0), &world.socket(NODE, 53), true);
+    world.enforce(&input(
+        json!({"egress": [{"to": [{"ipBlock": {"cidr": "10.244.1.1/32"}}]}]}),
+    ));
+    world.check(P2, NODE, true);
+}
+
+#[test]
+fn a_pod_can_neither_send_from_nor_answer_for_the_address_of_another() {
+    for [p1, p2, node] in FAMILIES {
+        let world = World::new();
+        let forged = (p2.0, p1.1);
+        world.ip(p1.0, "addr flush dev eth0");
+        world.ip(p2.0, &format!("addr add {} dev eth0 nodad", p1.1));
+        world.check(forged, node, true);
+        world.check(node, forged, true);
+        world.enforce(&deny_all());
+        world.check(forged, node, false);
+        world.ip(node.0, "neigh flush dev br0");
+        world.check(node, forged, false);
+    }
+}
+
+#[test]
+fn forged_sources_enter_neither_by_mac_address_nor_overlay_nor_another_link() {
+    let world = World::new();
+    let outside = (1, P1.1);
+    world.ip(outside.0, "addr add 10.244.1.2 dev eth0");
+    world.ip(outside.0, "route add 10.244.1.3 via 10.200.77.11");
+    for link in ["all", "lan"] {
+        let path = format!("/proc/sys/net/ipv4/conf/{link}/rp_filter");
+        world.inside(NODE.0, || std::fs::write(path, "0")).expect("set");
+    }
+    world.ip(P2.0, "link set eth0 address 02:00:00:00:00:77");
+    for arrives in [true, false] {
+        world.check(P2, NODE, arrives);
+        world.check(outside, P2, arrives);
+        for node in [NODE, (1, "10.200.77.99")] {
+            world.ip(outside.0, "addr del 10.244.1.2/32 dev eth0");
+            send(&world.socket(P1, 0), &world.socket(node, 8472), arrives);
+            world.ip(outside.0, "addr add 10.244.1.2 dev eth0");
+        }
+        world.enforce(&input(json!({"ingress": [{}]})));
+    }
+}
+
+#[test]
+fn an_unknown_address_has_no_network_unless_it_is_exempted() {
+    let world = World::new();
+    let mut input = deny_all();
+    let unknown = input.local.pop().expect("a pod");
+    world.enforce(&input);
+    for arrives in [false, true] {
+        for [p1, p2, node] in FAMILIES {
+            for (from, to) in [(p1, p2), (p2, p1), (p2, node)] {
+                world.check(from, to, arrives);
+            }
+        }
+        world.apply(&exemption_rules(&unknown.addresses));
+    }
+}
+
+#[test]
+fn a_reused_address_inherits_no_connections() {
+    for [p1, p2, _] in FAMILIES {
+        let world = World::new();
+        world.enforce(&input(json!({"ingress": [{}]})));
+        let flows = [(p1, p2), (p2, p1)].map(|(from, to)| (world.socket(from, 0), world.socket(to, 0)));
+        let check = |arrives| {
+            for (client, server) in &flows {
+                send(client, server, arrives);
+                send(server, client, arrives);
+            }
+        };
+        check(true);
+        world.enforce(&deny_all());
+        check(true);
+        // The second call finds nothing, which is no error.
+        for _ in 0..2 {
+            let ended = world.inside(NODE.0, || {
+                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+                runtime
+                    .expect("a runtime")
+                    .block_on(Nft::default().end_flows_of(address(p2)))
+            });
+            assert_eq!(ended, Ok(()));
+        }
+        check(false);
+    }
+}
