@@ -19,6 +19,8 @@ pub struct Config {
     pub root_ca_pem: Option<String>,
     /// `--cluster-signing-*`.
     pub signing: Option<SigningConfig>,
+    /// The names and addresses in the API servers' certificates. Nodes on other machines get no certificate for them.
+    pub api_server_names: Vec<String>,
     pub node: NodeConfig,
     /// `--terminated-pod-gc-threshold`.
     pub terminated_pod_gc_threshold: usize,
@@ -88,6 +90,7 @@ impl Config {
             node_cidr_mask_size: 24,
             root_ca_pem: None,
             signing: None,
+            api_server_names: Vec::new(),
             node: NodeConfig::default(),
             terminated_pod_gc_threshold: 12_500,
         }

@@ -62,5 +62,6 @@ mod volumes;
 
 pub use action::{Action, Actions, Plan};
 pub use config::{Config, NodeConfig, SigningConfig};
+pub use csr::API_SERVER_LABEL;
 pub use manager::ControllerManager;
 pub use node_lifecycle::RESTORED as NODE_RESTORED;

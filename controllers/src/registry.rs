@@ -120,7 +120,7 @@ pub(crate) fn controllers(
         Arc::new(StatefulSetController::new(informers))
     });
     chosen.add("certificatesigningrequest-approving-controller", || {
-        Arc::new(CsrApprovingController::new(informers))
+        Arc::new(CsrApprovingController::new(informers, &config.api_server_names))
     });
     if let Some(signing) = &config.signing {
         match CsrSigningController::new(informers, signing) {

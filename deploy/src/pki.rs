@@ -361,6 +361,21 @@ impl Pki {
         })
     }
 
+    /// The names and addresses in the API server's certificate. There are none on a machine without one.
+    ///
+    /// # Errors
+    /// When the certificate can't be read.
+    pub fn api_server_names(&self) -> anyhow::Result<Vec<String>> {
+        let path = self.identity_files(Holder::ApiServer).cert;
+        if !path.try_exists()? {
+            return Ok(Vec::new());
+        }
+        let certificate = Certificate::parse(&files::read(&path)?);
+        Ok(certificate
+            .with_context(|| format!("{} is damaged", path.display()))?
+            .names)
+    }
+
     /// Private key (PKCS#8, P-256) that signs service-account tokens.
     pub fn account_key(&self) -> anyhow::Result<String> {
         files::read(&self.path("sa.key"))

@@ -8,6 +8,7 @@ pub mod protection;
 mod ranges;
 mod readiness;
 pub mod reviewers;
+mod server_label;
 mod together;
 mod traces;
 
@@ -381,6 +382,7 @@ pub async fn agent(options: Agent, cancel: CancellationToken) -> anyhow::Result<
     tokio::select! {
         biased;
         ended = &mut running => ended,
+        never = server_label::apply(&env, &options) => match never {},
         anew = rotation::node::follow(&env, &options) => {
             stop.cancel();
             running.await?;

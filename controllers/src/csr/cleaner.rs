@@ -1,7 +1,7 @@
 //! Deletes requests that were answered, or that won't be. Source: `pkg/controller/certificates/cleaner/cleaner.go`
 //! (1.36).
 
-use super::plan::is_issued;
+use super::status::is_issued;
 use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView};
 use crate::runner::{Cache, Context, Controller, Informers, Watches};

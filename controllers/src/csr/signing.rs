@@ -1,77 +1,61 @@
 //! Signs approved requests of the built-in signers.
 //! Source: `pkg/controller/certificates/signer/signer.go` (1.36).
 
-use super::plan::{KUBELET_CLIENT, KUBELET_SERVING, has, is_issued, is_kubelet_client, is_kubelet_serving};
-use super::request::Wanted;
+use super::signer::{DIGITAL_SIGNATURE, KEY_ENCIPHERMENT, Signer, usages};
+use super::status;
 use crate::action::{Action, Plan};
 use crate::config::SigningConfig;
 use crate::object::Key;
-use crate::runner::{Cache, Context, Controller, Informers, Watches};
+use crate::runner::{Cache, Context, Controller, Informers, SyncError, Watches};
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
-use k8s_openapi::api::certificates::v1::{CertificateSigningRequest, CertificateSigningRequestCondition};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::api::certificates::v1::{CertificateSigningRequest, CertificateSigningRequestSpec};
 use std::time::Duration;
-use support::tls::{CertificateAuthority, TlsError, Usage};
+use support::tls::{CertificateAuthority, Terms, TlsError, Usage};
 
 /// The shortest duration that a request may specify.
 const SHORTEST: Duration = Duration::from_secs(600);
 
-/// The decision about a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Decision {
-    Nothing,
-    Sign {
-        pem: String,
-        usage: Usage,
-        validity: Duration,
-    },
-    /// The signer doesn't sign such requests.
-    Refuse(&'static str),
+/// Issues the certificate, or marks a request that its signer doesn't accept as failed.
+///
+/// # Errors
+/// When the CA can't sign. That isn't the request's fault, so it stays open.
+pub fn plan(
+    request: &CertificateSigningRequest,
+    authority: &CertificateAuthority,
+    longest: Duration,
+    now: Timestamp,
+) -> Result<Plan, TlsError> {
+    let Some(signer) = Signer::of(&request.spec).filter(|_| status::awaits_signature(request)) else {
+        return Ok(Plan::nothing());
+    };
+    let answered = match signer.check(&request.spec) {
+        Ok(content) => {
+            let certificate = authority.sign(&content, terms(signer, &request.spec, longest), now)?;
+            let mut issued = request.clone();
+            issued.status.get_or_insert_default().certificate = Some(ByteString(certificate.into_bytes()));
+            issued
+        }
+        Err(refusal) => status::failed(request, &refusal.to_string(), now),
+    };
+    Ok(vec![Action::update_status(&answered)].into())
 }
 
-pub fn decide(request: &CertificateSigningRequest, longest: Duration) -> Decision {
-    if !has(request, "Approved") || has(request, "Denied") || has(request, "Failed") || is_issued(request) {
-        return Decision::Nothing;
-    }
-    let signer = request.spec.signer_name.as_str();
-    let ours = [
-        KUBELET_CLIENT,
-        KUBELET_SERVING,
-        "kubernetes.io/kube-apiserver-client",
-    ];
-    if !ours.contains(&signer) {
-        return Decision::Nothing;
-    }
-    let (Some(wanted), Ok(pem)) = (
-        Wanted::parse(&request.spec.request.0),
-        String::from_utf8(request.spec.request.0.clone()),
-    ) else {
-        return Decision::Refuse("the request could not be parsed");
-    };
-    let usage = match signer {
-        KUBELET_CLIENT if is_kubelet_client(request, &wanted) => Usage::Client,
-        KUBELET_SERVING if is_kubelet_serving(request, &wanted) => Usage::Server,
-        KUBELET_CLIENT | KUBELET_SERVING => return Decision::Refuse("the request isn't one of a node"),
-        _ if request
-            .spec
-            .usages
-            .iter()
-            .flatten()
-            .any(|usage| usage == "client auth") =>
-        {
-            Usage::Client
-        }
-        _ => return Decision::Refuse("the request isn't one of a client"),
-    };
-    let asked = request
-        .spec
+fn terms(signer: Signer, spec: &CertificateSigningRequestSpec, longest: Duration) -> Terms {
+    let usages = usages(spec);
+    let asked = spec
         .expiration_seconds
-        .and_then(|seconds| u64::try_from(seconds).ok());
-    let validity = asked.map_or(longest, |seconds| {
-        Duration::from_secs(seconds).max(SHORTEST).min(longest)
-    });
-    Decision::Sign { pem, usage, validity }
+        .map(|seconds| Duration::from_secs(u64::try_from(seconds).unwrap_or(0)));
+    Terms {
+        usage: match signer {
+            Signer::Client | Signer::KubeletClient => Usage::Client,
+            Signer::KubeletServing => Usage::Server,
+        },
+        digital_signature: usages.contains(DIGITAL_SIGNATURE),
+        key_encipherment: usages.contains(KEY_ENCIPHERMENT),
+        validity: asked.map_or(longest, |asked| asked.max(SHORTEST).min(longest)),
+    }
 }
 
 pub struct CsrSigningController {
@@ -90,39 +74,6 @@ impl CsrSigningController {
             longest: config.duration,
         })
     }
-
-    fn act(&self, request: &CertificateSigningRequest, now: Timestamp) -> Plan {
-        let failed = match decide(request, self.longest) {
-            Decision::Nothing => return Plan::nothing(),
-            Decision::Refuse(reason) => reason.to_owned(),
-            Decision::Sign { pem, usage, validity } => {
-                match self.authority.sign_request(&pem, usage, validity, now) {
-                    Ok(certificate) => {
-                        let mut issued = request.clone();
-                        issued.status.get_or_insert_default().certificate =
-                            Some(ByteString(certificate.into_bytes()));
-                        return vec![Action::update_status(&issued)].into();
-                    }
-                    Err(error) => error.to_string(),
-                }
-            }
-        };
-        let mut refused = request.clone();
-        let conditions = refused
-            .status
-            .get_or_insert_default()
-            .conditions
-            .get_or_insert_default();
-        conditions.push(CertificateSigningRequestCondition {
-            type_: "Failed".into(),
-            status: "True".into(),
-            reason: Some("SignerValidationFailure".into()),
-            message: Some(failed),
-            last_update_time: Some(Time(now)),
-            last_transition_time: Some(Time(now)),
-        });
-        vec![Action::update_status(&refused)].into()
-    }
 }
 
 impl Controller for CsrSigningController {
@@ -134,10 +85,13 @@ impl Controller for CsrSigningController {
         watches.objects(&self.requests);
     }
 
-    fn plan(&self, key: &Key, context: &Context) -> Plan {
-        let request = self.requests.get(key);
-        request
-            .map(|request| self.act(&request, context.now))
-            .unwrap_or_default()
+    fn sync<'a>(&'a self, key: &'a Key, context: &'a Context) -> BoxFuture<'a, Result<Plan, SyncError>> {
+        Box::pin(async move {
+            let Some(request) = self.requests.get(key) else {
+                return Ok(Plan::nothing());
+            };
+            plan(&request, &self.authority, self.longest, context.now)
+                .map_err(|error| SyncError::Other(error.to_string()))
+        })
     }
 }

@@ -1,111 +1,166 @@
-use super::signing::{Decision, decide};
-use super::{cleaner, plan};
-use crate::testing::{ago, merged, now, object, story};
+//! The requests are made by the program `openssl`.
+
+mod approval;
+mod signing;
+
+use super::cleaner;
+use crate::testing::{ago, merged, now, story};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
-use k8s_openapi::api::core::v1::Node;
-use rcgen::{CertificateParams, DnType, KeyPair};
 use serde_json::{Value, json};
-use std::time::Duration;
-use support::tls::Usage;
+use std::process::Command;
 
-fn request(name: &str, organization: &str, names: &[&str], over: Value) -> CertificateSigningRequest {
-    let key = KeyPair::generate().unwrap();
-    let mut params =
-        CertificateParams::new(names.iter().map(|&name| name.to_owned()).collect::<Vec<_>>()).unwrap();
-    params
-        .distinguished_name
-        .push(DnType::OrganizationName, organization);
-    params.distinguished_name.push(DnType::CommonName, name);
-    let pem = params.serialize_request(&key).unwrap().pem().unwrap();
-    let base = json!({"metadata": {"name": "r", "uid": "r", "creationTimestamp": ago(60)},
-        "spec": {"request": ByteString(pem.into_bytes()), "signerName": plan::KUBELET_CLIENT,
-            "usages": ["digital signature", "client auth"], "username": "system:bootstrap:abc", "groups": ["system:bootstrappers"]}});
-    object::<CertificateSigningRequest>(merged(base, over))
-        .as_ref()
-        .clone()
-}
+const CLIENT: &str = "kubernetes.io/kube-apiserver-client";
+const KUBELET_CLIENT: &str = "kubernetes.io/kube-apiserver-client-kubelet";
+const KUBELET_SERVING: &str = "kubernetes.io/kubelet-serving";
+const NODE: &str = "/O=system:nodes/CN=system:node:n1";
 
-fn approved(request: &CertificateSigningRequest, node: Option<&Node>) -> bool {
-    story(&plan::approval(request, node, now())) == ["approval CertificateSigningRequest r"]
-}
-
-#[test]
-fn a_bootstrap_token_gets_a_node_identity_and_nothing_else() {
-    assert!(approved(
-        &request("system:node:n1", "system:nodes", &[], json!({})),
-        None
-    ));
-    assert!(!approved(
-        &request("system:node:n1", "system:masters", &[], json!({})),
-        None
-    ));
-    assert!(!approved(&request("admin", "system:nodes", &[], json!({})), None));
-    assert!(!approved(
-        &request("system:node:n1", "system:nodes", &["n1"], json!({})),
-        None
-    ));
-    let stranger = json!({"spec": {"groups": ["system:authenticated"]}});
-    assert!(!approved(
-        &request("system:node:n1", "system:nodes", &[], stranger),
-        None
-    ));
-    let renewal = json!({"spec": {"username": "system:node:n1", "groups": ["system:nodes"]}});
-    assert!(approved(
-        &request("system:node:n1", "system:nodes", &[], renewal.clone()),
-        None
-    ));
-    assert!(
-        !approved(&request("system:node:n2", "system:nodes", &[], renewal), None),
-        "another node's identity"
-    );
-}
-
-#[test]
-fn a_serving_certificate_holds_only_the_nodes_own_addresses() {
-    let node = object::<Node>(
-        json!({"metadata": {"name": "n1"}, "status": {"addresses": [{"type": "InternalIP", "address": "10.0.0.7"}]}}),
-    );
-    let serving = |names: &[&str]| {
-        let over = json!({"spec": {"signerName": plan::KUBELET_SERVING, "usages": ["digital signature", "server auth"],
-            "username": "system:node:n1", "groups": ["system:nodes"]}});
-        request("system:node:n1", "system:nodes", names, over)
+/// A request of the node `n1`, a minute old. `names` are subject alternative names in openssl's syntax.
+fn request(signer: &str, subject: &str, names: &str) -> CertificateSigningRequest {
+    let directory = tempfile::tempdir().unwrap();
+    let mut openssl = Command::new("openssl");
+    openssl.args("req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key".split(' '));
+    // No certificate may contain this extension.
+    openssl.args(["-addext", "basicConstraints=CA:TRUE", "-subj", subject]);
+    if !names.is_empty() {
+        openssl.args(["-addext", &format!("subjectAltName={names}")]);
+    }
+    let output = openssl
+        .current_dir(&directory)
+        .output()
+        .expect("openssl is installed");
+    assert!(output.status.success(), "{output:?}");
+    let purpose = if signer == KUBELET_SERVING {
+        "server auth"
+    } else {
+        "client auth"
     };
-    assert!(approved(&serving(&["n1", "10.0.0.7"]), Some(&node)));
-    assert!(!approved(&serving(&["n1", "10.0.0.8"]), Some(&node)));
-    assert!(!approved(&serving(&["n1"]), None), "an unknown node");
+    let request = json!({"metadata": {"name": "r", "uid": "r", "creationTimestamp": ago(60)},
+        "spec": {"request": ByteString(output.stdout), "signerName": signer, "usages": ["digital signature", purpose],
+            "username": "system:node:n1", "groups": ["system:nodes"]}});
+    serde_json::from_value(request).unwrap()
 }
 
-#[test]
-fn approved_requests_are_signed_for_their_purpose_and_no_longer_than_allowed() {
-    let approval = json!({"status": {"conditions": [{"type": "Approved", "status": "True"}]}, "spec": {"expirationSeconds": 86_400}});
-    let longest = Duration::from_secs(3600);
-    let decision = decide(
-        &request("system:node:n1", "system:nodes", &[], approval.clone()),
-        longest,
-    );
-    assert!(matches!(decision, Decision::Sign { usage: Usage::Client, validity, .. } if validity == longest));
-    assert_eq!(
-        decide(
-            &request("system:node:n1", "system:nodes", &[], json!({})),
-            longest
+fn with(request: &CertificateSigningRequest, over: Value) -> CertificateSigningRequest {
+    serde_json::from_value(merged(json!(request), over)).unwrap()
+}
+
+fn conditions(kinds: &[&str]) -> Value {
+    let condition = |kind| json!({"type": kind, "status": "True", "lastUpdateTime": ago(4000)});
+    json!({"status": {"conditions": kinds.iter().map(condition).collect::<Vec<_>>()}})
+}
+
+/// A request for each refusal of the signers, with its message.
+fn invalid_requests() -> Vec<(CertificateSigningRequest, String)> {
+    let mut all = Vec::new();
+    let mut add = |request, message: &str| all.push((request, message.to_owned()));
+    let using = |request: &_, usages: &[&str]| with(request, json!({"spec": {"usages": usages}}));
+    let organization = "subject organization is not system:nodes";
+    let name = "subject common name does not begin with system:node:";
+    let repeated = "the subject has more than one common name";
+    for (signer, names, purpose, expected) in [
+        (
+            KUBELET_CLIENT,
+            "",
+            "client auth",
+            "client auth digital signature key encipherment",
         ),
-        Decision::Nothing
+        (
+            KUBELET_SERVING,
+            "DNS:n1",
+            "server auth",
+            "digital signature key encipherment server auth",
+        ),
+    ] {
+        for (subject, message) in [
+            ("/CN=system:node:n1", organization),
+            ("/O=system:masters/CN=system:node:n1", organization),
+            ("/O=system:nodes/O=ops/CN=system:node:n1", organization),
+            ("/O=system:nodes+O=ops/CN=system:node:n1", organization),
+            ("/O=system:nodes", name),
+            ("/O=system:nodes/CN=alice", name),
+            ("/O=system:nodes/CN=system:node:n1/CN=alice", repeated),
+            ("/O=system:nodes/CN=alice/CN=system:node:n1", repeated),
+            ("/O=system:nodes/CN=system:node:n1+CN=alice", repeated),
+        ] {
+            add(request(signer, subject, names), message);
+        }
+        let valid = request(signer, NODE, names);
+        for usages in [
+            &[purpose][..],
+            &["digital signature"],
+            &["digital signature", "client auth", "server auth"],
+        ] {
+            add(
+                using(&valid, usages),
+                &format!("usages did not match [{expected}]"),
+            );
+        }
+    }
+    for (signer, names, kind) in [
+        (KUBELET_CLIENT, "DNS:n1", "DNS"),
+        (KUBELET_CLIENT, "IP:10.0.0.7", "IP"),
+        (KUBELET_CLIENT, "email:a@example.com", "Email"),
+        (KUBELET_CLIENT, "URI:spiffe://a", "URI"),
+        (KUBELET_SERVING, "DNS:n1,email:a@example.com", "Email"),
+        (KUBELET_SERVING, "DNS:n1,URI:spiffe://a", "URI"),
+    ] {
+        add(
+            request(signer, NODE, names),
+            &format!("{kind} subjectAltNames are not allowed"),
+        );
+    }
+    add(
+        request(KUBELET_SERVING, NODE, ""),
+        "DNS or IP subjectAltName is required",
     );
-    let odd = decide(&request("admin", "system:masters", &[], approval), longest);
-    assert!(matches!(odd, Decision::Refuse(_)));
+    let user = request(CLIENT, "/CN=bob", "");
+    add(
+        using(&user, &["client auth", "server auth"]),
+        "invalid usage for client certificate: server auth",
+    );
+    add(
+        using(&user, &["digital signature"]),
+        "missing required usage for client certificate: client auth",
+    );
+
+    let mut node = request(KUBELET_CLIENT, NODE, "");
+    let mut der = pem::parse(&node.spec.request.0).unwrap().into_contents();
+    *der.last_mut().unwrap() ^= 1;
+    node.spec.request.0 = pem::encode(&pem::Pem::new("CERTIFICATE REQUEST", der)).into_bytes();
+    add(
+        node.clone(),
+        "the signature of the request is invalid, or its algorithm isn't supported",
+    );
+    node.spec.request.0 = with_unreadable_organization();
+    add(node.clone(), "an attribute of the subject can't be read");
+    node.spec.request.0.truncate(50);
+    add(node, "the request isn't a PEM block with a certificate request");
+    all
+}
+
+/// A node's request with a second organization, in a string type that Go doesn't read.
+fn with_unreadable_organization() -> Vec<u8> {
+    use rcgen::{CertificateParams, DnType, DnValue, KeyPair};
+    let mut params = CertificateParams::default();
+    let subject = &mut params.distinguished_name;
+    subject.push(DnType::CommonName, "system:node:n1");
+    subject.push(DnType::OrganizationName, "system:nodes");
+    subject.push(
+        DnType::CustomDnType(vec![2, 5, 4, 10]),
+        DnValue::UniversalString("system:masters".try_into().unwrap()),
+    );
+    let request = params.serialize_request(&KeyPair::generate().unwrap()).unwrap();
+    request.pem().unwrap().into_bytes()
 }
 
 #[test]
 fn old_requests_are_removed() {
-    let denied = json!({"status": {"conditions": [{"type": "Denied", "status": "True", "lastUpdateTime": "1969-12-31T23:00:00Z"}]}});
+    let pending = request(CLIENT, "/CN=bob", "");
+    let denied = with(&pending, conditions(&["Denied"]));
     assert_eq!(
-        story(&cleaner::plan(&request("a", "b", &[], denied), now())),
+        story(&cleaner::plan(&denied, now())),
         ["delete CertificateSigningRequest r"]
     );
-    assert!(
-        cleaner::plan(&request("a", "b", &[], json!({})), now())
-            .again_after
-            .is_some()
-    );
+    assert!(cleaner::plan(&pending, now()).again_after.is_some());
 }

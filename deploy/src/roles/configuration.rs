@@ -383,6 +383,7 @@ pub fn controllers(options: &Controllers) -> anyhow::Result<controllers::Config>
     config.cluster_cidr = Some(options.network.pod_cidr.to_string());
     config.node = node;
     config.root_ca_pem = Some(ca_pem.clone());
+    config.api_server_names = pki.api_server_names()?;
     config.signing = Some(SigningConfig {
         cert_pem: ca_pem,
         key_pem: pki.ca_key()?,

@@ -5,8 +5,8 @@ use super::pem_text::certificates;
 use super::{SigningRequest, Subject, TlsError, peer_identity};
 use jiff::{SignedDuration, Timestamp};
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
-    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SigningKey as _,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
+    KeyPair, KeyUsagePurpose, PublicKeyData, SigningKey as _,
 };
 use std::time::Duration;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
@@ -177,26 +177,6 @@ impl CertificateAuthority {
             &pem::Pem::new("CERTIFICATE", parts.into_der()),
             format,
         ))
-    }
-
-    /// Signs a PKCS#10 request. Subject and names are those of the request, and the caller chooses usage and
-    /// validity.
-    ///
-    /// # Errors
-    /// When the request can't be parsed or its own signature is wrong.
-    pub fn sign_request(
-        &self,
-        request_pem: &str,
-        usage: Usage,
-        validity: Duration,
-        now: Timestamp,
-    ) -> Result<String, TlsError> {
-        let mut request = CertificateSigningRequestParams::from_pem(request_pem)?;
-        request.params.is_ca = IsCa::NoCa;
-        request.params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        request.params.extended_key_usages = extended(usage);
-        set_validity(&mut request.params, now, signed(validity))?;
-        Ok(request.signed_by(&self.issuer)?.pem())
     }
 }
 

@@ -1,5 +1,7 @@
 //! Clients and servers that are configured with files.
 
+mod openssl;
+
 use super::{
     Allowed, CertificateAuthority, CertificateRequest, ClientTls, Identity, IdentityFiles, ServerTls,
     TlsFiles, TlsPolicy, TlsVersion, Trust, Usage, self_signed,

@@ -1,0 +1,131 @@
+//! Decides which requests need no administrator. Source: `pkg/controller/certificates/approver/sarapprove.go` (1.36).
+//!
+//! There are two differences from upstream:
+//! - A node's request for a serving certificate is approved if the names are its own.
+//! - The identity of a server's node is worth a certificate for the API server's address, so only that node gets it.
+
+use super::serving_names::{Objection, Owners, is_server};
+use super::signer::{NODES, Signer, node_name};
+use super::status;
+use crate::action::{Action, Body, Plan};
+use crate::object::MetaView as _;
+use jiff::Timestamp;
+use k8s_openapi::api::authorization::v1::{ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec};
+use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
+use std::time::Duration;
+
+/// A pending request is checked again when it is twice as old, within these bounds.
+const SOONEST: Duration = Duration::from_secs(1);
+const LATEST: Duration = Duration::from_secs(60);
+/// A new node sends its request before it is registered and labelled. Until this age, an objection isn't reported.
+const JOINING: Duration = Duration::from_secs(15);
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The request is decided already, or isn't a node's.
+    Ignore,
+    /// Approve if the requester has one of these.
+    Review(&'static [Permission]),
+    Approve,
+    Hold(Objection),
+}
+
+/// A permission to get a client certificate for a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Permission {
+    OwnNode,
+    AnyNode,
+}
+
+pub fn verdict(request: &CertificateSigningRequest, owners: &Owners) -> Verdict {
+    let spec = &request.spec;
+    let Some(signer) = Signer::of(spec).filter(|_| status::awaits_approval(request)) else {
+        return Verdict::Ignore;
+    };
+    let Ok(content) = signer.check(spec) else {
+        return Verdict::Ignore;
+    };
+    let Some(node) = node_name(&content) else {
+        return Verdict::Ignore;
+    };
+    let itself = spec.username.as_deref() == content.subject.common_name();
+    let is_node = spec.groups.iter().flatten().any(|group| group == NODES);
+    match signer {
+        Signer::KubeletClient if itself => Verdict::Review(&[Permission::OwnNode, Permission::AnyNode]),
+        Signer::KubeletClient if owners.node(node).is_some_and(is_server) => {
+            Verdict::Hold(Objection::NodeOfServer)
+        }
+        Signer::KubeletClient => Verdict::Review(&[Permission::AnyNode]),
+        Signer::KubeletServing if itself && is_node => match owners.check(node, &content.alt_names) {
+            Ok(()) => Verdict::Approve,
+            Err(objection) => Verdict::Hold(objection),
+        },
+        Signer::KubeletServing | Signer::Client => Verdict::Ignore,
+    }
+}
+
+/// Asks whether the requester has the permission.
+pub fn review(request: &CertificateSigningRequest, permission: Permission) -> SubjectAccessReview {
+    let subresource = match permission {
+        Permission::OwnNode => "selfnodeclient",
+        Permission::AnyNode => "nodeclient",
+    };
+    SubjectAccessReview {
+        spec: SubjectAccessReviewSpec {
+            user: request.spec.username.clone(),
+            uid: request.spec.uid.clone(),
+            groups: request.spec.groups.clone(),
+            extra: request.spec.extra.clone(),
+            resource_attributes: Some(ResourceAttributes {
+                verb: Some("create".into()),
+                group: Some("certificates.k8s.io".into()),
+                version: Some("*".into()),
+                resource: Some("certificatesigningrequests".into()),
+                subresource: Some(subresource.into()),
+                ..ResourceAttributes::default()
+            }),
+            non_resource_attributes: None,
+        },
+        ..SubjectAccessReview::default()
+    }
+}
+
+/// `granted` is the first permission of a [`Verdict::Review`] that the requester has.
+pub fn plan(
+    request: &CertificateSigningRequest,
+    verdict: &Verdict,
+    granted: Option<Permission>,
+    now: Timestamp,
+) -> Plan {
+    let message = match (verdict, granted) {
+        (Verdict::Ignore, _) => return Plan::nothing(),
+        (Verdict::Hold(objection), _) => return pending(request, Some(objection), now),
+        (Verdict::Review(_), None) => return pending(request, None, now),
+        (Verdict::Review(_), Some(Permission::OwnNode)) => {
+            "Auto approving self kubelet client certificate after SubjectAccessReview."
+        }
+        (Verdict::Review(_), Some(Permission::AnyNode)) => {
+            "Auto approving kubelet client certificate after SubjectAccessReview."
+        }
+        (Verdict::Approve, _) => {
+            "Auto approving kubelet serving certificate for the node's own names and addresses."
+        }
+    };
+    let approved = status::approved(request, message, now);
+    vec![Action::UpdateSubresource(Body::of(&approved), "approval")].into()
+}
+
+fn pending(request: &CertificateSigningRequest, objection: Option<&Objection>, now: Timestamp) -> Plan {
+    let age = Duration::try_from(now.duration_since(request.metadata.created_at())).unwrap_or_default();
+    let mut plan = Plan::nothing();
+    plan.look_again(age.clamp(SOONEST, LATEST));
+    if let Some(objection) = objection.filter(|_| age >= JOINING) {
+        plan.push(Action::record(
+            request,
+            true,
+            "NotAutoApproved",
+            objection.to_string(),
+        ));
+    }
+    plan
+}

@@ -1,0 +1,209 @@
+//! The names and addresses for which a node gets a serving certificate without an administrator.
+//!
+//! Clients trust one CA for nodes and API servers, and a node chooses its own name and addresses. So a name must be in
+//! the node's object, and must not belong to a Service, an API server or another node. Only a label that nodes can't set
+//! shows that a node shares its machine with an API server.
+
+use crate::object::MetaView as _;
+use ipnet::IpNet;
+use k8s_openapi::api::core::v1::{Endpoints, Node, Service};
+use k8s_openapi::api::networking::v1::ServiceCIDR;
+use std::net::IpAddr;
+use std::sync::Arc;
+use support::tls::AltName;
+
+/// The label of a node on the machine of an API server. Unlike the role `control-plane`, it has no other effect.
+pub const API_SERVER_LABEL: &str = "node-restriction.kubernetes.io/api-server";
+const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
+/// Every API server has these names.
+const OF_API_SERVERS: [&str; 4] = ["kubernetes", "localhost", "127.0.0.1", "::1"];
+
+/// Everything in the cluster that has a name or an address.
+#[derive(Default)]
+pub struct Owners {
+    pub nodes: Vec<Arc<Node>>,
+    pub services: Vec<Arc<Service>>,
+    pub service_ranges: Vec<Arc<ServiceCIDR>>,
+    /// Those of `default/kubernetes`.
+    pub api_endpoints: Option<Arc<Endpoints>>,
+    pub api_server_names: Vec<String>,
+}
+
+/// Why a request is left to an administrator.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Objection {
+    #[error("the node isn't registered")]
+    NoNode,
+    #[error("a requested name is neither a plain host name nor an address")]
+    NotAHost,
+    #[error("{0} isn't a name or address of the node")]
+    NotReported(Host),
+    #[error("{0} is reserved for Services")]
+    OfService(Host),
+    #[error("{0} belongs to an API server; a node on its machine needs the label {API_SERVER_LABEL}")]
+    OfApiServer(Host),
+    #[error("{0} belongs to node {1}")]
+    OfNode(Host, String),
+    #[error("the node runs on the machine of an API server, and the requester isn't that node")]
+    NodeOfServer,
+}
+
+/// A name or an address, in the form in which clients compare them.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Host {
+    Name(String),
+    Address(IpAddr),
+}
+
+impl Owners {
+    pub fn node(&self, name: &str) -> Option<&Node> {
+        self.nodes
+            .iter()
+            .map(Arc::as_ref)
+            .find(|node| name_of(node) == name)
+    }
+
+    pub fn check(&self, node: &str, names: &[AltName]) -> Result<(), Objection> {
+        let node = self.node(node).ok_or(Objection::NoNode)?;
+        names
+            .iter()
+            .try_for_each(|name| self.check_host(node, Host::requested(name).ok_or(Objection::NotAHost)?))
+    }
+
+    fn check_host(&self, node: &Node, host: Host) -> Result<(), Objection> {
+        if !claims(node, &host) {
+            return Err(Objection::NotReported(host));
+        }
+        if self.is_of_service(&host) {
+            return Err(Objection::OfService(host));
+        }
+        let is_own_name = matches!(&host, Host::Name(name) if name == name_of(node));
+        let is_of_api_server = self.is_of_api_server(&host);
+        let may_share = is_server(node) && (is_own_name || matches!(host, Host::Address(_)));
+        if is_of_api_server && !may_share {
+            return Err(Objection::OfApiServer(host));
+        }
+        // What a worker reports doesn't block a node's own name, or the address of a server.
+        let only_servers_count = is_own_name || is_of_api_server;
+        let others = self.nodes.iter().filter(|other| name_of(other) != name_of(node));
+        let mut rivals = others.filter(|other| !only_servers_count || is_server(other));
+        let inherits = |other: &Node| matches!(host, Host::Address(_)) && was_lost_before(other, node);
+        match rivals.find(|other| claims(other, &host) && !inherits(other)) {
+            Some(other) => Err(Objection::OfNode(host, name_of(other).to_owned())),
+            None => Ok(()),
+        }
+    }
+
+    fn is_of_service(&self, host: &Host) -> bool {
+        match host {
+            Host::Name(name) => match name.split('.').collect::<Vec<_>>()[..] {
+                ["kubernetes", "default"] | [.., "svc"] | [.., "svc", "cluster", "local"] => true,
+                [name, namespace] | [name, namespace, "svc", ..] => self.services.iter().any(|service| {
+                    let meta = &service.metadata;
+                    meta.name.as_deref() == Some(name) && meta.namespace.as_deref() == Some(namespace)
+                }),
+                _ => false,
+            },
+            Host::Address(address) => {
+                let ranges = self
+                    .service_ranges
+                    .iter()
+                    .filter_map(|range| range.spec.as_ref()?.cidrs.as_ref());
+                let used = self
+                    .services
+                    .iter()
+                    .filter_map(|service| service.spec.as_ref()?.cluster_ips.as_ref());
+                ranges
+                    .flatten()
+                    .any(|range| range.parse::<IpNet>().is_ok_and(|range| range.contains(address)))
+                    || used.flatten().any(|used| host.is(used))
+            }
+        }
+    }
+
+    fn is_of_api_server(&self, host: &Host) -> bool {
+        let subsets = self
+            .api_endpoints
+            .iter()
+            .flat_map(|endpoints| endpoints.subsets.iter().flatten());
+        let live = subsets.flat_map(|subset| subset.addresses.iter().flatten());
+        live.map(|address| address.ip.as_str())
+            .chain(self.api_server_names.iter().map(String::as_str))
+            .chain(OF_API_SERVERS)
+            .any(|name| host.is(name))
+    }
+}
+
+/// Whether the node runs on the machine of an API server.
+pub fn is_server(node: &Node) -> bool {
+    let labels = node.metadata.labels.as_ref();
+    labels.is_some_and(|labels| {
+        labels.contains_key(CONTROL_PLANE_LABEL) || labels.contains_key(API_SERVER_LABEL)
+    })
+}
+
+/// The addresses and DNS names in the node's status.
+pub fn addresses(node: &Node) -> impl Iterator<Item = &str> {
+    let addresses = node
+        .status
+        .iter()
+        .flat_map(|status| status.addresses.iter().flatten());
+    addresses.map(|address| address.address.as_str())
+}
+
+/// A new machine often gets the address of a lost one, for example after a restore.
+fn was_lost_before(other: &Node, node: &Node) -> bool {
+    let mut conditions = other
+        .status
+        .iter()
+        .flat_map(|status| status.conditions.iter().flatten());
+    let lost = conditions.find(|condition| condition.type_ == "Ready" && condition.status == "Unknown");
+    let since = lost.and_then(|lost| lost.last_transition_time.as_ref());
+    since.is_some_and(|since| since.0 <= node.metadata.created_at())
+}
+
+fn claims(node: &Node, host: &Host) -> bool {
+    host.is(name_of(node)) || addresses(node).any(|address| host.is(address))
+}
+
+fn name_of(node: &Node) -> &str {
+    node.metadata.name.as_deref().unwrap_or_default()
+}
+
+impl Host {
+    /// `None` for a wildcard, and for any other spelling that could match more than it seems to.
+    fn requested(name: &AltName) -> Option<Self> {
+        let is_plain = |label: &str| {
+            !label.is_empty()
+                && label
+                    .bytes()
+                    .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+        };
+        match name {
+            AltName::Ip(address) => Some(Self::Address(*address)),
+            AltName::Dns(name) if name.split('.').all(is_plain) => Some(
+                name.parse()
+                    .map_or_else(|_| Self::Name(name.to_ascii_lowercase()), Self::Address),
+            ),
+            _ => None,
+        }
+    }
+
+    fn is(&self, text: &str) -> bool {
+        match self {
+            Self::Name(name) => name.eq_ignore_ascii_case(text.trim_end_matches('.')),
+            Self::Address(address) => text
+                .parse::<IpAddr>()
+                .is_ok_and(|other| other.to_canonical() == *address),
+        }
+    }
+}
+
+impl std::fmt::Display for Host {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Name(name) => name.fmt(f),
+            Self::Address(address) => address.fmt(f),
+        }
+    }
+}

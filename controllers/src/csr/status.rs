@@ -1,0 +1,69 @@
+//! The status of a request.
+
+use jiff::Timestamp;
+use k8s_openapi::api::certificates::v1::{CertificateSigningRequest, CertificateSigningRequestCondition};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+pub fn is_issued(request: &CertificateSigningRequest) -> bool {
+    let certificate = request
+        .status
+        .as_ref()
+        .and_then(|status| status.certificate.as_ref());
+    certificate.is_some_and(|certificate| !certificate.0.is_empty())
+}
+
+pub fn awaits_approval(request: &CertificateSigningRequest) -> bool {
+    is_open(request) && !has(request, "Approved")
+}
+
+pub fn awaits_signature(request: &CertificateSigningRequest) -> bool {
+    is_open(request) && has(request, "Approved")
+}
+
+pub fn approved(
+    request: &CertificateSigningRequest,
+    message: &str,
+    now: Timestamp,
+) -> CertificateSigningRequest {
+    with_condition(request, ("Approved", "AutoApproved"), message, now)
+}
+
+pub fn failed(
+    request: &CertificateSigningRequest,
+    message: &str,
+    now: Timestamp,
+) -> CertificateSigningRequest {
+    with_condition(request, ("Failed", "SignerValidationFailure"), message, now)
+}
+
+fn is_open(request: &CertificateSigningRequest) -> bool {
+    !has(request, "Denied") && !has(request, "Failed") && !is_issued(request)
+}
+
+fn has(request: &CertificateSigningRequest, kind: &str) -> bool {
+    let mut conditions = request
+        .status
+        .iter()
+        .flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|condition| condition.type_ == kind)
+}
+
+fn with_condition(
+    request: &CertificateSigningRequest,
+    (kind, reason): (&str, &str),
+    message: &str,
+    now: Timestamp,
+) -> CertificateSigningRequest {
+    let mut changed = request.clone();
+    let status = changed.status.get_or_insert_default();
+    let conditions = status.conditions.get_or_insert_default();
+    conditions.push(CertificateSigningRequestCondition {
+        type_: kind.into(),
+        status: "True".into(),
+        reason: Some(reason.into()),
+        message: Some(message.into()),
+        last_update_time: Some(Time(now)),
+        last_transition_time: Some(Time(now)),
+    });
+    changed
+}

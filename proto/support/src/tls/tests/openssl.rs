@@ -1,0 +1,196 @@
+//! Certificates that the program `openssl` has made.
+
+use super::{Folder, authority, connected, files, issue};
+use crate::tls::version1::Version1;
+use crate::tls::{
+    CertificateAuthority, ClientTls, Identity, ServerTls, TlsPolicy, TlsVersion, peer_identity,
+};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use std::process::Command;
+use std::sync::Arc;
+
+const NEW_KEY: &str = "-nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256";
+
+impl Folder {
+    fn openssl(&self, words: &str) {
+        let output = Command::new("openssl")
+            .args(words.split_whitespace())
+            .current_dir(&self.0)
+            .output();
+        let output = output.expect("openssl is installed");
+        assert!(output.status.success(), "{words}: {output:?}");
+    }
+
+    fn read(&self, name: &str) -> Identity {
+        let text = |ending| std::fs::read_to_string(self.0.join(format!("{name}.{ending}"))).expect("a file");
+        Identity {
+            cert_pem: text("crt"),
+            key_pem: text("key"),
+        }
+    }
+
+    /// A CA. `more` can name its issuer.
+    fn ca(&self, name: &str, subject: &str, more: &str) -> Identity {
+        self.openssl(&format!(
+            "req -x509 {NEW_KEY} -keyout {name}.key -out {name}.crt -subj {subject} {more}"
+        ));
+        self.read(name)
+    }
+
+    fn version_1(&self, name: &str, issuer: &str, more: &str) -> Identity {
+        self.openssl(&format!(
+            "req -new {NEW_KEY} -keyout {name}.key -out csr -subj /CN={name}/O=dev/O=ops"
+        ));
+        // From OpenSSL 3.2 on, `x509` always makes version 3, and `req` has an option for version 1.
+        let help = Command::new("openssl")
+            .args(["req", "-help"])
+            .output()
+            .expect("openssl");
+        let has_option = String::from_utf8_lossy(&[help.stdout, help.stderr].concat()).contains("-x509v1");
+        let command = if has_option {
+            "req -x509v1 -config /dev/null"
+        } else {
+            "x509 -req"
+        };
+        self.openssl(&format!(
+            "{command} -in csr -CA {issuer}.crt -CAkey {issuer}.key -set_serial 1 -out {name}.crt {more}"
+        ));
+        let identity = self.read(name);
+        assert!(Version1::parse(&der(&identity)).is_some());
+        identity
+    }
+
+    /// A server that requires a certificate of `ca.crt`.
+    fn server(&self, version: TlsVersion) -> ServerTls {
+        let identity = self.identity("server", &issue(&authority(), "server", "a"));
+        let policy = TlsPolicy {
+            max: Some(version),
+            ..TlsPolicy::default()
+        };
+        ServerTls::from_files(files(identity, Some(&self.0.join("ca.crt"))), policy).expect("tls")
+    }
+}
+
+fn der(identity: &Identity) -> Vec<u8> {
+    pem::parse(&identity.cert_pem).expect("PEM").into_contents()
+}
+
+fn client(identity: &Identity) -> ClientTls {
+    ClientTls::trusting_anyone(Some(identity), &[b"h2"]).expect("tls")
+}
+
+#[tokio::test]
+async fn a_version_1_certificate_is_verified_like_any_other() {
+    let folder = Folder::new("version-1");
+    folder.ca("ca", "/CN=ca", "");
+    folder.ca("namesake", "/CN=ca", "");
+    let middle = folder.ca("middle", "/CN=middle", "-CA ca.crt -CAkey ca.key");
+    let ann = folder.version_1("ann", "ca", "");
+    let below = |name, issuer: &Identity| {
+        let mut identity = folder.version_1("bob", name, "");
+        identity.cert_pem += &issuer.cert_pem;
+        identity
+    };
+    let mut bytes = der(&ann);
+    let group = bytes.windows(3).position(|part| part == b"ops").expect("a group");
+    bytes[group] = b'x';
+    let altered = Identity {
+        cert_pem: pem::encode(&pem::Pem::new("CERTIFICATE", bytes)),
+        ..ann.clone()
+    };
+    for (case, identity, accepted) in [
+        ("plain", &ann, true),
+        ("of an intermediate CA", &below("middle", &middle), true),
+        ("issued by a user", &below("ann", &ann), false),
+        ("of another CA", &folder.version_1("eve", "namesake", ""), false),
+        (
+            "signed with SHA-1",
+            &folder.version_1("old", "ca", "-sha1"),
+            false,
+        ),
+        ("altered", &altered, false),
+    ] {
+        for version in [TlsVersion::V1_2, TlsVersion::V1_3] {
+            assert_eq!(
+                connected(&client(identity), &folder.server(version)).await,
+                accepted,
+                "{case}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_version_1_certificate_is_valid_only_in_its_time() {
+    let folder = Folder::new("version-1-time");
+    let mut roots = rustls::RootCertStore::empty();
+    roots
+        .add(der(&folder.ca("ca", "/CN=ca", "")).into())
+        .expect("a CA");
+    let ann = der(&folder.version_1("ann", "ca", "-days 1"));
+    let end = peer_identity(&ann)
+        .expect("an identity")
+        .expires_at
+        .as_second()
+        .unsigned_abs();
+    let ann = Version1::parse(&ann).expect("version 1");
+    for (second, valid) in [(end - 90_000, false), (end, true), (end + 1, false)] {
+        let now = rustls_pki_types::UnixTime::since_unix_epoch(std::time::Duration::from_secs(second));
+        assert_eq!(ann.verify_client(&[], &roots, now).is_ok(), valid);
+    }
+}
+
+#[tokio::test]
+async fn a_version_1_certificate_is_useless_without_its_key() {
+    let folder = Folder::new("version-1-key");
+    folder.ca("ca", "/CN=ca", "");
+    let (ann, eve) = (
+        folder.version_1("ann", "ca", ""),
+        folder.version_1("eve", "ca", ""),
+    );
+    for (holder, accepted) in [(&ann, true), (&eve, false)] {
+        let (_, key) = crate::tls::pem_text::parse(holder).expect("PEM");
+        let key = rustls::crypto::ring::sign::any_supported_type(&key).expect("a key");
+        let presented = CertifiedKey::new(vec![der(&ann).into()], key);
+        let mut config = Arc::unwrap_or_clone(client(holder).config());
+        config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(presented));
+        let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
+        for version in [TlsVersion::V1_2, TlsVersion::V1_3] {
+            let (server, (near, far)) = (folder.server(version), tokio::io::duplex(64 << 10));
+            let name = "a".try_into().expect("a name");
+            let (_, outcome) = tokio::join!(connector.connect(name, near), server.accept(Box::new(far)));
+            assert_eq!(outcome.is_ok(), accepted);
+        }
+    }
+}
+
+#[test]
+fn a_huge_length_is_no_certificate() {
+    let der = [[0x30, 10, 0x30, 0x88].as_slice(), &[0xff; 8]].concat();
+    assert!(Version1::parse(&der).is_none());
+}
+
+#[test]
+fn a_subject_is_read_as_go_reads_it() {
+    let folder = Folder::new("subjects");
+    // These choose UTF8String, T61String and BMPString.
+    for mask in ["utf8only", "nombstr", "MASK:0x800"] {
+        folder.write(
+            "config",
+            format!("[req]\nstring_mask={mask}\ndistinguished_name=name\n[name]\n"),
+        );
+        let made = folder.ca("ca", "/CN=first/O=dev_1/O=ops/CN=zoë", "-utf8 -config config");
+        let identity = peer_identity(&der(&made)).expect("an identity");
+        assert_eq!(identity.common_name, "zoë");
+        assert_eq!(identity.organizations, ["dev_1", "ops"]);
+    }
+}
+
+#[test]
+fn a_ca_with_repeated_attributes_issues_certificates_that_openssl_verifies() {
+    let folder = Folder::new("issuer");
+    let ca = folder.ca("ca", "/DC=com/DC=example/CN=ca", "");
+    let ca = CertificateAuthority::from_pem(&ca.cert_pem, &ca.key_pem).expect("a CA");
+    folder.identity("ann", &issue(&ca, "ann", "a"));
+    folder.openssl("verify -CAfile ca.crt ann.crt");
+}
