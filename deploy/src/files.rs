@@ -2,14 +2,16 @@
 
 use anyhow::Context as _;
 use std::fs::{File, OpenOptions};
+use std::io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
 use std::io::Write as _;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 /// Mode of files that everyone may read.
 pub const PUBLIC: u32 = 0o644;
 /// Mode of files that only the owner may read: keys, tokens, client credentials.
 pub const SECRET: u32 = 0o600;
+const STICKY: u32 = 0o1000;
 
 /// Replaces `path` atomically: written beside it, synced, renamed.
 ///
@@ -58,16 +60,45 @@ pub fn read(path: &Path) -> anyhow::Result<String> {
     std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))
 }
 
-/// Creates a folder that only the owner may read, with its parents.
+/// Creates an empty file that only the owner may read. An existing file is replaced, because it would keep its mode.
+///
+/// # Errors
+/// When the folder can't be written.
+pub fn create_secret(path: &Path) -> anyhow::Result<File> {
+    let attempt = || {
+        if path.symlink_metadata().is_ok_and(|found| found.is_file()) {
+            std::fs::remove_file(path)?;
+        }
+        File::options()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(SECRET)
+            .open(path)
+    };
+    attempt().with_context(|| format!("writing {}", path.display()))
+}
+
+/// Creates a folder that only the owner may read, with its parents. An existing one is made private too, unless it is
+/// another user's, read-only, or shared like `/tmp`.
 ///
 /// # Errors
 /// When a parent can't be written.
 pub fn private_folder(path: &Path) -> anyhow::Result<()> {
-    std::fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(path)
-        .with_context(|| format!("making {}", path.display()))
+    let attempt = || {
+        std::fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(path)?;
+        if path.metadata()?.mode() & STICKY != 0 {
+            return Ok(());
+        }
+        match support::private_directory(path) {
+            Err(error) if matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem) => Ok(()),
+            outcome => outcome,
+        }
+    };
+    attempt().with_context(|| format!("making {}", path.display()))
 }
 
 /// Removes a folder and everything in it; a missing one is fine.
@@ -80,5 +111,36 @@ pub fn remove_folder(path: &Path) -> anyhow::Result<()> {
             Err(error).with_context(|| format!("removing {}", path.display()))
         }
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{PUBLIC, SECRET, create_secret, private_folder, write};
+    use std::fs::Permissions;
+    use std::os::unix::fs::PermissionsExt as _;
+    use std::path::Path;
+
+    fn mode(path: &Path) -> u32 {
+        path.metadata().expect("it exists").permissions().mode() & 0o7777
+    }
+
+    #[test]
+    fn an_existing_directory_becomes_private_unless_it_is_shared() {
+        let folder = tempfile::tempdir().expect("a folder");
+        for (before, after) in [(0o755, 0o700), (0o1777, 0o1777)] {
+            std::fs::set_permissions(folder.path(), Permissions::from_mode(before)).expect("changed");
+            private_folder(folder.path()).expect("made");
+            assert_eq!(mode(folder.path()), after);
+        }
+    }
+
+    #[test]
+    fn a_secret_does_not_inherit_the_mode_of_the_file_that_it_replaces() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("backup");
+        write(&path, b"earlier", PUBLIC).expect("written");
+        create_secret(&path).expect("created");
+        assert_eq!(mode(&path), SECRET);
     }
 }

@@ -15,9 +15,10 @@ use http_body_util::BodyExt as _;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::fs::{File, OpenOptions};
+use std::fs::{File, OpenOptions, Permissions};
 use std::io::Write as _;
 use std::net::SocketAddr;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use support::Env;
@@ -66,7 +67,16 @@ impl AuditLog {
 
 impl LogFile {
     fn open(path: &Path, largest: u64) -> std::io::Result<Self> {
-        let file = OpenOptions::new().create(true).append(true).open(path)?;
+        let file = OpenOptions::new()
+            .create(true)
+            .append(true)
+            .mode(0o600)
+            .open(path)?;
+        make_private(path);
+        // The log works even in a directory that can't be listed.
+        for old in old_files(path).unwrap_or_default() {
+            make_private(&old);
+        }
         Ok(Self {
             path: path.to_owned(),
             size: file.metadata()?.len(),
@@ -97,25 +107,34 @@ impl LogFile {
         let aside = format!("{name}-{}", now.strftime("%Y-%m-%dT%H-%M-%S%.3f"));
         std::fs::rename(&self.path, folder.join(aside))?;
         *self = Self::open(&self.path, self.largest)?;
-        let mut old: Vec<PathBuf> = std::fs::read_dir(&folder)?
-            .filter_map(|entry| Some(entry.ok()?.path()))
-            .filter(|path| {
-                let found = path
-                    .file_name()
-                    .unwrap_or_default()
-                    .to_string_lossy()
-                    .into_owned();
-                found
-                    .strip_prefix(&name)
-                    .is_some_and(|rest| rest.starts_with('-'))
-            })
-            .collect();
-        old.sort();
+        let mut old = old_files(&self.path)?;
         let surplus = old.len().saturating_sub(KEPT_FILES);
         for path in old.drain(..surplus) {
             std::fs::remove_file(path)?;
         }
         Ok(())
+    }
+}
+
+/// The files that were put aside, the oldest first.
+fn old_files(log: &Path) -> std::io::Result<Vec<PathBuf>> {
+    let prefix = format!("{}-", log.file_name().unwrap_or_default().to_string_lossy());
+    let mut old: Vec<PathBuf> = std::fs::read_dir(log.with_file_name("."))?
+        .flatten()
+        .filter(|entry| entry.file_name().to_string_lossy().starts_with(&prefix))
+        .map(|entry| entry.path())
+        .collect();
+    old.sort();
+    Ok(old)
+}
+
+/// Sets mode 0600 on a file that everybody may read. A mode such as 0640 is the administrator's choice, and stays.
+fn make_private(path: &Path) {
+    let is_public = path
+        .symlink_metadata()
+        .is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o007 != 0);
+    if is_public && let Err(error) = std::fs::set_permissions(path, Permissions::from_mode(0o600)) {
+        tracing::warn!(%error, path = %path.display(), "failed to make the audit log private");
     }
 }
 
@@ -345,6 +364,8 @@ fn shown(user: &UserInfo) -> Value {
 mod tests {
     use super::{KEPT_FILES, LogFile};
     use jiff::Timestamp;
+    use std::fs::Permissions;
+    use std::os::unix::fs::PermissionsExt as _;
 
     #[test]
     fn a_full_log_is_put_aside_and_the_oldest_go() {
@@ -358,5 +379,29 @@ mod tests {
         assert_eq!(files, KEPT_FILES + 1);
         let last = std::fs::read_to_string(folder.path().join("audit.log")).expect("a file");
         assert_eq!(last, "line 19\n");
+    }
+
+    #[test]
+    fn other_users_can_read_neither_new_nor_existing_logs() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = |name: &str| folder.path().join(name);
+        let mode = |name: &str| path(name).metadata().expect("a file").permissions().mode() & 0o777;
+        let files = [
+            ("old", 0o644, 0o600),
+            ("old-2026", 0o644, 0o600),
+            ("shared", 0o640, 0o640),
+            ("unrelated", 0o644, 0o644),
+        ];
+        for (name, before, _) in files {
+            std::fs::write(path(name), "").expect("written");
+            std::fs::set_permissions(path(name), Permissions::from_mode(before)).expect("changed");
+        }
+        for name in ["new", "old", "shared"] {
+            LogFile::open(&path(name), 10).expect("a log");
+        }
+        assert_eq!(mode("new"), 0o600);
+        for (name, _, after) in files {
+            assert_eq!(mode(name), after, "{name}");
+        }
     }
 }

@@ -21,7 +21,6 @@ use kube::api::{Api, ListParams};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -153,13 +152,7 @@ struct Archive {
 
 impl Archive {
     fn create(path: &Path, folder: String, now: Timestamp, mask: Mask) -> anyhow::Result<Self> {
-        let file = File::options()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(files::SECRET)
-            .open(path)
-            .with_context(|| format!("writing {}", path.display()))?;
+        let file = files::create_secret(path)?;
         Ok(Self {
             tar: tar::Builder::new(GzEncoder::new(file, Compression::default())),
             folder,
@@ -320,7 +313,7 @@ fn clean(value: &mut Value) {
             fields.retain(|name, _| !LEFT_OUT.contains(&name.as_str()));
             for (name, field) in fields {
                 match field {
-                    Value::Array(variables) if name == "env" => {
+                    Value::Array(variables) if matches!(name.as_str(), "env" | "httpHeaders") => {
                         for variable in variables {
                             if let Some(value) = variable.get_mut("value") {
                                 *value = "(left out)".into();
@@ -345,7 +338,16 @@ fn clean_words(words: &mut [Value]) {
         if follows && !text.starts_with('-') {
             *word = "(left out)".into();
         }
-        let telling = ["password", "passwd", "token", "secret", "key", "credentials"];
+        let telling = [
+            "password",
+            "passwd",
+            "pass",
+            "passphrase",
+            "token",
+            "secret",
+            "key",
+            "credentials",
+        ];
         follows = text.starts_with('-') && telling.iter().any(|end| text.ends_with(end));
     }
 }
@@ -377,5 +379,17 @@ mod tests {
                 }]},
             })
         );
+    }
+
+    #[test]
+    fn probes_and_hooks_lose_the_values_of_their_headers() {
+        let container = |value: &str| {
+            let action =
+                json!({"httpGet": {"path": "/", "httpHeaders": [{"name": "X-Api-Key", "value": value}]}});
+            json!({"livenessProbe": action, "lifecycle": {"preStop": action}})
+        };
+        let mut cleaned = container("abc");
+        clean(&mut cleaned);
+        assert_eq!(cleaned, container("(left out)"));
     }
 }

@@ -31,20 +31,26 @@ const PUBLIC: &[(&str, &[&str])] = &[
         ],
     ),
 ];
-/// Private keys, JSON web tokens, join tokens, HTTP credentials, and flags with a telling name.
-const PATTERNS: [&str; 5] = [
+/// Private keys, JSON web tokens, join tokens, HTTP credentials, and flags and headers with a telling name.
+const PATTERNS: [&str; 6] = [
     r"(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\z)",
     r"\beyJ[\w-]{8,}\.[\w-]{8,}\.[\w-]*",
     r"\b[a-z0-9]{6}\.[a-z0-9]{16}(?:\.[0-9a-f]{64}(?:\.[a-z0-9]{26})?)?\b",
     r"(?i)\b(?:bearer|basic) +[\w.~+/=-]{8,}",
-    r#"(?i)-*\b[\w-]*(?:password|passwd|token|secret|credentials?|api[_-]?key)=[^\s"',;&]+"#,
+    r#"(?i)-*\b[\w-]*(?:password|passwd|passphrase|pwd|token|secret|credentials?|(?:api|access|secret)[_-]?key)=(?:'[^'"\n]*'|\\"[^"\n]*\\"|[^\s"',;&]+)"#,
+    r#"(?i)\b(?:authorization|cookie|api-?key|x-[\w-]*(?:key|token|secret)): *[^"'\\\n]+"#,
 ];
+/// The user and password of a URL, and of a MySQL address in Go's format. A token can stand in the user's place.
+const USER_INFO: &str =
+    r#"(?<scheme>://)(?:[^\s"/:@]*:[^\s"]*|[^\s"/]+)@|[\w.-]+:[^\s"]+@(?<network>(?:tcp|unix)\()"#;
+const WITHOUT_USER_INFO: &str = "${scheme}(removed)@${network}";
 const REMOVED: &str = "(removed)";
 
 pub struct Mask {
     values: AhoCorasick,
     /// The replacement of each value.
     names: Vec<String>,
+    user_info: Regex,
     patterns: Regex,
 }
 
@@ -78,6 +84,7 @@ impl Mask {
         Ok(Self {
             values,
             names,
+            user_info: Regex::new(USER_INFO)?,
             patterns: Regex::new(&PATTERNS.map(|pattern| format!("(?:{pattern})")).join("|"))?,
         })
     }
@@ -85,6 +92,7 @@ impl Mask {
     pub fn apply(&self, text: &str) -> String {
         let without_values = self.values.replace_all_bytes(text.as_bytes(), &self.names);
         let text = String::from_utf8_lossy(&without_values);
+        let text = self.user_info.replace_all(&text, WITHOUT_USER_INFO);
         self.patterns.replace_all(&text, REMOVED).into_owned()
     }
 }
@@ -174,6 +182,24 @@ mod tests {
             assert_eq!(mask.apply(text), "(removed)", "{text}");
         }
         let harmless = "the token expired at 10.0.0.1:6443, node-1.example.com";
+        assert_eq!(mask.apply(harmless), harmless);
+    }
+
+    #[test]
+    fn credentials_in_urls_and_command_lines_are_removed() {
+        let mask = mask();
+        for (text, masked) in [
+            ("--db=postgres://u:abc@db/x", "--db=postgres://(removed)@db/x"),
+            ("redis://:a@b/c@cache:6379", "redis://(removed)@cache:6379"),
+            ("https://abc@git.example/x", "https://(removed)@git.example/x"),
+            ("--dsn=u:abc@tcp(db)/x", "--dsn=(removed)@tcp(db)/x"),
+            ("curl -H 'X-Api-Key: abc' web", "curl -H '(removed)' web"),
+            ("run --password='a b' web", "run (removed) web"),
+            (r#"run --password=\"a b\" web"#, "run (removed) web"),
+        ] {
+            assert_eq!(mask.apply(text), masked);
+        }
+        let harmless = "https://web:8443/x by me@example.com, docker://example.com/web@sha256:00";
         assert_eq!(mask.apply(harmless), harmless);
     }
 }

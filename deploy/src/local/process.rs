@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -221,6 +222,7 @@ impl Processes {
         File::options()
             .create(true)
             .append(true)
+            .mode(files::SECRET)
             .open(&path)
             .with_context(|| format!("opening {}", path.display()))
     }

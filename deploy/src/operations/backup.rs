@@ -28,7 +28,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Read as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 pub use passphrase::Passphrase;
@@ -154,15 +153,7 @@ fn pack(
     passphrase: &[u8],
 ) -> anyhow::Result<u64> {
     let fresh = beside(file, "new");
-    let mut options = File::options();
-    let out = options
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(files::SECRET);
-    let out = out
-        .open(&fresh)
-        .with_context(|| format!("writing {}", fresh.display()))?;
+    let out = files::create_secret(&fresh)?;
     let packed = || -> anyhow::Result<u64> {
         let sealer = Sealer::new(BufWriter::new(out), passphrase, &access.env.random)?;
         let mut archive = tar::Builder::new(GzEncoder::new(sealer, Compression::fast()));
@@ -233,15 +224,7 @@ pub fn unpack(file: &Path, passphrase: &[u8], keys: &Path) -> anyhow::Result<Unp
         let name = entry.path()?.to_string_lossy().into_owned();
         if name == STORE {
             let path = keys.join(STORE);
-            let mut options = File::options();
-            let options = options
-                .write(true)
-                .create(true)
-                .truncate(true)
-                .mode(files::SECRET);
-            let mut out = options
-                .open(&path)
-                .with_context(|| format!("writing {}", path.display()))?;
+            let mut out = files::create_secret(&path)?;
             std::io::copy(&mut entry, &mut out)?;
             out.flush()?;
             snapshot = Some(path);

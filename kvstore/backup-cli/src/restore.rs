@@ -9,7 +9,7 @@ use kvstore_backup::{
 };
 use kvstore_core::{Batch, Read};
 use kvstore_server::{ClusterPeer, FoundError, found_restored_cluster};
-use kvstore_storage::{Engine, RocksEngine, RocksOptions, StorageError, UNFINISHED_RESTORE};
+use kvstore_storage::{Engine, RocksEngine, RocksOptions, StorageError, UNFINISHED_RESTORE, store_directory};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -171,7 +171,9 @@ impl Unfinished {
             clear_unfinished(target).map_err(|source| failed(target, source))?;
         }
         let path = target.join(UNFINISHED_RESTORE);
-        std::fs::create_dir_all(&path).map_err(|source| failed(&path, source))?;
+        for directory in [target, &path] {
+            store_directory(directory).map_err(|source| failed(directory, source))?;
+        }
         Ok(Self {
             path,
             target: target.to_owned(),

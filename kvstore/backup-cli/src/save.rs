@@ -102,11 +102,12 @@ impl Part {
         let mut path = target.as_os_str().to_owned();
         path.push(".part");
         let path = PathBuf::from(path);
+        // A leftover would keep its mode. If it can't be removed, the creation fails.
+        let _absent = std::fs::remove_file(&path);
         // Readable by the owner only, because a backup contains all secrets of the cluster.
         let opened = File::options()
             .write(true)
-            .create(true)
-            .truncate(true)
+            .create_new(true)
             .mode(0o600)
             .open(&path);
         match opened {

@@ -262,7 +262,7 @@ fn suites(names: Vec<String>) -> Result<Vec<String>, Refusal> {
 
 fn write(path: &Path, text: &str, mode: u32) -> Result<(), Refusal> {
     let written = (|| {
-        fs::create_dir_all(path.parent().unwrap_or(Path::new(".")))?;
+        kvstore_storage::store_directory(path.parent().unwrap_or(Path::new(".")))?;
         let mut file = fs::File::options()
             .write(true)
             .create(true)

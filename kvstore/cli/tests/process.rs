@@ -2,6 +2,8 @@
 
 mod world;
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::Command;
@@ -99,6 +101,24 @@ fn the_raft_log_can_be_on_a_disk_of_its_own() {
     let restarted = Member::start(start(Some(&wal)));
     assert!(wait(|| restarted.says("ready to serve client requests")));
     assert_eq!(succeed(etcdctl(&client).args(["get", "key"])), "key\nvalue\n");
+}
+
+#[test]
+fn data_and_wal_directories_are_private_even_if_they_were_not() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (data, wal) = (folder.path().join("m1"), folder.path().join("wal"));
+    let (client, peer) = (url("http", free_port()), url("http", free_port()));
+    for case in ["new", "existing"] {
+        let mut command = member(folder.path(), "m1", &client, &peer, &format!("m1={peer}"));
+        command.arg("--wal-dir").arg(&wal);
+        let member = Member::start(command);
+        assert!(wait(|| member.says("ready to serve client requests")));
+        for path in [&data, &wal] {
+            let mode = path.metadata().expect("a directory").permissions().mode();
+            assert_eq!(mode & 0o777, 0o700, "{case} {}", path.display());
+            std::fs::set_permissions(path, Permissions::from_mode(0o755)).expect("changed");
+        }
+    }
 }
 
 #[test]

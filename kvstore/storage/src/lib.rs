@@ -9,6 +9,7 @@
 //!   disk are unknown.
 
 mod applied;
+mod directory;
 mod engine;
 mod error;
 mod log_files;
@@ -20,6 +21,7 @@ mod state_stream;
 mod state_view;
 
 pub use applied::applied;
+pub use directory::store_directory;
 pub use engine::{Engine, SharedRead, SyncStyle};
 pub use error::StorageError;
 pub use log_files::LogFiles;

@@ -8,7 +8,7 @@ use rustix::fs::FallocateFlags;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -68,11 +68,10 @@ impl LogFolder {
     /// # Errors
     /// When the disk fails.
     pub fn open(path: PathBuf) -> io::Result<Self> {
-        if !path.exists() {
-            std::fs::create_dir_all(&path)?;
-            if let Some(parent) = path.parent() {
-                File::open(parent)?.sync_all()?;
-            }
+        let is_new = !path.exists();
+        crate::store_directory(&path)?;
+        if is_new && let Some(parent) = path.parent() {
+            File::open(parent)?.sync_all()?;
         }
         Ok(Self {
             path,
@@ -134,6 +133,7 @@ impl LogFiles for LogFolder {
             .write(true)
             .create(true)
             .truncate(false)
+            .mode(0o600)
             .open(&path)?;
         if file.metadata()?.len() < size {
             match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, size) {

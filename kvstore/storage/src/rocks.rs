@@ -107,7 +107,7 @@ impl RocksEngine {
                 "restoring a snapshot into this folder was interrupted: restore it again".to_owned(),
             ));
         }
-        std::fs::create_dir_all(path).map_err(|error| failed(error.to_string()))?;
+        crate::store_directory(path).map_err(|error| failed(error.to_string()))?;
         let cache = Cache::new_lru_cache(options.block_cache);
         let open = |recovery| {
             let mut database = database_options(options);

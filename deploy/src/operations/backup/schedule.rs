@@ -60,7 +60,10 @@ pub fn set(options: &Schedule) -> anyhow::Result<()> {
         key_file: absolute(key_file)?,
     };
     files::read(&plan.key_file)?;
-    files::private_folder(&plan.folder)?;
+    // An existing directory may have other uses. Each backup is private by itself.
+    if !plan.folder.is_dir() {
+        files::private_folder(&plan.folder)?;
+    }
     files::write(&file, serde_yaml_ng::to_string(&plan)?.as_bytes(), files::PUBLIC)?;
     let every = match plan.every_seconds {
         seconds @ ..120 => format!("{seconds} seconds"),

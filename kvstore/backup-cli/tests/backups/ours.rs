@@ -117,6 +117,23 @@ fn an_empty_folder_is_restored_into_and_stays_the_same_one() {
 }
 
 #[test]
+fn a_snapshot_and_its_restored_directory_are_private() {
+    runtime().block_on(async {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("file.db.part"), "a readable leftover").unwrap();
+        let file = backup(folder.path()).await;
+        assert_eq!(std::fs::metadata(&file).unwrap().mode() & 0o777, 0o600);
+        std::fs::create_dir(folder.path().join("existing")).unwrap();
+        for data in ["new", "existing"].map(|name| folder.path().join(name)) {
+            command(&["restore", &file, "--data-dir", data.to_str().unwrap()])
+                .await
+                .unwrap();
+            assert_eq!(data.metadata().unwrap().mode() & 0o777, 0o700);
+        }
+    });
+}
+
+#[test]
 fn a_restore_that_fails_leaves_nothing() {
     runtime().block_on(async {
         let folder = tempfile::tempdir().unwrap();
