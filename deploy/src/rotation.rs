@@ -15,6 +15,7 @@
 mod authorities;
 mod board;
 pub mod command;
+mod front_proxy;
 pub mod machine;
 pub mod node;
 mod secrets;

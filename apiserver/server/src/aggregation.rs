@@ -8,7 +8,10 @@
 
 mod availability;
 mod front_proxy;
+mod front_proxy_ca;
 mod openapi;
+
+pub use front_proxy_ca::FrontProxyCa;
 
 use crate::cache::{Filter, Start};
 use crate::http::Response;
@@ -229,16 +232,7 @@ pub(crate) async fn run(state: Arc<State>, cancel: CancellationToken) {
 }
 
 async fn follow(state: &State) -> Result<(), ApiError> {
-    // Created before anything is aggregated, because these servers read it when they start. A server without TLS is
-    // part of a simulation, in which keys would make two runs different.
-    if state.config.serving.is_some() {
-        let identity = front_proxy::identity(state).await?;
-        *state
-            .aggregation
-            .identity
-            .write()
-            .unwrap_or_else(PoisonError::into_inner) = Some(identity);
-    }
+    let mut ca = None;
     let cache = state
         .filled("apiregistration.k8s.io", "v1", "apiservices")
         .await?;
@@ -248,6 +242,14 @@ async fn follow(state: &State) -> Result<(), ApiError> {
         .map_err(|error| read_error(&error.into()))?
         .queue;
     loop {
+        // A server without TLS is part of a simulation, in which keys would make two runs different.
+        if state.config.serving.is_some() {
+            match front_proxy::refresh(state, &mut ca).await {
+                Ok(()) => {}
+                Err(error) if error.code == 404 => return Err(error),
+                Err(error) => tracing::warn!(%error, "failed to refresh the front proxy's CA"),
+            }
+        }
         let remotes: Vec<Remote> = cache
             .list(&Filter::default())
             .0

@@ -47,6 +47,7 @@ mod user;
 mod verbs;
 mod webhook;
 
+pub use aggregation::FrontProxyCa;
 pub use apiserver_core::admission::DefaultTolerations;
 pub use audit::AuditLog;
 pub use authn::{Anonymous, OidcConfig, TokenWebhookConfig};

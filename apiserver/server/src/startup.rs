@@ -11,6 +11,7 @@ mod local_services;
 mod policy;
 
 pub(crate) use account_tokens::follow as follow_token_secrets;
+pub(crate) use endpoints::earlier_release_runs;
 
 use crate::health::Health;
 use crate::services::repair;

@@ -1,12 +1,12 @@
 //! `trireme keys rotate`: takes a cluster through the steps of a rotation and reports what it waits for.
 //!
-//! The command itself changes what is stored as API objects: the authority for calls to aggregated API servers, the authorities
-//! that these trust, and service account tokens in Secrets.
+//! The command itself changes what is in the store: the authority for calls to aggregated API servers, the authorities that these
+//! trust, and service account tokens in Secrets.
 
-use super::authorities::{Key, Keys, Sealed, Step};
+use super::authorities::{Keys, Sealed, Step};
 use super::board::{Board, Record};
 use super::node::{AUTHORITIES, BUNDLE, SPREAD, TRUSTS, fingerprint};
-use super::secrets;
+use super::{front_proxy, secrets};
 use crate::api::bounded;
 use crate::founding::cli::Target;
 use crate::founding::machine::{Part, admin_conf, config, server_of};
@@ -37,8 +37,7 @@ const PATIENCE: Duration = Duration::from_secs(1800);
 /// An API server that has not been listed for this long is gone.
 const RETURN: Duration = Duration::from_secs(90);
 const SYSTEM: &str = "kube-system";
-/// Secret with the authority for calls to aggregated API servers, and the ConfigMap that tells these which authorities to trust.
-const FRONT_PROXY: &str = "front-proxy-ca";
+/// The ConfigMap that tells aggregated API servers which authorities to trust.
 const AUTHENTICATION: &str = "extension-apiserver-authentication";
 const ACCOUNT_TOKEN: &str = "kubernetes.io/service-account-token";
 /// How many agents restart in a second.
@@ -76,7 +75,7 @@ pub fn rotate(options: &Rotate) -> anyhow::Result<()> {
                 record
             }
             None => {
-                let record = begin(&env, &options.pki).await?;
+                let record = begin(&env, &board, &options.pki).await?;
                 board.write(&record).await?;
                 record
             }
@@ -101,16 +100,8 @@ pub fn rotate(options: &Rotate) -> anyhow::Result<()> {
     })
 }
 
-async fn begin(env: &Env, pki: &std::path::Path) -> anyhow::Result<Record> {
-    let secrets: Api<Secret> = Api::namespaced(access(pki)?.client, SYSTEM);
-    let front_proxy = bounded(secrets.get_opt(FRONT_PROXY)).await?.and_then(|secret| {
-        let data = secret.data?;
-        let text = |key: &str| String::from_utf8(data.get(key)?.0.clone()).ok();
-        Some(Key {
-            public: text("tls.crt")?,
-            private: text("tls.key")?,
-        })
-    });
+async fn begin(env: &Env, board: &Board, pki: &std::path::Path) -> anyhow::Result<Record> {
+    let front_proxy = front_proxy::read(env, board.store(), pki).await?;
     let id = env.random.characters(b"abcdefghijklmnopqrstuvwxyz0123456789", 12);
     let keys = Keys::make(pki, front_proxy, &env.random, env.clock.now())?;
     Ok(Record {
@@ -252,17 +243,13 @@ impl Rotation {
         Ok(())
     }
 
-    /// Publishes the authorities that aggregated API servers should trust. The API servers read the key when they restart.
+    /// Publishes the authorities that aggregated API servers should trust.
     async fn tell_aggregated(&self, step: Step) -> anyhow::Result<()> {
         let client = access(&self.pki)?.client;
-        let maps: Api<ConfigMap> = Api::namespaced(client.clone(), SYSTEM);
-        let mut data = json!({"client-ca-file": self.keys.api.after(step).public});
+        let maps: Api<ConfigMap> = Api::namespaced(client, SYSTEM);
+        let data = json!({"client-ca-file": self.keys.api.after(step).public});
         if let Some(pair) = &self.keys.front_proxy {
-            let key = pair.after(step);
-            data["requestheader-client-ca-file"] = key.public.clone().into();
-            let secrets: Api<Secret> = Api::namespaced(client, SYSTEM);
-            let secret = json!({"stringData": {"tls.crt": key.public, "tls.key": key.private}});
-            merge(&secrets, FRONT_PROXY, &secret).await?;
+            front_proxy::write(&self.env, self.board.store(), &self.pki, pair.after(step)).await?;
         }
         merge(&maps, AUTHENTICATION, &json!({"data": data})).await
     }

@@ -28,6 +28,8 @@ fn authorities_are_replaced_while_the_cluster_works() {
     server.kubectl("create secret generic kept --from-literal=key=value");
     let (old_ca, old_admin) = (read(&server, "ca.crt"), read(&server, "admin.conf"));
     let old_encryption = read(&server, "encryption.key");
+    let front_proxy = "get configmap extension-apiserver-authentication -n kube-system -o jsonpath={.data.requestheader-client-ca-file}";
+    let old_front_proxy = server.kubectl_until(front_proxy, |ca| !ca.is_empty());
 
     let began = Instant::now();
     let (over, mut written) = (AtomicBool::new(false), 0);
@@ -47,6 +49,9 @@ fn authorities_are_replaced_while_the_cluster_works() {
     assert_eq!(ca.matches("BEGIN").count(), 1);
     assert_ne!(ca, old_ca);
     assert_eq!(read(&node, "ca.crt").trim(), ca.trim());
+    server.kubectl_until(front_proxy, |ca| {
+        ca.matches("BEGIN").count() == 1 && ca.trim() != old_front_proxy.trim()
+    });
     // The server has no other key to read it with.
     let encryption = read(&server, "encryption.key");
     assert_eq!(encryption.split_whitespace().count(), 1);

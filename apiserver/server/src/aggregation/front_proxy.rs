@@ -1,39 +1,63 @@
 //! The client certificates of API servers for aggregated ones. They have a separate authority, which signs nothing else.
 //!
-//! The authority is a Secret that the first replica makes; its certificate and the names of the headers are published in the
-//! ConfigMap `extension-apiserver-authentication`, where aggregated servers look for them when they start.
+//! Its certificate and the names of the headers are published in the ConfigMap `extension-apiserver-authentication`, which
+//! aggregated servers follow.
+//!
+//! API servers of earlier releases keep another CA in a Secret, where many can read its key. That CA is trusted only while such
+//! a server runs. Then the Secret is deleted.
 
+use super::FrontProxyCa;
+use crate::startup::earlier_release_runs;
 use crate::state::State;
-use crate::verbs::{Next, Ownership, Writer, change_object, create_object, fetch};
-use apiserver_core::{ApiError, Reason, Resource, tree};
+use crate::verbs::{Next, Ownership, Writer, change_object, delete_object, fetch};
+use apiserver_core::options::DeleteOptions;
+use apiserver_core::{ApiError, Resource, tree};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
-use support::tls::{CertificateAuthority, CertificateRequest, Identity, Usage};
+use support::tls::{CertificateAuthority, CertificateRequest, Usage};
 
 const NAMESPACE: &str = "kube-system";
 const SECRET: &str = "front-proxy-ca";
 const CONFIG: &str = "extension-apiserver-authentication";
+const TRUSTED: &str = "requestheader-client-ca-file";
 /// The only name that aggregated servers believe.
 const CLIENT: &str = "front-proxy-client";
 /// A server that runs for longer than this can't pass requests on any more; a new one gets a new certificate.
 const VALIDITY: Duration = Duration::from_secs(5 * 365 * 24 * 3600);
 
-/// Our certificate, made at the first question.
-pub(super) async fn identity(state: &State) -> Result<Arc<Identity>, ApiError> {
-    let known = state
-        .aggregation
-        .identity
-        .read()
-        .unwrap_or_else(PoisonError::into_inner)
-        .clone();
-    if let Some(known) = known {
-        return Ok(known);
+/// Publishes the cluster's CA, and issues our certificate unless that CA is `in_use` already.
+pub(super) async fn refresh(state: &State, in_use: &mut Option<FrontProxyCa>) -> Result<(), ApiError> {
+    let ca = FrontProxyCa::load(state).await?;
+    if in_use.as_ref() != Some(&ca) {
+        issue(state, &ca)?;
+        *in_use = Some(ca.clone());
     }
-    let authority = authority(state).await?;
-    publish(state, authority.cert_pem()).await?;
+    let secrets = built_in(state, "secrets")?;
+    let secret = match fetch(state, &secrets, NAMESPACE, SECRET).await {
+        Err(error) if error.code == 404 => return publish(state, &ca.cert_pem).await,
+        found => found?,
+    };
+    if earlier_release_runs(state).await? {
+        let earlier = STANDARD
+            .decode(tree::text(&secret, &["data", "tls.crt"]))
+            .map_err(ApiError::internal)?;
+        return publish(
+            state,
+            &format!("{}{}", ca.cert_pem, String::from_utf8_lossy(&earlier)),
+        )
+        .await;
+    }
+    publish(state, &ca.cert_pem).await?;
+    let (mut writer, options) = (Writer::loopback(state.now()), DeleteOptions::default());
+    delete_object(state, &secrets, &mut writer, NAMESPACE, SECRET, &options).await?;
+    Ok(())
+}
+
+fn issue(state: &State, ca: &FrontProxyCa) -> Result<(), ApiError> {
+    let authority = CertificateAuthority::from_pem(&ca.cert_pem, &ca.key_pem).map_err(ApiError::internal)?;
     let request = CertificateRequest {
         common_name: CLIENT.to_owned(),
         organizations: Vec::new(),
@@ -44,7 +68,9 @@ pub(super) async fn identity(state: &State) -> Result<Arc<Identity>, ApiError> {
     let identity = authority
         .issue(&request, state.now())
         .map_err(ApiError::internal)?;
-    Ok(Arc::new(identity))
+    let own = &state.aggregation.identity;
+    *own.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(identity));
+    Ok(())
 }
 
 fn built_in(state: &State, resource: &str) -> Result<Arc<Resource>, ApiError> {
@@ -53,48 +79,20 @@ fn built_in(state: &State, resource: &str) -> Result<Arc<Resource>, ApiError> {
     found.ok_or_else(|| ApiError::internal(format!("{resource} isn't a built-in resource")))
 }
 
-/// The authority that all replicas share.
-async fn authority(state: &State) -> Result<CertificateAuthority, ApiError> {
-    let secrets = built_in(state, "secrets")?;
-    let found = match fetch(state, &secrets, NAMESPACE, SECRET).await {
-        Err(error) if error.code == 404 => {
-            let new = CertificateAuthority::generate(SECRET, state.now()).map_err(ApiError::internal)?;
-            let secret = json!({"apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/tls",
-                "metadata": {"name": SECRET, "namespace": NAMESPACE},
-                "data": {"tls.crt": STANDARD.encode(new.cert_pem()), "tls.key": STANDARD.encode(new.key_pem())}});
-            let mut writer = Writer::loopback(state.now());
-            let created = create_object(state, &secrets, &mut writer, NAMESPACE, secret, Ownership::Update);
-            match created.await {
-                Ok(_) => return Ok(new),
-                // Another replica was quicker.
-                Err(error) if error.reason == Reason::AlreadyExists => {
-                    fetch(state, &secrets, NAMESPACE, SECRET).await?
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        found => found?,
-    };
-    let text = |key: &str| {
-        let decoded = STANDARD.decode(tree::text(&found, &["data", key]));
-        decoded
-            .ok()
-            .and_then(|bytes| String::from_utf8(bytes).ok())
-            .ok_or_else(|| ApiError::internal(format!("Secret {NAMESPACE}/{SECRET} has no {key}")))
-    };
-    CertificateAuthority::from_pem(&text("tls.crt")?, &text("tls.key")?).map_err(ApiError::internal)
-}
-
 /// Publishes the authority whose client certificates aggregated servers trust.
 async fn publish(state: &State, authority: &str) -> Result<(), ApiError> {
     let maps = built_in(state, "configmaps")?;
+    let published = fetch(state, &maps, NAMESPACE, CONFIG).await?;
+    if tree::text(&published, &["data", TRUSTED]) == authority {
+        return Ok(());
+    }
     let mut writer = Writer::loopback(state.now());
     let mut change = |current: Option<&Value>| {
         let mut object = current
             .cloned()
             .ok_or_else(|| ApiError::not_found(&maps.group_resource(), CONFIG))?;
         for (key, value) in [
-            ("requestheader-client-ca-file", authority.to_owned()),
+            (TRUSTED, authority.to_owned()),
             ("requestheader-allowed-names", json!([CLIENT]).to_string()),
             (
                 "requestheader-username-headers",

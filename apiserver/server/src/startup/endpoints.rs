@@ -14,6 +14,20 @@ use std::time::Duration;
 
 const FOLDER: &str = "/registry/masterleases/";
 const ALIVE_FOR: Duration = Duration::from_secs(15);
+/// The value of a replica's key, and that of releases which keep the front proxy's CA in a Secret.
+const VALUE: &[u8] = br#"{"version":2}"#;
+const EARLIER_VALUE: &[u8] = b"{}";
+
+/// Whether another live replica keeps the front proxy's CA in a Secret.
+pub(crate) async fn earlier_release_runs(state: &State) -> Result<bool, ApiError> {
+    let end = crate::cache::prefix_end(FOLDER);
+    let page = state.store.list(FOLDER.as_bytes(), &end, 0, 0).await;
+    let replicas = page.map_err(|error| store_error(&error))?.items;
+    let own = own_key(state).unwrap_or_default();
+    Ok(replicas
+        .iter()
+        .any(|replica| replica.key != own && replica.value == EARLIER_VALUE))
+}
 
 /// Says that this replica lives, and writes down who else does.
 pub(super) async fn renew(state: &State) -> Result<(), ApiError> {
@@ -27,7 +41,7 @@ pub(super) async fn renew(state: &State) -> Result<(), ApiError> {
     let expected = found.map_or(0, |stored| stored.mod_revision);
     state
         .store
-        .put(&own, b"{}", expected, lease)
+        .put(&own, VALUE, expected, lease)
         .await
         .map_err(|error| store_error(&error))?;
     reconcile(state).await

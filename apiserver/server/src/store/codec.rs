@@ -16,7 +16,7 @@ use support::Random;
 pub(super) const PREFIX: &[u8] = b"k8s:enc:aesgcm:v1:key1:";
 const NONCE_BYTES: usize = 12;
 /// Store keys whose values are sealed begin with one of these.
-pub const SEALED_FOLDERS: &[&str] = &["/registry/secrets/"];
+pub const SEALED_FOLDERS: &[&str] = &["/registry/secrets/", "/registry/trireme/keys/"];
 
 /// Seals a value of the store anew, under the first of `keys`; `None` if it is sealed under that one already, or none of those
 /// that are sealed.

@@ -8,6 +8,7 @@ mod cluster;
 mod contention;
 mod custom;
 mod deletions;
+mod front_proxy;
 mod identity;
 mod impersonation;
 mod kube_client;

@@ -1,0 +1,78 @@
+//! The front proxy's CA in the store.
+//!
+//! Whoever has its key can be any user towards aggregated servers. So it is stored where no API resource is, and is
+//! encrypted like a Secret.
+
+use crate::state::{State, store_error};
+use crate::store::{Codec, Put};
+use apiserver_core::ApiError;
+use bytes::Bytes;
+use jiff::Timestamp;
+use proto::mvccpb::KeyValue;
+use serde::{Deserialize, Serialize};
+use support::Random;
+use support::tls::{CertificateAuthority, TlsError};
+
+/// The CA that all API servers of a cluster share.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FrontProxyCa {
+    /// The certificates that aggregated servers trust. The first one belongs to the key.
+    pub cert_pem: String,
+    pub key_pem: String,
+}
+
+impl FrontProxyCa {
+    /// Its key in the store.
+    pub const KEY: &str = "/registry/trireme/keys/front-proxy-ca";
+
+    /// # Errors
+    /// When no key can be generated.
+    pub fn generate(now: Timestamp) -> Result<Self, TlsError> {
+        let authority = CertificateAuthority::generate("trireme-front-proxy-ca", now)?;
+        Ok(Self {
+            cert_pem: authority.cert_pem().to_owned(),
+            key_pem: authority.key_pem().to_owned(),
+        })
+    }
+
+    /// Decrypts a value of the store. `None` if it is damaged, or none of `keys` fits.
+    pub fn open(value: Bytes, keys: &[[u8; 32]], random: &Random) -> Option<Self> {
+        let stored = KeyValue {
+            key: Self::KEY.into(),
+            value,
+            ..KeyValue::default()
+        };
+        let opened = Codec::new(keys, random.clone()).open(stored).ok()?;
+        serde_json::from_slice(&opened.value).ok()
+    }
+
+    /// The value for the store, encrypted with the first of `keys`.
+    pub fn seal(&self, keys: &[[u8; 32]], random: &Random) -> Bytes {
+        Codec::new(keys, random.clone()).seal(Self::KEY, &self.to_json())
+    }
+
+    /// Reads the CA. The first API server creates it.
+    pub(super) async fn load(state: &State) -> Result<Self, ApiError> {
+        loop {
+            let (found, _) = state
+                .store
+                .get(Self::KEY)
+                .await
+                .map_err(|error| store_error(&error))?;
+            if let Some(stored) = found {
+                // The parser's error may quote the key.
+                return serde_json::from_slice(&stored.value)
+                    .map_err(|_| ApiError::internal(format!("{} is damaged", Self::KEY)));
+            }
+            let new = Self::generate(state.now()).map_err(ApiError::internal)?;
+            let written = state.store.put(Self::KEY, &new.to_json(), 0, 0).await;
+            if let Put::Done { .. } = written.map_err(|error| store_error(&error))? {
+                return Ok(new);
+            }
+        }
+    }
+
+    fn to_json(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("two strings are valid JSON")
+    }
+}

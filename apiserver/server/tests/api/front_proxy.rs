@@ -1,0 +1,79 @@
+//! The CA with which API servers identify themselves to aggregated ones.
+
+use crate::cluster::{Client, Cluster};
+use crate::custom::until;
+use apiserver_server::FrontProxyCa;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use proto::etcdserverpb::RangeRequest;
+use proto::etcdserverpb::kv_client::KvClient;
+use serde_json::json;
+use support::Env;
+
+async fn trusted(client: &Client) -> String {
+    let path = "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
+    let (_, config) = client.get(path).await;
+    config["data"]["requestheader-client-ca-file"]
+        .as_str()
+        .unwrap_or_default()
+        .to_owned()
+}
+
+#[tokio::test]
+async fn the_key_is_encrypted_in_the_store_and_is_in_no_secret() {
+    let cluster = Cluster::start().await;
+    let (client, env) = (cluster.client(), Env::production());
+    until("the CA is published", async || !trusted(&client).await.is_empty()).await;
+    assert_eq!(client.get("/api/v1/secrets").await.1["items"], json!([]));
+
+    let mut store = KvClient::new(support::grpc_channel(&env, &cluster.etcd.address, None));
+    let request = RangeRequest {
+        key: FrontProxyCa::KEY.into(),
+        ..RangeRequest::default()
+    };
+    let stored = store
+        .range(request)
+        .await
+        .expect("read")
+        .into_inner()
+        .kvs
+        .remove(0)
+        .value;
+    assert!(stored.starts_with(b"k8s:enc:"));
+    let ca = FrontProxyCa::open(stored, &[[3; 32]], &env.random).expect("a CA");
+    assert_eq!(trusted(&client).await, ca.cert_pem);
+}
+
+#[tokio::test]
+async fn the_ca_of_an_earlier_release_is_trusted_until_its_last_server_is_gone() {
+    let mut cluster = Cluster::without_server().await;
+    let earlier = FrontProxyCa::generate(jiff::Timestamp::now()).expect("a CA");
+    let secret = json!({"apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/tls",
+        "metadata": {"name": "front-proxy-ca", "namespace": "kube-system", "uid": "1"},
+        "data": {"tls.crt": STANDARD.encode(&earlier.cert_pem), "tls.key": STANDARD.encode(&earlier.key_pem)}});
+    let replica = "/registry/masterleases/192.0.2.7|6443";
+    cluster.etcd.etcdctl(&[
+        "put",
+        "/registry/secrets/kube-system/front-proxy-ca",
+        &secret.to_string(),
+    ]);
+    cluster.etcd.etcdctl(&["put", replica, "{}"]);
+    cluster.add_server().await;
+    let client = cluster.client();
+    until("the CAs are published", async || {
+        !trusted(&client).await.is_empty()
+    })
+    .await;
+    let both = trusted(&client).await;
+    let own = both.strip_suffix(&earlier.cert_pem).expect("the earlier CA");
+    assert!(own.contains("BEGIN CERTIFICATE"));
+
+    cluster.etcd.etcdctl(&["del", replica]);
+    cluster.add_server().await;
+    let path = "/api/v1/namespaces/kube-system/secrets/front-proxy-ca";
+    until("the Secret is deleted", async || client.get(path).await.0 == 404).await;
+    until("only the new CA is trusted", async || {
+        trusted(&client).await == own
+    })
+    .await;
+}
