@@ -12,6 +12,9 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+/// The variable for `--no-tokens`. It also applies to `trireme restore`.
+pub const NO_TOKENS: &str = "TRIREME_NO_TOKENS";
+
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Make this machine the first server of a new cluster
@@ -58,6 +61,9 @@ pub struct Init {
     /// Validity of certificates; they are renewed after two thirds of it
     #[arg(long, value_name = "DURATION", default_value = "8760h", value_parser = duration)]
     pub certificate_validity: Duration,
+    /// Create and print no join tokens, for example because the output goes to a log
+    #[arg(long, env = NO_TOKENS)]
+    pub no_tokens: bool,
     #[command(flatten)]
     pub external: ExternalStore,
     #[command(flatten)]

@@ -64,7 +64,7 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
     let result = tokio::select! {
         biased;
         () = cancel.cancelled() => Err(anyhow::anyhow!("stopped before the server was ready")),
-        result = get_ready(&env, &steps, machine, &server) => result,
+        result = get_ready(&env, &steps, options, &server) => result,
     };
     if let Err(error) = result {
         started.abandon().await;
@@ -216,14 +216,17 @@ pub fn agent(machine: &Machine, server: &Server) -> Agent {
     }
 }
 
-async fn get_ready(env: &Env, steps: &Steps, machine: &Machine, server: &Server) -> anyhow::Result<()> {
+async fn get_ready(env: &Env, steps: &Steps, options: &Init, server: &Server) -> anyhow::Result<()> {
     if server.external.urls.is_empty() {
         setup::wait_for_member(env, steps, server).await?;
     }
     let client = setup::wait_for_server(env, steps, server).await?;
-    let folders = &machine.folders;
+    let folders = &options.machine.folders;
     let letting = async {
         rights::publish(&client, &server.network, &server.own_store()?).await?;
+        if options.no_tokens {
+            return Ok(None);
+        }
         let hash = authority_hash(&Pki::new(&folders.pki).ca()?)?;
         let source = Source {
             pki: &folders.pki,
@@ -245,9 +248,9 @@ async fn get_ready(env: &Env, steps: &Steps, machine: &Machine, server: &Server)
             ),
             tokens::put(client, random, &for_nodes, Right::Node, NODE_HOURS, None),
         )?;
-        anyhow::Ok((for_servers, for_nodes))
+        anyhow::Ok(Some((for_servers, for_nodes)))
     };
-    let (for_servers, for_nodes) = steps.step("allowing machines to join", letting).await?;
+    let tokens = steps.step("allowing machines to join", letting).await?;
     if folders.config(Part::Agent).exists() {
         let agent = folders.node()?;
         setup::wait_for_node(env, steps, &agent).await?;
@@ -256,17 +259,20 @@ async fn get_ready(env: &Env, steps: &Steps, machine: &Machine, server: &Server)
             .context("marking the node")?;
     }
     steps.finish("ready");
+    println!("\nkubectl --kubeconfig {} get nodes\n", folders.admin().display());
+    let Some((for_servers, for_nodes)) = tokens else {
+        println!("machines join with a token that `trireme token create` makes");
+        return Ok(());
+    };
     let address = server
         .endpoints
         .first()
         .cloned()
         .unwrap_or_else(|| server.address.to_string());
     println!(
-        "\nkubectl --kubeconfig {} get nodes\n\n\
-         nodes join within {NODE_HOURS} hours by\n  trireme join {address} --token {}\n\
+        "nodes join within {NODE_HOURS} hours by\n  trireme join {address} --token {}\n\
          servers within {SERVER_HOURS} hour by\n  trireme join {address} --server --token {}\n\
          and later with a token that `trireme token create` makes",
-        folders.admin().display(),
         for_nodes.text(),
         for_servers.text()
     );

@@ -6,6 +6,7 @@
 //! - The API's address belongs to a balancer beside the switch, and is in every server's certificate.
 
 use super::{Cluster, START_PATIENCE};
+use crate::founding::cli::NO_TOKENS;
 use crate::founding::machine::server_of;
 use crate::founding::members::{Known, Members};
 use crate::local::machine;
@@ -157,6 +158,8 @@ impl Cluster {
             environment: token
                 .map(|token| ("TRIREME_TOKEN", token.to_owned()))
                 .into_iter()
+                // The output is a log.
+                .chain([(NO_TOKENS, "true".to_owned())])
                 .collect(),
             args,
         })?;
