@@ -3,6 +3,7 @@
 //! Needs root, and what `cargo xtask setup` installs; without them these tests fail, they never skip.
 
 mod browser;
+mod certificates;
 mod console;
 mod daily_work;
 mod database;

@@ -1,13 +1,18 @@
-//! Clusters that released versions have written start with this one, and keep everything.
+//! Clusters, stores and backups that released versions have written open with this one, and keep everything.
 //!
-//! Their names and addresses are those of a user's own default cluster, so they get network and mount namespaces of their
+//! The clusters' names and addresses are those of a user's own default cluster, so they get network and mount namespaces of their
 //! own, which end with the test.
 
-use crate::world::{World, get, wait};
+use crate::certificates::mode;
+use crate::roles::{Running, trireme};
+use crate::world::{World, get, succeed, wait};
+use serde_json::json;
 use std::path::Path;
 use std::process::Command;
+use tempfile::TempDir;
+use test_ports::free_port;
 
-/// Set in the process that is inside of the namespaces.
+/// Set in the process that is inside of the namespaces. It names a file that the process creates when its test has passed.
 const INSIDE: &str = "TRIREME_TEST_INSIDE";
 const SET_UP: &str = "\
     ip link set lo up\n\
@@ -19,12 +24,97 @@ const SET_UP: &str = "\
 
 #[test]
 fn a_cluster_of_77c4e30_starts_and_keeps_everything() {
-    if std::env::var_os(INSIDE).is_none() {
-        return inside(
-            "released::a_cluster_of_77c4e30_starts_and_keeps_everything",
-            "77c4e30",
+    isolated(Some("77c4e30.tar.xz"), || {
+        drop(start("77c4e30", "all,configmaps,secrets"))
+    });
+}
+
+#[test]
+fn a_cluster_of_6da0040_starts_and_keeps_everything() {
+    isolated(Some("6da0040.tar.xz"), || {
+        let world = start("6da0040", "all,configmaps,secrets,roles,boats");
+        let claim = world.kubectl(&["get", "pvc", "-o=jsonpath={.items[0].metadata.name}"]);
+        let reader = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "reader"}, "spec": {
+            "restartPolicy": "Never", "volumes": [{"name": "d", "persistentVolumeClaim": {"claimName": claim}}],
+            "containers": [{"name": "c", "image": "trireme/hello:1", "command": ["/hello", "cat", "/d/file"],
+                "volumeMounts": [{"name": "d", "mountPath": "/d"}]}]}});
+        world.apply(&reader.to_string(), &[]);
+        world.kubectl_until(&["logs", "reader"], |log| log == "kept\n");
+        world.kubectl_until(&["get", "secrets", "-A"], |names| {
+            !names.contains("front-proxy-ca")
+        });
+    });
+}
+
+#[test]
+fn a_backup_of_6da0040_is_restored() {
+    isolated(None, || {
+        let (backup, key) = (sample("6da0040.backup"), sample("6da0040.passphrase"));
+        let world = World::topology(
+            "backup",
+            "single",
+            &["--nodes", "1", "--restore", &backup, "--key-file", &key],
         );
+        world.kubectl_until(
+            &[
+                "get",
+                "boat/b",
+                "configmap/released",
+                "cronjob/nightly",
+                "role/reader",
+                "deployment/hw",
+            ],
+            |_| true,
+        );
+        assert_eq!(
+            world.kubectl(&["get", "secret", "released", "-o=jsonpath={.data.s}"]),
+            "dA=="
+        );
+        // The new nodes get serving certificates, although the backup's nodes may have had their addresses.
+        let nodes = world.kubectl(&["get", "nodes", "-o=jsonpath={.items[*].metadata.name}"]);
+        for node in nodes.split(' ').filter(|node| node.starts_with(&world.profile)) {
+            let path = format!("/api/v1/nodes/{node}/proxy/healthz");
+            world.kubectl_until(&["get", "--raw", &path], |body| body.trim() == "ok");
+        }
+    });
+}
+
+/// The store of 6da0040 was killed with a write that is only in its Raft log.
+#[test]
+fn released_stores_keep_their_keys_and_become_private() {
+    for version in ["77c4e30", "6da0040"] {
+        let (data, logs) = (
+            unpack(&format!("{version}.store.tar.xz")),
+            tempfile::tempdir().expect("a folder"),
+        );
+        assert_eq!(mode(data.path()), 0o755);
+        let [client, peer] = [free_port(), free_port()].map(|port| format!("http://127.0.0.1:{port}"));
+        let mut store = trireme();
+        store.args(["kvstore", "--data-dir"]).arg(data.path());
+        store.args([
+            "--listen-client-urls",
+            &client,
+            "--advertise-client-urls",
+            &client,
+        ]);
+        store.args(["--listen-peer-urls", &peer]);
+        let _store = Running::start(store, logs.path(), version);
+        let mut all = Command::new("etcdctl");
+        all.args(["--endpoints", &client, "get", "", "--prefix"]);
+        assert!(wait(|| all.output().expect("etcdctl").status.success()));
+        assert_eq!(succeed(all), read(&format!("{version}.store.keys")));
+        assert_eq!([mode(data.path()), mode(&data.path().join("raft"))], [0o700; 2]);
     }
+}
+
+#[test]
+#[should_panic(expected = "no test ran")]
+fn running_a_test_that_does_not_exist_fails() {
+    run_inside("released::renamed", tempfile::tempdir().expect("a folder").path());
+}
+
+/// Starts the unpacked cluster, and checks that its objects of these resources are there and that it works.
+fn start(version: &str, resources: &str) -> World {
     let world = World::existing("trireme");
     assert_eq!(
         world
@@ -36,8 +126,8 @@ fn a_cluster_of_77c4e30_starts_and_keeps_everything() {
     );
     println!("{}", world.trireme(&["up"]));
 
-    let names = world.kubectl(&["get", "all,configmaps,secrets", "-A", "-o", "name"]);
-    for name in include_str!("released/77c4e30.names").lines() {
+    let names = world.kubectl(&["get", resources, "-A", "-o", "name"]);
+    for name in read(&format!("{version}.names")).lines() {
         assert!(
             names.lines().any(|other| other == name),
             "{name} is gone: {names}"
@@ -53,20 +143,41 @@ fn a_cluster_of_77c4e30_starts_and_keeps_everything() {
     let url = world.url("hw");
     assert!(wait(|| get(&url).is_ok_and(|answer| answer.contains("Hello"))));
     world.kubectl(&["create", "configmap", "later", "--from-literal=key=value"]);
+    world
 }
 
-/// Runs a test of this binary again, in namespaces with a cluster that an earlier version has written.
-fn inside(test: &str, version: &str) {
+/// The path of a sample. All keys in the samples were made for them, and protect nothing.
+fn sample(name: &str) -> String {
+    let package = std::env::var("CARGO_MANIFEST_DIR").expect("set by cargo");
+    format!("{package}/tests/e2e/released/{name}")
+}
+
+fn read(name: &str) -> String {
+    std::fs::read_to_string(sample(name)).expect("a sample")
+}
+
+fn unpack(name: &str) -> TempDir {
     let folder = tempfile::tempdir().expect("a folder");
-    let archive = Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").expect("set by cargo"))
-        .join(format!("tests/e2e/released/{version}.tar.xz"));
-    let unpacked = Command::new("tar")
-        .arg("-xJf")
-        .arg(archive)
-        .arg("-C")
-        .arg(folder.path())
-        .status();
-    assert!(unpacked.expect("tar").success());
+    let mut tar = Command::new("tar");
+    tar.args(["-xpJf", &sample(name), "-C"]).arg(folder.path());
+    succeed(tar);
+    folder
+}
+
+/// Runs the calling test again, in namespaces with no cluster but that of `sample`. There it runs `body`.
+fn isolated(sample: Option<&str>, body: impl FnOnce()) {
+    if let Some(proof) = std::env::var_os(INSIDE) {
+        body();
+        return std::fs::write(proof, "").expect("written");
+    }
+    let thread = std::thread::current();
+    let test = thread.name().expect("a test's thread has its name");
+    let clusters = sample.map_or_else(|| tempfile::tempdir().expect("a folder"), unpack);
+    run_inside(test, clusters.path());
+}
+
+fn run_inside(test: &str, clusters: &Path) {
+    let proof = clusters.join("passed");
     let passed = Command::new("unshare")
         .args([
             "--net",
@@ -78,10 +189,11 @@ fn inside(test: &str, version: &str) {
             SET_UP,
             "sh",
         ])
-        .arg(folder.path())
+        .arg(clusters)
         .arg(std::env::current_exe().expect("this program"))
         .args(["--exact", test, "--nocapture"])
-        .env(INSIDE, "1")
+        .env(INSIDE, &proof)
         .status();
     assert!(passed.expect("unshare").success(), "see above");
+    assert!(proof.exists(), "no test ran: {test}");
 }

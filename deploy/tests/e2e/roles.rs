@@ -86,6 +86,37 @@ fn three_members_serve_etcdctl_and_keep_every_write_when_one_is_killed() {
     }
 }
 
+/// Volumes of containers often belong to another user.
+#[test]
+fn a_store_starts_on_a_directory_that_it_does_not_own() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let data = folder.path().join("data");
+    let mut install = Command::new("install");
+    install.args(["-d", "-m", "777", "-o", "65534"]).arg(&data);
+    succeed(install);
+    let [client, peer] = [free_port(), free_port()].map(|port| format!("http://127.0.0.1:{port}"));
+    // Without capabilities, root is a user like any other.
+    let mut store = Command::new("setpriv");
+    store.args([
+        "--bounding-set=-all",
+        "--inh-caps=-all",
+        env!("CARGO_BIN_EXE_trireme"),
+    ]);
+    store
+        .args(["kvstore", "--listen-peer-urls", &peer, "--data-dir"])
+        .arg(&data);
+    store.args([
+        "--listen-client-urls",
+        &client,
+        "--advertise-client-urls",
+        &client,
+    ]);
+    let store = Running::start(store, folder.path(), "store");
+    let log = || std::fs::read_to_string(&store.log).expect("a log");
+    assert!(wait(|| log().contains("ready to serve client requests")));
+    assert!(log().contains("failed to make the directory private"));
+}
+
 #[test]
 fn the_api_server_runs_on_a_stock_etcd() {
     let folder = tempfile::tempdir().expect("a folder");
