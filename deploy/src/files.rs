@@ -54,10 +54,13 @@ pub fn open_secret(path: &Path) -> anyhow::Result<File> {
     file.with_context(|| format!("opening {}", path.display()))
 }
 
+/// Reads a text in UTF-8, or in UTF-16 as PowerShell writes it.
+///
 /// # Errors
 /// When it can't be read.
 pub fn read(path: &Path) -> anyhow::Result<String> {
-    std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))
+    let attempt = || anyhow::Ok(yaml::decode(&std::fs::read(path)?)?.into_owned());
+    attempt().with_context(|| format!("reading {}", path.display()))
 }
 
 /// Creates an empty file that only the owner may read. An existing file is replaced, because it would keep its mode.

@@ -3,14 +3,26 @@
 //! - Entries that aren't ours stay as they are; the file is replaced atomically, with mode 0600.
 //! - The file is the first of `$KUBECONFIG`, else `~/.kube/config`, as kubectl writes it.
 
-use crate::files;
+use crate::{files, yaml_edit};
 use anyhow::{Context as _, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use kubeclient::Credentials;
-use serde_yaml_ng::{Mapping, Value};
+use kubeconfig::{Kubeconfig, Pem};
+use serde_json::{Map, Value};
 use std::path::{Path, PathBuf};
 use support::tls::Identity;
+
+/// The keys of a kubeconfig whose values aren't made of strings.
+const TYPED_KEYS: [&str; 5] = [
+    "colors",
+    "disable-compression",
+    "extension",
+    "insecure-skip-tls-verify",
+    "provideClusterInfo",
+];
+
+type Mapping = Map<String, Value>;
 
 /// The address of a cluster and the user's credentials.
 pub struct Entry<'a> {
@@ -35,47 +47,30 @@ pub struct Access {
 /// # Errors
 /// When the file can't be read or has other contents.
 pub fn read(path: &Path) -> anyhow::Result<Access> {
-    let config: Value = serde_yaml_ng::from_str(&files::read(path)?)
+    let config = Kubeconfig::parse(files::read(path)?.as_bytes())
         .with_context(|| format!("{} is not a kubeconfig", path.display()))?;
-    access(&config, path.parent().unwrap_or(Path::new("."))).with_context(|| format!("in {}", path.display()))
+    access(config, path.parent().unwrap_or(Path::new("."))).with_context(|| format!("in {}", path.display()))
 }
 
 /// Whether the file exists and has a current context. A damaged file counts, so that reading it tells what is wrong.
 pub fn has_context(path: &Path) -> bool {
-    let Ok(text) = std::fs::read_to_string(path) else {
+    let Ok(bytes) = std::fs::read(path) else {
         return false;
     };
-    let config: Result<Value, _> = serde_yaml_ng::from_str(&text);
-    config.is_err()
-        || config.is_ok_and(|config| {
-            config["current-context"]
-                .as_str()
-                .is_some_and(|name| !name.is_empty())
-        })
+    !Kubeconfig::parse(&bytes).is_ok_and(|config| config.current_context.is_empty())
 }
 
-fn access(config: &Value, folder: &Path) -> anyhow::Result<Access> {
-    let entry = |list: &str, key: &str, name: &Value| -> anyhow::Result<Value> {
-        let entries = config[list].as_sequence();
-        let found = entries.into_iter().flatten().find(|entry| entry["name"] == *name);
-        let found = found
-            .with_context(|| format!("nothing in `{list}` is called {}", name.as_str().unwrap_or("")))?;
-        Ok(found[key].clone())
+fn access(config: Kubeconfig, folder: &Path) -> anyhow::Result<Access> {
+    let text = |pem| match pem {
+        Some(Pem::Text(text)) => Ok(Some(text)),
+        Some(Pem::File(file)) => files::read(&file).map(Some),
+        None => Ok(None),
     };
-    // A text in the file itself, in base64, or another file's.
-    let text = |object: &Value, key: &str| -> anyhow::Result<Option<String>> {
-        if let Some(data) = object[format!("{key}-data").as_str()].as_str() {
-            return Ok(Some(String::from_utf8(STANDARD.decode(data)?)?));
-        }
-        let file = object[key].as_str().map(|file| files::read(&folder.join(file)));
-        file.transpose()
-    };
-    let context = entry("contexts", "context", &config["current-context"]).context("no current context")?;
-    let (cluster, user) = (
-        entry("clusters", "cluster", &context["cluster"])?,
-        entry("users", "user", &context["user"])?,
-    );
-    let url = cluster["server"].as_str().context("the cluster has no server")?;
+    let (cluster, user) = config.into_current()?;
+    let url = &cluster.server;
+    if url.is_empty() {
+        bail!("the cluster has no server");
+    }
     let server = url
         .strip_prefix("https://")
         .with_context(|| format!("{url} isn't https"))?
@@ -83,13 +78,9 @@ fn access(config: &Value, folder: &Path) -> anyhow::Result<Access> {
     let has_port = server
         .rsplit_once(':')
         .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-    let credentials = match (
-        text(&user, "client-certificate")?,
-        text(&user, "client-key")?,
-        &user["token"],
-    ) {
-        (Some(cert_pem), Some(key_pem), _) => Credentials::Certificate(Identity { cert_pem, key_pem }),
-        (_, _, Value::String(token)) => Credentials::Token(token.clone()),
+    let credentials = match (text(user.certificate(folder)?)?, text(user.key(folder)?)?) {
+        (Some(cert_pem), Some(key_pem)) => Credentials::Certificate(Identity { cert_pem, key_pem }),
+        _ if !user.token.is_empty() => Credentials::Token(user.token),
         _ => bail!("the user has neither a certificate nor a token"),
     };
     Ok(Access {
@@ -98,8 +89,7 @@ fn access(config: &Value, folder: &Path) -> anyhow::Result<Access> {
         } else {
             format!("{server}:443")
         },
-        ca_pem: text(&cluster, "certificate-authority")?
-            .context("the cluster has no certificate authority")?,
+        ca_pem: text(cluster.ca(folder)?)?.context("the cluster has no certificate authority")?,
         credentials,
     })
 }
@@ -153,7 +143,7 @@ pub fn remove(path: &Path, name: &str) -> anyhow::Result<()> {
     }
     change(path, |config| {
         for list in ["clusters", "users", "contexts"] {
-            if let Some(Value::Sequence(entries)) = config.get_mut(list) {
+            if let Some(Value::Array(entries)) = config.get_mut(list) {
                 entries.retain(|entry| entry["name"] != *name);
             }
         }
@@ -168,30 +158,25 @@ pub fn remove(path: &Path, name: &str) -> anyhow::Result<()> {
 }
 
 fn change(path: &Path, edit: impl FnOnce(&mut Mapping) -> anyhow::Result<()>) -> anyhow::Result<()> {
-    let text = match std::fs::read_to_string(path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
-        Err(error) => return Err(error).with_context(|| format!("reading {}", path.display())),
-    };
-    let mut config = match serde_yaml_ng::from_str(&text) {
-        Ok(Value::Null) => mapping([("apiVersion", "v1".into()), ("kind", "Config".into())]),
-        Ok(Value::Mapping(mapping)) => mapping,
-        // Never overwrite a file that can't be parsed.
-        _ => bail!("{} is not a kubeconfig; it stays as it is", path.display()),
-    };
+    // Never overwrite a file that can't be parsed.
+    let mut config = yaml_edit::load(path, &|key| TYPED_KEYS.contains(&key))
+        .context("failed to read the kubeconfig; it stays as it is")?;
+    if config.is_empty() {
+        config = mapping([("apiVersion", "v1".into()), ("kind", "Config".into())]);
+    }
     edit(&mut config).with_context(|| format!("changing {}", path.display()))?;
     if let Some(folder) = path.parent() {
         std::fs::create_dir_all(folder).with_context(|| format!("making {}", folder.display()))?;
     }
-    files::write(path, serde_yaml_ng::to_string(&config)?.as_bytes(), files::SECRET)
+    files::write(path, yaml::to_string(&config)?.as_bytes(), files::SECRET)
 }
 
 fn put(config: &mut Mapping, list: &str, key: &str, name: &str, value: Mapping) -> anyhow::Result<()> {
-    let entries = config.entry(list.into()).or_insert(Value::Sequence(Vec::new()));
+    let entries = config.entry(list).or_insert(Value::Array(Vec::new()));
     if entries.is_null() {
-        *entries = Value::Sequence(Vec::new());
+        *entries = Value::Array(Vec::new());
     }
-    let Value::Sequence(entries) = entries else {
+    let Value::Array(entries) = entries else {
         bail!("`{list}` is not a list")
     };
     let entry = mapping([("name", name.into()), (key, value.into())]).into();
@@ -212,14 +197,14 @@ fn mapping<const N: usize>(entries: [(&str, Value); N]) -> Mapping {
 #[cfg(test)]
 mod tests {
     use super::{Entry, add, has_context, remove};
-    use serde_yaml_ng::Value;
+    use serde_json::Value;
     use support::tls::Identity;
 
     const THEIRS: &str = "apiVersion: v1\nkind: Config\nclusters:\n- name: prod\n  cluster: {server: https://prod}\n\
                           users: []\ncontexts: null\ncurrent-context: prod\npreferences: {colors: true}\n";
 
     fn load(path: &std::path::Path) -> Value {
-        serde_yaml_ng::from_str(&std::fs::read_to_string(path).expect("a file")).expect("yaml")
+        yaml::from_slice(&std::fs::read(path).expect("a file")).expect("yaml")
     }
 
     #[test]
@@ -246,7 +231,7 @@ mod tests {
         );
         let config = load(&path);
         assert_eq!(config["current-context"], "trireme");
-        assert_eq!(config["clusters"].as_sequence().expect("a list").len(), 2);
+        assert_eq!(config["clusters"].as_array().expect("a list").len(), 2);
         assert_eq!(
             config["clusters"][1]["cluster"]["server"],
             "https://10.200.0.1:6443"
@@ -257,7 +242,7 @@ mod tests {
         remove(&path, "trireme").expect("removed");
         assert!(!has_context(&path));
         let config = load(&path);
-        assert_eq!(config["clusters"].as_sequence().expect("a list").len(), 1);
+        assert_eq!(config["clusters"].as_array().expect("a list").len(), 1);
         assert_eq!(config["current-context"], "");
     }
 
@@ -268,5 +253,40 @@ mod tests {
         std::fs::write(&path, "just text").expect("written");
         assert!(remove(&path, "trireme").is_err());
         assert_eq!(std::fs::read_to_string(&path).expect("a file"), "just text");
+    }
+
+    #[test]
+    fn a_handwritten_file_means_the_same_after_a_change() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("config");
+        let text = "\u{feff}current-context: no
+contexts: [{name: no, context: {cluster: c, user: u}}]
+users: [{name: u, user: {token: 0123}}]
+clusters:
+- {name: trireme, cluster: &shared {certificate-authority-data: Y2E=, disable-compression: yes}}
+- {name: c, cluster: {<<: *shared, server: 'https://c'}}
+---
+";
+        let check = || {
+            assert!(has_context(&path));
+            let access = super::read(&path).expect("readable");
+            assert_eq!((access.server.as_str(), access.ca_pem.as_str()), ("c:443", "ca"));
+            assert!(matches!(access.credentials, super::Credentials::Token(token) if token == "0123"));
+        };
+        for bytes in [
+            Vec::from(text),
+            text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        ] {
+            std::fs::write(&path, bytes).expect("written");
+            check();
+            remove(&path, "trireme").expect("removed");
+            check();
+            assert_eq!(load(&path)["clusters"][0]["cluster"]["disable-compression"], true);
+        }
+        std::fs::write(&path, format!("{text}users: []\n")).expect("written");
+        assert!(
+            remove(&path, "trireme").is_err(),
+            "the second document would be lost"
+        );
     }
 }

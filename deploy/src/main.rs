@@ -22,6 +22,7 @@ mod roles;
 mod rotation;
 mod steps;
 mod store;
+mod yaml_edit;
 
 use anyhow::Context as _;
 use cli::{Cli, Command};

@@ -2,12 +2,18 @@
 //!
 //! Follows `apiserver/pkg/audit/policy/checker.go` and `apis/audit/v1` (Kubernetes 1.36).
 
+mod rule;
+mod validation;
+
+use self::rule::Rule;
 use crate::authorization::Subject;
 use crate::request_info::RequestInfo;
-use crate::tree;
-use serde_json::Value;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub use validation::PolicyError;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Deserialize)]
 pub enum Level {
     #[default]
     None,
@@ -28,12 +34,6 @@ impl Level {
             Self::RequestResponse => "RequestResponse",
         }
     }
-
-    fn read(text: &str) -> Option<Self> {
-        [Self::None, Self::Metadata, Self::Request, Self::RequestResponse]
-            .into_iter()
-            .find(|level| level.name() == text)
-    }
 }
 
 /// Moments of a request that get an event of their own.
@@ -48,129 +48,44 @@ pub struct Wanted {
 }
 
 /// A policy whose first matching rule counts; what no rule matches is not written down.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
 pub struct Policy {
-    document: Value,
+    api_version: String,
+    kind: String,
+    #[serde(rename = "metadata")]
+    _metadata: IgnoredAny,
+    rules: Vec<Rule>,
+    omit_stages: Vec<String>,
+    omit_managed_fields: bool,
 }
 
 impl Policy {
-    /// Reads a policy file.
+    /// Reads a policy file. Unknown fields and repeated keys deserve only a warning, as upstream.
     ///
     /// # Errors
     /// What is wrong with it, and where.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        let document: Value = serde_yaml_ng::from_str(text).map_err(|error| error.to_string())?;
-        let kind = (
-            tree::text(&document, &["apiVersion"]),
-            tree::text(&document, &["kind"]),
-        );
-        if kind != ("audit.k8s.io/v1", "Policy") {
-            return Err(format!("{} {} is no Policy of audit.k8s.io/v1", kind.0, kind.1));
-        }
-        let rules = tree::list(&document, &["rules"]);
-        if rules.is_empty() {
-            return Err("rules: Required value".to_owned());
-        }
-        let unknown = |holder: &Value| {
-            let stages = tree::list(holder, &["omitStages"]).iter();
-            let mut texts = stages.map(|stage| stage.as_str().unwrap_or_default());
-            texts.find(|stage| !STAGES.contains(stage)).map(str::to_owned)
-        };
-        if let Some(stage) = unknown(&document) {
-            return Err(format!("omitStages: unknown stage {stage:?}"));
-        }
-        for (i, rule) in rules.iter().enumerate() {
-            let level = tree::text(rule, &["level"]);
-            if Level::read(level).is_none() {
-                return Err(format!("rules[{i}].level: unknown level {level:?}"));
-            }
-            if let Some(stage) = unknown(rule) {
-                return Err(format!("rules[{i}].omitStages: unknown stage {stage:?}"));
-            }
-            let paths = !tree::list(rule, &["nonResourceURLs"]).is_empty();
-            let objects = ["resources", "namespaces"]
-                .into_iter()
-                .any(|list| !tree::list(rule, &[list]).is_empty());
-            if paths && objects {
-                return Err(format!(
-                    "rules[{i}].nonResourceURLs: rules cannot apply to both regular resources and non-resource URLs"
-                ));
-            }
-        }
-        Ok(Self { document })
+    pub fn parse(text: &str) -> Result<yaml::Object<Self>, PolicyError> {
+        let policy = yaml::object_from_slice(text.as_bytes())?;
+        validation::check(&policy.value)?;
+        Ok(policy)
     }
 
     pub fn wanted(&self, user: Subject<'_>, info: &RequestInfo) -> Wanted {
-        let rules = tree::list(&self.document, &["rules"]);
-        let Some(rule) = rules.iter().find(|rule| matches(rule, user, info)) else {
+        let Some(rule) = self.rules.iter().find(|rule| rule.matches(user, info)) else {
             return Wanted::default();
         };
-        let stages = [&self.document, rule]
-            .into_iter()
-            .flat_map(|holder| tree::list(holder, &["omitStages"]));
-        let omits = |holder: &Value| tree::at(holder, &["omitManagedFields"]).and_then(Value::as_bool);
         Wanted {
-            level: Level::read(tree::text(rule, &["level"])).unwrap_or_default(),
-            omit_stages: stages
-                .filter_map(|stage| stage.as_str().map(str::to_owned))
+            level: rule.level,
+            omit_stages: self
+                .omit_stages
+                .iter()
+                .chain(&rule.omit_stages)
+                .cloned()
                 .collect(),
-            omit_managed_fields: omits(rule).or_else(|| omits(&self.document)).unwrap_or(false),
+            omit_managed_fields: rule.omit_managed_fields.unwrap_or(self.omit_managed_fields),
         }
     }
-}
-
-/// The list is empty, or names the value.
-fn any_or_named(rule: &Value, list: &str, value: &str) -> bool {
-    let items = tree::list(rule, &[list]);
-    items.is_empty() || items.iter().any(|item| item == value)
-}
-
-fn matches(rule: &Value, user: Subject<'_>, info: &RequestInfo) -> bool {
-    let groups = tree::list(rule, &["userGroups"]);
-    let in_group = |group: &Value| group.as_str().is_some_and(|group| user.in_group(group));
-    if !any_or_named(rule, "users", user.name)
-        || !(groups.is_empty() || groups.iter().any(in_group))
-        || !any_or_named(rule, "verbs", &info.verb)
-    {
-        return false;
-    }
-    let (resources, urls) = (
-        tree::list(rule, &["resources"]),
-        tree::list(rule, &["nonResourceURLs"]),
-    );
-    if !resources.is_empty() || !tree::list(rule, &["namespaces"]).is_empty() {
-        return info.is_resource_request
-            && any_or_named(rule, "namespaces", &info.namespace)
-            && (resources.is_empty() || resources.iter().any(|of_group| names_resource(of_group, info)));
-    }
-    if !urls.is_empty() {
-        let mut patterns = urls.iter().filter_map(Value::as_str);
-        return !info.is_resource_request
-            && patterns.any(|pattern| match pattern.strip_suffix('*') {
-                Some(start) => info.path.starts_with(start),
-                None => info.path == pattern,
-            });
-    }
-    true
-}
-
-fn names_resource(of_group: &Value, info: &RequestInfo) -> bool {
-    if tree::text(of_group, &["group"]) != info.api_group {
-        return false;
-    }
-    let resources = tree::list(of_group, &["resources"]);
-    let (resource, subresource) = (info.resource.as_str(), info.subresource.as_str());
-    let named = |pattern: &str| match pattern.split_once('/') {
-        None => pattern == "*" || (pattern == resource && subresource.is_empty()),
-        Some((first, second)) => {
-            let (any_first, any_second) = (first == "*", second == "*");
-            (any_first && !subresource.is_empty() || first == resource)
-                && (any_second || second == subresource)
-        }
-    };
-    resources.is_empty()
-        || (any_or_named(of_group, "resourceNames", &info.name)
-            && resources.iter().filter_map(Value::as_str).any(named))
 }
 
 #[cfg(test)]
@@ -200,7 +115,7 @@ rules:
 
     #[test]
     fn the_first_rule_that_matches_counts() {
-        let policy = Policy::parse(POLICY).expect("a policy");
+        let policy = Policy::parse(POLICY).expect("a policy").value;
         let people = ["people".to_owned()];
         for (user, method, path, level) in [
             ("system:kube-proxy", "GET", "/api/v1/watch/services", Level::None),
@@ -254,16 +169,98 @@ rules:
             (
                 "level: Request\n",
                 "level: Everything\n",
-                "rules[4].level: unknown level \"Everything\"",
+                "rules[4].level: unknown variant `Everything`",
             ),
             (
                 "[RequestReceived]",
                 "[Received]",
-                "omitStages: unknown stage \"Received\"",
+                "omitStages[0]: allowed stages are",
             ),
         ] {
-            let error = Policy::parse(&POLICY.replace(from, to)).expect_err("refused");
+            let error = Policy::parse(&POLICY.replace(from, to))
+                .expect_err("refused")
+                .to_string();
             assert!(error.contains(why), "{error}");
         }
+    }
+
+    fn with_rules(rules: &str) -> String {
+        format!("apiVersion: audit.k8s.io/v1\nkind: Policy\nmetadata: {{name: p}}\nrules: [{rules}]\n")
+    }
+
+    fn level(rules: &str, name: &str, method: &str, path: &str) -> Level {
+        let policy = Policy::parse(&with_rules(rules)).expect("a policy").value;
+        let info = RequestInfo::read(method, path, "").expect("a request");
+        policy.wanted(Subject { name, groups: &[] }, &info).level
+    }
+
+    #[test]
+    fn a_slip_in_a_rule_is_refused_with_its_field() {
+        for (slip, why) in [
+            ("users: robot", "users: expected a list"),
+            ("users: [1]", "users[0]: expected a string"),
+            ("userGroups: {a: b}", "userGroups: expected a list"),
+            ("verbs: get", "verbs: expected a list"),
+            ("namespaces: default", "namespaces: expected a list"),
+            ("resources: [secrets]", "resources[0]: expected a map"),
+            (
+                "resources: [{resources: secrets}]",
+                "resources[0].resources: expected a list",
+            ),
+            (
+                "resources: [{group: core/v1, resources: [secrets]}]",
+                "resources[0].group: a lowercase RFC 1123",
+            ),
+            (
+                "resources: [{resourceNames: [a]}]",
+                "resources[0].resourceNames: using",
+            ),
+            (
+                "nonResourceURLs: [healthz]",
+                "nonResourceURLs[0]: non-resource URL rules must begin",
+            ),
+            (
+                "nonResourceURLs: ['*', '/a*/b']",
+                "nonResourceURLs[1]: non-resource URL wildcards",
+            ),
+            (
+                "nonResourceURLs: [/a], namespaces: [a]",
+                "nonResourceURLs: rules cannot apply to both",
+            ),
+            ("omitStages: [Done]", "omitStages[0]: allowed stages"),
+            (
+                "omitManagedFields: 'true'",
+                "omitManagedFields: expected a boolean",
+            ),
+        ] {
+            let error = Policy::parse(&with_rules(&format!("{{level: None, {slip}}}"))).expect_err(slip);
+            assert!(error.to_string().contains(&format!("rules[0].{why}")), "{error}");
+        }
+    }
+
+    #[test]
+    fn an_unknown_field_is_reported() {
+        let policy = Policy::parse(&with_rules("{level: None, user: [robot]}")).expect("a policy");
+        let ignored: Vec<_> = policy.ignored.iter().map(ToString::to_string).collect();
+        assert_eq!(ignored, ["line 4: rules[0].user: unknown field"]);
+    }
+
+    #[test]
+    fn a_merged_rule_keeps_its_users() {
+        let rules = "&r {level: Metadata, users: [robot], verbs: [delete]}, {<<: *r, level: None, verbs: [create]}, \
+                     {level: Request}";
+        assert_eq!(level(rules, "robot", "POST", "/api/v1/nodes"), Level::None);
+        assert_eq!(level(rules, "ann", "POST", "/api/v1/nodes"), Level::Request);
+    }
+
+    #[test]
+    fn a_star_stands_for_every_group() {
+        let rules = "{level: Request, resources: [{group: '*', resources: ['*/scale']}]}";
+        let path = "/apis/apps/v1/namespaces/n/deployments/d";
+        assert_eq!(
+            level(rules, "ann", "PUT", &format!("{path}/scale")),
+            Level::Request
+        );
+        assert_eq!(level(rules, "ann", "PUT", path), Level::None);
     }
 }

@@ -12,7 +12,6 @@
 
 mod check;
 mod parse;
-mod yaml;
 
 use kubeschema::Schema;
 use kubeschema::protobuf::{self, ProtobufError};

@@ -46,9 +46,13 @@ impl AuditLog {
     /// # Errors
     /// When the policy isn't one, or the file can't be opened.
     pub fn open(policy: &str, path: &Path) -> anyhow::Result<Self> {
-        let policy = Policy::parse(policy)
-            .map_err(anyhow::Error::msg)
-            .context("audit policy")?;
+        let yaml::Object {
+            value: policy,
+            ignored,
+        } = Policy::parse(policy)?;
+        for part in ignored {
+            tracing::warn!(%part, "a part of the audit policy is ignored");
+        }
         let file =
             LogFile::open(path, LARGEST_FILE).with_context(|| format!("audit log {}", path.display()))?;
         Ok(Self {

@@ -114,7 +114,7 @@ pub fn write_config(pki: &Path, part: Part, options: &impl serde::Serialize) -> 
     let text = format!(
         "# Configuration of `trireme {0}`: its flags, as `trireme {0} --help` lists them.\n{1}",
         part.role(),
-        serde_yaml_ng::to_string(options)?
+        yaml::to_string(options)?
     );
     files::write(&config(pki, part), text.as_bytes(), files::SECRET)
 }

@@ -4,13 +4,13 @@
 
 use super::Config;
 use crate::cli::Cli;
-use crate::files;
 use crate::local::profile::Profile;
 use crate::roles::config_file;
+use crate::{files, yaml_edit};
 use anyhow::{Context as _, bail};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory as _};
-use serde_yaml_ng::{Mapping, Value};
+use serde_json::{Map, Value};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
@@ -29,7 +29,7 @@ pub fn run(command: &Config) -> anyhow::Result<()> {
             let values: Vec<Value> = values.iter().map(|value| value.as_str().into()).collect();
             let value = match <[Value; 1]>::try_from(values) {
                 Ok([value]) => value,
-                Err(values) => Value::Sequence(values),
+                Err(values) => Value::Array(values),
             };
             defaults.insert(name.as_str().into(), value);
             return save(&path, &defaults);
@@ -39,11 +39,11 @@ pub fn run(command: &Config) -> anyhow::Result<()> {
             return save(&path, &defaults);
         }
         Config::Get { name } => match defaults.get(name.as_str()) {
-            Some(value) => print!("{}", serde_yaml_ng::to_string(value)?),
+            Some(value) => print!("{}", yaml::to_string(value)?),
             None => bail!("no default is set for `{name}`"),
         },
         Config::View if defaults.is_empty() => {}
-        Config::View => print!("{}", serde_yaml_ng::to_string(&defaults)?),
+        Config::View => print!("{}", yaml::to_string(&defaults)?),
     }
     Ok(())
 }
@@ -71,8 +71,10 @@ pub fn expand(mut arguments: Vec<OsString>) -> anyhow::Result<Vec<OsString>> {
     let Ok(path) = path() else {
         return Ok(arguments);
     };
-    let defaults = load(&path)?;
-    let text = serde_yaml_ng::to_string(&defaults)?;
+    if !path.exists() {
+        return Ok(arguments);
+    }
+    let text = files::read(&path)?;
     let flags = config_file::flags(up, &text, |flag| is_given(up, given, flag))
         .with_context(|| format!("in {}", path.display()))?;
     arguments.extend(flags.into_iter().map(OsString::from));
@@ -122,24 +124,20 @@ fn path() -> anyhow::Result<PathBuf> {
     Ok(folder.join("trireme/up.yaml"))
 }
 
-fn load(path: &Path) -> anyhow::Result<Mapping> {
-    if !path.exists() {
-        return Ok(Mapping::new());
-    }
-    let value: Option<Mapping> =
-        serde_yaml_ng::from_str(&files::read(path)?).with_context(|| format!("in {}", path.display()))?;
-    Ok(value.unwrap_or_default())
+fn load(path: &Path) -> anyhow::Result<Map<String, Value>> {
+    let program = Cli::command();
+    let up = program.find_subcommand(UP).context("there is no command `up`")?;
+    yaml_edit::load(path, &|key| {
+        up.get_arguments()
+            .any(|flag| flag.get_long() == Some(key) && !flag.get_action().takes_values())
+    })
 }
 
-fn save(path: &Path, defaults: &Mapping) -> anyhow::Result<()> {
+fn save(path: &Path, defaults: &Map<String, Value>) -> anyhow::Result<()> {
     if let Some(folder) = path.parent() {
         std::fs::create_dir_all(folder).with_context(|| format!("making {}", folder.display()))?;
     }
-    files::write(
-        path,
-        serde_yaml_ng::to_string(defaults)?.as_bytes(),
-        files::PUBLIC,
-    )
+    files::write(path, yaml::to_string(defaults)?.as_bytes(), files::PUBLIC)
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! `--config FILE`: YAML whose keys are the names of flags. The command line takes precedence.
 
-use anyhow::{Context as _, bail};
-use clap::{ArgAction, Command};
-use serde_yaml_ng::{Mapping, Value};
+mod value;
+
+use anyhow::Context as _;
+use clap::Command;
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 
@@ -34,16 +35,11 @@ pub fn expand(program: &Command, mut arguments: Vec<OsString>) -> anyhow::Result
 /// The flags of `command` that the text stands for, without those that are `given` already.
 ///
 /// # Errors
-/// When it isn't a mapping, or has a key that is no flag of the command.
+/// When it isn't a mapping, has a key twice or one that is no flag of the command, or a flag doesn't take its value.
 pub fn flags(command: &Command, text: &str, given: impl Fn(&str) -> bool) -> anyhow::Result<Vec<String>> {
-    let mapping = match serde_yaml_ng::from_str(text)? {
-        Value::Null => Mapping::new(),
-        Value::Mapping(mapping) => mapping,
-        _ => bail!("it must be a list of `flag: value`"),
-    };
+    let root = yaml::Document::parse(text.as_bytes())?.into_strict()?;
     let mut flags = Vec::new();
-    for (key, value) in &mapping {
-        let key = key.as_str().context("a key isn't a string")?;
+    for (key, node) in root.entries("")? {
         let argument = command
             .get_arguments()
             .find(|argument| argument.get_long() == Some(key) && key != CONFIG)
@@ -51,33 +47,11 @@ pub fn flags(command: &Command, text: &str, given: impl Fn(&str) -> bool) -> any
                 let name = command.get_name();
                 format!("unknown key `{key}`; its keys are the flags that `trireme {name} --help` lists")
             })?;
-        if given(key) {
-            continue;
-        }
-        let is_switch = matches!(argument.get_action(), ArgAction::SetTrue);
-        match value {
-            Value::Null | Value::Bool(false) if is_switch => {}
-            Value::Bool(true) if is_switch => flags.push(format!("--{key}")),
-            _ if is_switch => bail!("`{key}` must be true or false"),
-            Value::Null => {}
-            Value::Sequence(values) => {
-                for value in values {
-                    flags.push(format!("--{key}={}", scalar(key, value)?));
-                }
-            }
-            value => flags.push(format!("--{key}={}", scalar(key, value)?)),
+        if !given(key) {
+            flags.extend(value::flags(argument, key, node)?);
         }
     }
     Ok(flags)
-}
-
-fn scalar(key: &str, value: &Value) -> anyhow::Result<String> {
-    Ok(match value {
-        Value::String(text) => text.clone(),
-        Value::Number(number) => number.to_string(),
-        Value::Bool(value) => value.to_string(),
-        _ => bail!("`{key}` must be a text, a number or a list of them"),
-    })
 }
 
 fn has_flag(command: &Command, name: &str) -> bool {
@@ -114,11 +88,11 @@ fn value_of(arguments: &[OsString], flag: &str) -> Option<PathBuf> {
 mod tests {
     use super::expand;
     use crate::cli::{self, Cli};
-    use crate::roles::cli::{Command, ServerRole};
+    use crate::roles::cli::{Command, Server, ServerRole};
     use clap::{CommandFactory as _, Parser as _};
     use std::ffi::OsString;
 
-    fn parse(text: &str, more: &[&str]) -> anyhow::Result<Cli> {
+    fn parse(text: impl AsRef<[u8]>, more: &[&str]) -> anyhow::Result<Cli> {
         let file = tempfile::NamedTempFile::new()?;
         std::fs::write(file.path(), text)?;
         let file = file.path().to_str().expect("plain");
@@ -127,13 +101,17 @@ mod tests {
         Ok(Cli::try_parse_from(arguments)?)
     }
 
+    fn server(text: impl AsRef<[u8]>, more: &[&str]) -> Server {
+        match parse(text, more).expect("good").command {
+            cli::Command::Role(Command::Server(ServerRole::Run(server))) => *server,
+            _ => panic!("another command"),
+        }
+    }
+
     #[test]
     fn a_file_stands_for_flags_and_the_command_line_counts_more() {
         let text = "pki: /keys\naddress: 10.0.0.1\ndata: /data\nmember: [a=10.0.0.1, b=10.0.0.2]\nname: a\n";
-        let cli = parse(text, &["--name", "b"]).expect("good");
-        let cli::Command::Role(Command::Server(ServerRole::Run(server))) = cli.command else {
-            panic!("another command");
-        };
+        let server = server(text, &["--name", "b"]);
         assert_eq!(server.members, ["a=10.0.0.1", "b=10.0.0.2"]);
         assert_eq!(server.name, "b");
     }
@@ -142,5 +120,59 @@ mod tests {
     fn an_unknown_key_is_named() {
         let error = parse("adress: 10.0.0.1\n", &[]).expect_err("a typing error");
         assert!(format!("{error:#}").contains("unknown key `adress`"), "{error:#}");
+    }
+
+    #[test]
+    fn the_flag_decides_what_a_plain_scalar_means() {
+        let text = "\u{feff}<<: {pki: /keys, address: 10.0.0.1}\nstore-only: yes\nanonymous-auth: no\nname: no\n\
+                    endpoint: [on, 0123, 1_000]\nlarge-cluster-size-threshold: 1e3\n\
+                    default-not-ready-toleration-seconds: 010\n---\n";
+        for bytes in [
+            Vec::from(text),
+            text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        ] {
+            let read = server(bytes, &[]);
+            let rewritten = server(yaml::to_string(&read).expect("YAML"), &[]);
+            for server in [read, rewritten] {
+                assert!(server.store_only);
+                assert_eq!(server.protection.reviewers.anonymous_auth, Some(false));
+                assert_eq!(server.name, "no");
+                assert_eq!(server.endpoints, ["on", "0123", "1_000"]);
+                assert_eq!(server.monitoring.large_cluster_size_threshold, 1000);
+                assert_eq!(server.tolerations.default_not_ready_toleration_seconds, 10);
+            }
+        }
+    }
+
+    #[test]
+    fn a_wrong_value_names_file_and_key() {
+        for (text, why) in [
+            (
+                "store-only: secret",
+                "line 1: store-only: expected a boolean, found a string",
+            ),
+            (
+                "anonymous-auth: secret",
+                "line 1: anonymous-auth: expected one of true, false",
+            ),
+            (
+                "anonymous-auth: []",
+                "line 1: anonymous-auth: expected a single value, found a list",
+            ),
+            (
+                "name: {a: secret}",
+                "line 1: name: expected a single value, found a map",
+            ),
+            ("address: secret", "line 1: address: invalid IP address syntax"),
+            ("name: a\nname: b", "line 2: key \"name\" already set in map"),
+            (
+                "name: a\n---\nanonymous-auth: false",
+                "line 3: text after the first document",
+            ),
+        ] {
+            let error = parse(text, &[]).expect_err(text);
+            assert!(error.to_string().starts_with("in /"), "{error:#}");
+            assert_eq!(error.root_cause().to_string(), why);
+        }
     }
 }

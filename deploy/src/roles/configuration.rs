@@ -552,7 +552,7 @@ mod tests {
         let line = "trireme server --pki /p --address 10.0.0.2 --name b --endpoint api.example.com --store-state existing \
                     --store https://10.0.0.9:2379 --node-monitor-period 1500ms --service-cidr 10.43.0.0/16";
         let server = server(&line.split_whitespace().collect::<Vec<_>>().join(" "));
-        let text = serde_yaml_ng::to_string(&server).expect("text");
+        let text = yaml::to_string(&server).expect("text");
         let read = crate::founding::machine::server_of(&text).expect("good");
         assert_eq!(format!("{read:?}"), format!("{server:?}"), "{text}");
     }

@@ -1,11 +1,12 @@
 //! Flags of the API server for authentication, the audit log and traces, with upstream's names.
 
 use super::reviewers::Reviewers;
+use crate::files::read;
 use anyhow::Context as _;
 use apiserver_server::{ApiServer, AuditLog, OidcConfig};
 use clap::Args;
 use serde::Serialize;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// The machine's certificate authorities on Debian, Red Hat and other distributions.
 const AUTHORITIES: [&str; 3] = [
@@ -82,7 +83,10 @@ impl Protection {
     /// When a file can't be read or has the wrong content.
     pub fn apply(&self, mut server: ApiServer) -> anyhow::Result<ApiServer> {
         if let (Some(policy), Some(log)) = (&self.audit_policy_file, &self.audit_log_path) {
-            server = server.with_audit(AuditLog::open(&read(policy)?, log)?);
+            let audit = AuditLog::open(&read(policy)?, log);
+            server = server.with_audit(
+                audit.with_context(|| format!("applying the audit policy {}", policy.display()))?,
+            );
         }
         server = self.reviewers.apply(server)?;
         let (Some(issuer), Some(client_id)) = (&self.oidc_issuer_url, &self.oidc_client_id) else {
@@ -112,10 +116,6 @@ impl Protection {
             required_claims: claims.collect::<anyhow::Result<_>>()?,
         })
     }
-}
-
-fn read(path: &Path) -> anyhow::Result<String> {
-    std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))
 }
 
 fn authorities() -> anyhow::Result<String> {

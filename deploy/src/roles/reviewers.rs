@@ -1,12 +1,13 @@
 //! Flags of the API server for authentication and authorization, with upstream's names.
 
+use crate::files::read;
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::{
     Anonymous, ApiServer, AuthorizationWebhookConfig, AuthorizerConfig, TokenWebhookConfig,
 };
 use clap::Args;
 use serde::Serialize;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// Upstream's timeout of the webhook that `--authorization-webhook-config-file` names.
@@ -158,10 +159,6 @@ impl Reviewers {
             match_conditions: Vec::new(),
         })
     }
-}
-
-fn read(path: &Path) -> anyhow::Result<String> {
-    std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))
 }
 
 #[cfg(test)]

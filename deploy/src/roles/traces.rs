@@ -39,7 +39,7 @@ pub fn export(service: &str, file: Option<&Path>) -> anyhow::Result<Option<Trace
 }
 
 fn read(service: &str, text: &str) -> anyhow::Result<TraceExport> {
-    let configuration: TracingConfiguration = serde_yaml_ng::from_str(text)?;
+    let configuration: TracingConfiguration = yaml::from_slice_strict(text.as_bytes())?;
     let version = configuration.api_version.strip_prefix("apiserver.config.k8s.io/");
     ensure!(
         configuration.kind == "TracingConfiguration" && version.is_some_and(|it| VERSIONS.contains(&it)),
@@ -78,5 +78,15 @@ mod tests {
             assert!(read("apiserver", bad).is_err(), "{bad}");
         }
         assert!(read("apiserver", &format!("{kind}samplingRatePerMillion: 1000001\n")).is_err());
+    }
+
+    #[test]
+    fn the_file_is_read_by_upstreams_rules() {
+        let text = "\u{feff}apiVersion: apiserver.config.k8s.io/v1\nkind: TracingConfiguration\n\
+                    samplingRatePerMillion: 1e+06\n---\n";
+        assert_eq!(
+            read("apiserver", text).expect("valid").samples_per_million,
+            Some(1_000_000)
+        );
     }
 }

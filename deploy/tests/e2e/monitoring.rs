@@ -62,7 +62,7 @@ fn served(world: &World) -> BTreeSet<String> {
 
 fn rules(file: &Path) -> Vec<String> {
     let text = std::fs::read_to_string(file).expect("a file");
-    let rules: Value = serde_yaml_ng::from_str(&text).expect("yaml");
+    let rules: Value = yaml::from_slice(text.as_bytes()).expect("yaml");
     strings(&rules, "expr")
 }
 

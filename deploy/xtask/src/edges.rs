@@ -16,6 +16,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("kubeschema", &[]),
     ("quantity", &[]),
     ("cron", &[]),
+    ("yaml", &[]),
+    ("kubeconfig", &["yaml"]),
     ("test-ports", &[]),
     ("test-machines", &[]),
     ("test-api", &["support"]),
@@ -44,9 +46,15 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "kvstore-server",
         ],
     ),
-    ("kvstore-cli", &["support", "kvstore-storage", "kvstore-server"]),
+    (
+        "kvstore-cli",
+        &["support", "yaml", "kvstore-storage", "kvstore-server"],
+    ),
     ("apiserver-cel", &["quantity"]),
-    ("apiserver-core", &["kubeschema", "quantity", "apiserver-cel"]),
+    (
+        "apiserver-core",
+        &["kubeschema", "quantity", "yaml", "apiserver-cel"],
+    ),
     (
         "apiserver-server",
         &[
@@ -54,6 +62,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "support",
             "kubeschema",
             "quantity",
+            "yaml",
+            "kubeconfig",
             "apiserver-cel",
             "apiserver-core",
         ],
@@ -76,6 +86,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "support",
             "kubeclient",
             "kubeschema",
+            "yaml",
             "nodeagent-core",
             "nodeagent-images",
         ],

@@ -1,13 +1,13 @@
 //! `--config-file`: the same settings in YAML. If it is given, all others are ignored (etcd `embed.ConfigFromFile`).
 //!
 //! Keys are the names of flags, except for the TLS settings, which are in two groups. Durations are nanoseconds, as
-//! etcd writes them, or in the syntax of the flags.
+//! etcd writes them, or in the syntax of the flags. The case of keys doesn't matter.
 
 use crate::catalogue;
-use crate::flag::Kind;
+use crate::flag::{Flag, Kind};
 use crate::options::Refusal;
 use crate::settings::{Settings, Source};
-use serde_yaml_ng::{Mapping, Value};
+use yaml::{Content, Document, Node, Scalar};
 
 /// A key in `client-transport-security` and `peer-transport-security`, and the flag of each side. Empty if a side has
 /// none.
@@ -34,93 +34,88 @@ const SECURITY: [(&str, &str, &str); 12] = [
     ),
 ];
 
+/// Flags of the kind [`Kind::Text`] whose parts are separated by commas. The file may have a list for them.
+const JOINED: [&str; 3] = ["initial-cluster", "auth-token", "log-package-levels"];
+
+/// A value in the file.
+struct Entry<'a> {
+    /// In lower case.
+    key: String,
+    /// The group and the key, as they are written.
+    path: String,
+    value: &'a Node,
+}
+
 /// Parses settings from YAML.
 ///
 /// # Errors
 /// When the text isn't YAML, or a value is invalid.
-pub fn parse(text: &str) -> Result<Settings, Refusal> {
+pub fn parse(text: impl AsRef<[u8]>) -> Result<Settings, Refusal> {
     let mut settings = Settings::default();
-    let root: Value = serde_yaml_ng::from_str(text)
-        .map_err(|error| Refusal(format!("error unmarshaling YAML: {error}")))?;
-    let root = match root {
-        Value::Mapping(mapping) => mapping,
-        Value::Null => Mapping::new(),
-        _ => return Err(Refusal::new("error unmarshaling YAML: the file is no mapping")),
-    };
-    for (key, value) in &root {
-        let Some(key) = key.as_str() else {
-            return Err(Refusal(format!(
-                "error unmarshaling YAML: a key is not a string: {key:?}"
-            )));
+    let document = Document::parse(text.as_ref())?;
+    for part in document.ignored() {
+        settings.remark(format!("a part of the configuration file is ignored: {part}"));
+    }
+    for entry in entries("", &document.root)? {
+        let flag_of: fn(&str) -> Option<String> = match entry.key.as_str() {
+            "client-transport-security" => |key| security(key).map(|(client, _)| client.to_owned()),
+            "peer-transport-security" => |key| security(key).map(|(_, peer)| peer.to_owned()),
+            "socket-options" => |key| Some(format!("socket-{key}")),
+            "discovery-config" => |key| Some(format!("discovery-{}", key.trim_start_matches("discovery-"))),
+            "config-file" | "version" => continue,
+            name => {
+                put(Some(name), &entry, &mut settings)?;
+                continue;
+            }
         };
-        match key {
-            "client-transport-security" | "peer-transport-security" => {
-                security(key, value, &mut settings)?;
-            }
-            "socket-options" => {
-                for (option, value) in entries(key, value)? {
-                    put(&format!("socket-{option}"), value, &mut settings)?;
-                }
-            }
-            "discovery-config" => {
-                for (option, value) in entries(key, value)? {
-                    let flag = if option.starts_with("discovery-") {
-                        option.to_owned()
-                    } else {
-                        format!("discovery-{option}")
-                    };
-                    put(&flag, value, &mut settings)?;
-                }
-            }
-            "config-file" | "version" => {}
-            name => put(name, value, &mut settings)?,
+        for member in entries(&entry.path, entry.value)? {
+            put(flag_of(&member.key).as_deref(), &member, &mut settings)?;
         }
     }
     Ok(settings)
 }
 
-fn security(group: &str, value: &Value, settings: &mut Settings) -> Result<(), Refusal> {
-    for (key, value) in entries(group, value)? {
-        let flag = SECURITY
-            .iter()
-            .find(|(name, _, _)| *name == key)
-            .map(|(_, client, peer)| {
-                if group == "client-transport-security" {
-                    *client
-                } else {
-                    *peer
-                }
-            })
-            .filter(|flag| !flag.is_empty());
-        match flag {
-            Some(flag) => put(flag, value, settings)?,
-            None => settings.remark(format!("{group}.{key} in the configuration file is unknown")),
-        }
-    }
-    Ok(())
-}
-
-fn entries<'a>(group: &str, value: &'a Value) -> Result<Vec<(&'a str, &'a Value)>, Refusal> {
-    match value {
-        Value::Null => Ok(Vec::new()),
-        Value::Mapping(mapping) => Ok(mapping
-            .iter()
-            .filter_map(|(key, value)| Some((key.as_str()?, value)))
-            .collect()),
-        _ => Err(Refusal(format!("invalid {group}"))),
+impl From<yaml::Error> for Refusal {
+    fn from(error: yaml::Error) -> Self {
+        Self(format!("error unmarshaling YAML: {error}"))
     }
 }
 
-fn put(name: &str, value: &Value, settings: &mut Settings) -> Result<(), Refusal> {
-    let Some(flag) = catalogue::find(name) else {
+/// The flags for clients and for peers.
+fn security(key: &str) -> Option<(&'static str, &'static str)> {
+    let found = SECURITY.iter().find(|(name, ..)| *name == key);
+    found.map(|&(_, client, peer)| (client, peer))
+}
+
+fn entries<'a>(group: &str, map: &'a Node) -> Result<Vec<Entry<'a>>, Refusal> {
+    let mut entries = map.entries(group)?;
+    // If a key is there in two spellings, etcd takes the one in lower case.
+    entries.sort_by_key(|(key, _)| !key.contains(char::is_uppercase));
+    let dot = if group.is_empty() { "" } else { "." };
+    let entries = entries.into_iter().map(|(key, value)| Entry {
+        key: key.to_lowercase(),
+        path: format!("{group}{dot}{key}"),
+        value,
+    });
+    Ok(entries.collect())
+}
+
+fn put(name: Option<&str>, entry: &Entry<'_>, settings: &mut Settings) -> Result<(), Refusal> {
+    let Entry { path, value, .. } = entry;
+    let Some(flag) = name.and_then(catalogue::find) else {
         // etcd ignores them silently.
-        settings.remark(format!("{name} in the configuration file is unknown"));
+        settings.remark(format!("{path} in the configuration file is unknown"));
         return Ok(());
     };
-    let Some(text) = scalar(value, flag.kind) else {
-        return Err(Refusal(format!(
-            "error unmarshaling YAML: {name}: unexpected type of value"
-        )));
+    let single = |node: &Node| match node.as_scalar() {
+        Some(scalar) => Ok(argument(scalar, flag)),
+        None => Err(node.mismatch(path, "a single value")),
+    };
+    let text = match &value.content {
+        Content::List(items) if takes_list(flag) => {
+            items.iter().map(single).collect::<Result<Vec<_>, _>>()?.join(",")
+        }
+        _ => single(value)?,
     };
     // An empty string counts as missing in etcd's file.
     if text.is_empty() {
@@ -128,22 +123,24 @@ fn put(name: &str, value: &Value, settings: &mut Settings) -> Result<(), Refusal
     }
     settings
         .set(flag, &text, Source::File)
-        .map_err(|reason| Refusal(format!("invalid value {text:?} for {name}: {reason}")))
+        .map_err(|reason| Refusal(format!("invalid value {text:?} for {path}: {reason}")))
+}
+
+fn takes_list(flag: &Flag) -> bool {
+    match flag.kind {
+        Kind::Urls | Kind::Origins | Kind::List | Kind::Set | Kind::Gates | Kind::Ignored => true,
+        Kind::Text => JOINED.contains(&flag.name),
+        Kind::Bool | Kind::Int | Kind::Uint | Kind::Uint32 | Kind::Duration | Kind::Choice(_) => false,
+    }
 }
 
 /// Converts a value to the syntax of a flag.
-fn scalar(value: &Value, kind: Kind) -> Option<String> {
-    match value {
-        Value::Null => Some(String::new()),
-        Value::Bool(value) => Some(value.to_string()),
-        Value::Number(number) if kind == Kind::Duration => Some(format!("{number}ns")),
-        Value::Number(number) => Some(number.to_string()),
-        Value::String(text) => Some(text.clone()),
-        Value::Sequence(items) => {
-            let words: Option<Vec<&str>> = items.iter().map(Value::as_str).collect();
-            Some(words?.join(","))
-        }
-        _ => None,
+fn argument(scalar: &Scalar, flag: &Flag) -> String {
+    match (flag.kind, scalar.as_bool(), scalar.as_number()) {
+        (Kind::Bool, Some(value), _) => value.to_string(),
+        (Kind::Int | Kind::Uint | Kind::Uint32, _, Some(number)) => number.to_string(),
+        (Kind::Duration, _, Some(number)) => format!("{number}ns"),
+        _ => scalar.to_argument(),
     }
 }
 
@@ -201,9 +198,53 @@ mod tests {
         );
         assert_eq!(
             refusal("peer-transport-security: x"),
-            "invalid peer-transport-security"
+            "error unmarshaling YAML: line 1: peer-transport-security: expected a map, found a string"
         );
         assert!(refusal("name: [").starts_with("error unmarshaling YAML"));
         assert!(parse("").is_ok());
+    }
+
+    #[test]
+    fn merged_tls_settings_require_client_certificates() {
+        let text = "peer-transport-security: &tls {client-cert-auth: true, trusted-ca-file: ca.pem}\n\
+                    client-transport-security: {<<: *tls, cert-file: c.pem, key-file: k.pem}\n";
+        let settings = parse(text).expect("a good file");
+        assert!(settings.bool("client-cert-auth"));
+        assert_eq!(settings.text("trusted-ca-file"), "ca.pem");
+        assert!(settings.remarks().is_empty(), "{:?}", settings.remarks());
+    }
+
+    #[test]
+    fn keys_and_values_may_be_spelled_as_for_etcd() {
+        let (quota, text) = (Value::Int(8_000_000_000), |text: &str| {
+            Value::Text(text.to_owned())
+        });
+        for (file, flag, value) in [
+            ("quota-backend-bytes: 8e+09", "quota-backend-bytes", quota.clone()),
+            ("quota-backend-bytes: 8_000_000_000", "quota-backend-bytes", quota),
+            (
+                "strict-reconfig-check: no",
+                "strict-reconfig-check",
+                Value::Bool(false),
+            ),
+            (
+                "Client-Transport-Security: {Auto-TLS: yes}",
+                "auto-tls",
+                Value::Bool(true),
+            ),
+            ("Data-Dir: data", "data-dir", text("data")),
+            ("name: a\nName: b", "name", text("a")),
+            ("name: a\nname: b", "name", text("b")),
+            ("\u{feff}name: a\ndata-dir: d\n---\n", "name", text("a")),
+        ] {
+            assert_eq!(parse(file).expect(file).get(flag), value, "{file}");
+        }
+    }
+
+    #[test]
+    fn a_name_that_looks_like_another_type_is_kept() {
+        for name in ["no", "on", "0123", "1_000"] {
+            assert_eq!(parse(format!("name: {name}")).expect(name).text("name"), name);
+        }
     }
 }

@@ -77,8 +77,8 @@ fn gather(mut settings: Settings, rest: &[String], surroundings: &Surroundings) 
         environment::apply(variables, &mut settings)?;
         return Ok(settings);
     }
-    let text = std::fs::read_to_string(&file).map_err(|error| Refusal(format!("open {file}: {error}")))?;
-    let mut settings = config_file::parse(&text)?;
+    let text = std::fs::read(&file).map_err(|error| Refusal(format!("open {file}: {error}")))?;
+    let mut settings = config_file::parse(text).map_err(|error| Refusal(format!("{file}: {error}")))?;
     settings.remark(format!(
         "loaded server configuration from {file}; other flags and environment variables are ignored"
     ));

@@ -275,6 +275,26 @@ fn a_file_counts_alone() {
 }
 
 #[test]
+fn a_file_may_be_in_utf_16_and_a_wrong_type_names_file_and_key() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = folder.path().join("etcd.yaml");
+    let flag = format!("--config-file={}", file.display());
+    let wide: Vec<u8> = "\u{feff}name: wide\r\n"
+        .encode_utf16()
+        .flat_map(u16::to_le_bytes)
+        .collect();
+    std::fs::write(&file, wide).expect("written");
+    assert_eq!(taken(&[&flag]).name, "wide");
+    std::fs::write(&file, "client-transport-security: {client-cert-auth: []}").expect("written");
+    let words = format!(
+        "{}: error unmarshaling YAML: line 1: client-transport-security.client-cert-auth: expected a single value, \
+         found a list",
+        file.display()
+    );
+    refused(&[(&[&flag], &words)]);
+}
+
+#[test]
 fn a_bare_member_has_the_defaults_of_etcd() {
     let options = taken(&[]);
     assert_eq!(options.name, "default");

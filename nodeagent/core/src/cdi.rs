@@ -5,7 +5,52 @@
 //! `SPEC.md` (0.8).
 
 use crate::runtime_spec::{ContainerConfig, Device, Mount, MountPropagation};
+use serde::Deserialize;
 use serde_json::Value;
+use std::collections::BTreeMap;
+
+/// A driver's specification of its devices.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct CdiSpec {
+    kind: String,
+    devices: Vec<CdiDevice>,
+    container_edits: Edits,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct CdiDevice {
+    name: String,
+    container_edits: Edits,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Edits {
+    env: Vec<String>,
+    device_nodes: Vec<DeviceNode>,
+    mounts: Vec<CdiMount>,
+    /// Hooks, and whatever else the CRI can't express.
+    #[serde(flatten)]
+    others: BTreeMap<String, Value>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct DeviceNode {
+    path: String,
+    host_path: String,
+    permissions: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct CdiMount {
+    host_path: String,
+    container_path: String,
+    options: Vec<String>,
+}
 
 /// Whether the runtime supports CDI devices.
 pub fn knows_cdi(name: &str, version: &str) -> bool {
@@ -20,77 +65,61 @@ pub fn knows_cdi(name: &str, version: &str) -> bool {
 ///
 /// # Errors
 /// When a device has no specification, or needs more than the CRI can say.
-pub fn add_devices(config: &mut ContainerConfig, ids: &[String], specs: &[Value]) -> Result<(), String> {
-    let mut seen: Vec<&Value> = Vec::new();
+pub fn add_devices(config: &mut ContainerConfig, ids: &[String], specs: &[CdiSpec]) -> Result<(), String> {
+    let mut seen: Vec<&CdiSpec> = Vec::new();
     for id in ids {
         let (kind, name) = id
             .split_once('=')
             .ok_or_else(|| format!("\"{id}\" is not the name of a CDI device"))?;
-        let mut of_kind = specs.iter().filter(|spec| spec["kind"] == kind);
+        let mut of_kind = specs.iter().filter(|spec| spec.kind == kind);
         let found = of_kind.find_map(|spec| {
-            let mut devices = spec["devices"].as_array()?.iter();
-            Some((spec, devices.find(|device| device["name"] == name)?))
+            let mut devices = spec.devices.iter();
+            Some((spec, devices.find(|device| device.name == name)?))
         });
         let (spec, device) = found.ok_or_else(|| format!("unresolvable CDI devices {id}"))?;
         // Settings that all devices of a specification share are added once.
         if !seen.iter().any(|known| std::ptr::eq(*known, spec)) {
             seen.push(spec);
-            edit(config, id, &spec["containerEdits"])?;
+            edit(config, id, &spec.container_edits)?;
         }
-        edit(config, id, &device["containerEdits"])?;
+        edit(config, id, &device.container_edits)?;
     }
     Ok(())
 }
 
-fn edit(config: &mut ContainerConfig, id: &str, edits: &Value) -> Result<(), String> {
-    let Some(edits) = edits.as_object() else {
-        return Ok(());
-    };
-    for (what, items) in edits {
-        let items = items.as_array().map(Vec::as_slice).unwrap_or_default();
-        for item in items {
-            match what.as_str() {
-                "env" => {
-                    let (name, value) = item
-                        .as_str()
-                        .and_then(|text| text.split_once('='))
-                        .unwrap_or_default();
-                    config.environment.retain(|(known, _)| known != name);
-                    config.environment.push((name.to_owned(), value.to_owned()));
-                }
-                "deviceNodes" => config.devices.push(device(item)),
-                "mounts" => config.mounts.push(mount(item)),
-                _ => {
-                    return Err(format!(
-                        "CDI device {id} has {what}, which this container runtime can't apply; it needs containerd 1.7"
-                    ));
-                }
-            }
-        }
+fn edit(config: &mut ContainerConfig, id: &str, edits: &Edits) -> Result<(), String> {
+    let has_items = |value: &Value| value.as_array().is_some_and(|items| !items.is_empty());
+    if let Some((what, _)) = edits.others.iter().find(|(_, value)| has_items(value)) {
+        return Err(format!(
+            "CDI device {id} has {what}, which this container runtime can't apply; it needs containerd 1.7"
+        ));
     }
+    for variable in &edits.env {
+        let (name, value) = variable
+            .split_once('=')
+            .ok_or_else(|| format!("CDI device {id} has an entry in env that isn't NAME=VALUE"))?;
+        config.environment.retain(|(known, _)| known != name);
+        config.environment.push((name.to_owned(), value.to_owned()));
+    }
+    config.devices.extend(edits.device_nodes.iter().map(device));
+    config.mounts.extend(edits.mounts.iter().map(mount));
     Ok(())
 }
 
-fn text(value: &Value, field: &str) -> Option<String> {
-    let text = value[field].as_str().filter(|text| !text.is_empty());
-    text.map(str::to_owned)
-}
-
-fn device(node: &Value) -> Device {
-    let path = text(node, "path").unwrap_or_default();
+fn device(node: &DeviceNode) -> Device {
+    let given_or = |given: &str, default: &str| if given.is_empty() { default } else { given }.to_owned();
     Device {
-        host_path: text(node, "hostPath").unwrap_or_else(|| path.clone()),
-        container_path: path,
-        permissions: text(node, "permissions").unwrap_or_else(|| Device::ALL_PERMISSIONS.to_owned()),
+        host_path: given_or(&node.host_path, &node.path),
+        container_path: node.path.clone(),
+        permissions: given_or(&node.permissions, Device::ALL_PERMISSIONS),
     }
 }
 
-fn mount(mount: &Value) -> Mount {
-    let options = mount["options"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let has = |option: &str| options.iter().any(|known| known == option);
+fn mount(mount: &CdiMount) -> Mount {
+    let has = |option: &str| mount.options.iter().any(|known| known == option);
     Mount {
-        host_path: text(mount, "hostPath").unwrap_or_default(),
-        container_path: text(mount, "containerPath").unwrap_or_default(),
+        host_path: mount.host_path.clone(),
+        container_path: mount.container_path.clone(),
         read_only: has("ro"),
         recursive_read_only: false,
         propagation: if has("rshared") || has("shared") {
@@ -105,7 +134,7 @@ fn mount(mount: &Value) -> Mount {
 
 #[cfg(test)]
 mod tests {
-    use super::{add_devices, knows_cdi};
+    use super::{CdiSpec, add_devices, knows_cdi};
     use crate::runtime_spec::{ContainerConfig, Device};
     use serde_json::json;
 
@@ -126,6 +155,7 @@ mod tests {
                 {"name": "1", "containerEdits": {"mounts": [
                     {"hostPath": "/opt/lib", "containerPath": "/lib/gpu", "options": ["ro", "rbind"]}]}},
                 {"name": "2", "containerEdits": {"hooks": [{"hookName": "createContainer", "path": "/bin/x"}]}}]})];
+        let specs = specs.map(|spec| serde_json::from_value(spec).expect("a specification"));
         let mut config = ContainerConfig {
             environment: vec![("GPU".to_owned(), "none".to_owned())],
             ..ContainerConfig::default()
@@ -151,5 +181,20 @@ mod tests {
                 "{bad}"
             );
         }
+    }
+
+    #[test]
+    fn a_read_only_mount_is_not_lost_to_a_merge_or_a_wrong_type() {
+        let text = "kind: a/b\ndevices:\n- name: 0\n  containerEdits:\n    \
+                    mounts: [&m {hostPath: /h, containerPath: /a, options: [ro]}, {<<: *m, containerPath: /b}]\n";
+        let spec = yaml::from_slice(text.as_bytes()).expect("a specification");
+        let mut config = ContainerConfig::default();
+        add_devices(&mut config, &["a/b=0".to_owned()], &[spec]).expect("a device");
+        assert!(config.mounts[1].read_only);
+        let error = yaml::from_slice::<CdiSpec>(text.replace("[ro]", "ro").as_bytes()).expect_err("no list");
+        assert!(
+            error.to_string().contains("mounts[0].options: expected a list"),
+            "{error}"
+        );
     }
 }

@@ -37,7 +37,7 @@ mod status;
 mod volumes;
 
 pub use admission::{ResizePending, asks_the_same, foreign_os, rejection, resize_pending};
-pub use cdi::{add_devices, knows_cdi};
+pub use cdi::{CdiSpec, add_devices, knows_cdi};
 pub use container::{
     ClassShares, ConfigError, EnvironmentSources, NodeFacts, PodCgroups, QosClass, References, VolumePaths,
     VolumeReferences, cgroup_resources, class_shares, container_config, environment, environment_files,

@@ -1,8 +1,7 @@
 //! Adds devices to containers by the Container Device Interface.
 
 use crate::context::Context;
-use nodeagent_core::{ContainerConfig, add_devices, knows_cdi};
-use serde_json::Value;
+use nodeagent_core::{CdiSpec, ContainerConfig, add_devices, knows_cdi};
 use std::path::Path;
 
 /// Where drivers put their CDI specifications; the first that has a device counts.
@@ -29,7 +28,7 @@ pub(crate) async fn add(
     add_devices(config, &ids, &specifications(context).await)
 }
 
-async fn specifications(context: &Context) -> Vec<Value> {
+async fn specifications(context: &Context) -> Vec<CdiSpec> {
     let mut found = Vec::new();
     for folder in SPECIFICATIONS.map(Path::new) {
         let files = context.host.list_directory(folder).await.unwrap_or_default();
@@ -40,14 +39,14 @@ async fn specifications(context: &Context) -> Vec<Value> {
     found
 }
 
-async fn specification(context: &Context, path: &Path) -> Option<Value> {
+async fn specification(context: &Context, path: &Path) -> Option<CdiSpec> {
     let kind = path.extension()?.to_str()?;
     if !matches!(kind, "json" | "yaml") {
         return None;
     }
     let text = context.host.read_file(path).await.ok()?;
     // JSON is YAML too.
-    let read = serde_yaml_ng::from_slice(&text);
+    let read = yaml::from_slice(&text);
     if let Err(error) = &read {
         tracing::warn!(%error, "{} is no CDI specification", path.display());
     }

@@ -7,8 +7,6 @@ use kubeschema::{Schema, Shape};
 use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Number, Value};
 
-use super::yaml::load;
-
 /// Problems beyond this number are not listed (`sigs.k8s.io/json`: `maxStrictErrors`).
 const MAX_PROBLEMS: usize = 100;
 
@@ -30,9 +28,9 @@ pub(super) const YAML_ERRORS: &str = "yaml: unmarshal errors:\n";
 #[error("{0}")]
 pub struct SyntaxError(String);
 
-impl SyntaxError {
-    pub(super) fn new(text: String) -> Self {
-        Self(text)
+impl From<yaml::Error> for SyntaxError {
+    fn from(error: yaml::Error) -> Self {
+        Self(format!("error parsing YAML: {error}"))
     }
 }
 
@@ -56,7 +54,13 @@ pub fn parse_json(text: &[u8], schema: Option<Schema<'_>>) -> Result<Parsed, Syn
 
 /// Parses the first YAML document.
 pub fn parse_yaml(text: &[u8], schema: Option<Schema<'_>>) -> Result<Parsed, SyntaxError> {
-    let (value, repeated) = load(text)?;
+    let yaml::Document {
+        root,
+        repeated_keys: repeated,
+        ..
+    } = yaml::Document::parse(text)?;
+    let value = root.to_json()?;
+    drop(root);
     let mut problems = Problems::default();
     if !repeated.is_empty() {
         let lines: Vec<String> = repeated

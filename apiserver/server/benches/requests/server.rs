@@ -65,7 +65,7 @@ impl Server {
         let (name, rest) = text.split_once('=').expect("NAME=KUBECONFIG[,PID...]");
         let mut parts = rest.split(',');
         let file = parts.next().unwrap();
-        let config: Value = serde_yaml_ng::from_str(&std::fs::read_to_string(file).unwrap()).unwrap();
+        let config: Value = yaml::from_slice(&std::fs::read(file).unwrap()).unwrap();
         let cluster = &config["clusters"][0]["cluster"];
         let user = &config["users"][0]["user"];
         let pem = |holder: &Value, field: &str| {

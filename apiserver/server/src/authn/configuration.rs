@@ -145,7 +145,7 @@ impl Authenticators {
     /// # Errors
     /// What is wrong with it, and where.
     pub(crate) fn read(&mut self, text: &str, env: &Env) -> anyhow::Result<()> {
-        let document: Document = serde_yaml_ng::from_str(text)?;
+        let document: Document = yaml::from_slice_strict(text.as_bytes())?;
         let (version, kind) = (&document.api_version, &document.kind);
         ensure!(
             kind == "AuthenticationConfiguration" && version.starts_with(GROUP),

@@ -66,12 +66,17 @@ enum FailurePolicy {
 }
 
 #[derive(Deserialize)]
-#[serde(tag = "type", deny_unknown_fields)]
-enum ConnectionInfo {
-    KubeConfigFile {
-        #[serde(rename = "kubeConfigFile")]
-        path: PathBuf,
-    },
+#[serde(deny_unknown_fields)]
+struct ConnectionInfo {
+    #[serde(rename = "type")]
+    kind: ConnectionKind,
+    #[serde(rename = "kubeConfigFile")]
+    path: PathBuf,
+}
+
+#[derive(Deserialize)]
+enum ConnectionKind {
+    KubeConfigFile,
 }
 
 #[derive(Deserialize)]
@@ -107,7 +112,7 @@ impl AuthorizerConfig {
     /// # Errors
     /// What is wrong with it, and where.
     pub fn read_all(text: &str) -> anyhow::Result<Vec<Self>> {
-        let document: Document = serde_yaml_ng::from_str(text)?;
+        let document: Document = yaml::from_slice_strict(text.as_bytes())?;
         let (version, kind) = (&document.api_version, &document.kind);
         ensure!(
             kind == "AuthorizationConfiguration" && version.starts_with(GROUP),
@@ -159,7 +164,10 @@ impl Webhook {
             (true, "") => Ok(default),
             (true, given) => duration(field, given),
         };
-        let ConnectionInfo::KubeConfigFile { path } = &self.connection_info;
+        let ConnectionInfo {
+            kind: ConnectionKind::KubeConfigFile,
+            path,
+        } = &self.connection_info;
         let conditions = self.match_conditions.iter();
         Ok(AuthorizerConfig::Webhook(AuthorizationWebhookConfig {
             name,
@@ -255,6 +263,11 @@ authorizers:
     fn wrong_configurations_are_refused() {
         for (from, to, why) in [
             ("timeout: 3s", "timeout: 3m", "authorizers[1].webhook"),
+            (
+                "/etc/company.yaml",
+                "[a]",
+                "connectionInfo.kubeConfigFile: expected a string",
+            ),
             ("type: Node", "type: ABAC", "\"ABAC\" isn't supported"),
             ("type: Node", "type: RBAC", "duplicate value \"RBAC\""),
             ("name: node", "name: rbac", "duplicate value \"rbac\""),

@@ -45,7 +45,7 @@ pub(crate) fn text_response(status: StatusCode, body: impl Into<Bytes>) -> Respo
 /// The bytes of a JSON or YAML document. Protobuf is made where the kind is known.
 pub(crate) fn encode(value: &Value, encoding: Encoding) -> Vec<u8> {
     match encoding {
-        Encoding::Yaml => serde_yaml_ng::to_string(value)
+        Encoding::Yaml => yaml::to_string(value)
             .expect("a JSON tree has string keys only")
             .into_bytes(),
         Encoding::PrettyJson => {

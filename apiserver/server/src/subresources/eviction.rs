@@ -68,7 +68,7 @@ fn newest_version(body: &Bytes, kind: &GroupVersionKind) -> Bytes {
         };
     }
     // JSON is YAML, too.
-    match serde_yaml_ng::from_slice::<Value>(body) {
+    match yaml::Document::parse(body).and_then(|document| document.root.to_json()) {
         Ok(mut eviction) if eviction["apiVersion"] == OLD => {
             eviction["apiVersion"] = json!(kind.api_version());
             eviction.to_string().into()

@@ -232,7 +232,7 @@ impl WatchView {
         match self.call.accepted.encoding {
             Encoding::Yaml => {
                 let event = json!({"type": kind, "object": object});
-                let text = serde_yaml_ng::to_string(&event).unwrap_or_default();
+                let text = yaml::to_string(&event).unwrap_or_default();
                 format!("---\n{text}").into()
             }
             Encoding::Protobuf => {

@@ -5,11 +5,11 @@
 use super::client::{Lost, Message, send};
 use super::connection::{Connection, open};
 use anyhow::{Context as _, bail, ensure};
-use apiserver_core::tree;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, Uri};
+use kubeconfig::{Kubeconfig, Pem, User};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
@@ -24,50 +24,32 @@ const ATTEMPTS: usize = 5;
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
-/// A PEM text, or the file that has it. Files are read for each connection, so that a renewed certificate is used.
-#[derive(Clone)]
-enum Source {
-    Text(String),
-    File(PathBuf),
+/// Files are read for each connection, so that a renewed certificate is used.
+fn text(pem: &Pem) -> anyhow::Result<String> {
+    match pem {
+        Pem::Text(text) => Ok(text.clone()),
+        Pem::File(path) => read_file(path),
+    }
 }
 
-impl Source {
-    /// `data` and `data-data`, as a kubeconfig has them.
-    fn read(holder: &Value, field: &str, folder: &Path) -> anyhow::Result<Option<Self>> {
-        let data = format!("{field}-data");
-        let inline = tree::text(holder, &[&data]);
-        if !inline.is_empty() {
-            let bytes = STANDARD.decode(inline).with_context(|| data.clone())?;
-            return Ok(Some(Self::Text(String::from_utf8(bytes).context(data)?)));
-        }
-        let file = tree::text(holder, &[field]);
-        Ok((!file.is_empty()).then(|| Self::File(folder.join(file))))
-    }
-
-    fn text(&self) -> anyhow::Result<String> {
-        match self {
-            Self::Text(text) => Ok(text.clone()),
-            Self::File(path) => {
-                std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))
-            }
-        }
-    }
+fn read_file(path: &Path) -> anyhow::Result<String> {
+    std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))
 }
 
 /// Certificates of both sides.
 struct Security {
     /// `None`: the system's certificate authorities.
-    authority: Option<Source>,
+    authority: Option<Pem>,
     trusts_anyone: bool,
-    identity: Option<(Source, Source)>,
+    identity: Option<(Pem, Pem)>,
 }
 
 impl Security {
     fn tls(&self) -> anyhow::Result<ClientTls> {
         let identity = match &self.identity {
             Some((cert, key)) => Some(Identity {
-                cert_pem: cert.text()?,
-                key_pem: key.text()?,
+                cert_pem: text(cert)?,
+                key_pem: text(key)?,
             }),
             None => None,
         };
@@ -76,7 +58,7 @@ impl Security {
             return Ok(ClientTls::trusting_anyone(identity.as_ref(), alpn)?);
         }
         let authority = match &self.authority {
-            Some(source) => source.text()?,
+            Some(source) => text(source)?,
             None => Trust::System.read()?.unwrap_or_default(),
         };
         Ok(ClientTls::with_alpn(&authority, identity.as_ref(), alpn)?)
@@ -91,16 +73,15 @@ enum Authorization {
 }
 
 impl Authorization {
-    fn read(user: &Value, folder: &Path) -> anyhow::Result<Self> {
-        let text = |field: &str| tree::text(user, &[field]);
-        if !text("tokenFile").is_empty() {
-            return Ok(Self::TokenFile(folder.join(text("tokenFile"))));
+    fn read(user: &User, folder: &Path) -> anyhow::Result<Self> {
+        if !user.token_file.is_empty() {
+            return Ok(Self::TokenFile(folder.join(&user.token_file)));
         }
-        if !text("token").is_empty() {
-            return Ok(Self::Fixed(secret(&format!("Bearer {}", text("token")))?));
+        if !user.token.is_empty() {
+            return Ok(Self::Fixed(secret(&format!("Bearer {}", user.token))?));
         }
-        if !text("username").is_empty() {
-            let pair = format!("{}:{}", text("username"), text("password"));
+        if !user.username.is_empty() {
+            let pair = format!("{}:{}", user.username, user.password);
             return Ok(Self::Fixed(secret(&format!("Basic {}", STANDARD.encode(pair)))?));
         }
         Ok(Self::None)
@@ -111,7 +92,7 @@ impl Authorization {
             Self::None => None,
             Self::Fixed(value) => Some(value.clone()),
             Self::TokenFile(path) => {
-                let token = Source::File(path.clone()).text()?;
+                let token = read_file(path)?;
                 Some(secret(&format!("Bearer {}", token.trim()))?)
             }
         })
@@ -145,32 +126,24 @@ impl ReviewServer {
     /// What is missing, wrong or not supported.
     pub(crate) fn read(file: &Path, env: &Env) -> anyhow::Result<Self> {
         let read = || {
-            let text = std::fs::read_to_string(file)?;
-            let config: Value = serde_yaml_ng::from_str(&text)?;
+            let config = Kubeconfig::parse(&std::fs::read(file)?)?;
             let folder = file.parent().unwrap_or(Path::new("."));
-            Self::of_config(&config, folder, env)
+            Self::of_config(config, folder, env)
         };
         read().with_context(|| format!("kubeconfig {}", file.display()))
     }
 
-    fn of_config(config: &Value, folder: &Path, env: &Env) -> anyhow::Result<Self> {
-        let context = tree::text(config, &["current-context"]);
-        ensure!(!context.is_empty(), "it has no current-context");
-        let context = named(config, "contexts", "context", context)?;
-        let cluster = named(config, "clusters", "cluster", tree::text(context, &["cluster"]))?;
-        let user = match tree::text(context, &["user"]) {
-            "" => &Value::Null,
-            user => named(config, "users", "user", user)?,
-        };
-        for (holder, field) in [
-            (user, "exec"),
-            (user, "auth-provider"),
-            (user, "as"),
-            (cluster, "proxy-url"),
+    fn of_config(config: Kubeconfig, folder: &Path, env: &Env) -> anyhow::Result<Self> {
+        let (cluster, user) = config.into_current()?;
+        for (field, is_absent) in [
+            ("exec", user.exec.is_none()),
+            ("auth-provider", user.auth_provider.is_none()),
+            ("as", user.impersonate.is_empty()),
+            ("proxy-url", cluster.proxy_url.is_empty()),
         ] {
-            ensure!(tree::at(holder, &[field]).is_none(), "{field} isn't supported");
+            ensure!(is_absent, "{field} isn't supported");
         }
-        let server = tree::text(cluster, &["server"]);
+        let server = &cluster.server;
         let uri: Uri = server.parse().with_context(|| format!("server {server:?}"))?;
         let authority = uri
             .authority()
@@ -184,22 +157,21 @@ impl ReviewServer {
             Some(_) => authority.to_string(),
             None => format!("{authority}:{port}"),
         };
-        let certified = match tree::text(cluster, &["tls-server-name"]) {
+        let certified = match cluster.tls_server_name.as_str() {
             "" => host.clone(),
             name => format!("{name}:{port}"),
         };
-        let cert = Source::read(user, "client-certificate", folder)?;
-        let identity = match (cert, Source::read(user, "client-key", folder)?) {
+        let identity = match (user.certificate(folder)?, user.key(folder)?) {
             (Some(cert), Some(key)) => Some((cert, key)),
             (None, None) => None,
             _ => bail!("client-certificate and client-key belong together"),
         };
         let security = Security {
-            authority: Source::read(cluster, "certificate-authority", folder)?,
-            trusts_anyone: tree::flag(cluster, &["insecure-skip-tls-verify"]),
+            authority: cluster.ca(folder)?,
+            trusts_anyone: cluster.insecure_skip_tls_verify,
             identity,
         };
-        let authorization = Authorization::read(user, folder)?;
+        let authorization = Authorization::read(&user, folder)?;
         // Mistakes are reported now, not at the first request.
         if encrypted {
             security.tls()?;
@@ -303,18 +275,9 @@ impl std::fmt::Debug for ReviewServer {
     }
 }
 
-/// `list[name].field`.
-fn named<'a>(config: &'a Value, list: &str, field: &str, name: &str) -> anyhow::Result<&'a Value> {
-    tree::list(config, &[list])
-        .iter()
-        .find(|entry| tree::text(entry, &["name"]) == name)
-        .and_then(|entry| tree::at(entry, &[field]))
-        .with_context(|| format!("it has no {field} {name:?}"))
-}
-
 #[cfg(test)]
 mod tests {
-    use super::ReviewServer;
+    use super::{Kubeconfig, ReviewServer};
     use serde_json::{Value, json};
     use std::path::Path;
     use support::Env;
@@ -325,6 +288,7 @@ mod tests {
     }
 
     fn read(config: &Value) -> Result<ReviewServer, String> {
+        let config = Kubeconfig::parse(config.to_string().as_bytes()).expect("a kubeconfig");
         ReviewServer::of_config(config, Path::new("/nowhere"), &Env::production())
             .map_err(|error| format!("{error:#}"))
     }

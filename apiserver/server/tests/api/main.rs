@@ -29,3 +29,4 @@ mod watching;
 mod webhook_server;
 mod webhooks;
 mod writing;
+mod yaml_bodies;

@@ -4,6 +4,7 @@
 
 use super::super::access::Access;
 use super::super::cli::Schedule;
+use super::passphrase::Passphrase;
 use super::{remember, write};
 use crate::files;
 use crate::founding::cli::Target;
@@ -27,6 +28,14 @@ struct Plan {
     keep: usize,
     /// File whose content is the passphrase.
     key_file: PathBuf,
+}
+
+impl Plan {
+    /// The bytes that a restore reads from the same file.
+    fn passphrase(&self) -> anyhow::Result<Vec<u8>> {
+        let key_file = Some(self.key_file.clone());
+        Passphrase { key_file }.read(false)
+    }
 }
 
 /// Sets or ends the schedule of this machine's server.
@@ -59,12 +68,12 @@ pub fn set(options: &Schedule) -> anyhow::Result<()> {
         keep: options.keep,
         key_file: absolute(key_file)?,
     };
-    files::read(&plan.key_file)?;
+    plan.passphrase()?;
     // An existing directory may have other uses. Each backup is private by itself.
     if !plan.folder.is_dir() {
         files::private_folder(&plan.folder)?;
     }
-    files::write(&file, serde_yaml_ng::to_string(&plan)?.as_bytes(), files::PUBLIC)?;
+    files::write(&file, yaml::to_string(&plan)?.as_bytes(), files::PUBLIC)?;
     let every = match plan.every_seconds {
         seconds @ ..120 => format!("{seconds} seconds"),
         seconds => format!("{} minutes", seconds / 60),
@@ -95,7 +104,7 @@ async fn look(keys: &Path) -> anyhow::Result<()> {
     if !file.exists() {
         return Ok(());
     }
-    let plan: Plan = serde_yaml_ng::from_str(&files::read(&file)?)
+    let plan: Plan = yaml::from_slice_strict(files::read(&file)?.as_bytes())
         .with_context(|| format!("{} is damaged", file.display()))?;
     let (now, mut saved) = (Timestamp::now(), saved(&plan.folder)?);
     let every = i64::try_from(plan.every_seconds).unwrap_or(i64::MAX);
@@ -109,14 +118,9 @@ async fn look(keys: &Path) -> anyhow::Result<()> {
         kubeconfig: Some(keys.join("admin.conf")),
         pki: keys.to_owned(),
     })?;
-    let passphrase = files::read(&plan.key_file)?;
+    let passphrase = plan.passphrase()?;
     let path = plan.folder.join(now.strftime(NAME).to_string());
-    let bytes = write(
-        &access,
-        &path,
-        passphrase.trim_end_matches(['\n', '\r']).as_bytes(),
-    )
-    .await?;
+    let bytes = write(&access, &path, &passphrase).await?;
     tracing::info!(file = %path.display(), bytes, "the cluster is saved");
     saved.push((now, path.clone()));
     for (_, old) in saved.iter().rev().skip(plan.keep.max(1)) {

@@ -10,7 +10,7 @@ use super::manager::PodManager;
 use crate::context::Context;
 use k8s_openapi::api::core::v1::{Pod, PodStatus, Toleration};
 use kubeclient::{Store, object_key};
-use serde_json::Value;
+use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,7 +75,7 @@ pub(crate) async fn follow_manifests(context: Arc<Context>, manager: Arc<PodMana
 struct Manifests {
     /// By `namespace/name`.
     pods: BTreeMap<String, Pod>,
-    /// The errors of invalid manifests.
+    /// The errors of invalid manifests, and the ignored parts of valid ones.
     refused: BTreeSet<String>,
 }
 
@@ -90,7 +90,11 @@ async fn read(context: &Context, folder: &Path) -> io::Result<Manifests> {
             continue;
         };
         match pod(&text, &path, &context.config.node_name) {
-            Ok(pod) => {
+            Ok(yaml::Object { value: pod, ignored }) => {
+                let ignored = ignored
+                    .iter()
+                    .map(|part| format!("a part of {} is ignored: {part}", path.display()));
+                found.refused.extend(ignored);
                 let key = object_key(&pod);
                 match found.pods.entry(key) {
                     Entry::Vacant(place) => {
@@ -110,13 +114,21 @@ async fn read(context: &Context, folder: &Path) -> io::Result<Manifests> {
     Ok(found)
 }
 
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct TypeMeta {
+    api_version: String,
+    kind: String,
+}
+
 /// The pod of a manifest as it runs on this node.
-fn pod(text: &[u8], path: &Path, node: &str) -> Result<Pod, String> {
-    let value: Value = serde_yaml_ng::from_slice(text).map_err(|error| error.to_string())?;
-    if value["kind"] != "Pod" || value["apiVersion"] != "v1" {
+fn pod(text: &[u8], path: &Path, node: &str) -> Result<yaml::Object<Pod>, String> {
+    let TypeMeta { api_version, kind } = yaml::from_slice(text).map_err(|error| error.to_string())?;
+    if kind != "Pod" || api_version != "v1" {
         return Err("not a Pod of v1".to_owned());
     }
-    let mut pod: Pod = serde_json::from_value(value).map_err(|error| error.to_string())?;
+    let mut manifest = yaml::object_from_slice::<Pod>(text).map_err(|error| error.to_string())?;
+    let pod = &mut manifest.value;
     let meta = &mut pod.metadata;
     let name = meta.name.as_deref().filter(|name| !name.is_empty());
     let name = name.ok_or("metadata.name is missing")?;
@@ -147,7 +159,7 @@ fn pod(text: &[u8], path: &Path, node: &str) -> Result<Pod, String> {
         phase: Some("Pending".to_owned()),
         ..PodStatus::default()
     });
-    Ok(pod)
+    Ok(manifest)
 }
 
 /// Whether the pod comes from one of this node's manifests. Pods of the API server have a version.
@@ -167,7 +179,9 @@ mod tests {
 
     #[test]
     fn a_manifest_is_a_pod_of_its_node_and_another_one_when_it_changes() {
-        let read = |text: &str| pod(text.as_bytes(), Path::new("/m/vip.yaml"), "Node-1");
+        let read = |text: &str| {
+            pod(text.as_bytes(), Path::new("/m/vip.yaml"), "Node-1").map(|manifest| manifest.value)
+        };
         let first = read(MANIFEST).expect("a pod");
         assert_eq!(first.metadata.name.as_deref(), Some("vip-node-1"));
         assert_eq!(first.metadata.namespace.as_deref(), Some("default"));
@@ -187,9 +201,43 @@ mod tests {
                 "spec.containers",
             ),
             ("a: [".to_owned(), "line"),
+            (
+                MANIFEST.replace("name: c", "name: c, args: secret"),
+                "line 4: spec.containers[0].args: expected a list, found a string",
+            ),
         ] {
             let error = pod(text.as_bytes(), Path::new("/m/x"), "n").expect_err("refused");
             assert!(error.contains(said), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_manifest_is_read_by_upstreams_rules() {
+        let text = "\u{feff}apiVersion: v1
+kind: Pod
+metadata: {name: p, creationTimestamp: null}
+spec:
+  hostNetwork: yes
+  volumes: [{name: v, downwardAPI: {defaultMode: 0644}}]
+  containers:
+  - {name: a, securityContext: &s {runAsUser: 1000}, args: [no, 0123], resources: {limits: {cpu: 0.5}}}
+  - {name: b, securityContext: {<<: *s, readOnlyRootFilesystem: true}, readinessProbe: {tcpSocket: {port: on}}}
+---
+";
+        for bytes in [
+            Vec::from(text),
+            text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        ] {
+            let manifest = pod(&bytes, Path::new("/m/p"), "n").expect("a pod");
+            assert_eq!(manifest.ignored, []);
+            let spec = serde_json::json!(manifest.value.spec);
+            let (first, second) = (&spec["containers"][0], &spec["containers"][1]);
+            assert_eq!(spec["hostNetwork"], true);
+            assert_eq!(spec["volumes"][0]["downwardAPI"]["defaultMode"], 0o644);
+            assert_eq!(first["args"], serde_json::json!(["no", "0123"]));
+            assert_eq!(first["resources"]["limits"]["cpu"], "0.5");
+            assert_eq!(second["securityContext"]["runAsUser"], 1000);
+            assert_eq!(second["readinessProbe"]["tcpSocket"]["port"], "on");
         }
     }
 }

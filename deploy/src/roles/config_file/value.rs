@@ -1,0 +1,61 @@
+//! Converts a value of a configuration file to flags. The type of the flag decides what `no` or `1e3` means.
+
+use anyhow::anyhow;
+use clap::{Arg, ArgAction, Command};
+use std::any::TypeId;
+use std::error::Error as _;
+use yaml::{Content, Node, Scalar};
+
+/// The flags for `key: node`.
+pub(super) fn flags(flag: &Arg, key: &str, node: &Node) -> anyhow::Result<Vec<String>> {
+    let values = match (&node.content, flag.get_action()) {
+        _ if node.is_null() => &[],
+        (_, ArgAction::SetTrue) => {
+            let is_set = node.as_scalar().and_then(Scalar::as_bool);
+            let is_set = is_set.ok_or_else(|| node.mismatch(key, "a boolean"))?;
+            return Ok(Vec::from_iter(is_set.then(|| format!("--{key}"))));
+        }
+        (Content::List(items), action) if items.len() == 1 || matches!(action, ArgAction::Append) => {
+            &items[..]
+        }
+        _ => std::slice::from_ref(node),
+    };
+    let flags = values.iter().map(|value| {
+        let scalar = value.as_scalar().filter(|scalar| !scalar.is_null());
+        let scalar = scalar.ok_or_else(|| value.mismatch(key, "a single value"))?;
+        let text = argument(flag, scalar).map_err(|why| anyhow!("line {}: {key}: {why}", value.line))?;
+        Ok(format!("--{key}={text}"))
+    });
+    flags.collect()
+}
+
+/// A text that the flag takes means the same as on the command line, so `010` is ten. Others are read as YAML 1.1.
+fn argument(flag: &Arg, scalar: &Scalar) -> Result<String, String> {
+    if let Some(value) = scalar.as_bool()
+        && flag.get_value_parser().type_id() == TypeId::of::<bool>()
+    {
+        return Ok(value.to_string());
+    }
+    checked(flag, scalar.to_argument())
+        .or_else(|why| checked(flag, scalar.as_number().ok_or(why)?.to_string()))
+}
+
+/// Runs the flag's parser. If the text were refused with the whole command line, the error wouldn't name the file.
+fn checked(flag: &Arg, text: String) -> Result<String, String> {
+    let alone = Arg::new("value")
+        .long("value")
+        .value_parser(flag.get_value_parser().clone())
+        .value_delimiter(flag.get_value_delimiter())
+        .ignore_case(flag.is_ignore_case_set());
+    let command = Command::new("trireme").no_binary_name(true).arg(alone);
+    let Err(error) = command.try_get_matches_from([format!("--value={text}")]) else {
+        return Ok(text);
+    };
+    let possible = flag.get_possible_values();
+    let possible: Vec<_> = possible.iter().map(|value| value.get_name()).collect();
+    Err(match error.source() {
+        Some(why) => why.to_string(),
+        None if possible.is_empty() => "invalid value".to_owned(),
+        None => format!("expected one of {}", possible.join(", ")),
+    })
+}

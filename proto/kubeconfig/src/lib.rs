@@ -1,0 +1,214 @@
+//! The kubeconfig file format. An empty string is the same as an absent key.
+//!
+//! This crate opens no files. Its types hold credentials, so they don't implement `Debug`.
+//!
+//! Follows `client-go/tools/clientcmd/api/v1` (Kubernetes 1.36).
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use std::path::{Path, PathBuf};
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub struct Kubeconfig {
+    pub current_context: String,
+    contexts: Vec<NamedContext>,
+    clusters: Vec<NamedCluster>,
+    users: Vec<NamedUser>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub struct Cluster {
+    pub server: String,
+    pub tls_server_name: String,
+    pub insecure_skip_tls_verify: bool,
+    pub proxy_url: String,
+    certificate_authority: String,
+    certificate_authority_data: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub struct User {
+    pub token: String,
+    #[serde(rename = "tokenFile")]
+    pub token_file: String,
+    pub username: String,
+    pub password: String,
+    #[serde(rename = "as")]
+    pub impersonate: String,
+    pub exec: Option<IgnoredAny>,
+    pub auth_provider: Option<IgnoredAny>,
+    client_certificate: String,
+    client_certificate_data: String,
+    client_key: String,
+    client_key_data: String,
+}
+
+/// A PEM text, or the file that has it.
+pub enum Pem {
+    Text(String),
+    File(PathBuf),
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Yaml(#[from] yaml::Error),
+    #[error("it has no current-context")]
+    NoCurrentContext,
+    #[error("it has no {kind} {name:?}")]
+    NoEntry { kind: &'static str, name: String },
+    #[error("{key}-data isn't a PEM text in base64")]
+    Base64 { key: &'static str },
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct NamedContext {
+    name: String,
+    context: Context,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Context {
+    cluster: String,
+    user: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct NamedCluster {
+    name: String,
+    cluster: Cluster,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct NamedUser {
+    name: String,
+    user: User,
+}
+
+impl Kubeconfig {
+    /// # Errors
+    /// When the text isn't YAML, or a value has the wrong type.
+    pub fn parse(bytes: &[u8]) -> Result<Self, Error> {
+        Ok(yaml::from_slice(bytes)?)
+    }
+
+    /// The cluster and the user of the current context. If it names no user, there are no credentials.
+    ///
+    /// # Errors
+    /// When there is no current context, or an entry is missing.
+    pub fn into_current(self) -> Result<(Cluster, User), Error> {
+        let name = self.current_context;
+        if name.is_empty() {
+            return Err(Error::NoCurrentContext);
+        }
+        let missing = |kind, name| Error::NoEntry { kind, name };
+        let context = self.contexts.into_iter().find(|entry| entry.name == name);
+        let context = context.ok_or_else(|| missing("context", name))?.context;
+        let cluster = self
+            .clusters
+            .into_iter()
+            .find(|entry| entry.name == context.cluster);
+        let cluster = cluster
+            .ok_or_else(|| missing("cluster", context.cluster))?
+            .cluster;
+        match self.users.into_iter().find(|entry| entry.name == context.user) {
+            Some(entry) => Ok((cluster, entry.user)),
+            None if context.user.is_empty() => Ok((cluster, User::default())),
+            None => Err(missing("user", context.user)),
+        }
+    }
+}
+
+impl Cluster {
+    /// A relative path starts at `directory`, that of the kubeconfig.
+    ///
+    /// # Errors
+    /// When the embedded data can't be decoded.
+    pub fn ca(&self, directory: &Path) -> Result<Option<Pem>, Error> {
+        let embedded = Pem::embedded("certificate-authority", &self.certificate_authority_data)?;
+        Ok(embedded.or_else(|| Pem::file(directory, &self.certificate_authority)))
+    }
+}
+
+impl User {
+    /// # Errors
+    /// As [`Cluster::ca`].
+    pub fn certificate(&self, directory: &Path) -> Result<Option<Pem>, Error> {
+        let embedded = Pem::embedded("client-certificate", &self.client_certificate_data)?;
+        Ok(embedded.or_else(|| Pem::file(directory, &self.client_certificate)))
+    }
+
+    /// # Errors
+    /// As [`Cluster::ca`].
+    pub fn key(&self, directory: &Path) -> Result<Option<Pem>, Error> {
+        let embedded = Pem::embedded("client-key", &self.client_key_data)?;
+        Ok(embedded.or_else(|| Pem::file(directory, &self.client_key)))
+    }
+}
+
+impl Pem {
+    fn embedded(key: &'static str, data: &str) -> Result<Option<Self>, Error> {
+        // The `base64` program wraps its output, and Go ignores the line breaks.
+        let bytes = STANDARD.decode(data.replace(['\r', '\n'], "")).ok();
+        let text = bytes
+            .and_then(|bytes| String::from_utf8(bytes).ok())
+            .ok_or(Error::Base64 { key })?;
+        Ok((!text.is_empty()).then_some(Self::Text(text)))
+    }
+
+    fn file(directory: &Path, name: &str) -> Option<Self> {
+        (!name.is_empty()).then(|| Self::File(directory.join(name)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Kubeconfig, Pem};
+    use std::path::Path;
+
+    const CONFIG: &str = "\
+current-context: no
+contexts: [{name: no, context: {cluster: b, user: u}}]
+users: [{name: u, user: {token: 0123, client-key: key.pem}}]
+clusters:
+- name: a
+  cluster: &a
+    certificate-authority-data: |
+      dGhl
+      IENB
+- {name: b, cluster: {<<: *a, insecure-skip-tls-verify: yes}}
+";
+
+    #[test]
+    fn the_current_context_is_read_with_merges_and_wrapped_base64() {
+        let (cluster, user) = Kubeconfig::parse(CONFIG.as_bytes())
+            .unwrap()
+            .into_current()
+            .unwrap();
+        let directory = Path::new("/d");
+        assert!(cluster.insecure_skip_tls_verify);
+        assert!(matches!(cluster.ca(directory), Ok(Some(Pem::Text(text))) if text == "the CA"));
+        assert!(matches!(user.key(directory), Ok(Some(Pem::File(path))) if path == Path::new("/d/key.pem")));
+        assert_eq!(user.token, "0123");
+    }
+
+    #[test]
+    fn a_credential_of_the_wrong_type_is_named_but_not_shown() {
+        let error = Kubeconfig::parse(CONFIG.replace("0123", "[secret]").as_bytes())
+            .err()
+            .unwrap();
+        assert_eq!(
+            error.to_string(),
+            "line 3: users[0].user.token: expected a string, found a list"
+        );
+    }
+}

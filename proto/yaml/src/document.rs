@@ -1,0 +1,73 @@
+//! The ways to read a text, which differ in what they tolerate.
+
+use crate::deserializer::{Strings, deserialize};
+use crate::{Error, Node, decode, syntax};
+use serde::de::DeserializeOwned;
+
+/// The first document of a text.
+pub struct Document {
+    pub root: Node,
+    /// Each prints like `line 3: key "a" already set in map`. A key that overrides a merged one isn't repeated.
+    pub repeated_keys: Vec<Error>,
+    /// The line where the text goes on after the document. Empty documents don't count.
+    pub unread_line: Option<usize>,
+}
+
+/// A Kubernetes object from a file.
+#[derive(Debug)]
+pub struct Object<T> {
+    pub value: T,
+    /// What has no effect and deserves a warning: unknown fields, repeated keys, further documents.
+    pub ignored: Vec<Error>,
+}
+
+/// Reads a file as upstream's `Unmarshal` does. A string field takes any scalar, and null is the same as an absent key.
+///
+/// # Errors
+/// When the text isn't YAML, exceeds a limit, or doesn't fit the type.
+pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
+    Ok(deserialize(&Document::parse(bytes)?.root, Strings::Coerced)?.value)
+}
+
+/// Like [`from_slice`], for files of which no part may be ignored. `T` decides about unknown fields.
+///
+/// # Errors
+/// Also when a key is repeated or a second document has content.
+pub fn from_slice_strict<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
+    Ok(deserialize(&Document::parse(bytes)?.into_strict()?, Strings::Coerced)?.value)
+}
+
+/// Reads a file as upstream's decoder of Kubernetes objects does.
+///
+/// # Errors
+/// As [`from_slice`], and when a string field has a number or a boolean.
+pub fn object_from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<Object<T>, Error> {
+    let document = Document::parse(bytes)?;
+    let mut object = deserialize(&document.root, Strings::Exact)?;
+    object.ignored.extend(document.ignored());
+    Ok(object)
+}
+
+impl Document {
+    /// # Errors
+    /// When the text isn't YAML or exceeds a limit.
+    pub fn parse(bytes: &[u8]) -> Result<Self, Error> {
+        syntax::parse(decode(bytes)?.trim_start_matches('\u{feff}'))
+    }
+
+    /// The parts of the text that have no effect.
+    pub fn ignored(&self) -> Vec<Error> {
+        let unread = self
+            .unread_line
+            .map(|line| Error::new("text after the first document").at(line, ""));
+        self.repeated_keys.iter().cloned().chain(unread).collect()
+    }
+
+    /// The root.
+    ///
+    /// # Errors
+    /// When a part of the text has no effect.
+    pub fn into_strict(self) -> Result<Node, Error> {
+        self.ignored().into_iter().next().map_or(Ok(self.root), Err)
+    }
+}

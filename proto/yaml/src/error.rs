@@ -1,0 +1,74 @@
+//! Errors with their place in the document.
+
+use serde::de::{Expected, Unexpected};
+use std::fmt::{self, Display};
+
+/// Prints like `line 5: rules[0].users: expected a list, found a string`. The caller adds the name of the file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Error {
+    line: Option<usize>,
+    path: String,
+    reason: String,
+}
+
+impl Error {
+    pub(crate) fn new(reason: impl Display) -> Self {
+        Self {
+            line: None,
+            path: String::new(),
+            reason: reason.to_string(),
+        }
+    }
+
+    pub(crate) fn mismatch(expected: impl Display, found: &str) -> Self {
+        Self::new(format_args!("expected {expected}, found {found}"))
+    }
+
+    /// Sets the place, unless a more exact one is known.
+    pub(crate) fn at(mut self, line: usize, path: &str) -> Self {
+        if self.line.is_none() {
+            self.line = Some(line);
+            path.clone_into(&mut self.path);
+        }
+        self
+    }
+}
+
+impl Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(line) = self.line {
+            write!(f, "line {line}: ")?;
+        }
+        if !self.path.is_empty() {
+            write!(f, "{}: ", self.path)?;
+        }
+        f.write_str(&self.reason)
+    }
+}
+
+impl std::error::Error for Error {}
+
+/// serde's own messages would quote the value.
+impl serde::de::Error for Error {
+    fn custom<T: Display>(reason: T) -> Self {
+        Self::new(reason)
+    }
+
+    fn invalid_type(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
+        let found = match found {
+            Unexpected::Unit => "null",
+            Unexpected::Bool(_) => "a boolean",
+            Unexpected::Unsigned(_) | Unexpected::Signed(_) => "an integer",
+            Unexpected::Float(_) => "a floating-point number",
+            Unexpected::Str(_) => "a string",
+            Unexpected::Seq => "a list",
+            Unexpected::Map => "a map",
+            _ => "another type",
+        };
+        Self::mismatch(expected, found)
+    }
+
+    fn invalid_value(_: Unexpected<'_>, expected: &dyn Expected) -> Self {
+        Self::mismatch(expected, "a value that doesn't fit")
+    }
+}

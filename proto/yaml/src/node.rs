@@ -1,0 +1,87 @@
+//! The tree of a document. An alias shares the memory of its anchor.
+
+use crate::{Error, Scalar};
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+/// A value in a document, for readers whose keys and types come from a table of flags. Others read into a struct.
+#[derive(Clone)]
+pub struct Node {
+    /// Where the value starts, counted from 1.
+    pub line: usize,
+    pub content: Content,
+}
+
+#[derive(Clone)]
+pub enum Content {
+    Scalar(Scalar),
+    List(Rc<[Node]>),
+    Map(Map),
+}
+
+/// The entries of a map, with merged and repeated ones. A later entry replaces an earlier one.
+#[derive(Clone)]
+pub struct Map(pub(crate) Rc<[(Scalar, Node)]>);
+
+impl Node {
+    pub fn as_scalar(&self) -> Option<&Scalar> {
+        match &self.content {
+            Content::Scalar(scalar) => Some(scalar),
+            _ => None,
+        }
+    }
+
+    pub fn is_null(&self) -> bool {
+        self.as_scalar().is_some_and(Scalar::is_null)
+    }
+
+    /// The keys of a map as they are written, each with its last value. Null is an empty map.
+    ///
+    /// # Errors
+    /// When this isn't a map. The error calls it `path`.
+    pub fn entries(&self, path: &str) -> Result<Vec<(&str, &Self)>, Error> {
+        match &self.content {
+            Content::Map(Map(all)) => {
+                let mut seen = BTreeSet::new();
+                let last_first = all.iter().rev().map(|(key, value)| (key.text(), value));
+                let mut entries: Vec<_> = last_first.filter(|(key, _)| seen.insert(*key)).collect();
+                entries.reverse();
+                Ok(entries)
+            }
+            _ if self.is_null() => Ok(Vec::new()),
+            _ => Err(self.mismatch(path, "a map")),
+        }
+    }
+
+    /// The error for a value at `path` that isn't of the `expected` type.
+    pub fn mismatch(&self, path: &str, expected: &str) -> Error {
+        let found = match &self.content {
+            Content::Scalar(scalar) => scalar.type_name(),
+            Content::List(_) => "a list",
+            Content::Map(_) => "a map",
+        };
+        Error::mismatch(expected, found).at(self.line, path)
+    }
+
+    /// The tree that upstream's `YAMLToJSON` gives.
+    ///
+    /// # Errors
+    /// When a key is null or a number isn't finite.
+    pub fn to_json(&self) -> Result<Value, Error> {
+        match &self.content {
+            Content::Scalar(scalar) => scalar.to_json().map_err(|error| error.at(self.line, "")),
+            Content::List(items) => items.iter().map(Self::to_json).collect(),
+            Content::Map(Map(entries)) => {
+                let mut object = serde_json::Map::new();
+                for (key, value) in entries.iter() {
+                    if key.is_null() {
+                        return Err(Error::new("a key is null").at(value.line, ""));
+                    }
+                    object.insert(key.to_key(), value.to_json()?);
+                }
+                Ok(object.into())
+            }
+        }
+    }
+}

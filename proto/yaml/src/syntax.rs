@@ -1,0 +1,60 @@
+//! Parses a text, including the spellings that upstream accepts and the specification forbids.
+//!
+//! The parser follows the specification. Where it stops at such a spelling, the text is corrected and parsed again. A
+//! correction changes neither values nor line numbers.
+
+use crate::loader::{Failure, load};
+use crate::{Document, Error};
+use granit_parser::{ErrorKind, ScanError};
+use std::borrow::Cow;
+
+/// After this many corrections, the next one is reported as a syntax error.
+const MAX_CORRECTIONS: usize = 256;
+/// The same holds once this many bytes were parsed in vain.
+const MAX_REPARSED_BYTES: usize = 1 << 20;
+/// Added to a line in quotes or brackets, where indentation has no meaning.
+const INDENTATION: &str = "                ";
+
+pub(crate) fn parse(text: &str) -> Result<Document, Error> {
+    let mut text = Cow::Borrowed(text);
+    let (mut corrections, mut reparsed) = (0, 0);
+    loop {
+        let error = match load(&text) {
+            Ok(document) => return Ok(document),
+            Err(Failure::Content(error)) => return Err(error),
+            Err(Failure::Syntax(error)) => error,
+        };
+        let is_affordable = corrections < MAX_CORRECTIONS && reparsed < MAX_REPARSED_BYTES;
+        let Some(next) = is_affordable.then(|| corrected(&text, &error)).flatten() else {
+            return Err(Error::new(error.info()).at(error.marker().line(), ""));
+        };
+        corrections += 1;
+        reparsed += text.len();
+        text = next.into();
+    }
+}
+
+fn corrected(text: &str, error: &ScanError) -> Option<String> {
+    let (before, after) = text.split_at_checked(error.marker().byte_offset()?)?;
+    let earlier_lines = before.trim_end_matches([' ', '\t']);
+    match error.kind() {
+        // `"a"# comment`
+        ErrorKind::CommentNotSeparated => Some(format!("{before} #{}", after.strip_prefix('#')?)),
+        // `[cat, -]`
+        ErrorKind::PlainScalarStartsWithDashFlowIndicator => {
+            Some(format!("{before}'-'{}", after.strip_prefix('-')?))
+        }
+        // A string in quotes goes on in a line with too little indentation, or with tabs.
+        ErrorKind::InvalidQuotedScalarIndent | ErrorKind::TabInIndentation => {
+            Some(format!("{before}{INDENTATION}{after}"))
+        }
+        ErrorKind::TabInBlockIndentation if ends_in_brackets(earlier_lines) => {
+            Some(format!("{earlier_lines}{INDENTATION}{after}"))
+        }
+        _ => None,
+    }
+}
+
+fn ends_in_brackets(text: &str) -> bool {
+    matches!(load(text), Err(Failure::Syntax(error)) if matches!(error.kind(), ErrorKind::UnclosedFlowCollection { .. }))
+}
