@@ -29,6 +29,7 @@ mod registry;
 mod released;
 mod restart;
 mod roles;
+mod security_settings;
 mod several_nodes;
 mod topologies;
 mod traces;

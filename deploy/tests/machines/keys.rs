@@ -27,6 +27,15 @@ fn authorities_are_replaced_while_the_cluster_works() {
     let old_token = server.kubectl_until(token, |token| !token.is_empty());
     server.kubectl("create secret generic kept --from-literal=key=value");
     let (old_ca, old_admin) = (read(&server, "ca.crt"), read(&server, "admin.conf"));
+    let bearer = format!(
+        "Authorization: Bearer {}",
+        server.kubectl("create token default").trim()
+    );
+    let status_with_old_token = || {
+        let flags = ["-sk", "-o", "/dev/null", "-w", "%{http_code}", "-H", &bearer];
+        server.run("curl", &[&flags[..], &["https://127.0.0.1:6443/api"]].concat())
+    };
+    assert_eq!(status_with_old_token(), "200");
     let old_encryption = read(&server, "encryption.key");
     let front_proxy = "get configmap extension-apiserver-authentication -n kube-system -o jsonpath={.data.requestheader-client-ca-file}";
     let old_front_proxy = server.kubectl_until(front_proxy, |ca| !ca.is_empty());
@@ -39,6 +48,10 @@ fn authorities_are_replaced_while_the_cluster_works() {
         over.store(true, Ordering::Relaxed);
         println!("{said}");
         written = writing.join().expect("writes");
+        assert!(
+            said.contains("giving pods 1 s to read their new tokens"),
+            "{said}"
+        );
     });
     tell("one server and one node have new keys after", began);
     let found = server.kubectl("get configmaps -o name");
@@ -67,6 +80,7 @@ fn authorities_are_replaced_while_the_cluster_works() {
         &["--kubeconfig", "/etc/trireme/old.conf", "get", "nodes"],
     );
     assert!(!refused.status.success());
+    assert_eq!(status_with_old_token(), "401");
     server.kubectl_until(token, |token| !token.is_empty() && token != old_token);
 
     // Everybody still works with everybody: the node runs a new pod, and the server reaches it there.

@@ -131,4 +131,6 @@ fn everything_goes_on_past_the_end_of_the_first_certificates() {
     // The controllers' certificates have been renewed, too: somebody makes this.
     server.kubectl("create namespace late");
     server.kubectl_until("get serviceaccount default -n late", |_| true);
+    server.kubectl("create deployment hello -n late --image=trireme/hello:1");
+    server.kubectl_until("get pods -n late -o name", |pods| pods.contains("hello"));
 }
