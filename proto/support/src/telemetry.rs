@@ -8,7 +8,10 @@ use outputs::Outputs;
 use std::io;
 use std::path::PathBuf;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::fmt::time::FormatTime;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
 
 /// Silences what openraft logs dozens of times a second about a member that can't be reached. The store reports this
 /// once itself. Append it to a filter.
@@ -17,6 +20,9 @@ pub const SILENCED: &str = "openraft::replication=error,openraft::core::heartbea
 
 /// The filter for level `info`. At that level, openraft logs dozens of lines for an election.
 pub const INFO: &str = "info,openraft=warn";
+
+/// Crates that log whole bodies, which may hold Secrets. No filter enables them. Their errors reach our own code.
+const NEVER_LOGGED: [&str; 4] = ["kube_client", "kube_core", "kube_runtime", "tungstenite"];
 
 /// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -77,11 +83,16 @@ pub fn init_with(logging: &Logging) -> io::Result<()> {
         .with_writer(Outputs::open(&logging.outputs)?)
         .with_ansi(false)
         .with_timer(Rfc3339);
+    let discreet = filter_fn(|event| !NEVER_LOGGED.iter().any(|name| event.target().starts_with(name)));
     // An error means that a subscriber already exists, which is fine.
     let _already_set = match logging.format {
-        Format::Text => builder.try_init(),
-        Format::Json => builder.json().try_init(),
-        Format::Etcd => builder.event_format(EtcdFormat).try_init(),
+        Format::Text => builder.finish().with(discreet).try_init(),
+        Format::Json => builder.json().finish().with(discreet).try_init(),
+        Format::Etcd => builder
+            .event_format(EtcdFormat)
+            .finish()
+            .with(discreet)
+            .try_init(),
     };
     Ok(())
 }
