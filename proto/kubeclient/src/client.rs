@@ -35,7 +35,7 @@ pub fn replaceable_client(
     let handle = transport.handle();
     let service = tower::service_fn(move |request| {
         let transport = transport.clone();
-        async move { transport.send(request).await }
+        async move { crate::adapter::send(&transport, request).await }
     });
     Ok((kube::Client::new(service, "default"), handle))
 }

@@ -20,6 +20,9 @@
 
 mod lease;
 mod presence;
+mod trouble;
+
+pub use trouble::Trouble;
 
 use crate::informer::Informer;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -34,10 +37,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use support::Env;
+use support::panics::{self, Panicked};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
+use trouble::Check;
 
 /// A running leader gives up after this time without a successful renewal.
 const GIVE_UP: Duration = Duration::from_secs(5);
@@ -98,6 +103,7 @@ pub struct LeaderElection {
     lease: Informer<Lease>,
     /// Whether other candidates seem unable to see that this process is alive.
     is_hidden: Arc<AtomicBool>,
+    check: Check,
 }
 
 impl LeaderElection {
@@ -114,6 +120,16 @@ impl LeaderElection {
             env: env.clone(),
             lease,
             is_hidden: Arc::default(),
+            check: Arc::new(|_| None),
+        }
+    }
+
+    /// Publishes the result of `check` in the lease. It gets the time for which this candidate has led, and must not block.
+    #[must_use]
+    pub fn with_check(self, check: impl Fn(Duration) -> Option<Trouble> + Send + Sync + 'static) -> Self {
+        Self {
+            check: Arc::new(check),
+            ..self
         }
     }
 
@@ -127,7 +143,7 @@ impl LeaderElection {
         tokio::select! {
             biased;
             () = cancel.cancelled() => None,
-            leadership = self.campaign() => Some(leadership),
+            leadership = panics::supervise("election", || self.campaign()) => Some(leadership),
         }
     }
 
@@ -234,7 +250,8 @@ impl LeaderElection {
             self.identity.as_str(),
             presence.as_ref().map(|presence| presence.address),
         );
-        let lease = lease::taken(current, &self.config, holder, self.env.clock.now());
+        let mut lease = lease::taken(current, &self.config, holder, self.env.clock.now());
+        lease::set_trouble(&mut lease, (self.check)(Duration::ZERO));
         let post = PostParams::default();
         let request = async {
             match current {
@@ -276,8 +293,10 @@ impl LeaderElection {
             request_timeout: self.config.renew_deadline / 3,
             presence,
             is_hidden: Arc::clone(&self.is_hidden),
+            check: Arc::clone(&self.check),
+            elected_at: renewed_at,
         };
-        let task = AbortOnDropHandle::new(tokio::spawn(renewal.run()));
+        let task = AbortOnDropHandle::new(panics::spawn("lease renewal", renewal.run()));
         Leadership {
             term,
             task: Arc::new(tokio::sync::Mutex::new(Some(task))),
@@ -289,8 +308,10 @@ impl LeaderElection {
 #[derive(Clone)]
 pub struct Leadership {
     term: Arc<Term>,
-    task: Arc<tokio::sync::Mutex<Option<AbortOnDropHandle<()>>>>,
+    task: Arc<tokio::sync::Mutex<Option<RenewalTask>>>,
 }
+
+type RenewalTask = AbortOnDropHandle<Result<(), Panicked>>;
 
 struct Term {
     /// Until when the leader may write.
@@ -403,6 +424,8 @@ struct Renewal {
     /// Exists as long as this leader may write.
     presence: Option<Presence>,
     is_hidden: Arc<AtomicBool>,
+    check: Check,
+    elected_at: Instant,
 }
 
 /// The result of a renewal that didn't lose the lease.
@@ -413,6 +436,8 @@ enum Renewed {
 
 impl Renewal {
     async fn run(mut self) {
+        // A panic ends the term.
+        let _lost = self.term.lost.clone().drop_guard();
         let stop = self.term.stop.clone();
         // Without a sign of life, others take over as soon as the lease has expired.
         let is_shown = self.presence.is_some();
@@ -476,7 +501,11 @@ impl Renewal {
             }
             tokio::time::sleep_until(now + self.config.renew_interval).await;
         };
-        if self.presence.is_none() || self.is_hidden.load(Ordering::Relaxed) {
+        // The end of a trouble is published without delay.
+        if lease::has_trouble(&self.lease)
+            || self.presence.is_none()
+            || self.is_hidden.load(Ordering::Relaxed)
+        {
             return tokio::time::sleep(self.config.renew_interval).await;
         }
         tokio::select! {
@@ -505,7 +534,8 @@ impl Renewal {
     /// Renews the lease once. Failures that say nothing about the lease aren't errors.
     async fn renew(&mut self) -> Result<Renewed, LeadershipLost> {
         let sent_at = Instant::now();
-        let renewed = lease::renewed(&self.lease, &self.config, self.env.clock.now());
+        let mut renewed = lease::renewed(&self.lease, &self.config, self.env.clock.now());
+        lease::set_trouble(&mut renewed, (self.check)(self.elected_at.elapsed()));
         let post = PostParams::default();
         let request = self.api.replace(&self.config.name, &post, &renewed);
         // Initially shorter than the deadline, so that there is time to ask another server if this one is silent.

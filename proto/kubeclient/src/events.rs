@@ -11,7 +11,7 @@ use kube::{Api, Client};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use support::Env;
+use support::{Env, panics};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -124,9 +124,13 @@ impl Writer {
             let Ok(permit) = Arc::clone(&permits).acquire_owned().await else {
                 return;
             };
-            let (event, count) = self.count(occurrence);
+            let Ok((event, count)) = panics::contain("event", || self.count(occurrence)) else {
+                self.series.clear();
+                self.oldest.clear();
+                continue;
+            };
             let client = self.client.clone();
-            tokio::spawn(async move {
+            panics::spawn("event", async move {
                 if let Err(error) = write(client, event, count).await {
                     tracing::debug!(error = &error as &dyn std::error::Error, "event not written");
                 }

@@ -1,20 +1,22 @@
 //! A copy of a resource, kept up to date by list and watch.
 
 mod changes;
+mod progress;
 mod store;
 
 pub use changes::{Change, Changes};
 pub use store::{ObjectKey, Store, object_key};
 
+use crate::election::Trouble;
 use futures::{Stream, StreamExt as _};
 use kube::Api;
 use kube::runtime::watcher::{self, Event};
+use progress::Progress;
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
-use support::{Backoff, Env};
-use tokio::sync::watch;
+use support::{Backoff, Env, panics};
 use tokio_util::task::AbortOnDropHandle;
 
 /// Watches fail together when a server goes away. The first retry comes quickly, because the next server is available
@@ -27,22 +29,15 @@ const RETRY_MAX: Duration = Duration::from_secs(2);
 /// `Informer<PartialObjectMeta<K>>` asks the API for metadata alone. Objects are kept without their managed fields, which nobody but the API server reads.
 pub struct Informer<K> {
     store: Store<K>,
-    lists: Arc<Lists>,
+    progress: Arc<Progress>,
     _task: Arc<AbortOnDropHandle<()>>,
-}
-
-/// Counts complete lists: how many were requested, and the last one that is complete.
-#[derive(Default)]
-struct Lists {
-    wanted: watch::Sender<u64>,
-    done: watch::Sender<u64>,
 }
 
 impl<K> Clone for Informer<K> {
     fn clone(&self) -> Self {
         Self {
             store: self.store.clone(),
-            lists: Arc::clone(&self.lists),
+            progress: Arc::clone(&self.progress),
             _task: Arc::clone(&self._task),
         }
     }
@@ -54,7 +49,17 @@ where
 {
     /// Follows the objects that `api` and `config` select. Starts at once. Must be called inside a tokio runtime.
     pub fn new(api: Api<K>, config: watcher::Config, env: &Env) -> Self {
-        Self::over(move || watcher::watcher(api.clone(), config.clone()), env)
+        let resource = api
+            .resource_url()
+            .rsplit('/')
+            .next()
+            .unwrap_or_default()
+            .to_owned();
+        Self::over(
+            &resource,
+            move || watcher::watcher(api.clone(), config.clone()),
+            env,
+        )
     }
 
     /// Follows all objects of `api`, in one list without pages, because our API servers answer it from memory.
@@ -62,17 +67,24 @@ where
         Self::new(api, everything(), env)
     }
 
-    fn over<S>(start: impl Fn() -> S + Send + 'static, env: &Env) -> Self
+    fn over<S>(resource: &str, start: impl Fn() -> S + Send + Sync + 'static, env: &Env) -> Self
     where
         S: Stream<Item = Result<Event<K>, watcher::Error>> + Send + 'static,
     {
         let store = Store::empty();
-        let lists = Arc::new(Lists::default());
-        let backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, env.random.fork());
-        let task = tokio::spawn(follow(start, store.clone(), Arc::clone(&lists), backoff));
+        let progress = Arc::new(Progress::new(resource));
+        let (filled, reported, random) = (store.clone(), Arc::clone(&progress), env.random.fork());
+        // After a panic, a new list replaces the contents of the store.
+        let task = tokio::spawn(async move {
+            panics::supervise("informer", || {
+                let backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, random.clone());
+                follow(&start, filled.clone(), Arc::clone(&reported), backoff)
+            })
+            .await;
+        });
         Self {
             store,
-            lists,
+            progress,
             _task: Arc::new(AbortOnDropHandle::new(task)),
         }
     }
@@ -91,13 +103,21 @@ where
     /// of objects that didn't change.
     pub async fn refreshed(&self) {
         let mut mine = 0;
-        self.lists.wanted.send_modify(|wanted| {
+        self.progress.wanted.send_modify(|wanted| {
             *wanted += 1;
             mine = *wanted;
         });
-        let mut done = self.lists.done.subscribe();
+        let mut done = self.progress.done.subscribe();
         // The sender lives in `self`, so waiting can't fail.
         let _ = done.wait_for(|done| *done >= mine).await;
+    }
+
+    /// Why the copy can't be relied on at the moment.
+    pub fn trouble(&self) -> Option<Trouble> {
+        if !self.store.is_synced() {
+            return Some(Trouble::NotListed(self.progress.resource.clone()));
+        }
+        self.progress.trouble()
     }
 
     /// Returns all current objects and then every change; see [`Changes`].
@@ -114,12 +134,12 @@ fn everything() -> watcher::Config {
 }
 
 /// Lists and watches until dropped. Starts again with a list when one is requested.
-async fn follow<K, S>(start: impl Fn() -> S, store: Store<K>, lists: Arc<Lists>, mut backoff: Backoff)
+async fn follow<K, S>(start: impl Fn() -> S, store: Store<K>, progress: Arc<Progress>, mut backoff: Backoff)
 where
     K: kube::Resource,
     S: Stream<Item = Result<Event<K>, watcher::Error>>,
 {
-    let mut wanted = lists.wanted.subscribe();
+    let mut wanted = progress.wanted.subscribe();
     loop {
         // Read before the list is requested, so that the list is newer than every request that it fulfils.
         let number = *wanted.borrow_and_update();
@@ -140,25 +160,21 @@ where
                 Some(Ok(Event::Init)) => listed.clear(),
                 Some(Ok(event)) => {
                     backoff.reset();
+                    progress.succeeded();
                     match event {
                         Event::Init => {}
                         Event::InitApply(object) => listed.push(object),
                         Event::InitDone => {
                             store.replace(std::mem::take(&mut listed));
                             complete = true;
-                            lists.done.send_replace(number);
+                            progress.done.send_replace(number);
                         }
                         Event::Apply(object) => store.apply(object),
                         Event::Delete(object) => store.delete(&object),
                     }
                 }
                 Some(Err(error)) => {
-                    let kind = std::any::type_name::<K>();
-                    tracing::debug!(
-                        kind,
-                        error = &error as &dyn std::error::Error,
-                        "watch interrupted"
-                    );
+                    progress.failed(&error);
                     // The stream continues where it was when it is polled again.
                     tokio::time::sleep(backoff.delay()).await;
                 }
@@ -170,7 +186,7 @@ where
 
 #[cfg(test)]
 mod tests {
-    use super::{Event, Informer, Lists, RETRY_INITIAL, RETRY_MAX, Store, follow};
+    use super::{Event, Informer, Progress, RETRY_INITIAL, RETRY_MAX, Store, Trouble, follow};
     use futures::stream::{self, StreamExt as _};
     use k8s_openapi::api::core::v1::ConfigMap;
     use kube::runtime::watcher::Error;
@@ -197,7 +213,7 @@ mod tests {
             let events = blind(lists.fetch_add(1, Ordering::Relaxed));
             stream::iter(events.into_iter().map(Ok)).chain(stream::pending())
         };
-        let informer = Informer::over(start, &env);
+        let informer = Informer::over("configmaps", start, &env);
         informer.synced().await;
         assert!(informer.store().get("map-0").is_some());
         informer.refreshed().await;
@@ -223,10 +239,42 @@ mod tests {
             .boxed()
         };
         let backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, Random::seeded(1));
-        let following = follow(refused, Store::empty(), Arc::new(Lists::default()), backoff);
+        let following = follow(refused, Store::empty(), Arc::new(Progress::default()), backoff);
         let minute = tokio::time::timeout(Duration::from_secs(60), following).await;
         assert!(minute.is_err());
         let lists = asked.load(Ordering::Relaxed) / 2;
         assert!((25..60).contains(&lists), "{lists} lists in a minute");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_informer_lists_again_after_a_panic() {
+        let lists = AtomicU64::new(0);
+        let start = move || {
+            assert_ne!(lists.fetch_add(1, Ordering::Relaxed), 0, "the first list panics");
+            stream::iter(blind(1).into_iter().map(Ok)).chain(stream::pending())
+        };
+        let informer = Informer::over("configmaps", start, &Env::production());
+        assert_eq!(
+            informer.trouble(),
+            Some(Trouble::NotListed("configmaps".to_owned()))
+        );
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        assert_eq!((informer.trouble(), informer.store().len()), (None, 1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_watch_is_in_trouble_only_while_it_keeps_failing() {
+        let start = || {
+            let failures = stream::repeat_with(|| Err(Error::NoResourceVersion)).take(50);
+            stream::iter(blind(0).into_iter().map(Ok))
+                .chain(failures)
+                .chain(stream::pending())
+        };
+        let informer = Informer::over("configmaps", start, &Env::production());
+        let failing = Trouble::NotWatching("configmaps".to_owned());
+        for (seconds, expected) in [(5, None), (20, Some(failing)), (300, None)] {
+            tokio::time::sleep(Duration::from_secs(seconds)).await;
+            assert_eq!(informer.trouble(), expected);
+        }
     }
 }

@@ -7,7 +7,9 @@
 //! - A dead server never wedges a client: connections are checked by HTTP/2 pings and replaced.
 //! - Servers and credentials of a client can be replaced while it runs.
 //! - No change of an object is lost between an [`Informer`] and its subscribers; intermediate states may be.
+//! - Whatever an API server accepts can be read, and no object keeps another from being read.
 
+mod adapter;
 mod client;
 mod credentials;
 mod election;
@@ -17,9 +19,10 @@ mod queue;
 mod servers;
 mod transport;
 
+pub use adapter::is_unreadable;
 pub use client::{ClientConfig, client, replaceable_client};
 pub use credentials::{ClientError, ClientHandle, Credentials};
-pub use election::{LeaderElection, LeaderElectionConfig, Leadership, LeadershipLost};
+pub use election::{LeaderElection, LeaderElectionConfig, Leadership, LeadershipLost, Trouble};
 pub use events::{EventKind, EventRecorder};
 pub use informer::{Change, Changes, Informer, ObjectKey, Store, object_key};
 pub use queue::{Processing, Queue};

@@ -12,6 +12,9 @@ use support::Random;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+/// Delays come from users' objects. They are cut to a year, so that the clock can't overflow.
+const MAX_DELAY: Duration = Duration::from_secs(365 * 86_400);
+
 /// A queue of keys. Cheap to clone; any number of workers may take from it.
 pub struct Queue<T: Ord + Clone>(Arc<Shared<T>>);
 
@@ -25,6 +28,8 @@ struct Shared<T: Ord + Clone> {
 
 struct State<T> {
     ready: VecDeque<T>,
+    /// When the first key in `ready` became the first.
+    first_since: Instant,
     /// All keys that need work: those in `ready`, and those that wait until work on the same key ends.
     dirty: BTreeSet<T>,
     processing: BTreeSet<T>,
@@ -47,6 +52,7 @@ impl<T: Ord + Clone> Queue<T> {
         Self(Arc::new(Shared {
             state: Mutex::new(State {
                 ready: VecDeque::new(),
+                first_since: Instant::now(),
                 dirty: BTreeSet::new(),
                 processing: BTreeSet::new(),
                 due: BTreeSet::new(),
@@ -72,7 +78,7 @@ impl<T: Ord + Clone> Queue<T> {
         if delay.is_zero() {
             return self.add(key);
         }
-        let at = Instant::now() + delay;
+        let at = Instant::now() + delay.min(MAX_DELAY);
         let mut state = self.state();
         if state.closed {
             return;
@@ -122,6 +128,16 @@ impl<T: Ord + Clone> Queue<T> {
         self.len() == 0
     }
 
+    /// How long keys have waited without a worker taking any.
+    pub fn stalled_for(&self) -> Duration {
+        let state = self.state();
+        if state.ready.is_empty() {
+            Duration::ZERO
+        } else {
+            state.first_since.elapsed()
+        }
+    }
+
     /// Closes the queue: keys that wait are still returned, but no new ones are accepted.
     pub fn close(&self) {
         self.state().closed = true;
@@ -148,6 +164,7 @@ impl<T: Ord + Clone> Queue<T> {
                 let mut state = self.state();
                 state.promote(Instant::now());
                 if let Some(key) = state.ready.pop_front() {
+                    state.first_since = Instant::now();
                     state.dirty.remove(&key);
                     state.processing.insert(key.clone());
                     if !state.ready.is_empty() || !state.due.is_empty() {
@@ -184,7 +201,7 @@ impl<T: Ord + Clone> Queue<T> {
         let mut state = self.state();
         state.processing.remove(key);
         if state.dirty.contains(key) {
-            state.ready.push_back(key.clone());
+            state.push(key.clone());
             drop(state);
             self.0.notify.notify_one();
         }
@@ -201,8 +218,15 @@ impl<T: Ord + Clone> State<T> {
             return;
         }
         if !self.processing.contains(&key) {
-            self.ready.push_back(key);
+            self.push(key);
         }
+    }
+
+    fn push(&mut self, key: T) {
+        if self.ready.is_empty() {
+            self.first_since = Instant::now();
+        }
+        self.ready.push_back(key);
     }
 
     fn promote(&mut self, now: Instant) {
@@ -351,5 +375,20 @@ mod tests {
             .succeeded();
         queue.close();
         assert!(queue.next().await.is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_queue_is_stalled_only_while_keys_wait_and_none_is_taken() {
+        let minute = Duration::from_secs(60);
+        let queue = Queue::new(minute, minute, Random::seeded(1));
+        queue.add_after("never", Duration::MAX);
+        tokio::time::advance(minute).await;
+        assert_eq!(queue.stalled_for(), Duration::ZERO);
+        queue.add("a");
+        tokio::time::advance(minute).await;
+        queue.add("b");
+        assert_eq!(queue.stalled_for(), minute);
+        let _work = queue.next().await;
+        assert_eq!(queue.stalled_for(), Duration::ZERO);
     }
 }

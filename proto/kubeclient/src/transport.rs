@@ -16,9 +16,8 @@ use connection::{Connection, connect_http1, connect_http2};
 use http::header::{AUTHORIZATION, HOST, HeaderValue, UPGRADE, USER_AGENT};
 use http::uri::{Authority, Scheme};
 use http::{Method, Request, Response, StatusCode, Uri};
-use http_body_util::{BodyExt as _, Full};
+use http_body_util::Full;
 use hyper::body::Incoming;
-use kube::client::Body;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -137,10 +136,11 @@ impl Transport {
         self.0.handle.clone()
     }
 
-    pub(crate) async fn send(&self, request: Request<Body>) -> Result<Response<Incoming>, BoxError> {
-        let (mut parts, body) = request.into_parts();
-        // The client library's bodies are complete anyway, and a second attempt needs the complete body.
-        let body = body.collect().await?.to_bytes();
+    pub(crate) async fn send(
+        &self,
+        mut parts: http::request::Parts,
+        body: Bytes,
+    ) -> Result<Response<Incoming>, BoxError> {
         parts.headers.insert(USER_AGENT, self.0.user_agent.clone());
         if let Some(authorization) = &self.0.handle.active().authorization {
             parts.headers.insert(AUTHORIZATION, authorization.clone());
@@ -148,12 +148,11 @@ impl Transport {
         if parts.headers.contains_key(UPGRADE) {
             return self.upgrade(parts, body).await;
         }
-        let watches = parts.uri.query().is_some_and(|query| {
-            query
-                .split('&')
-                .any(|pair| matches!(pair, "watch=true" | "watch=1" | "follow=true"))
-        });
-        let lane = if watches { &self.0.watches } else { &self.0.calls };
+        let lane = if is_stream(&parts.uri) {
+            &self.0.watches
+        } else {
+            &self.0.calls
+        };
         let servers = self.0.handle.servers().count();
         let mut repeats = servers;
         loop {
@@ -284,6 +283,12 @@ struct ExchangeError {
     /// Whether no byte of the request was sent, so that it can be repeated.
     unseen: bool,
     source: BoxError,
+}
+
+/// Whether the response continues for an unlimited time.
+pub(crate) fn is_stream(uri: &Uri) -> bool {
+    let mut pairs = uri.query().unwrap_or_default().split('&');
+    pairs.any(|pair| matches!(pair, "watch=true" | "watch=1" | "follow=true"))
 }
 
 fn absolute(uri: &Uri, server: &str, tls: bool) -> Uri {

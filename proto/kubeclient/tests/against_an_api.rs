@@ -1,12 +1,18 @@
 //! The client, the informer and the election against API servers on loopback (see `test_api`).
 
 use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
+use kube::api::PostParams;
 use kubeclient::{
-    ClientConfig, Credentials, Informer, LeaderElection, LeaderElectionConfig, Leadership, client,
+    ClientConfig, Credentials, Informer, LeaderElection, LeaderElectionConfig, Leadership, Trouble, client,
+    is_unreadable,
 };
 use serde_json::{Value, json};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use support::telemetry::{self, Logging, Output};
 use support::{Env, Random};
 use test_api::{Api as Objects, Faults, Server};
 use tokio_util::sync::CancellationToken;
@@ -171,4 +177,108 @@ async fn a_lease_taken_by_force_is_lost_at_once() {
     objects.change("leases", "kube-system", "kube-scheduler", taken);
     within("the loss", first.lost()).await;
     assert!(!first.is_held());
+}
+
+const LAST_MICROSECOND: &str = "9999-12-31T23:59:59.999999Z";
+
+#[tokio::test]
+async fn the_last_valid_time_is_listed_watched_read_and_written_back() {
+    let env = env();
+    let objects = Objects::with_events(&env);
+    let server = serve(&objects, &env).await;
+    let late = |name: &str| {
+        let mut lease = lease(name);
+        lease["spec"]["renewTime"] = json!(LAST_MICROSECOND);
+        lease
+    };
+    objects.create("leases", late("a"));
+    let leases: Api<Lease> = Api::namespaced(connect(&env, &[&server.address]), "kube-system");
+    let informer = Informer::all(leases.clone(), &env);
+    let mut changes = informer.subscribe();
+    assert_eq!(within("the list", changes.recv()).await.key, "kube-system/a");
+    objects.create("leases", late("b"));
+    assert_eq!(within("the event", changes.recv()).await.key, "kube-system/b");
+    let mut read = leases.get("a").await.unwrap();
+    read.spec.as_mut().unwrap().lease_transitions = Some(7);
+    leases.replace("a", &PostParams::default(), &read).await.unwrap();
+    let stored = objects.get("leases", "kube-system", "a").unwrap();
+    assert_eq!(stored["spec"]["leaseTransitions"], 7);
+    assert_eq!(stored["spec"]["renewTime"], LAST_MICROSECOND);
+}
+
+#[tokio::test]
+async fn an_unreadable_object_is_never_absent_and_is_logged_only_by_name() {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let logging = Logging {
+        filter: "kubeclient=trace,kube_runtime=trace,kube_client::client=trace".to_owned(),
+        outputs: vec![Output::File(log.path().to_owned())],
+        ..Logging::default()
+    };
+    telemetry::init_with(&logging).unwrap();
+    let env = env();
+    let objects = Objects::with_events(&env);
+    let server = serve(&objects, &env).await;
+    for (name, value) in [("bad", "hush!"), ("good", "hush")] {
+        let metadata = json!({"namespace": "a", "name": name});
+        objects.create("secrets", json!({"metadata": metadata, "data": {"key": value}}));
+    }
+    let client = connect(&env, &[&server.address]);
+    let secrets: Api<Secret> = Api::namespaced(client.clone(), "a");
+    let informer = Informer::all(secrets.clone(), &env);
+    within("the list", informer.synced()).await;
+    assert!(is_unreadable(&informer.store().get("a/bad").unwrap().metadata));
+    assert!(secrets.get_opt("bad").await.is_err());
+
+    let readable = informer.store().get("a/good").unwrap();
+    objects.change("secrets", "a", "good", json!({"data": {"key": "hush!"}}));
+    within("another list", informer.refreshed()).await;
+    assert_eq!(informer.store().get("a/good"), Some(readable));
+
+    // The client library logs a response that it fails to decode.
+    let request = http::Request::get("/api/v1/secrets").body(Vec::new()).unwrap();
+    objects.change("secrets", "a", "good", json!({"data": {"key": "hush"}}));
+    assert!(client.request::<bool>(request).await.is_err());
+    let log = std::fs::read_to_string(log.path()).unwrap();
+    assert!(log.contains("a/bad") && !log.contains("hush"), "{log}");
+}
+
+#[tokio::test]
+async fn a_lease_with_extreme_values_is_taken() {
+    let env = env();
+    let objects = Objects::with_events(&env);
+    let server = serve(&objects, &env).await;
+    let mut lease = lease("kube-scheduler");
+    lease["spec"]["renewTime"] = json!(LAST_MICROSECOND);
+    lease["spec"]["leaseTransitions"] = json!(i32::MAX);
+    lease["spec"]["leaseDurationSeconds"] = json!(i32::MIN);
+    objects.create("leases", lease);
+    let leadership = wins(&candidate(&env, &server.address, "a")).await;
+    assert_eq!(leadership.fenced(async {}).await, Ok(()));
+}
+
+#[tokio::test]
+async fn the_lease_names_the_trouble_of_its_holder_while_it_lasts() {
+    let env = env();
+    let objects = Objects::with_events(&env);
+    let server = serve(&objects, &env).await;
+    let is_stuck = Arc::new(AtomicBool::new(true));
+    let checked = Arc::clone(&is_stuck);
+    let election = candidate(&env, &server.address, "a")
+        .with_check(move |_| checked.load(Ordering::Relaxed).then_some(Trouble::Stuck("job")));
+    let _leadership = wins(&election).await;
+    let informer = Informer::<Lease>::all(Api::all(connect(&env, &[&server.address])), &env);
+    let mut changes = informer.subscribe();
+    let mut next = async || {
+        let lease = changes.recv().await.new?;
+        lease
+            .metadata
+            .annotations
+            .as_ref()?
+            .get("trireme/holder-trouble")
+            .cloned()
+    };
+    let expected = format!("the job loop is stuck {}", election.identity());
+    assert_eq!(within("the lease", next()).await, Some(expected));
+    is_stuck.store(false, Ordering::Relaxed);
+    within("its end", async { while next().await.is_some() {} }).await;
 }

@@ -1,6 +1,6 @@
 //! The Lease object of an election: its content, and the next version to write.
 
-use super::LeaderElectionConfig;
+use super::{LeaderElectionConfig, Trouble};
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
@@ -16,6 +16,14 @@ const EXACT_DURATION: &str = "trireme/lease-duration-ms";
 /// Annotation with the address on which the holder listens as long as it lives, and the holder, such as
 /// `10.0.0.1:40123 HOLDER`.
 const PRESENCE: &str = "trireme/holder-address";
+
+/// Annotation with the reason why the holder isn't working, and the holder. API servers read it for their health checks.
+const TROUBLE: &str = "trireme/holder-trouble";
+
+/// No leader is configured with a longer lease. Honouring one would leave the cluster without a leader for that long.
+const MAX_DURATION: Duration = Duration::from_secs(600);
+/// Upstream's default, which replaces a duration above the maximum.
+const DEFAULT_DURATION: Duration = Duration::from_secs(15);
 
 /// The holder of a lease, and what the lease says about it.
 pub(super) struct LeaseRecord<'a> {
@@ -35,10 +43,15 @@ impl<'a> LeaseRecord<'a> {
             .unwrap_or_default();
         let duration = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
         let exact = holders(lease, EXACT_DURATION, holder).map(Duration::from_millis);
+        let duration = exact.unwrap_or(duration);
         Self {
             holder,
             presence: holders(lease, PRESENCE, holder),
-            duration: exact.unwrap_or(duration),
+            duration: if duration <= MAX_DURATION {
+                duration
+            } else {
+                DEFAULT_DURATION
+            },
         }
     }
 
@@ -68,7 +81,9 @@ pub(super) fn taken(
     let spec = lease.spec.get_or_insert_default();
     if spec.holder_identity.as_deref() != Some(identity) {
         // The first holder doesn't count as a transition.
-        let transitions = current.map_or(0, |_| spec.lease_transitions.unwrap_or(0).saturating_add(1));
+        let transitions = current.map_or(0, |_| {
+            spec.lease_transitions.unwrap_or(0).max(0).saturating_add(1)
+        });
         spec.lease_transitions = Some(transitions);
         spec.acquire_time = Some(MicroTime(now));
     }
@@ -88,6 +103,20 @@ pub(super) fn renewed(lease: &Lease, config: &LeaderElectionConfig, now: Timesta
     let mut lease = lease.clone();
     stamp(lease.spec.get_or_insert_default(), config.patience, now);
     lease
+}
+
+pub(super) fn set_trouble(lease: &mut Lease, trouble: Option<Trouble>) {
+    let text = trouble.map(|trouble| format!("{trouble} {}", LeaseRecord::of(lease).holder));
+    let annotations = lease.metadata.annotations.get_or_insert_default();
+    match text {
+        Some(text) => annotations.insert(TROUBLE.to_owned(), text),
+        None => annotations.remove(TROUBLE),
+    };
+}
+
+pub(super) fn has_trouble(lease: &Lease) -> bool {
+    let annotations = lease.metadata.annotations.as_ref();
+    annotations.is_some_and(|annotations| annotations.contains_key(TROUBLE))
 }
 
 /// Releases the lease as client-go does: without a holder, and with a duration that ends at once.
@@ -169,5 +198,20 @@ mod tests {
         assert_eq!(LeaseRecord::of(&lease).presence, None);
         let next = taken(Some(&lease), &config, ("c_1", None), Timestamp::UNIX_EPOCH);
         assert_eq!(LeaseRecord::of(&next).presence, None);
+    }
+
+    #[test]
+    fn an_absurd_duration_counts_as_the_default() {
+        for (seconds, exact, expected) in [
+            (137, "", 137),
+            (i32::MAX, "", 15),
+            (i32::MIN, "", 0),
+            (10, "18446744073709551615 a", 15),
+        ] {
+            let lease = serde_json::json!({"metadata": {"annotations": {super::EXACT_DURATION: exact}},
+                "spec": {"holderIdentity": "a", "leaseDurationSeconds": seconds}});
+            let lease = serde_json::from_value(lease).expect("a lease");
+            assert_eq!(LeaseRecord::of(&lease).duration, Duration::from_secs(expected));
+        }
     }
 }

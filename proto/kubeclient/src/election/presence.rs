@@ -12,6 +12,7 @@ use kube::Api;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use support::Env;
+use support::panics::{self, Panicked};
 use tokio_util::task::AbortOnDropHandle;
 
 /// A reachable machine accepts or refuses a connection much faster than this.
@@ -30,7 +31,7 @@ const RECOVER: Duration = Duration::from_millis(100);
 /// A leader's sign of life. Others are refused as soon as it is dropped.
 pub(super) struct Presence {
     pub(super) address: SocketAddr,
-    _accepting: AbortOnDropHandle<()>,
+    _accepting: AbortOnDropHandle<Result<(), Panicked>>,
 }
 
 impl Presence {
@@ -43,7 +44,7 @@ impl Presence {
             )
             .ok()?;
         let port = listener.local_addr().ok()?.port();
-        let accepting = tokio::spawn(async move {
+        let accepting = panics::spawn("election", async move {
             loop {
                 if listener.accept().await.is_err() {
                     tokio::time::sleep(RECOVER).await;

@@ -1,6 +1,7 @@
 //! The ordered copy: one writer, any number of readers.
 
 use super::changes::{Changes, Pending};
+use crate::is_unreadable;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use tokio::sync::watch;
@@ -111,6 +112,12 @@ impl<K: kube::Resource> Store<K> {
         object.meta_mut().managed_fields = None;
         let key = object_key(&object);
         let mut objects = self.0.objects.write().unwrap_or_else(PoisonError::into_inner);
+        if objects
+            .get(&key)
+            .is_some_and(|old| is_last_readable(&**old, &object))
+        {
+            return;
+        }
         let old = objects.insert(key.clone(), Arc::new(object));
         self.notify(&key, old.as_ref());
     }
@@ -132,7 +139,7 @@ impl<K: kube::Resource> Store<K> {
             let key = object_key(&object);
             let old = before.remove(&key);
             match old {
-                Some(old) if is_same_version(&*old, &object) => {
+                Some(old) if is_same_version(&*old, &object) || is_last_readable(&*old, &object) => {
                     objects.insert(key, old);
                 }
                 old => {
@@ -148,6 +155,11 @@ impl<K: kube::Resource> Store<K> {
         drop(objects);
         self.0.synced.send_replace(true);
     }
+}
+
+/// A complete version that is out of date is safer than a new one with a part missing.
+fn is_last_readable<K: kube::Resource>(old: &K, new: &K) -> bool {
+    is_unreadable(new.meta()) && !is_unreadable(old.meta()) && old.meta().uid == new.meta().uid
 }
 
 fn is_same_version<K: kube::Resource>(left: &K, right: &K) -> bool {

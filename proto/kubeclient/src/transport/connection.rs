@@ -6,12 +6,12 @@ use http::{Request, Response};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use support::tls::ClientTls;
-use support::{BoxedIo, Env};
+use support::{BoxedIo, Env, panics};
 
 /// How long connecting may take, including the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -22,6 +22,19 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Lists are megabytes in size. Windows of this size keep them from waiting for round trips.
 const STREAM_WINDOW: u32 = 4 << 20;
 const CONNECTION_WINDOW: u32 = 16 << 20;
+
+/// A panic closes the connection, and the next request opens another.
+const UNIT: &str = "API connection";
+
+/// Runs the tasks that hyper starts for a connection.
+#[derive(Clone)]
+struct Executor;
+
+impl<F: Future<Output: Send> + Send + 'static> hyper::rt::Executor<F> for Executor {
+    fn execute(&self, task: F) {
+        panics::spawn(UNIT, task);
+    }
+}
 
 /// A live HTTP/2 connection. Cheap to clone.
 #[derive(Clone)]
@@ -63,7 +76,7 @@ pub(super) async fn connect_http2(
     credentials: &ActiveCredentials,
 ) -> io::Result<Connection> {
     let stream = open(env, server, credentials.http2_tls.as_ref()).await?;
-    let (sender, driver) = http2::Builder::new(TokioExecutor::new())
+    let (sender, driver) = http2::Builder::new(Executor)
         .timer(TokioTimer::new())
         .keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
@@ -75,7 +88,7 @@ pub(super) async fn connect_http2(
         .map_err(io::Error::other)?;
     let server: Arc<str> = Arc::from(server);
     let name = Arc::clone(&server);
-    tokio::spawn(async move {
+    panics::spawn(UNIT, async move {
         if let Err(error) = driver.await {
             tracing::debug!(server = %name, %error, "API connection ended");
         }
@@ -97,7 +110,7 @@ pub(super) async fn connect_http1(
     let (sender, driver) = http1::handshake(TokioIo::new(stream))
         .await
         .map_err(io::Error::other)?;
-    tokio::spawn(driver.with_upgrades());
+    panics::spawn(UNIT, driver.with_upgrades());
     Ok(sender)
 }
 

@@ -1,0 +1,124 @@
+//! Lets the types of `k8s-openapi` read whatever an API server accepts.
+//!
+//! Those types are stricter than the API, and one value that they refuse fails a whole list. So the adapter sits below
+//! all typed calls. It checks each response against the schema in one pass, and rewrites only what doesn't fit.
+//!
+//! Invariants:
+//! - A valid value that the types can't hold is replaced by a stand-in. In requests, each stand-in becomes the original
+//!   again, also in a copy in another object. See `stand_ins.rs`.
+//! - A wrong `apiVersion` or `kind` is corrected, as upstream does.
+//! - An object with any other value that doesn't fit is unreadable. It stays in lists and watches, without that value
+//!   and with a mark: see [`is_unreadable`]. A get of it fails, and so does writing it back.
+//! - Reports name the object and the field, never a value.
+
+mod check;
+mod inbound;
+mod outbound;
+mod route;
+mod slot;
+mod stand_ins;
+mod tree;
+
+use crate::transport::Transport;
+use bytes::{Bytes, BytesMut};
+use http::header::CONTENT_LENGTH;
+use http::{Method, Request, Response};
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt as _, Full};
+use kube::client::Body;
+use kube::core::ObjectMeta;
+use route::Route;
+use slot::Slot;
+use tower::BoxError;
+
+/// The annotation that marks an unreadable object. It isn't a valid key, so no user can set it.
+const UNREADABLE: &str = "trireme: unreadable";
+
+/// Whether a part of the object is missing because it couldn't be read. The object exists, but no decision may rest on
+/// its content.
+pub fn is_unreadable(metadata: &ObjectMeta) -> bool {
+    let annotations = metadata.annotations.as_ref();
+    annotations.is_some_and(|annotations| annotations.contains_key(UNREADABLE))
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the field {field} of {object} doesn't fit its schema")]
+struct Unreadable {
+    /// `namespace/name`, or the name alone.
+    object: String,
+    field: String,
+}
+
+pub(crate) async fn send(
+    transport: &Transport,
+    request: Request<Body>,
+) -> Result<Response<UnsyncBoxBody<Bytes, hyper::Error>>, BoxError> {
+    let (parts, body) = request.into_parts();
+    // The client library's bodies are complete anyway, and a second attempt needs the complete body.
+    let mut body = body.collect().await?.to_bytes();
+    let route = Route::of(&parts);
+    if let (Some(route), Ok(text)) = (&route, str::from_utf8(&body))
+        && let Some(restored) = outbound::restore(text, route.request)?
+    {
+        body = restored.into();
+    }
+    let is_get = parts.method == Method::GET;
+    let response = transport.send(parts, body).await?;
+    let Some(route) = route.filter(|_| response.status().is_success()) else {
+        return Ok(response.map(UnsyncBoxBody::new));
+    };
+    let (mut head, body) = response.into_parts();
+    head.headers.remove(CONTENT_LENGTH);
+    if matches!(route.response, Slot::Event(_)) {
+        let mut partial = BytesMut::new();
+        let body = body.map_frame(move |frame| frame.map_data(|data| events(&route, &mut partial, &data)));
+        return Ok(Response::from_parts(head, body.boxed_unsync()));
+    }
+    let (body, mut unreadable) = adapt(&route, body.collect().await?.to_bytes());
+    if is_get
+        && !matches!(route.response, Slot::List(_))
+        && let Some(error) = unreadable.pop()
+    {
+        return Err(error.into());
+    }
+    let body = Full::new(body).map_err(|never| match never {});
+    Ok(Response::from_parts(head, body.boxed_unsync()))
+}
+
+/// Adapts the lines of a watch that `data` completes. The rest waits in `partial`.
+fn events(route: &Route, partial: &mut BytesMut, data: &[u8]) -> Bytes {
+    use std::io::BufRead as _;
+    let mut complete = BytesMut::new();
+    let mut rest = data;
+    loop {
+        let start = rest;
+        let Ok(length @ 1..) = rest.skip_until(b'\n') else {
+            return complete.freeze();
+        };
+        partial.extend_from_slice(&start[..length]);
+        if partial.ends_with(b"\n") {
+            let (line, _) = adapt(route, std::mem::take(partial).freeze());
+            complete.extend_from_slice(line.trim_ascii_end());
+            complete.extend_from_slice(b"\n");
+        }
+    }
+}
+
+/// A body that isn't JSON stays as it is.
+fn adapt(route: &Route, body: Bytes) -> (Bytes, Vec<Unreadable>) {
+    let mut unreadable = Vec::new();
+    let text = str::from_utf8(&body).ok();
+    let adapted = text.and_then(|text| inbound::adapt(text, route.response, &mut unreadable));
+    for Unreadable { object, field } in &unreadable {
+        tracing::warn!(
+            resource = route.resource,
+            object,
+            field,
+            "failed to read an object"
+        );
+    }
+    (adapted.map_or(body, Bytes::from), unreadable)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,71 @@
+//! What the bodies of a request and of its response contain, by the request's path.
+
+use super::slot::Slot;
+use crate::transport::is_stream;
+use http::Method;
+use http::header::ACCEPT;
+use http::request::Parts;
+use kubeschema::Schema;
+
+/// Subresources whose bodies aren't objects.
+const STREAMS: [&str; 5] = ["attach", "exec", "log", "portforward", "proxy"];
+
+pub(super) struct Route {
+    pub(super) resource: String,
+    pub(super) request: Slot,
+    /// For a watch, one line of the response.
+    pub(super) response: Slot,
+}
+
+impl Route {
+    /// `None` if the request isn't about objects.
+    pub(super) fn of(request: &Parts) -> Option<Self> {
+        let segments: Vec<&str> = request.uri.path().trim_matches('/').split('/').collect();
+        let (group, version, rest) = match segments.as_slice() {
+            ["api", version, rest @ ..] => ("", *version, rest),
+            ["apis", group, version, rest @ ..] => (*group, *version, rest),
+            _ => return None,
+        };
+        let rest = match rest {
+            ["namespaces", _] | ["namespaces", _, "status" | "finalize"] => rest,
+            ["namespaces", _, rest @ ..] | rest => rest,
+        };
+        let (resource, subresource) = match *rest {
+            ["watch", ..] => return None,
+            [resource] | [resource, _] => (resource, None),
+            [resource, _, subresource] if !STREAMS.contains(&subresource) => (resource, Some(subresource)),
+            _ => return None,
+        };
+        let sent = schema(group, version, resource, subresource);
+        // With `as=`, the response has another kind, such as `PartialObjectMetadata`.
+        let accept = request
+            .headers
+            .get(ACCEPT)
+            .and_then(|accept| accept.to_str().ok());
+        let received = sent.filter(|_| !accept.is_some_and(|accept| accept.contains("as=")));
+        let response = if is_stream(&request.uri) {
+            Slot::Event(received)
+        } else if rest.len() == 1 && request.method != Method::POST {
+            Slot::List(received)
+        } else {
+            Slot::root(received)
+        };
+        Some(Self {
+            resource: resource.to_owned(),
+            request: Slot::root(sent),
+            response,
+        })
+    }
+}
+
+fn schema(group: &str, version: &str, resource: &str, subresource: Option<&str>) -> Option<Schema<'static>> {
+    let resource = kubeschema::discovery().resource(group, version, resource)?;
+    let Some(subresource) = subresource else {
+        return kubeschema::schema_for(group, version, &resource.kind);
+    };
+    let subresource = resource.subresource(subresource)?;
+    match &subresource.group_version {
+        Some((group, version)) => kubeschema::schema_for(group, version, &subresource.kind),
+        None => kubeschema::schema_for(group, version, &subresource.kind),
+    }
+}

@@ -1,0 +1,97 @@
+//! Whether an informer keeps up with the API server.
+
+use crate::election::Trouble;
+use kube::runtime::watcher::Error;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// Failures that last this long are more than a restart of an API server.
+const PERSISTENT: Duration = Duration::from_secs(15);
+/// A watch that resumes gives no sign of it. It counts as resumed after this time without a failure, which is several
+/// times the longest pause between attempts.
+const RECOVERED: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub(super) struct Progress {
+    /// The plural name.
+    pub(super) resource: String,
+    /// How many more complete lists were requested.
+    pub(super) wanted: watch::Sender<u64>,
+    /// The last of them that is complete.
+    pub(super) done: watch::Sender<u64>,
+    outage: Mutex<Option<Outage>>,
+}
+
+#[derive(Clone, Copy)]
+struct Outage {
+    first: Instant,
+    last: Instant,
+}
+
+impl Outage {
+    fn is_persistent(self) -> bool {
+        self.last - self.first >= PERSISTENT
+    }
+}
+
+impl Progress {
+    pub(super) fn new(resource: &str) -> Self {
+        Self {
+            resource: resource.to_owned(),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn trouble(&self) -> Option<Trouble> {
+        if *self.done.borrow() < *self.wanted.borrow() {
+            return Some(Trouble::NotListed(self.resource.clone()));
+        }
+        let is_failing = self.outage().is_some_and(Outage::is_persistent);
+        is_failing.then(|| Trouble::NotWatching(self.resource.clone()))
+    }
+
+    pub(super) fn succeeded(&self) {
+        self.set_outage(None);
+    }
+
+    /// Warns once for each persistent outage.
+    pub(super) fn failed(&self, error: &Error) {
+        let (before, last) = (self.outage(), Instant::now());
+        let first = before.map_or(last, |outage| outage.first);
+        let outage = Outage { first, last };
+        self.set_outage(Some(outage));
+        let (resource, error) = (&self.resource, without_values(error));
+        if outage.is_persistent() && !before.is_some_and(Outage::is_persistent) {
+            tracing::warn!(resource, error, "failed to list or watch a resource");
+        } else {
+            tracing::debug!(resource, error, "watch interrupted");
+        }
+    }
+
+    fn outage(&self) -> Option<Outage> {
+        let outage = *self.outage.lock().unwrap_or_else(PoisonError::into_inner);
+        outage.filter(|outage| outage.last.elapsed() < RECOVERED)
+    }
+
+    fn set_outage(&self, outage: Option<Outage>) {
+        *self.outage.lock().unwrap_or_else(PoisonError::into_inner) = outage;
+    }
+}
+
+/// The messages of decoders and servers may quote objects.
+fn without_values(error: &Error) -> String {
+    let refusal = |status: &kube::core::Status| format!("{} {}", status.code, status.reason);
+    match error {
+        Error::InitialListFailed(cause) | Error::WatchStartFailed(cause) | Error::WatchFailed(cause) => {
+            match cause {
+                kube::Error::SerdeError(_) => "failed to deserialize the response".to_owned(),
+                kube::Error::Api(status) => refusal(status),
+                other => other.to_string(),
+            }
+        }
+        Error::WatchError(status) => refusal(status),
+        Error::NoResourceVersion => error.to_string(),
+    }
+}
