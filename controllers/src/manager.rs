@@ -8,6 +8,7 @@ use kubeclient::{ClientError, EventRecorder, LeaderElection};
 use prometheus::Registry;
 use std::sync::Arc;
 use support::Env;
+use support::panics::supervise;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -82,7 +83,14 @@ impl ControllerManager {
             }
             return;
         };
-        let election = LeaderElection::new(self.client.clone(), election, &self.env);
+        let election = LeaderElection::new(self.client.clone(), election, &self.env).with_check({
+            let (informers, runners) = (Arc::clone(&informers), runners.clone());
+            move |led_for| {
+                informers
+                    .trouble()
+                    .or_else(|| runners.iter().find_map(|runner| runner.trouble(led_for)))
+            }
+        });
         election
             .run(&cancel, |leadership| {
                 let (informers, runners) = (Arc::clone(&informers), runners.clone());
@@ -94,7 +102,7 @@ impl ControllerManager {
                         // an owner after a write of that leader, but its pods before it.
                         informers.refreshed().await;
                     }
-                    informers.replay();
+                    supervise("controller", || async { informers.replay() }).await;
                     work(&runners, Fence::Leader(leadership)).await;
                 }
             })
@@ -106,7 +114,9 @@ impl ControllerManager {
 async fn work(runners: &[Arc<Runner>], fence: Fence) {
     let tasks = runners.iter().map(|runner| {
         let (runner, fence) = (Arc::clone(runner), fence.clone());
-        AbortOnDropHandle::new(tokio::spawn(async move { runner.run(fence).await }))
+        AbortOnDropHandle::new(tokio::spawn(async move {
+            supervise("controller", || runner.run(fence.clone())).await
+        }))
     });
     join_all(tasks.collect::<Vec<_>>()).await;
 }

@@ -2,7 +2,7 @@
 
 use crate::object::{Key, MetaView, Object};
 use futures::future::BoxFuture;
-use kubeclient::{Change, Informer, Store};
+use kubeclient::{Change, Informer, Store, Trouble};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
 
@@ -106,6 +106,8 @@ pub(super) trait AnyCache: Send + Sync {
     fn shows(&self, key: Key, expectation: Expectation) -> BoxFuture<'static, ()>;
     /// Passes every object to the handlers again.
     fn replay(&self);
+    fn trouble(&self) -> Option<Trouble>;
+    fn is_unreadable(&self, key: &str) -> bool;
 }
 
 impl<K: Object> AnyCache for Cache<K> {
@@ -162,6 +164,17 @@ impl<K: Object> AnyCache for Cache<K> {
                 }
             }
         })
+    }
+
+    fn trouble(&self) -> Option<Trouble> {
+        self.0.informer.as_ref()?.trouble()
+    }
+
+    fn is_unreadable(&self, key: &str) -> bool {
+        self.0
+            .store
+            .get(key)
+            .is_some_and(|object| kubeclient::is_unreadable(object.meta()))
     }
 
     fn replay(&self) {

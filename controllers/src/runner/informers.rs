@@ -5,12 +5,13 @@ use crate::object::{Key, Object, ResourceType};
 use futures::future::join_all;
 use kube::Api;
 use kube::runtime::watcher;
-use kubeclient::Informer;
+use kubeclient::{Informer, Trouble};
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use support::Env;
+use support::panics::supervise;
 use tokio_util::task::AbortOnDropHandle;
 
 /// How long a plan waits until the caches show the writes of the previous one. Upstream's expectations last 5
@@ -77,9 +78,22 @@ impl Informers {
     /// Starts to pass changes to the handlers. Dropping the returned handles ends this.
     pub(crate) fn start(&self) -> Vec<AbortOnDropHandle<()>> {
         self.entries()
-            .iter()
-            .map(|entry| AbortOnDropHandle::new(tokio::spawn(entry.any.run())))
+            .into_iter()
+            .map(|entry| tokio::spawn(supervise("controller", move || entry.any.run())))
+            .map(AbortOnDropHandle::new)
             .collect()
+    }
+
+    /// Why one of the caches can't be relied on.
+    pub(crate) fn trouble(&self) -> Option<Trouble> {
+        self.entries().iter().find_map(|entry| entry.any.trouble())
+    }
+
+    /// Whether an object of any kind with this key was read only in part.
+    pub(super) fn is_unreadable(&self, key: &Key) -> bool {
+        let key = key.to_string();
+        let caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
+        caches.values().any(|entry| entry.any.is_unreadable(&key))
     }
 
     /// Waits for the first complete list of every kind.

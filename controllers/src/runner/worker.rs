@@ -9,7 +9,7 @@ use super::{Context, Controller, SyncError};
 use crate::action::{Action, Plan};
 use crate::object::Key;
 use futures::future::join_all;
-use kubeclient::{Processing, Queue};
+use kubeclient::{Processing, Queue, Trouble};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -61,10 +61,20 @@ impl Runner {
         }
     }
 
+    /// Keys also wait in a standby, which doesn't count.
+    pub(crate) fn trouble(&self, led_for: Duration) -> Option<Trouble> {
+        Trouble::of_loop(self.controller.name(), self.queue.stalled_for().min(led_for))
+    }
+
     /// Works until dropped.
     pub(crate) async fn run(&self, fence: Fence) {
         let workers = (0..self.controller.workers()).map(|_| async {
             while let Some(work) = self.queue.next().await {
+                // A plan would take the missing part of the object for absent.
+                if self.informers.is_unreadable(work.key()) {
+                    self.retry(work);
+                    continue;
+                }
                 let began = Instant::now();
                 self.work(work, &fence).await;
                 if let Some(metrics) = &self.metrics {

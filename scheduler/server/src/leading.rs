@@ -1,11 +1,16 @@
 //! One term of leadership: the loop that owns the view of the cluster and decides.
 
 mod changes;
+mod recovery;
+mod suspects;
+
+pub(crate) use recovery::lead;
 
 use crate::binding::{Binder, Binding, Outcome};
 use crate::device_claims::{self, Written};
 use crate::metrics::Metrics;
 use crate::pod_status::{self, StatusChange};
+use crate::pulse::Pulse;
 use crate::scheduler::SchedulerConfig;
 use crate::watches::Watches;
 use crate::{groups, preempting};
@@ -17,9 +22,12 @@ use scheduler_core::{
     waits_for_victims,
 };
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use support::Env;
+use support::panics::{self, Panicked};
+use suspects::{Subject, Suspects};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
@@ -34,7 +42,7 @@ const MAX_REPORTS: usize = 32;
 const DECISIONS_PER_TURN: usize = 32;
 
 /// A binding, its result, and the written device claims.
-type Bound = (Arc<Binding>, Outcome, Written);
+type Bound = (Arc<Binding>, Result<(Outcome, Written), Panicked>);
 
 pub(crate) struct Leading {
     client: kube::Client,
@@ -54,7 +62,7 @@ pub(crate) struct Leading {
     budgets: Option<Vec<Budget>>,
     bindings: JoinSet<Bound>,
     places: Arc<Semaphore>,
-    reports: JoinSet<()>,
+    reports: JoinSet<Result<(), Panicked>>,
     /// Status changes that are still to be written, the latest for each pod.
     untold: BTreeMap<String, (Arc<PodInfo>, StatusChange)>,
     /// For each preemption, the pod for which room is made, and whether all victims are being deleted.
@@ -64,6 +72,7 @@ pub(crate) struct Leading {
     /// Limits the requests for evictions.
     eviction_places: Arc<Semaphore>,
     metrics: Option<Metrics>,
+    suspects: Suspects,
 }
 
 impl Leading {
@@ -95,6 +104,7 @@ impl Leading {
             evicting: BTreeSet::new(),
             eviction_places: Arc::new(Semaphore::new(MAX_REPORTS)),
             metrics: None,
+            suspects: Suspects::default(),
         }
     }
 
@@ -102,8 +112,8 @@ impl Leading {
         Self { metrics, ..self }
     }
 
-    /// Runs until dropped.
-    pub(crate) async fn run(mut self) {
+    /// Runs until dropped, or until a binding panics, which leaves its outcome unknown.
+    async fn run(&mut self, pulse: &Pulse) -> Result<Infallible, Panicked> {
         if self.env.sabotage.is(support::Bug::TrustsWarmCaches) {
             self.watches.synced().await;
         } else {
@@ -112,8 +122,9 @@ impl Leading {
         }
         let mut changes = Subscriptions::new(&self.watches);
         loop {
+            pulse.has_work();
             while let Some(done) = self.bindings.try_join_next() {
-                self.finish(done);
+                self.finish(done)?;
             }
             while let Some(done) = self.evictions.try_join_next() {
                 self.evicted(done);
@@ -130,12 +141,20 @@ impl Leading {
                 let Some(attempt) = self.queue.pop(now) else {
                     break;
                 };
+                self.suspects.current = Some(Subject::pod(&attempt.pod));
                 self.attempt(attempt, place);
+                self.suspects.current = None;
+                pulse.made_progress();
             }
             if let Some(metrics) = &self.metrics {
                 metrics.set_pending(self.queue.len());
             }
             let full = self.places.available_permits() == 0;
+            if full {
+                pulse.has_work();
+            } else {
+                pulse.made_progress();
+            }
             if self.queue.has_ready() && !full {
                 // Gives bindings and informers time to run.
                 tokio::task::yield_now().await;
@@ -147,7 +166,7 @@ impl Leading {
             };
             tokio::select! {
                 biased;
-                Some(done) = self.bindings.join_next(), if !self.bindings.is_empty() => self.finish(done),
+                Some(done) = self.bindings.join_next(), if !self.bindings.is_empty() => self.finish(done)?,
                 Some(_) = self.reports.join_next(), if !self.untold.is_empty() => {}
                 Some(done) = self.evictions.join_next(), if !self.evictions.is_empty() => self.evicted(done),
                 () = changes.ready() => {}
@@ -163,6 +182,13 @@ impl Leading {
 
     fn attempt(&mut self, attempt: Attempt, place: OwnedSemaphorePermit) {
         let pod = attempt.pod;
+        if self.suspects.has_pod(&pod.uid) {
+            let (message, now) = ("internal error: the scheduler panicked on this pod", self.now());
+            self.events
+                .event(reference(&pod), EventKind::Warning, "FailedScheduling", message);
+            return self.queue.failed(&pod.key, now);
+        }
+        tracing::trace!(pod = pod.key, "scheduling");
         let group = if pod.spread.is_empty() {
             groups::selector(&self.watches, &pod)
         } else {
@@ -208,18 +234,25 @@ impl Leading {
             places: Arc::clone(&self.places),
         };
         self.bindings.spawn(async move {
-            let (outcome, claims) = binder.bind(Arc::clone(&binding), place).await;
-            (binding, outcome, claims)
+            let result = panics::contained("binding", binder.bind(Arc::clone(&binding), place)).await;
+            (binding, result)
         });
     }
 
-    fn finish(&mut self, done: Result<Bound, JoinError>) {
-        let Ok((binding, outcome, claims)) = done else {
-            return;
-        };
+    fn finish(&mut self, done: Result<Bound, JoinError>) -> Result<(), Panicked> {
+        if let Ok((binding, result)) = done {
+            self.suspects.current = Some(Subject::pod(&binding.pod));
+            let (outcome, claims) = result?;
+            self.record(&binding, outcome, &claims);
+            self.suspects.current = None;
+        }
+        Ok(())
+    }
+
+    fn record(&mut self, binding: &Binding, outcome: Outcome, claims: &Written) {
         // The claims as they were written. The watch may report them later.
         let present = self.watches.device_claims.store();
-        for (key, claim) in &claims {
+        for (key, claim) in claims {
             // If the claim was deleted in the meantime, no other event follows.
             if present
                 .get(key)
@@ -323,7 +356,9 @@ impl Leading {
                 );
                 let key = pod.key.clone();
                 self.evicting.insert(key.clone());
-                self.evictions.spawn(async move { (key, eviction.await) });
+                let eviction = panics::contained("preemption", eviction);
+                self.evictions
+                    .spawn(async move { (key, eviction.await.unwrap_or(false)) });
             }
             None if evicts || waits_for_victims(&self.cluster, pod) => {}
             None => {
@@ -355,10 +390,10 @@ impl Leading {
             let deallocation =
                 device_claims::deallocate(self.client.clone(), Arc::clone(claim), Arc::clone(pod));
             let leadership = self.leadership.clone();
-            self.reports.spawn(async move {
+            self.reports.spawn(panics::contained("status write", async move {
                 // A new leader makes its own decisions.
                 let _ = leadership.fenced(deallocation).await;
-            });
+            }));
         }
     }
 
@@ -423,7 +458,7 @@ impl Leading {
                     .any(|condition| condition.type_ == "PodScheduled" && condition.status == "False")
             });
         let (client, env, leadership) = (self.client.clone(), self.env.clone(), self.leadership.clone());
-        self.reports.spawn(async move {
+        self.reports.spawn(panics::contained("status write", async move {
             let write = pod_status::write(client, env, &pod, &change, was_false);
             if let Ok(Err(error)) = leadership.fenced(write).await {
                 tracing::debug!(
@@ -432,7 +467,7 @@ impl Leading {
                     "status not written"
                 );
             }
-        });
+        }));
     }
 }
 

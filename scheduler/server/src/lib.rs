@@ -5,6 +5,7 @@
 //! - Every write is fenced by the lease: a scheduler that has lost it writes nothing more.
 //! - A new leader lists everything again before its first decision, so that it knows every binding of the previous
 //!   leader, and the end of every pod that it counted.
+//! - A panic sets one object aside. The view is then built again, as for a new leader.
 
 mod binding;
 mod device_claims;
@@ -13,6 +14,7 @@ mod leading;
 mod metrics;
 mod pod_status;
 mod preempting;
+mod pulse;
 mod scheduler;
 mod watches;
 

@@ -1,10 +1,11 @@
 //! The scheduler component. It watches from the start and decides while it leads.
 
-use crate::leading::Leading;
+use crate::leading::{Leading, lead};
 use crate::metrics::Metrics;
+use crate::pulse::Pulse;
 use crate::watches::Watches;
 use futures::future::BoxFuture;
-use kubeclient::{EventRecorder, LeaderElection, LeaderElectionConfig};
+use kubeclient::{EventRecorder, LeaderElection, LeaderElectionConfig, Trouble};
 use prometheus::Registry;
 use support::Env;
 use tokio_util::sync::CancellationToken;
@@ -71,10 +72,21 @@ impl Scheduler {
             LeaderElectionConfig::new("kube-scheduler", &config.identity),
             &env,
         );
+        let pulse = Pulse::default();
+        let election = election.with_check({
+            let (watches, pulse) = (watches.clone(), pulse.clone());
+            move |led_for| {
+                watches
+                    .trouble()
+                    .or_else(|| Trouble::of_loop("scheduling", pulse.stalled_for().min(led_for)))
+            }
+        });
+        let start = &|leadership| {
+            Leading::new(&config, &env, &watches, events.clone(), leadership).with_metrics(metrics.clone())
+        };
         election
             .run(&cancel, |leadership| {
-                let leading = Leading::new(&config, &env, &watches, events.clone(), leadership);
-                leading.with_metrics(metrics.clone()).run()
+                lead(move || start(leadership.clone()), &pulse)
             })
             .await;
     }

@@ -8,7 +8,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim, ResourceSlice};
 use k8s_openapi::api::storage::v1::{CSINode, StorageClass};
 use kube::{Api, Client};
-use kubeclient::Informer;
+use kubeclient::{Informer, Trouble};
 use support::Env;
 
 /// Caches, which standbys keep up to date too.
@@ -91,5 +91,27 @@ impl Watches {
             self.replication_controllers.refreshed(),
             self.stateful_sets.refreshed(),
         );
+    }
+
+    /// Why one of the caches can't be relied on.
+    pub(crate) fn trouble(&self) -> Option<Trouble> {
+        let troubles = [
+            self.pods.trouble(),
+            self.nodes.trouble(),
+            self.namespaces.trouble(),
+            self.claims.trouble(),
+            self.volumes.trouble(),
+            self.classes.trouble(),
+            self.storage_nodes.trouble(),
+            self.device_claims.trouble(),
+            self.device_classes.trouble(),
+            self.device_slices.trouble(),
+            self.budgets.trouble(),
+            self.services.trouble(),
+            self.replica_sets.trouble(),
+            self.replication_controllers.trouble(),
+            self.stateful_sets.trouble(),
+        ];
+        troubles.into_iter().flatten().next()
     }
 }

@@ -296,3 +296,60 @@ async fn pods_that_wait_for_volumes_do_not_delay_others() {
         selected(&claim)
     );
 }
+
+/// Panics inside the scheduling loop, when that logs a step for the pod that is named after the step.
+struct Tripwire;
+
+impl std::io::Write for Tripwire {
+    fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
+        // After a panic, the logger's buffer still holds the earlier lines.
+        let text = String::from_utf8_lossy(line);
+        for step in ["observed", "scheduling"] {
+            assert!(
+                !text.ends_with(&format!("{step} pod=\"default/{step}\"\n")),
+                "tripped"
+            );
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn a_panic_on_one_pod_fails_only_that_pod() {
+    tracing_subscriber::fmt()
+        .with_env_filter("scheduler_server=trace")
+        .with_ansi(false)
+        .with_writer(|| Tripwire)
+        .init();
+    let env = env(1);
+    let api = Api::with_events(&env);
+    let server = Server::start(&api, &env, Faults::NONE).await;
+    api.create("nodes", node("n1", "2"));
+    for (name, priority) in [
+        ("observed", 5),
+        ("before", 4),
+        ("scheduling", 3),
+        ("after", 2),
+        ("surplus", 1),
+    ] {
+        api.create("pods", pod(name, "1", priority));
+    }
+    let _running = start(env, &server.address);
+    until("an event for the pod", || {
+        has_event(&api, "FailedScheduling", "scheduling")
+    })
+    .await;
+    until("the others are bound", || {
+        bound(&api) == 2 && has_event(&api, "Scheduled", "after")
+    })
+    .await;
+    until("the new view knows that the node is full", || {
+        has_event(&api, "FailedScheduling", "surplus")
+    })
+    .await;
+    assert!(support::panics::metrics().contains("{unit=\"scheduling cycle\"} 2\n"));
+}

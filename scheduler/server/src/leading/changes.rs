@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVo
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim, ResourceSlice};
 use k8s_openapi::api::storage::v1::{CSINode, StorageClass};
-use kubeclient::{Change, Changes};
+use kubeclient::{Change, Changes, is_unreadable};
 use scheduler_core::{Claim, Class, Limits, NodeInfo, Plugins, PodInfo, Volume};
 use std::sync::Arc;
 
@@ -64,7 +64,7 @@ impl Subscriptions {
 impl Leading {
     /// Nodes and volumes come before the pods that may need them.
     pub(super) fn take_in(&mut self, changes: &mut Subscriptions) {
-        while let Some(change) = changes.namespaces.try_recv() {
+        while let Some(change) = self.suspects.next(&mut changes.namespaces) {
             let labels = change
                 .new
                 .map(|namespace| namespace.metadata.labels.clone().unwrap_or_default());
@@ -78,25 +78,25 @@ impl Leading {
             }
             self.wake(Plugins::INTER_POD_AFFINITY);
         }
-        while let Some(change) = changes.nodes.try_recv() {
+        while let Some(change) = self.suspects.next(&mut changes.nodes) {
             self.node_changed(&change);
         }
-        while let Some(change) = changes.classes.try_recv() {
+        while let Some(change) = self.suspects.next(&mut changes.classes) {
             let class = change.new.map(|class| Class::new(&class));
             keep(&mut self.volumes.classes, change.key, class);
             self.wake(Plugins::VOLUME_BINDING);
         }
-        while let Some(change) = changes.storage_nodes.try_recv() {
+        while let Some(change) = self.suspects.next(&mut changes.storage_nodes) {
             let limits = change.new.map(|node| Limits::new(&node));
             keep(&mut self.volumes.limits, change.key, limits);
             self.wake(Plugins::NODE_VOLUME_LIMITS);
         }
-        while let Some(change) = changes.volumes.try_recv() {
+        while let Some(change) = self.suspects.next(&mut changes.volumes) {
             let volume = change.new.map(|volume| Volume::new(&volume));
             keep(&mut self.volumes.volumes, change.key, volume);
             self.wake(Plugins::VOLUME_BINDING);
         }
-        while let Some(change) = changes.claims.try_recv() {
+        while let Some(change) = self.suspects.next(&mut changes.claims) {
             let claim = change.new.map(|claim| Claim::new(&claim));
             keep(&mut self.volumes.claims, change.key, claim);
             self.wake(Plugins::VOLUME_BINDING);
@@ -105,7 +105,7 @@ impl Leading {
         while changes.budgets.try_recv().is_some() {
             self.budgets = None;
         }
-        while let Some(change) = changes.pods.try_recv() {
+        while let Some(change) = self.suspects.next(&mut changes.pods) {
             self.pod_changed(&change);
         }
     }
@@ -113,15 +113,15 @@ impl Leading {
     fn take_in_devices(&mut self, changes: &mut Subscriptions) {
         let devices = &mut self.cluster.devices;
         let mut changed = false;
-        while let Some(change) = changes.device_classes.try_recv() {
+        while let Some(change) = self.suspects.next(&mut changes.device_classes) {
             devices.set_class(&change.key, change.new);
             changed = true;
         }
-        while let Some(change) = changes.device_slices.try_recv() {
+        while let Some(change) = self.suspects.next(&mut changes.device_slices) {
             devices.set_slice(&change.key, change.new);
             changed = true;
         }
-        while let Some(change) = changes.device_claims.try_recv() {
+        while let Some(change) = self.suspects.next(&mut changes.device_claims) {
             changed |= match &change.new {
                 Some(claim) => devices.observe_claim(&change.key, claim),
                 None => {
@@ -142,7 +142,7 @@ impl Leading {
     }
 
     fn node_changed(&mut self, change: &Change<Node>) {
-        let Some(node) = &change.new else {
+        let Some(node) = change.new.as_ref().filter(|node| !is_unreadable(&node.metadata)) else {
             self.cluster.remove_node(&change.key);
             // Fewer domains to spread over, and pods that no longer stand in the way of others.
             self.wake(Plugins::POD_TOPOLOGY_SPREAD.with(Plugins::INTER_POD_AFFINITY));
@@ -178,6 +178,7 @@ impl Leading {
 
     pub(super) fn observe_pod(&mut self, pod: &Pod) {
         let info = Arc::new(PodInfo::new(pod));
+        tracing::trace!(pod = info.key, "observed");
         let waits = info.node_name.is_empty() && !info.finished;
         if waits {
             let assumed_already = self
@@ -190,7 +191,8 @@ impl Leading {
             if self.cluster.remove_pod(&info.key).is_some() {
                 self.wake(freed_by_pod());
             }
-            if info.terminating || info.scheduler_name != self.scheduler_name {
+            if info.terminating || info.scheduler_name != self.scheduler_name || is_unreadable(&pod.metadata)
+            {
                 self.queue.remove(&info.key);
                 self.withdraw(&info.key);
                 return;

@@ -1,0 +1,27 @@
+//! Lets another task see whether the scheduling loop makes progress.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Since when the loop has had work without finishing any.
+#[derive(Clone, Default)]
+pub(crate) struct Pulse(Arc<Mutex<Option<Instant>>>);
+
+impl Pulse {
+    pub(crate) fn has_work(&self) {
+        self.since().get_or_insert_with(Instant::now);
+    }
+
+    pub(crate) fn made_progress(&self) {
+        *self.since() = None;
+    }
+
+    pub(crate) fn stalled_for(&self) -> Duration {
+        self.since().map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    fn since(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
