@@ -1,8 +1,11 @@
 //! `/healthz`, `/livez`, `/readyz` with their named checks.
+//!
+//! The checks of the leaders fail at their own paths and in verbose output, but don't change the overall status. They
+//! fail on all servers at once, and load balancers would cut off the API that is needed for the repair.
 
-use crate::cache::Caches;
 use crate::http::{Response, text_response};
-use crate::store::StoreClient;
+use crate::leaders;
+use crate::state::State;
 use apiserver_core::request_info::query_pairs;
 use http::StatusCode;
 use std::fmt::Write as _;
@@ -14,8 +17,7 @@ use std::time::Duration;
 const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Health {
-    store: Arc<StoreClient>,
-    caches: Arc<Caches>,
+    state: Arc<State>,
     /// Start-up objects are there.
     pub started: AtomicBool,
     pub stopping: AtomicBool,
@@ -31,10 +33,9 @@ const CHECKS: [(&str, bool); 5] = [
 ];
 
 impl Health {
-    pub(crate) fn new(store: Arc<StoreClient>, caches: Arc<Caches>) -> Self {
+    pub(crate) fn new(state: Arc<State>) -> Self {
         Self {
-            store,
-            caches,
+            state,
             started: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
         }
@@ -51,13 +52,20 @@ impl Health {
         }
         let ready = endpoint == "readyz";
         let counted = |live: bool| ready || live;
+        let components: &[&str] = if endpoint == "livez" {
+            &[]
+        } else {
+            &leaders::COMPONENTS
+        };
         if let Some(check) = check.filter(|check| !check.is_empty()) {
             let known = CHECKS
                 .iter()
-                .find(|(name, live)| *name == check && counted(*live));
+                .filter_map(|(name, live)| counted(*live).then_some(name))
+                .chain(components)
+                .find(|name| **name == check);
             return Some(match known {
                 None => text_response(StatusCode::NOT_FOUND, "404 page not found\n"),
-                Some((name, _)) => match self.check(name).await {
+                Some(name) => match self.check(name).await {
                     Ok(()) => text_response(StatusCode::OK, "ok"),
                     Err(why) => text_response(
                         StatusCode::INTERNAL_SERVER_ERROR,
@@ -82,7 +90,7 @@ impl Health {
                 failed |= !passed;
                 // Only an operator can correct a wrong list of endpoints, so they are named here.
                 let refused = match *name {
-                    "etcd" => self.store.refused_endpoints(),
+                    "etcd" => self.state.store.refused_endpoints(),
                     _ => String::new(),
                 };
                 match (passed, refused.as_str()) {
@@ -91,6 +99,15 @@ impl Health {
                     (false, "") => writeln!(text, "[-]{name} failed: reason withheld"),
                     (false, refused) => writeln!(text, "[-]{name} failed: {refused}"),
                 }
+            };
+        }
+        for name in components.iter().filter(|_| verbose) {
+            let _ = if excluded.iter().any(|excluded| excluded == name) {
+                writeln!(text, "[+]{name} excluded: ok")
+            } else if let Err(why) = self.check(name).await {
+                writeln!(text, "[-]{name} failed: {why} (not counted)")
+            } else {
+                writeln!(text, "[+]{name} ok")
             };
         }
         Some(if failed {
@@ -107,18 +124,21 @@ impl Health {
 
     async fn check(&self, name: &str) -> Result<(), String> {
         match name {
-            "etcd" => match tokio::time::timeout(STORE_TIMEOUT, self.store.current_revision()).await {
+            "etcd" => match tokio::time::timeout(STORE_TIMEOUT, self.state.store.current_revision()).await {
                 Ok(Ok(_)) => Ok(()),
                 Ok(Err(error)) => Err(error.to_string()),
                 Err(_) => Err("the store doesn't answer".to_owned()),
             },
-            "stored-objects" if self.caches.unreadable_count() > 0 => {
+            "stored-objects" if self.state.caches.unreadable_count() > 0 => {
                 Err("a stored value is unreadable; the log names its key".to_owned())
             }
             "shutdown" if self.stopping.load(Ordering::Relaxed) => Err("shutting down".to_owned()),
             "poststarthook/start-up-objects" if !self.started.load(Ordering::Relaxed) => {
                 Err("not finished".to_owned())
             }
+            _ if leaders::COMPONENTS.contains(&name) => leaders::check(&self.state, name)
+                .await
+                .map_err(|why| why.to_string()),
             _ => Ok(()),
         }
     }

@@ -29,6 +29,7 @@ mod escalation;
 mod front;
 mod health;
 mod http;
+mod leaders;
 mod metrics;
 mod openapi;
 mod ownership;

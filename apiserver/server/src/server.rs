@@ -268,7 +268,7 @@ impl BoundApiServer {
             (self.authenticators, self.authorizers),
             work.clone(),
         ));
-        let health = Arc::new(Health::new(Arc::clone(&state.store), Arc::clone(&state.caches)));
+        let health = Arc::new(Health::new(Arc::clone(&state)));
         let front = Arc::new(Front::new(
             Arc::clone(&state),
             Arc::clone(&health),

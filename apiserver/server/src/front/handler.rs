@@ -301,6 +301,7 @@ impl Front {
             "/metrics" => {
                 let mut text = String::new();
                 self.metrics.write(&mut text);
+                text.push_str(&crate::leaders::metrics(&self.state).await);
                 self.lanes.write_metrics(&mut text);
                 self.state.webhooks.metrics.render(&mut text);
                 text.push_str(&self.state.caches.metrics());

@@ -1,0 +1,92 @@
+//! Whether the scheduler and the controllers have a working leader, on any machine.
+//!
+//! Their Leases are the one source for health checks, metrics and `componentstatuses`. A leader that holds its lease
+//! but can't work gives the reason in an annotation.
+
+use crate::state::State;
+use apiserver_core::tree;
+use jiff::{SignedDuration, Timestamp};
+use serde_json::Value;
+use std::time::Duration;
+
+/// The Lease of each is `kube-system/kube-NAME`.
+pub(crate) const COMPONENTS: [&str; 2] = ["scheduler", "controller-manager"];
+/// Written by `kubeclient` as `REASON HOLDER`. A later holder of another release may leave it behind.
+const TROUBLE: &str = "trireme/holder-trouble";
+/// Leaders renew their leases much more often, and are replaced before that.
+const RENEWED_WITHIN: SignedDuration = SignedDuration::from_secs(15);
+/// Health checks and metrics have to respond without a store too.
+const CACHE_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum NotWorking {
+    #[error("failed to read the lease")]
+    Unknown,
+    #[error("no leader has been elected yet")]
+    NoLeader,
+    #[error("the leader doesn't renew its lease, or its clock is wrong")]
+    NotRenewed,
+    #[error("{0}")]
+    Reported(String),
+}
+
+pub(crate) async fn check(state: &State, component: &str) -> Result<(), NotWorking> {
+    let leases = state.filled("coordination.k8s.io", "v1", "leases");
+    let Ok(Ok(leases)) = tokio::time::timeout(CACHE_TIMEOUT, leases).await else {
+        return Err(NotWorking::Unknown);
+    };
+    let lease = leases.get(&format!("kube-system/kube-{component}"));
+    judge(&lease.ok_or(NotWorking::NoLeader)?.value(), state.now())
+}
+
+/// The gauge `trireme_leader_working`, in Prometheus' text format.
+pub(crate) async fn metrics(state: &State) -> String {
+    let mut text = "# HELP trireme_leader_working Whether the component has a leader that works.\n\
+                    # TYPE trireme_leader_working gauge\n"
+        .to_owned();
+    for component in COMPONENTS {
+        let works = u8::from(check(state, component).await.is_ok());
+        text += &format!("trireme_leader_working{{component=\"{component}\"}} {works}\n");
+    }
+    text
+}
+
+fn judge(lease: &Value, now: Timestamp) -> Result<(), NotWorking> {
+    let holder = tree::text(lease, &["spec", "holderIdentity"]);
+    if holder.is_empty() {
+        return Err(NotWorking::NoLeader);
+    }
+    let renewed = tree::text(lease, &["spec", "renewTime"]).parse::<Timestamp>();
+    if !renewed.is_ok_and(|at| now.duration_since(at).abs() <= RENEWED_WITHIN) {
+        return Err(NotWorking::NotRenewed);
+    }
+    let trouble = tree::text(lease, &["metadata", "annotations", TROUBLE]);
+    match trouble.strip_suffix(&format!(" {holder}")) {
+        Some(reason) => Err(NotWorking::Reported(reason.to_owned())),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{NotWorking, TROUBLE, judge};
+    use serde_json::json;
+
+    #[test]
+    fn a_leader_works_while_it_renews_its_lease_and_reports_no_trouble() {
+        let now = "2026-01-01T00:00:20Z".parse().expect("a time");
+        let recently = "2026-01-01T00:00:10.000000Z";
+        for (holder, renewed, expected) in [
+            ("a", recently, Ok(())),
+            ("b", recently, Err(NotWorking::Reported("it is stuck".to_owned()))),
+            ("", recently, Err(NotWorking::NoLeader)),
+            ("a", "2026-01-01T00:00:00.000000Z", Err(NotWorking::NotRenewed)),
+            ("a", "9000-01-01T00:00:00.000000Z", Err(NotWorking::NotRenewed)),
+            ("a", "", Err(NotWorking::NotRenewed)),
+        ] {
+            let lease = json!({"metadata": {"annotations": {TROUBLE: "it is stuck b"}},
+                "spec": {"holderIdentity": holder, "renewTime": renewed}});
+            assert_eq!(judge(&lease, now), expected, "{lease}");
+        }
+    }
+}
