@@ -70,6 +70,22 @@ groups:
         annotations:
           summary: Certificate {{ $labels.certificate }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
           description: Certificates are renewed after two thirds of their life. `journalctl -u trireme-server` says why this one wasn't.
+  - name: trireme-components
+    rules:
+      - alert: TriremeLeaderNotWorking
+        expr: max by (component) (trireme_leader_working) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The {{ $labels.component }} has no working leader
+          description: Running pods continue, but new ones aren't created or scheduled. `trireme status` gives the reason.
+      - alert: TriremePanic
+        # A series starts at 1 with its first panic, which `increase` doesn't see.
+        expr: increase(trireme_panics_total[15m]) > 0 or (trireme_panics_total > 0 unless trireme_panics_total offset 15m)
+        labels: {severity: warning}
+        annotations:
+          summary: A panic has ended a unit of work ({{ $labels.unit }}) on {{ $labels.instance }}
+          description: The process continues. This is a bug in Trireme; please report it with the log line that contains "panicked".
   - name: trireme-nodes
     rules:
       - alert: TriremeNodeDown

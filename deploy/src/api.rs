@@ -2,6 +2,7 @@
 
 use crate::local::profile::Profile;
 use crate::pki::{Holder, Pki};
+use crate::roles::cli::Server;
 use anyhow::{Context as _, bail};
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -25,12 +26,14 @@ pub fn admin(env: &Env, profile: &Profile) -> anyhow::Result<kube::Client> {
     client(env, &[profile.api_address()], &pki.ca()?, credentials)
 }
 
-/// A client without credentials.
+/// A client of this machine's own API server, with the administrator's certificate. It follows renewals.
 ///
 /// # Errors
-/// When the authority's certificate can't be used.
-pub fn anonymous(env: &Env, server: &str, ca_pem: &str) -> anyhow::Result<kube::Client> {
-    client(env, &[server.to_owned()], ca_pem, Credentials::Anonymous)
+/// When the keys can't be read.
+pub fn of_server(env: &Env, server: &Server) -> anyhow::Result<kube::Client> {
+    let pki = Pki::new(&server.keys.pki);
+    let credentials = Credentials::Files(pki.identity_files(Holder::Admin));
+    client(env, &[server.api_address()], &pki.ca()?, credentials)
 }
 
 /// A client of these API servers, `host:port` each.

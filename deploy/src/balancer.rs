@@ -22,10 +22,10 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::Api;
 use kubeclient::{ClientConfig, ClientHandle, Informer};
 use probe::Prober;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use support::Env;
+use support::{Env, panics};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
@@ -67,6 +67,7 @@ pub async fn run(options: cli::Balancer, cancel: CancellationToken) -> anyhow::R
     let probing = Probing {
         env: env.clone(),
         ca_pem: ca_pem.clone(),
+        kubeconfig: options.kubeconfig.clone(),
     };
     probing.begin(backends.all())?;
     let following = async {
@@ -83,7 +84,7 @@ pub async fn run(options: cli::Balancer, cancel: CancellationToken) -> anyhow::R
             match listener.accept().await {
                 Ok((client, _)) => {
                     let (env, backends) = (env.clone(), Arc::clone(&backends));
-                    tokio::spawn(async move {
+                    panics::spawn("connection", async move {
                         if let Err(error) = relay::relay(client, &env, &backends).await {
                             tracing::debug!(%error, "a connection ended");
                         }
@@ -109,12 +110,13 @@ pub async fn run(options: cli::Balancer, cancel: CancellationToken) -> anyhow::R
 struct Probing {
     env: Env,
     ca_pem: String,
+    kubeconfig: Option<PathBuf>,
 }
 
 impl Probing {
     fn begin(&self, servers: Vec<Arc<Backend>>) -> anyhow::Result<()> {
         for server in servers {
-            tokio::spawn(Prober::new(&self.env, &self.ca_pem, server)?.run());
+            tokio::spawn(Prober::new(&self.env, &self.ca_pem, self.kubeconfig.clone(), server)?.run());
         }
         Ok(())
     }
@@ -147,7 +149,10 @@ async fn follow(
             tracing::warn!(error = format!("{error:#}"), "keeping the list of servers");
         }
     };
-    tokio::join!(handle.servers().follow(&slices, learned), renew(options, &handle));
+    tokio::join!(
+        panics::supervise("upkeep task", || handle.servers().follow(&slices, learned)),
+        panics::supervise("upkeep task", || renew(options, &handle))
+    );
     Ok(())
 }
 

@@ -5,6 +5,7 @@ pub mod backup;
 pub mod cli;
 pub mod images;
 mod keys;
+pub mod leaders;
 pub mod overview;
 mod restore;
 pub mod upgrade;

@@ -30,6 +30,7 @@ use scheduler_server::Scheduler;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
+use support::panics::supervise;
 use support::traces::TraceExport;
 use support::{Env, telemetry};
 use together::Together;
@@ -145,7 +146,10 @@ pub async fn server(options: Server, cancel: CancellationToken) -> anyhow::Resul
         together.start("API server", |stop| apiserver(api, metrics.clone(), stop));
         // Until its start-up objects exist, the API server refuses their requests.
         let ready = CancellationToken::new();
-        tokio::spawn(readiness::of_server(options.clone(), ready.clone()));
+        let (server, signal) = (options.clone(), ready.clone());
+        tokio::spawn(supervise("readiness check", move || {
+            readiness::of_server(server.clone(), signal.clone())
+        }));
         together.start("scheduler", |stop| {
             once(
                 ready.clone(),
@@ -302,7 +306,7 @@ pub async fn apiserver(
         async {
             let result = tokio::select! {
                 ended = server.run(cancel) => ended,
-                never = certificate::follow(tls, files) => never,
+                never = supervise("upkeep task", || certificate::follow(tls.clone(), files.clone())) => never,
             };
             stop.cancel();
             result
@@ -330,7 +334,10 @@ fn pod_routes(options: &ApiServer, cancel: CancellationToken) -> anyhow::Result<
     };
     Ok(async move {
         if let Some((client, config)) = settings {
-            nodeagent_server::keep_pod_routes(client, env, config, cancel).await;
+            supervise("upkeep task", || {
+                nodeagent_server::keep_pod_routes(client.clone(), env.clone(), config.clone(), cancel.clone())
+            })
+            .await;
         }
     })
 }
@@ -376,14 +383,17 @@ pub async fn controllers(
 /// When it can't start or its runtime fails for good.
 pub async fn agent(options: Agent, cancel: CancellationToken) -> anyhow::Result<()> {
     let config = configuration::agent(&options)?;
-    tokio::spawn(readiness::of_agent(options.clone()));
+    let agent = options.clone();
+    tokio::spawn(supervise("readiness check", move || {
+        readiness::of_agent(agent.clone())
+    }));
     let (env, stop) = (Env::production(), cancel.child_token());
     let mut running = nodeagent_server::run_on_linux(config, env.clone(), stop.clone());
     tokio::select! {
         biased;
         ended = &mut running => ended,
-        never = server_label::apply(&env, &options) => match never {},
-        anew = rotation::node::follow(&env, &options) => {
+        never = supervise("upkeep task", || server_label::apply(&env, &options)) => match never {},
+        anew = supervise("upkeep task", || rotation::node::follow(&env, &options)) => {
             stop.cancel();
             running.await?;
             Err(anew.into())

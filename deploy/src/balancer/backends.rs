@@ -9,6 +9,8 @@ use tokio_util::sync::CancellationToken;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Health {
     Ready,
+    /// It runs, but doesn't tell whether it is ready, because the balancer has no credentials for it.
+    Unknown,
     /// It accepts no new clients. Existing connections stay, because it may be shutting down in an orderly way.
     Unready,
     /// It doesn't answer, even if it accepts connections.
@@ -104,6 +106,11 @@ impl Backend {
     /// It has answered a probe.
     pub fn answered(&self, ready: bool) {
         self.set(if ready { Health::Ready } else { Health::Unready });
+    }
+
+    /// It has refused a probe for lack of credentials.
+    pub fn unauthorized(&self) {
+        self.set(Health::Unknown);
     }
 
     /// It refused a client. A silent server stays silent until it answers a probe.

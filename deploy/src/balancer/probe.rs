@@ -1,13 +1,18 @@
 //! Asks an API server regularly whether it is ready.
+//!
+//! Probes are anonymous until a server refuses that. Then they use the credentials of the kubeconfig, if there is one.
 
 use super::backends::Backend;
+use crate::kubeconfig;
+use crate::output::explain;
 use http::Request;
-use kubeclient::{ClientConfig, Credentials};
+use kubeclient::{ClientConfig, ClientHandle, Credentials};
+use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use support::Env;
 use support::tls::ClientTls;
+use support::{Env, panics};
 use tokio::time::{sleep, timeout};
 
 /// Pause between an answer and the next probe.
@@ -19,31 +24,38 @@ const HELLO: Duration = Duration::from_secs(2);
 /// After so long without an answer, a server may be cut off. In that case its machine accepts no connections at all,
 /// which even a busy machine does.
 const SUSPICION: Duration = Duration::from_secs(1);
-/// Needs no credentials.
 const PATH: &str = "/readyz";
 
 /// Probes one server.
 pub struct Prober {
     client: kube::Client,
+    handle: ClientHandle,
+    kubeconfig: Option<PathBuf>,
     env: Env,
     tls: ClientTls,
     server: Arc<Backend>,
 }
 
 impl Prober {
-    /// A prober without credentials.
-    ///
     /// # Errors
     /// When the authority's certificate can't be used.
-    pub fn new(env: &Env, ca_pem: &str, server: Arc<Backend>) -> anyhow::Result<Self> {
+    pub fn new(
+        env: &Env,
+        ca_pem: &str,
+        kubeconfig: Option<PathBuf>,
+        server: Arc<Backend>,
+    ) -> anyhow::Result<Self> {
         let config = ClientConfig {
             servers: vec![server.address().to_owned()],
             ca_pem: Some(ca_pem.to_owned()),
             credentials: Credentials::Anonymous,
             user_agent: "trireme-balancer".to_owned(),
         };
+        let (client, handle) = kubeclient::replaceable_client(env, &config)?;
         Ok(Self {
-            client: kubeclient::client(env, &config)?,
+            client,
+            handle,
+            kubeconfig,
             env: env.clone(),
             tls: ClientTls::new(ca_pem, None)?,
             server,
@@ -56,7 +68,7 @@ impl Prober {
         tokio::select! {
             biased;
             () = server.dismissed() => {}
-            () = self.ask_again_and_again() => {}
+            () = panics::supervise("readiness check", || self.ask_again_and_again()) => {}
         }
     }
 
@@ -71,9 +83,17 @@ impl Prober {
             match answer {
                 None => self.server.silent(),
                 Some(Ok(Ok(()))) => self.server.answered(true),
+                Some(Ok(Err(kube::Error::Api(status)))) if status.code == 401 => {
+                    self.server.unauthorized();
+                    if let Err(error) = self.identify() {
+                        tracing::debug!(error = explain(&error), "failed to load the kubeconfig");
+                    }
+                }
                 // Any answer counts.
                 Some(Ok(Err(kube::Error::Api(_)))) => self.server.answered(false),
                 Some(_) => {
+                    // The handshake may have failed because the certificate has expired.
+                    let _always_valid = self.handle.replace(&Credentials::Anonymous);
                     let is_silent = tokio::select! {
                         biased;
                         is_silent = self.is_silent() => is_silent,
@@ -88,6 +108,14 @@ impl Prober {
             }
             sleep(INTERVAL).await;
         }
+    }
+
+    /// Reads the kubeconfig each time, because its certificate is renewed.
+    fn identify(&self) -> anyhow::Result<()> {
+        if let Some(file) = &self.kubeconfig {
+            self.handle.replace(&kubeconfig::read(file)?.credentials)?;
+        }
+        Ok(())
     }
 
     /// Returns once the server's machine accepts no connections.
@@ -141,7 +169,7 @@ mod tests {
             ..Env::production()
         };
         let authority = CertificateAuthority::generate("test", Timestamp::now()).expect("a root");
-        let prober = Prober::new(&env, authority.cert_pem(), server).expect("a prober");
+        let prober = Prober::new(&env, authority.cert_pem(), None, server).expect("a prober");
         tokio::spawn(prober.run());
         let began = Instant::now();
         timeout(Duration::from_secs(60), silence.begins())

@@ -7,15 +7,17 @@ mod taints;
 
 use crate::api;
 use crate::operations::backup::schedule;
-use crate::pki::{Holder, Pki};
 use crate::roles::cli::Server;
 use crate::rotation;
-use kubeclient::Credentials;
 use support::Env;
+use support::panics::supervise;
 use tokio_util::sync::CancellationToken;
 
 pub use store::moved;
 pub use taints::PENDING;
+
+/// After a panic, only the task that panicked starts again.
+const UNIT: &str = "upkeep task";
 
 /// Runs until cancelled.
 ///
@@ -24,22 +26,21 @@ pub use taints::PENDING;
 pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()> {
     let env = Env::production();
     let all = async {
-        if server.store_only {
+        let client = (!server.store_only)
+            .then(|| api::of_server(&env, &server))
+            .transpose()?;
+        let of_control_plane = async {
+            let Some(client) = &client else { return };
             tokio::join!(
-                certificates::renew(&env, &server),
-                store::follow(&env, &server, None)
+                supervise(UNIT, || taints::apply(client)),
+                supervise(UNIT, || schedule::follow(&server.keys.pki)),
+                supervise(UNIT, || images::spread(&env, &server)),
             );
-            return anyhow::Ok(());
-        }
-        let pki = Pki::new(&server.keys.pki);
-        let credentials = Credentials::Files(pki.identity_files(Holder::Admin));
-        let client = api::client(&env, &[server.api_address()], &pki.ca()?, credentials)?;
+        };
         tokio::join!(
-            certificates::renew(&env, &server),
-            store::follow(&env, &server, Some(&client)),
-            taints::apply(&client),
-            schedule::follow(&server.keys.pki),
-            images::spread(&env, &server),
+            supervise(UNIT, || certificates::renew(&env, &server)),
+            supervise(UNIT, || store::follow(&env, &server, client.as_ref())),
+            of_control_plane,
         );
         Ok(())
     };
@@ -47,6 +48,6 @@ pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()
         biased;
         () = cancel.cancelled() => Ok(()),
         ended = all => ended,
-        anew = rotation::machine::follow(&env, &server) => Err(anew.into()),
+        anew = supervise(UNIT, || rotation::machine::follow(&env, &server)) => Err(anew.into()),
     }
 }

@@ -148,6 +148,7 @@ impl Cluster {
             None => self.launch_beside_switch(&steps).await?,
             Some(_) => self.launch_founded(&steps).await?,
         }
+        crate::operations::leaders::wait(&self.client()?, START_PATIENCE).await?;
         steps.finish(&format!(
             "cluster `{}` is ready; kubectl uses it as context `{}`",
             self.profile.name,

@@ -8,6 +8,7 @@ use crate::local::fault;
 use crate::local::profile::{self, Profile, Role};
 use crate::minikube::pause;
 use crate::operations::access::Access;
+use crate::operations::leaders;
 use crate::operations::overview::Overview;
 use crate::output::explain;
 use serde::Serialize;
@@ -81,6 +82,9 @@ pub async fn status(options: &Status) -> anyhow::Result<ExitCode> {
             let mut report = examine(name, &cluster).await;
             if report.state != State::Stopped && !pause::is_paused(&cluster.profile) {
                 report.cluster = overview(&cluster).await;
+                if !report.cluster.as_ref().is_some_and(Overview::has_working_leaders) {
+                    report.state = State::Unhealthy;
+                }
             }
             report
         }
@@ -110,11 +114,15 @@ async fn elsewhere(options: &Status) -> anyhow::Result<ExitCode> {
 /// In one word, for lists of clusters.
 pub async fn word(cluster: &Cluster) -> &'static str {
     match examine(&cluster.profile.name, cluster).await.state {
-        State::Healthy => "healthy",
-        State::Unhealthy => "unhealthy",
+        State::Healthy if leaders_work(cluster).await.is_ok() => "healthy",
+        State::Healthy | State::Unhealthy => "unhealthy",
         State::Stopped => "stopped",
         State::Absent => "absent",
     }
+}
+
+async fn leaders_work(cluster: &Cluster) -> anyhow::Result<()> {
+    leaders::wait(&cluster.client()?, leaders::HANDOVER).await
 }
 
 async fn overview(cluster: &Cluster) -> Option<Overview> {

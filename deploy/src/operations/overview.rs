@@ -4,11 +4,11 @@
 
 use super::access::Access;
 use super::backup;
+use super::leaders::{self, Leader};
 use crate::api;
 use crate::founding::members::{Known, Members};
 use crate::output::explain;
 use crate::pki::Pki;
-use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, ListParams};
 use proto::etcdserverpb::StatusResponse;
@@ -19,11 +19,6 @@ use tokio::time::timeout;
 
 /// A component that doesn't answer for this long counts as down.
 const ANSWER: Duration = Duration::from_secs(2);
-/// Leases of the leader-elected components, with the names that are shown.
-const ACTING: [(&str, &str); 2] = [
-    ("scheduler", "kube-scheduler"),
-    ("controllers", "kube-controller-manager"),
-];
 
 #[derive(Debug, Default, Serialize)]
 pub struct Overview {
@@ -61,13 +56,6 @@ pub struct Part {
 }
 
 #[derive(Debug, Serialize)]
-pub struct Leader {
-    pub of: &'static str,
-    /// The holder of the lease. Empty after an orderly stop.
-    pub holder: Option<String>,
-}
-
-#[derive(Debug, Serialize)]
 pub struct Certificate {
     pub name: String,
     pub ends: String,
@@ -91,7 +79,7 @@ impl Overview {
         if overview.servers.is_empty() {
             return overview;
         }
-        overview.leaders = leaders(&access.client).await;
+        overview.leaders = leaders::within(&access.client, leaders::HANDOVER).await;
         overview.nodes = nodes(&access.client).await;
         overview.last_backup = backup::last(&access.client).await.unwrap_or_default();
         overview
@@ -102,7 +90,13 @@ impl Overview {
         let mut parts = self.servers.iter().chain(&self.nodes);
         !self.servers.is_empty()
             && parts.all(|part| part.healthy)
+            && self.has_working_leaders()
             && self.store.iter().all(|member| member.healthy)
+    }
+
+    /// False also if that is unknown.
+    pub fn has_working_leaders(&self) -> bool {
+        !self.leaders.is_empty() && self.leaders.iter().all(|leader| leader.healthy)
     }
 
     /// How many more members of the store may fail before it stops. `None` if it has stopped, or if its state is unknown.
@@ -142,10 +136,7 @@ impl Overview {
             lines.push(format!("  {:<30} {:<22} {said}", member.name, member.endpoint));
         }
         lines.push(part_line("API servers", &self.servers));
-        for leader in &self.leaders {
-            let holder = leader.holder.as_deref().unwrap_or("nobody");
-            lines.push(format!("{}: led by {holder}", leader.of));
-        }
+        lines.extend(self.leaders.iter().map(Leader::to_string));
         lines.push(part_line("nodes", &self.nodes));
         if let Some(first) = self.certificates.first() {
             lines.push(format!(
@@ -249,24 +240,13 @@ async fn answers(access: &Access, server: &str) -> Result<(), String> {
     }
 }
 
-async fn leaders(client: &kube::Client) -> Vec<Leader> {
-    let leases: Api<Lease> = Api::namespaced(client.clone(), "kube-system");
-    let mut leaders = Vec::new();
-    for (of, name) in ACTING {
-        let lease = api::bounded(leases.get_opt(name)).await.ok().flatten();
-        let holder = lease.and_then(|lease| lease.spec?.holder_identity);
-        leaders.push(Leader {
-            of,
-            holder: holder.filter(|holder| !holder.is_empty()),
-        });
-    }
-    leaders
-}
-
 async fn nodes(client: &kube::Client) -> Vec<Part> {
     let nodes: Api<Node> = Api::all(client.clone());
     let listed = api::bounded(nodes.list(&ListParams::default())).await;
-    let nodes = listed.map(|list| list.items).unwrap_or_default();
+    let nodes = match listed {
+        Ok(list) => list.items,
+        Err(error) => return vec![Part::new("the list of nodes".to_owned(), Err(explain(&error)))],
+    };
     let part = |node: Node| {
         let conditions = node
             .status
@@ -305,7 +285,7 @@ fn certificates<'a>(folders: impl Iterator<Item = &'a PathBuf>) -> Vec<Certifica
 
 #[cfg(test)]
 mod tests {
-    use super::{Overview, StoreMember};
+    use super::{Leader, Overview, Part, StoreMember};
 
     fn store(healthy: usize, all: usize) -> Overview {
         let member = |number| StoreMember {
@@ -331,5 +311,21 @@ mod tests {
         assert_eq!([spare(5, 5), spare(3, 5), spare(2, 5)], [Some(2), Some(0), None]);
         assert_eq!([spare(1, 1), spare(0, 1), spare(2, 4)], [Some(0), None, None]);
         assert!(store(1, 3).lines()[0].contains("NO QUORUM"));
+    }
+
+    #[test]
+    fn a_cluster_without_working_leaders_is_not_healthy() {
+        let mut overview = store(1, 1);
+        overview.servers.push(Part::new("a".to_owned(), Ok(())));
+        assert!(!overview.is_healthy());
+        for healthy in [false, true] {
+            overview.leaders = vec![Leader {
+                of: "scheduler",
+                holder: Some("a".to_owned()),
+                healthy,
+                message: None,
+            }];
+            assert_eq!(overview.is_healthy(), healthy);
+        }
     }
 }

@@ -19,6 +19,7 @@ mod first_minutes;
 mod full_disk;
 mod images;
 mod leader_loss;
+mod leaders;
 mod monitoring;
 mod network_plugin;
 mod node_loss;

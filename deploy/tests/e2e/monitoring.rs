@@ -112,6 +112,7 @@ fn metrics(expression: &str) -> BTreeSet<String> {
                 let end = rest.find(')').expect("labels are in parentheses") + 1;
                 rest = &rest[end..];
             }
+            "offset" => rest = rest.trim_start().trim_start_matches(char::is_alphanumeric),
             "bool" | "and" | "or" | "unless" => {}
             _ if rest.trim_start().starts_with('(') => {}
             // `sum by (x) (...)`
@@ -126,7 +127,7 @@ fn metrics(expression: &str) -> BTreeSet<String> {
 
 #[test]
 fn metrics_are_told_from_functions_and_labels() {
-    let expression = "histogram_quantile(0.99, sum by (le, verb) (rate(a_bucket{code=\"x y\"}[5m]))) / on (instance) b_total > bool 5";
+    let expression = "histogram_quantile(0.99, sum by (le, verb) (rate(a_bucket{code=\"x y\"}[5m]))) / on (instance) b_total offset 5m > bool 5";
     let names: Vec<String> = metrics(expression).into_iter().collect();
     assert_eq!(names, ["a_bucket", "b_total"]);
 }

@@ -8,6 +8,7 @@ mod external_store;
 mod founding;
 mod keeping;
 mod keys;
+mod no_anonymous;
 mod pages;
 mod stacked;
 mod systemd;

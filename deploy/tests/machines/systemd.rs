@@ -34,6 +34,8 @@ fn systemd_looks_after_a_machine() {
     let pids = "systemctl show --property MainPID --value trireme-server trireme-agent";
     let first = machine.run(pids);
     machine.run("systemctl restart trireme-agent");
+    // The server has to notify systemd also if it refuses requests without credentials.
+    machine.run("echo 'anonymous-auth: false' >> /etc/trireme/server.yaml");
     machine.run(&format!("strip -o /usr/local/bin/next {TRIREME}"));
     let said = machine.run("trireme upgrade --binary /usr/local/bin/next");
     assert!(said.contains("runs the new release"), "{said}");

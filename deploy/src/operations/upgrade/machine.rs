@@ -149,7 +149,7 @@ async fn is_ready(env: &Env, part: Part, pki: &Path) -> anyhow::Result<()> {
         ensure!(status.leader != 0, "it has no leader");
         return Ok(());
     }
-    api::ready(&api::anonymous(env, &server.api_address(), &keys.ca()?)?).await
+    api::ready(&api::of_server(env, &server)?).await
 }
 
 /// Replaces the file by renaming, so that running processes keep the old one.
