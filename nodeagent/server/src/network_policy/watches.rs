@@ -3,10 +3,11 @@
 use super::OwnPods;
 use crate::context::Context;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
-use k8s_openapi::api::networking::v1::NetworkPolicy;
+use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicySpec};
 use kube::Api;
-use kubeclient::{Changes, Informer, Store};
+use kubeclient::{Changes, Informer, Store, is_unreadable};
 use nodeagent_core::PolicyInput;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A directory of manifests that can't be read must not block other pods.
@@ -57,7 +58,7 @@ impl Watches {
         while peers.namespace_changes.try_recv().is_some() {}
         let (pods, namespaces) = (peers.pods.store(), peers.namespaces.store());
         (pods.is_synced() && namespaces.is_synced() && self.own.bound.is_synced()).then(|| PolicyInput {
-            policies,
+            policies: policies.into_iter().map(closed_if_unreadable).collect(),
             pods: pods.list(),
             namespaces: namespaces.list(),
             ..PolicyInput::default()
@@ -91,4 +92,19 @@ impl Peers {
             namespaces,
         }
     }
+}
+
+/// A rule whose peers or ports are missing would allow all of them. So such a policy isolates its pods completely.
+fn closed_if_unreadable(policy: Arc<NetworkPolicy>) -> Arc<NetworkPolicy> {
+    if !is_unreadable(&policy.metadata) {
+        return policy;
+    }
+    Arc::new(NetworkPolicy {
+        metadata: policy.metadata.clone(),
+        spec: Some(NetworkPolicySpec {
+            pod_selector: policy.spec.as_ref().and_then(|spec| spec.pod_selector.clone()),
+            policy_types: Some(vec!["Ingress".to_owned(), "Egress".to_owned()]),
+            ..NetworkPolicySpec::default()
+        }),
+    })
 }

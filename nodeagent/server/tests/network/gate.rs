@@ -198,3 +198,15 @@ async fn without_an_api_server_only_static_pods_that_no_policy_selected_start() 
     assert_eq!(kernel.containers_at_first("flush table"), None);
     assert_eq!(kernel.containers_at_first("delete table"), None);
 }
+
+#[tokio::test]
+async fn a_policy_with_unreadable_peers_allows_nothing() {
+    let world = World::new().await;
+    let rule = json!({"from": "no list", "ports": [{"port": 4321}]});
+    world.api.put(POLICY, policy(json!({"ingress": [rule]})));
+    let kernel = Kernel::with_agent(&world).await;
+    world.pod(one_container());
+    world.phase("Running").await;
+    assert_eq!(kernel.containers_at_first(ISOLATES), Some(0));
+    assert_eq!(kernel.containers_at_first("4321"), None);
+}
