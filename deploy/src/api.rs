@@ -16,6 +16,9 @@ use tokio::time::Instant;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(50);
 
+/// An unreadable stored value fails `/readyz` on all servers. It must not keep the cluster from starting.
+pub const READY: &str = "/readyz?exclude=stored-objects";
+
 /// A client with the administrator's certificate.
 ///
 /// # Errors
@@ -60,6 +63,15 @@ pub fn client(
 /// # Errors
 /// When it can't be reached or isn't ready.
 pub async fn ready(client: &kube::Client) -> anyhow::Result<()> {
+    let request = http::Request::get(READY).body(Vec::new())?;
+    bounded(client.request_text(request)).await.map(drop)
+}
+
+/// Like [`ready`], but unreadable stored values count too.
+///
+/// # Errors
+/// When it can't be reached or a check fails.
+pub async fn healthy(client: &kube::Client) -> anyhow::Result<()> {
     let request = http::Request::get("/readyz").body(Vec::new())?;
     bounded(client.request_text(request)).await.map(drop)
 }

@@ -3,8 +3,8 @@
 //! Probes are anonymous until a server refuses that. Then they use the credentials of the kubeconfig, if there is one.
 
 use super::backends::Backend;
-use crate::kubeconfig;
 use crate::output::explain;
+use crate::{api, kubeconfig};
 use http::Request;
 use kubeclient::{ClientConfig, ClientHandle, Credentials};
 use std::path::PathBuf;
@@ -24,7 +24,6 @@ const HELLO: Duration = Duration::from_secs(2);
 /// After so long without an answer, a server may be cut off. In that case its machine accepts no connections at all,
 /// which even a busy machine does.
 const SUSPICION: Duration = Duration::from_secs(1);
-const PATH: &str = "/readyz";
 
 /// Probes one server.
 pub struct Prober {
@@ -130,7 +129,7 @@ impl Prober {
     }
 
     async fn ask(&self) -> kube::Result<()> {
-        let request = Request::get(PATH)
+        let request = Request::get(api::READY)
             .body(Vec::new())
             .map_err(kube::Error::HttpError)?;
         self.client.request_text(request).await.map(drop)

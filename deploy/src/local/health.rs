@@ -152,7 +152,7 @@ async fn examine<'a>(name: &'a str, cluster: &Cluster) -> Report<'a> {
             (Err(error), _) => Err(explain(error)),
             // The first of all: the API's own address.
             (Ok(client), None) => {
-                let asked = api::ready(client).await;
+                let asked = api::healthy(client).await;
                 answers = asked.is_ok();
                 asked.map_err(|error| explain(&error))
             }

@@ -234,7 +234,7 @@ fn known(access: &Access) -> Vec<Known> {
 
 async fn answers(access: &Access, server: &str) -> Result<(), String> {
     let client = access.client_of(server).map_err(|error| explain(&error))?;
-    match timeout(ANSWER, api::ready(&client)).await {
+    match timeout(ANSWER, api::healthy(&client)).await {
         Ok(said) => said.map_err(|error| explain(&error)),
         Err(_) => Err("doesn't answer".to_owned()),
     }

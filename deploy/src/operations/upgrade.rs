@@ -128,7 +128,7 @@ async fn wait(access: &Access, server: &str) -> anyhow::Result<()> {
     let path = if server.ends_with(":10250") {
         "/healthz"
     } else {
-        "/readyz"
+        api::READY
     };
     api::wait_for(PATIENCE, || async {
         let request = http::Request::get(path).body(Vec::new())?;
