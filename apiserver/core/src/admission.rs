@@ -1,8 +1,8 @@
 //! Admission: the default plugins, as functions over the request, the object and other objects in the cluster.
 //!
 //! Mutating plugins run first and in upstream's order, then the validating ones on the final object. Nothing is
-//! written here and nothing waits: other objects come from [`Objects`], which the server answers from its caches. For
-//! namespaces, service accounts and classes that a client has just created, it must ask the store. Follows
+//! written here and nothing waits: other objects come from [`Objects`], which the server answers from its caches. It asks
+//! the store about each object that they lack, and then runs the plugins again. Follows
 //! `pkg/kubeapiserver/options/plugins.go` and `plugin/pkg/admission` of Kubernetes 1.36.
 
 mod certificates;
@@ -10,6 +10,7 @@ mod defaults;
 mod devices;
 mod expressions;
 mod limit_ranger;
+mod mountable_secrets;
 mod namespace_lifecycle;
 mod node_restriction;
 mod pod_resources;
@@ -109,6 +110,7 @@ type Validation = fn(&Request<'_>, Option<&Value>, &mut Context<'_>) -> Result<(
 const MUTATIONS: &[Mutation] = &[
     limit_ranger::mutate,
     service_account::mutate,
+    node_restriction::validate_early,
     tolerations::taint_new_node,
     priority::mutate,
     tolerations::mutate,
@@ -125,6 +127,7 @@ const VALIDATIONS: &[Validation] = &[
     pod_security::validate,
     priority::validate,
     storage::validate_resize,
+    runtime_class::validate,
     devices::validate,
     certificates::validate_approval,
     certificates::validate_signing,

@@ -5,11 +5,14 @@
 //! Follows `plugin/pkg/auth/authorizer/{rbac,node}` of Kubernetes 1.36.
 
 mod attributes;
+mod claim_status;
 mod message;
 mod node;
 mod rbac;
 
 pub use attributes::{Attributes, Decision, Subject};
+pub use claim_status::{ClaimRight, ClaimStatusChange};
 pub use message::forbidden_reason;
+pub(crate) use node::NODE_LEASE_NAMESPACE;
 pub use node::{NodeAuthorizer, NodeGraph, node_name_of};
-pub use rbac::{EscalationCheck, RbacIndex, RoleRef, Rule, RuleSet, rules_of};
+pub use rbac::{Escalation, EscalationCheck, RbacIndex, RoleRef, Rule, RuleSet, rules_of};

@@ -25,6 +25,7 @@ pub mod names;
 pub mod openapi;
 pub mod options;
 pub mod patch;
+mod pod;
 pub mod registry;
 pub mod request_info;
 pub mod resource;

@@ -142,6 +142,18 @@ pub fn same(a: Option<&Value>, b: Option<&Value>) -> bool {
     }
 }
 
+/// [`same`] for two objects, apart from some fields of their sections.
+pub fn same_except(a: &Value, b: &Value, ignored: &[[&str; 2]]) -> bool {
+    let [a, b] = [a, b].map(|object| {
+        let mut rest = object.clone();
+        for path in ignored {
+            remove(&mut rest, path);
+        }
+        rest
+    });
+    same(Some(&a), Some(&b))
+}
+
 /// Null, an empty list, an empty map.
 pub fn is_empty(value: &Value) -> bool {
     match value {

@@ -3,8 +3,8 @@
 //! Runs after defaulting and admission. Follows `pkg/apis/*/validation/validation.go` (1.36): the same fields, kinds
 //! of error and texts. The shape (types, unknown fields) is checked earlier, by the schema.
 //!
-//! Where upstream lets an old object keep what newer checks refuse, this judges the new object as a whole: nothing
-//! has been stored here that was checked less.
+//! Where upstream lets an old object keep what newer checks refuse, this judges the new object as a whole. The
+//! exception is `pod/platform.rs`, whose rules stored objects may break.
 
 mod admission_policy;
 mod autoscaling;
@@ -52,6 +52,7 @@ pub fn validate(group: &str, plural: &str, object: &Value) -> ErrorList {
         ("certificates.k8s.io", "certificatesigningrequests") => certificates::request(object),
         _ => judge(group, plural, object),
     });
+    errors.extend(pod::platform(group, plural, object, None));
     errors
 }
 
@@ -150,6 +151,7 @@ pub fn validate_update(group: &str, plural: &str, new: &Value, old: &Value) -> E
         _ => ErrorList::new(),
     });
     errors.extend(judge(group, plural, new));
+    errors.extend(pod::platform(group, plural, new, Some(old)));
     errors
 }
 
@@ -163,7 +165,11 @@ pub fn validate_subresource_update(
 ) -> ErrorList {
     match (group, plural, subresource) {
         ("", "pods", "status") => pod::status(new, old),
-        ("", "pods", "ephemeralcontainers") => pod::ephemeral_containers(new, old),
+        ("", "pods", "ephemeralcontainers") => {
+            let mut errors = pod::ephemeral_containers(new, old);
+            errors.extend(pod::platform(group, plural, new, Some(old)));
+            errors
+        }
         ("", "pods", "resize") => pod::resize(new, old),
         ("", "replicationcontrollers", "status") | ("apps", _, "status") => workload::status(new, old),
         ("batch", "jobs", "status") => batch::job_status(new),
@@ -179,6 +185,7 @@ pub fn validate_subresource_update(
         ("", "resourcequotas", "status") => policy::quota_status(new),
         (DEVICES, "resourceclaims", "status") => devices::claim_status(new, old),
         ("policy", "poddisruptionbudgets", "status") => policy::disruption_budget_status(new),
+        ("certificates.k8s.io", "certificatesigningrequests", "approval") => certificates::approval(new, old),
         ("certificates.k8s.io", "certificatesigningrequests", _) => certificates::update(new, old),
         _ => ErrorList::new(),
     }

@@ -4,6 +4,7 @@
 //! changes; then, on the object to be stored, the validating plugins, policies and webhooks. If the caches lacked
 //! something, plugins run again, but webhooks aren't called again for that.
 
+mod absences;
 mod configurations;
 mod conversions;
 mod hooks;
@@ -24,6 +25,7 @@ use objects::prepare;
 use serde_json::{Value, json};
 use subject::Subject;
 
+pub(crate) use absences::Absences;
 pub(crate) use apiserver_core::admission::Operation;
 pub(crate) use configurations::Configurations;
 pub(crate) use type_checking::check_types;

@@ -33,7 +33,7 @@ pub(crate) async fn allowed(state: &State, user: &UserInfo, question: &Question)
         });
     }
     // Health checks must work even if the rules can't be read.
-    if is_health(&question.path) {
+    if matches!(question.verb.as_str(), "get" | "head" | "options") && is_health(&question.path) {
         return Ok(Answer {
             allowed: true,
             ..Answer::default()

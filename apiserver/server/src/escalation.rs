@@ -1,18 +1,30 @@
-//! Writes of roles and bindings: users can't grant rights that they don't have.
+//! Rights that depend on what a write contains: users can't grant rights that they don't have, and the parts of a
+//! ResourceClaim's status have different writers.
 //!
 //! Follows pkg/registry/rbac/{role,rolebinding,clusterrole,clusterrolebinding}/policybased (Kubernetes 1.36).
 
 use crate::authz::{Question, allowed};
 use crate::state::State;
-use crate::verbs::Writer;
-use apiserver_core::authorization::{EscalationCheck, RoleRef, Rule, rules_of};
-use apiserver_core::{ApiError, GroupResource, Resource, tree};
+use crate::user::UserInfo;
+use crate::verbs::{Writer, fetch};
+use apiserver_core::authorization::{
+    ClaimStatusChange, Escalation, EscalationCheck, RoleRef, Rule, rules_of,
+};
+use apiserver_core::{ApiError, FieldError, FieldPath, Resource, tree};
 use serde_json::Value;
 
 const RBAC: &str = "rbac.authorization.k8s.io";
+const DEVICES: &str = "resource.k8s.io";
+/// What the garbage collector changes. Any other change can grant rights: a label does by aggregation.
+const HARMLESS: [[&str; 2]; 3] = [
+    ["metadata", "ownerReferences"],
+    ["metadata", "finalizers"],
+    ["metadata", "managedFields"],
+];
 
 /// # Errors
-/// 403 when the writer would grant more than they hold, 404 for a binding to a role that isn't there.
+/// 403 when the writer would grant more than they hold, 404 for a binding to a role that isn't there. 422 for rules
+/// that are too large to check, and for a part of a claim's status that isn't the writer's.
 pub(crate) async fn check(
     state: &State,
     resource: &Resource,
@@ -20,109 +32,172 @@ pub(crate) async fn check(
     new: &Value,
     old: Option<&Value>,
 ) -> Result<(), ApiError> {
-    if resource.gvr.group != RBAC || writer.user.in_group("system:masters") {
+    if writer.user.in_group("system:masters") {
         return Ok(());
     }
-    let (namespace, name) = (tree::namespace(new), tree::name(new));
-    let kind = resource.gvr.resource.as_str();
-    let wanted: Vec<Rule> = match kind {
-        "roles" | "clusterroles" => {
-            let changes = old.is_none_or(|old| {
-                !tree::same(old.get("rules"), new.get("rules"))
-                    || !tree::same(old.get("aggregationRule"), new.get("aggregationRule"))
-            });
-            if !changes || may(state, writer, "escalate", kind, namespace, name).await? {
-                return Ok(());
-            }
-            // A role that aggregates others grants whatever will match.
-            if tree::at(new, &["aggregationRule"]).is_some() {
-                let all = |resources: bool| Rule {
-                    verbs: vec!["*".to_owned()],
-                    api_groups: if resources {
-                        vec!["*".to_owned()]
-                    } else {
-                        Vec::new()
-                    },
-                    resources: if resources {
-                        vec!["*".to_owned()]
-                    } else {
-                        Vec::new()
-                    },
-                    resource_names: Vec::new(),
-                    non_resource_urls: if resources {
-                        Vec::new()
-                    } else {
-                        vec!["*".to_owned()]
-                    },
-                };
-                vec![all(true), all(false)]
-            } else {
-                rules_of(new)
-            }
-        }
-        "rolebindings" | "clusterrolebindings" => {
-            let changes = old.is_none_or(|old| {
-                !tree::same(old.get("roleRef"), new.get("roleRef"))
-                    || !tree::same(old.get("subjects"), new.get("subjects"))
-            });
-            let role = RoleRef::read(new);
-            let (role_kind, role_name, role_namespace) = match &role {
-                RoleRef::Role(name) => ("roles", name.clone(), namespace),
-                RoleRef::ClusterRole(name) => ("clusterroles", name.clone(), ""),
-            };
-            if !changes || may(state, writer, "bind", role_kind, namespace, &role_name).await? {
-                return Ok(());
-            }
-            let registry = state.registry();
-            let Some(roles) = registry.lookup(RBAC, "v1", role_kind) else {
-                return Ok(());
-            };
-            rules_of(&crate::verbs::fetch(state, roles, role_namespace, &role_name).await?)
-        }
-        _ => return Ok(()),
+    let write = Write {
+        state,
+        resource,
+        writer,
+        new,
     };
-    let held = state.authorizer.rules_for(writer.user.subject(), namespace);
-    let missing = EscalationCheck::new(&held).missing(&wanted);
-    if missing.is_empty() {
-        return Ok(());
+    match (resource.gvr.group.as_str(), resource.gvr.resource.as_str(), old) {
+        (RBAC, _, Some(old)) if tree::same_except(new, old, &HARMLESS) => Ok(()),
+        (RBAC, "roles" | "clusterroles", _) => write.role(old).await,
+        (RBAC, "rolebindings" | "clusterrolebindings", _) => write.binding().await,
+        (DEVICES, "resourceclaims", Some(old)) if writer.subresource == "status" => {
+            write.claim_status(old).await
+        }
+        _ => Ok(()),
     }
-    let shown: Vec<String> = missing.iter().map(show).collect();
-    Err(ApiError::forbidden(
-        &GroupResource::new(RBAC, kind),
-        name,
-        format!(
-            "user {:?} (groups={:?}) is attempting to grant RBAC permissions not currently held:\n{}",
-            writer.user.username,
-            writer.user.groups,
-            shown.join("\n")
-        ),
-    ))
 }
 
-async fn may(
-    state: &State,
-    writer: &Writer,
-    verb: &str,
-    resource: &str,
-    namespace: &str,
-    name: &str,
-) -> Result<bool, ApiError> {
-    let question = Question::resource(verb, RBAC, resource, "", namespace, name);
-    Ok(allowed(state, &writer.user, &question).await?.allowed)
+struct Write<'a> {
+    state: &'a State,
+    resource: &'a Resource,
+    writer: &'a Writer,
+    new: &'a Value,
 }
 
-fn show(rule: &Rule) -> String {
-    let mut parts = Vec::new();
-    for (name, values) in [
-        ("APIGroups", &rule.api_groups),
-        ("Resources", &rule.resources),
-        ("ResourceNames", &rule.resource_names),
-        ("NonResourceURLs", &rule.non_resource_urls),
-        ("Verbs", &rule.verbs),
-    ] {
-        if !values.is_empty() {
-            parts.push(format!("{name}:{values:?}"));
+impl Write<'_> {
+    async fn role(&self, old: Option<&Value>) -> Result<(), ApiError> {
+        // A POST has no name in its path, so a rule for certain names doesn't apply to it.
+        let name = if self.verb() == "create" {
+            ""
+        } else {
+            tree::name(self.new)
+        };
+        let (kind, namespace) = (&self.resource.gvr.resource, tree::namespace(self.new));
+        if self
+            .may(Question::resource("escalate", RBAC, kind, "", namespace, name))
+            .await?
+        {
+            return Ok(());
+        }
+        self.holds(&rules_of(self.new), "rules")?;
+        // A role that aggregates others grants whatever will match.
+        let aggregates =
+            |role: &Value| !tree::list(role, &["aggregationRule", "clusterRoleSelectors"]).is_empty();
+        if (aggregates(self.new) || old.is_some_and(aggregates))
+            && self.holds(&[everything()], "rules").is_err()
+        {
+            return Err(self.forbidden("must have cluster-admin privileges to use the aggregationRule"));
+        }
+        Ok(())
+    }
+
+    async fn binding(&self) -> Result<(), ApiError> {
+        let namespace = tree::namespace(self.new);
+        let (kind, name, within) = match RoleRef::read(self.new) {
+            RoleRef::Role(name) => ("roles", name, namespace),
+            RoleRef::ClusterRole(name) => ("clusterroles", name, ""),
+        };
+        if self
+            .may(Question::resource("bind", RBAC, kind, "", namespace, &name))
+            .await?
+        {
+            return Ok(());
+        }
+        let registry = self.state.registry();
+        let roles = registry
+            .lookup(RBAC, "v1", kind)
+            .ok_or_else(ApiError::path_not_found)?;
+        let role = fetch(self.state, roles, within, &name).await?;
+        self.holds(&rules_of(&role), "roleRef")
+    }
+
+    async fn claim_status(&self, old: &Value) -> Result<(), ApiError> {
+        let change = ClaimStatusChange {
+            new: self.new,
+            old,
+            verb: self.verb(),
+            node: node_of_account(&self.writer.user),
+        };
+        'rights: for right in change.needed_rights() {
+            for verb in &right.verbs {
+                let question = Question::resource(
+                    verb,
+                    DEVICES,
+                    "resourceclaims",
+                    right.subresource,
+                    right.namespace,
+                    right.name,
+                );
+                if self.may(question).await? {
+                    continue 'rights;
+                }
+            }
+            return Err(self.invalid(right.refusal));
+        }
+        Ok(())
+    }
+
+    /// `field` is where the object has the rules, or refers to them.
+    fn holds(&self, wanted: &[Rule], field: &str) -> Result<(), ApiError> {
+        let user = &self.writer.user;
+        let held = self
+            .state
+            .authorizer
+            .rules_for(user.subject(), tree::namespace(self.new));
+        EscalationCheck::new(&held)
+            .confirm(wanted)
+            .map_err(|error| match error {
+                Escalation::NotHeld(_) => self.forbidden(&format!(
+                    "user {:?} (groups={:?}) is {error}",
+                    user.username, user.groups
+                )),
+                Escalation::TooManyPermissions | Escalation::TooManyComparisons => {
+                    self.invalid(FieldError::forbidden(&FieldPath::new(field), error.to_string()))
+                }
+            })
+    }
+
+    async fn may(&self, question: Question) -> Result<bool, ApiError> {
+        Ok(allowed(self.state, &self.writer.user, &question).await?.allowed)
+    }
+
+    /// The verb that the request was authorized for.
+    fn verb(&self) -> &'static str {
+        match tree::text(&self.writer.options, &["kind"]) {
+            "PatchOptions" => "patch",
+            "UpdateOptions" => "update",
+            _ => "create",
         }
     }
-    format!("{{{}}}", parts.join(", "))
+
+    fn forbidden(&self, why: &str) -> ApiError {
+        ApiError::forbidden(&self.resource.group_resource(), tree::name(self.new), why)
+    }
+
+    fn invalid(&self, error: FieldError) -> ApiError {
+        ApiError::invalid(
+            &self.resource.gvr.group,
+            &self.resource.kind,
+            tree::name(self.new),
+            &[error],
+        )
+    }
+}
+
+fn everything() -> Rule {
+    let all = || vec!["*".to_owned()];
+    Rule {
+        verbs: all(),
+        api_groups: all(),
+        resources: all(),
+        resource_names: Vec::new(),
+        non_resource_urls: all(),
+    }
+}
+
+/// The node in the token of a service account.
+fn node_of_account(user: &UserInfo) -> Option<&str> {
+    match user
+        .extra
+        .get("authentication.kubernetes.io/node-name")?
+        .as_slice()
+    {
+        [node] if user.username.starts_with("system:serviceaccount:") => Some(node),
+        _ => None,
+    }
 }

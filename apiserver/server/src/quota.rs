@@ -73,7 +73,7 @@ pub(crate) async fn charge(
     if state.env.sabotage.is(support::Bug::QuotaNotCharged) {
         return Ok(());
     }
-    if namespace.is_empty() || quotas_of(state, namespace).await?.is_empty() {
+    if namespace.is_empty() || !has_quotas(state, resource, namespace, old).await? {
         return Ok(());
     }
     let Some(charge) = QuotaCharge::of(resource, &writer.subresource, new, old) else {
@@ -106,6 +106,27 @@ pub(crate) async fn charge(
             return answer;
         }
     }
+}
+
+/// The store confirms that there are none only for writes that can use more. The renewal of a lease doesn't wait for it.
+async fn has_quotas(
+    state: &State,
+    resource: &Resource,
+    namespace: &str,
+    old: Option<&Value>,
+) -> Result<bool, ApiError> {
+    if !quotas_of(state, namespace).await?.is_empty() {
+        return Ok(true);
+    }
+    let can_grow = matches!(
+        resource.gvr.resource.as_str(),
+        "pods" | "services" | "persistentvolumeclaims"
+    );
+    if old.is_some() && !can_grow {
+        return Ok(false);
+    }
+    let cache = state.filled("", "v1", "resourcequotas").await?;
+    state.absences.refute(state, &cache, namespace).await
 }
 
 /// The quotas of a namespace as this server knows them.

@@ -31,6 +31,7 @@ pub(crate) struct State {
     pub store_lists: Semaphore,
     pub event_leases: EventLeases,
     pub quotas: crate::quota::QuotaLines,
+    pub absences: crate::admission::Absences,
     pub tokens: TokenKeys,
     /// Further authenticators, and the authorizers.
     pub authenticators: Authenticators,
@@ -77,6 +78,7 @@ impl State {
             store_lists: Semaphore::new(STORE_LISTS),
             event_leases: EventLeases::default(),
             quotas: crate::quota::QuotaLines::default(),
+            absences: crate::admission::Absences::default(),
             tokens,
             authenticators,
             authorizers,

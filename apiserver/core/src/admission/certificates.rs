@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::pem::parse_x509_pem;
-use x509_parser::prelude::FromDer as _;
+use x509_parser::prelude::{AttributeTypeAndValue, FromDer as _};
 
 const GROUP: &str = "certificates.k8s.io";
 const REQUESTS: &str = "certificatesigningrequests";
@@ -30,9 +30,9 @@ pub(super) fn validate_subject(
     if tree::text(object, &["spec", "signerName"]) != CLIENT_SIGNER {
         return Ok(());
     }
-    let organizations = organizations(tree::text(object, &["spec", "request"]))
+    let subject = requested_subject(tree::text(object, &["spec", "request"]))
         .ok_or_else(|| request.forbidden("failed to parse CSR: it is no PKCS#10 request in PEM"))?;
-    if organizations.iter().any(|name| name == MASTERS) {
+    if subject.organizations.iter().any(|name| name == MASTERS) {
         return Err(request.forbidden(format!(
             "use of {CLIENT_SIGNER} signer with {MASTERS} group is not allowed"
         )));
@@ -40,17 +40,24 @@ pub(super) fn validate_subject(
     Ok(())
 }
 
-/// The groups that a request asks for, which is base64 of PEM; `None` if it can't be read.
-fn organizations(request: &str) -> Option<Vec<String>> {
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct RequestedSubject {
+    pub common_names: Vec<String>,
+    pub organizations: Vec<String>,
+}
+
+/// `request` is base64 of PEM. `None` if it can't be read.
+pub(super) fn requested_subject(request: &str) -> Option<RequestedSubject> {
     let text = STANDARD.decode(request).ok()?;
     let (_, block) = parse_x509_pem(&text).ok()?;
     let (_, request) = X509CertificationRequest::from_der(&block.contents).ok()?;
     let subject = &request.certification_request_info.subject;
     // A name in an encoding that can't be read might be any.
-    subject
-        .iter_organization()
-        .map(|name| name.as_str().ok().map(str::to_owned))
-        .collect()
+    let read = |name: &AttributeTypeAndValue<'_>| name.as_str().ok().map(str::to_owned);
+    Some(RequestedSubject {
+        common_names: subject.iter_common_name().map(read).collect::<Option<_>>()?,
+        organizations: subject.iter_organization().map(read).collect::<Option<_>>()?,
+    })
 }
 
 pub(super) fn validate_approval(
@@ -137,7 +144,7 @@ fn permitted(
 
 #[cfg(test)]
 mod tests {
-    use super::organizations;
+    use super::requested_subject;
     use base64::Engine as _;
 
     /// `openssl req -new -subj /O=people/O=system:masters/CN=x`
@@ -154,10 +161,10 @@ hekl6w==\n\
     #[test]
     fn the_groups_of_a_request_are_read_in_all_their_parts() {
         let encode = |text: &str| base64::engine::general_purpose::STANDARD.encode(text);
-        let found = organizations(&encode(REQUEST)).expect("a request");
-        assert_eq!(found, ["people", "system:masters"]);
+        let found = requested_subject(&encode(REQUEST)).expect("a request");
+        assert_eq!(found.organizations, ["people", "system:masters"]);
         assert_eq!(
-            organizations(&encode("-----BEGIN CERTIFICATE REQUEST-----")),
+            requested_subject(&encode("-----BEGIN CERTIFICATE REQUEST-----")),
             None
         );
     }

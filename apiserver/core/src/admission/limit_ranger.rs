@@ -170,8 +170,13 @@ fn bounds(kind: &str, limit: &Value, requests: &Amounts, limits: &Amounts, error
             }
             (Some(asked), Some(given)) => (asked, given),
         };
-        // given / asked > ratio, without division.
-        let (given, asked) = (i128::from(given.milli_value()), i128::from(asked.milli_value()));
+        // Thousandths saturate at about 8Pi, which would make all larger amounts equal.
+        let (given, asked) = match (given.milli_value(), asked.milli_value()) {
+            (i64::MAX, _) | (_, i64::MAX) => (given.value(), asked.value()),
+            exact => exact,
+        };
+        // given / asked > ratio, without division. A product of two 64-bit numbers fits.
+        let (given, asked) = (i128::from(given), i128::from(asked));
         if given * 1000 > asked * i128::from(ratio.milli_value()) {
             // Millionths, as upstream prints them.
             let millionths = given * 1_000_000 / asked;

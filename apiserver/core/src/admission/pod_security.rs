@@ -5,6 +5,7 @@ mod checks;
 mod policy;
 
 use super::{Context, Operation, Request};
+use crate::pod::template_path;
 use crate::status::ApiError;
 use crate::tree;
 use policy::{Level, Policy};
@@ -12,17 +13,6 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Kinds whose pod template is judged for warnings only, and where the template is.
-const TEMPLATES: &[(&str, &str, &[&str])] = &[
-    ("", "podtemplates", &["template"]),
-    ("", "replicationcontrollers", &["spec", "template"]),
-    ("apps", "replicasets", &["spec", "template"]),
-    ("apps", "deployments", &["spec", "template"]),
-    ("apps", "statefulsets", &["spec", "template"]),
-    ("apps", "daemonsets", &["spec", "template"]),
-    ("batch", "jobs", &["spec", "template"]),
-    ("batch", "cronjobs", &["spec", "jobTemplate", "spec", "template"]),
-];
 /// The number of pods that are checked when a namespace gets a stricter policy (`defaultNamespaceMaxPodsToCheck`).
 const MOST_PODS: usize = 3000;
 
@@ -40,10 +30,10 @@ pub(super) fn validate(
     }
     let is_pod =
         request.concerns("", "pods") && matches!(request.subresource, "" | "ephemeralcontainers" | "resize");
-    let template = TEMPLATES
-        .iter()
-        .find(|(group, resource, _)| request.is(group, resource))
-        .and_then(|(_, _, path)| tree::at(object, path));
+    // Templates are judged for warnings only.
+    let template = template_path(&request.resource.gvr.group, &request.resource.gvr.resource)
+        .filter(|_| request.subresource.is_empty())
+        .and_then(|path| tree::at(object, path));
     let pod = match template {
         _ if is_pod => object,
         Some(template) => template,
@@ -53,6 +43,11 @@ pub(super) fn validate(
         return Ok(());
     }
     let Some(namespace) = context.objects.get("", "namespaces", "", request.namespace) else {
+        // An unknown policy may be the strictest one.
+        if is_pod {
+            let why = format!("failed to look up namespace \"{}\"", request.namespace);
+            return Err(ApiError::internal(why));
+        }
         return Ok(());
     };
     let (policies, _) = policy::of(&namespace);

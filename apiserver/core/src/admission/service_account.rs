@@ -1,37 +1,35 @@
 //! Every pod runs as a service account and gets its token, the cluster's root and its namespace mounted.
 //! Follows `plugin/pkg/admission/serviceaccount/admission.go`.
 
-use super::{Context, Request};
+use super::{Context, Request, mountable_secrets};
+use crate::pod::{self, Kind};
 use crate::status::ApiError;
 use crate::tree;
 use serde_json::{Value, json};
+use std::sync::Arc;
 
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const VOLUME_PREFIX: &str = "kube-api-access-";
 /// One hour and seven seconds: the odd number marks tokens that were requested automatically.
 const TOKEN_SECONDS: i64 = 3607;
-pub(super) const MIRROR: &str = "kubernetes.io/config.mirror";
 
 pub(super) fn mutate(
     request: &Request<'_>,
     pod: &mut Value,
     context: &mut Context<'_>,
 ) -> Result<(), ApiError> {
-    // A node's own static pods have no account; validation sees to it that they use none.
-    if !request.creates("", "pods") || tree::annotation(pod, MIRROR).is_some() {
+    if !request.creates("", "pods") {
         return Ok(());
+    }
+    if pod::is_mirror(pod) {
+        return mirror(request, pod);
     }
     if tree::text(pod, &["spec", "serviceAccountName"]).is_empty() {
         tree::set(pod, &["spec", "serviceAccountName"], "default");
     }
     let name = tree::text(pod, &["spec", "serviceAccountName"]).to_owned();
     tree::set(pod, &["spec", "serviceAccount"], name.as_str());
-    let namespace = request.namespace;
-    let Some(account) = context.objects.get("", "serviceaccounts", namespace, &name) else {
-        return Err(request.forbidden(format!(
-            "error looking up service account {namespace}/{name}: serviceaccount \"{name}\" not found"
-        )));
-    };
+    let account = account_of(request, pod, context)?;
     let automount = |object: &Value, path: &[&str]| tree::at(object, path).and_then(Value::as_bool);
     let wanted = automount(pod, &["spec", "automountServiceAccountToken"])
         .or_else(|| automount(&account, &["automountServiceAccountToken"]))
@@ -51,23 +49,47 @@ pub(super) fn mutate(
 pub(super) fn validate(
     request: &Request<'_>,
     object: Option<&Value>,
-    _: &mut Context<'_>,
+    context: &mut Context<'_>,
 ) -> Result<(), ApiError> {
-    let Some(pod) =
-        object.filter(|pod| request.creates("", "pods") && tree::annotation(pod, MIRROR).is_some())
-    else {
+    let adds_containers = request.concerns("", "pods") && request.subresource == "ephemeralcontainers";
+    let Some(pod) = object.filter(|_| request.creates("", "pods") || adds_containers) else {
         return Ok(());
     };
-    if !tree::text(pod, &["spec", "serviceAccountName"]).is_empty() {
-        return Err(request.forbidden("a mirror pod may not reference service accounts"));
+    if pod::is_mirror(pod) {
+        return mirror(request, pod);
     }
-    let by_secret = tree::list(pod, &["spec", "volumes"])
+    let account = account_of(request, pod, context)?;
+    mountable_secrets::check(request, pod, &account)
+}
+
+fn account_of(request: &Request<'_>, pod: &Value, context: &Context<'_>) -> Result<Arc<Value>, ApiError> {
+    let (namespace, name) = (
+        request.namespace,
+        tree::text(pod, &["spec", "serviceAccountName"]),
+    );
+    context
+        .objects
+        .get("", "serviceaccounts", namespace, name)
+        .ok_or_else(|| {
+            request.forbidden(format!(
+                "error looking up service account {namespace}/{name}: serviceaccount \"{name}\" not found"
+            ))
+        })
+}
+
+/// A static pod has no credentials, whoever creates its mirror.
+fn mirror(request: &Request<'_>, pod: &Value) -> Result<(), ApiError> {
+    let refused = pod::references(pod)
         .iter()
-        .any(|volume| volume.get("secret").is_some());
-    if by_secret {
-        return Err(request.forbidden("a mirror pod may not reference secrets"));
-    }
-    Ok(())
+        .find_map(|reference| match reference.kind {
+            Kind::ServiceAccount => Some("reference service accounts"),
+            Kind::Secret => Some("reference secrets"),
+            Kind::Token => Some("use ServiceAccountToken volume projections"),
+            _ => None,
+        });
+    refused.map_or(Ok(()), |what| {
+        Err(request.forbidden(format!("a mirror pod may not {what}")))
+    })
 }
 
 fn mount_token(pod: &mut Value, context: &mut Context<'_>) {

@@ -250,3 +250,44 @@ fn a_new_node_takes_no_pods_until_it_is_ready() {
     run(&case, &mut node, &Cluster::default()).expect("admitted");
     assert_eq!(node["spec"]["taints"][0]["key"], "node.kubernetes.io/not-ready");
 }
+
+#[test]
+fn a_pod_gets_no_new_image_while_the_policy_of_its_namespace_is_unknown() {
+    let (old, mut new) = (pod(), pod());
+    new["spec"]["containers"][0]["image"] = json!("other");
+    let case = Case {
+        operation: Operation::Update,
+        old: Some(&old),
+        ..CREATE_POD
+    };
+    assert_eq!(
+        run(&case, &mut new, &Cluster::default())
+            .expect_err("refused")
+            .code,
+        500
+    );
+    run(&case, &mut new, &Cluster::usual()).expect("admitted");
+}
+
+#[test]
+fn a_limit_range_judges_the_ratio_of_extreme_amounts() {
+    for (request, limit, ratio, admitted) in [
+        ("10Pi", "20Pi", "2", true),
+        ("10Pi", "4Ei", "2", false),
+        ("1n", "1e2147483647", "2", false),
+        ("1e2147483647", "1e2147483647", "1e2147483647", true),
+        ("1e-2147483648", "1n", "1e2147483647", true),
+    ] {
+        let range = json!({"metadata": {"name": "l", "namespace": "ns"},
+            "spec": {"limits": [{"type": "Pod", "maxLimitRequestRatio": {"memory": ratio}}]}});
+        let container = json!({"resources": {"requests": {"memory": request}, "limits": {"memory": limit}}});
+        let mut object = pod();
+        object["spec"]["containers"] = json!([container, container]);
+        let outcome = run(
+            &CREATE_POD,
+            &mut object,
+            &Cluster::usual().with("limitranges", range),
+        );
+        assert_eq!(outcome.is_ok(), admitted, "{request} {limit}: {outcome:?}");
+    }
+}

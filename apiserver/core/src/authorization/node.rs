@@ -11,14 +11,11 @@ use super::{Attributes, Decision, Rule, Subject};
 
 const NODE_PREFIX: &str = "system:node:";
 const NODES_GROUP: &str = "system:nodes";
-const LEASE_NAMESPACE: &str = "kube-node-lease";
+pub(crate) const NODE_LEASE_NAMESPACE: &str = "kube-node-lease";
 
-/// The node whose agent is `user`, or `None`.
+/// The node whose agent is `user`, or `None`. The name is empty for the user `system:node:`.
 pub fn node_name_of<'a>(user: Subject<'a>) -> Option<&'a str> {
-    let name = user
-        .name
-        .strip_prefix(NODE_PREFIX)
-        .filter(|name| !name.is_empty())?;
+    let name = user.name.strip_prefix(NODE_PREFIX)?;
     user.in_group(NODES_GROUP).then_some(name)
 }
 
@@ -34,6 +31,9 @@ impl NodeAuthorizer {
         let Some(node) = node_name_of(attributes.user) else {
             return Decision::NoOpinion(String::new());
         };
+        if node.is_empty() {
+            return Decision::NoOpinion(format!("unknown node for user \"{}\"", attributes.user.name));
+        }
         let verdict = if attributes.resource_request {
             guarded(node, attributes, graph)
         } else {
@@ -66,7 +66,7 @@ fn guarded(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Option<Result<(
         ("", "serviceaccounts") => token(node, a, graph),
         ("coordination.k8s.io", "leases") => lease(node, a),
         ("storage.k8s.io", "csinodes") => own_object(node, a, "CSINode"),
-        ("resource.k8s.io", "resourceslices") => slices(node, a),
+        ("resource.k8s.io", "resourceslices") => slices(node, a, graph),
         ("", "nodes") => node_object(node, a),
         ("", "pods") => pod(node, a, graph),
         _ => return None,
@@ -121,9 +121,9 @@ fn lease(node: &str, a: &Attributes<'_>) -> Result<(), String> {
     if !matches!(a.verb, "get" | "create" | "update" | "patch" | "delete") {
         return Err("can only get, create, update, patch, or delete a node lease".to_owned());
     }
-    if a.namespace != LEASE_NAMESPACE {
+    if a.namespace != NODE_LEASE_NAMESPACE {
         return Err(format!(
-            "can only access leases in the \"{LEASE_NAMESPACE}\" system namespace"
+            "can only access leases in the \"{NODE_LEASE_NAMESPACE}\" system namespace"
         ));
     }
     // A create has no name yet; admission checks the one in the body.
@@ -148,14 +148,18 @@ fn own_object(node: &str, a: &Attributes<'_>, kind: &str) -> Result<(), String> 
     Ok(())
 }
 
-fn slices(node: &str, a: &Attributes<'_>) -> Result<(), String> {
+fn slices(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Result<(), String> {
+    if !a.subresource.is_empty() {
+        return Err("cannot authorize ResourceSlice subresources".to_owned());
+    }
     let selects_own = a
         .field_equals
         .iter()
         .any(|(field, value)| field == "spec.nodeName" && value == node);
     match a.verb {
-        // The body of a create, and the owner of the rest, are checked at admission.
-        "get" | "create" | "update" | "patch" | "delete" => Ok(()),
+        // Admission checks the body.
+        "create" => Ok(()),
+        "get" | "update" | "patch" | "delete" => related(node, a, graph.has_slice(node, a.name)),
         "list" | "watch" | "deletecollection" if selects_own => Ok(()),
         _ => {
             Err("can only list/watch/deletecollection resourceslices with nodeName field selector".to_owned())
@@ -164,15 +168,9 @@ fn slices(node: &str, a: &Attributes<'_>) -> Result<(), String> {
 }
 
 fn node_object(node: &str, a: &Attributes<'_>) -> Result<(), String> {
-    let own = a.name == node;
-    let selects_own = a
-        .field_equals
-        .iter()
-        .any(|(field, value)| field == "metadata.name" && value == node);
     match (a.subresource, a.verb) {
         ("", "create") => Ok(()),
-        ("" | "status", "get" | "update" | "patch") if own => Ok(()),
-        ("", "list" | "watch") if own || selects_own => Ok(()),
+        ("", "get" | "list" | "watch") | ("" | "status", "update" | "patch") if a.name == node => Ok(()),
         _ => Err(format!("node '{node}' cannot read or write this node")),
     }
 }
@@ -249,6 +247,16 @@ mod tests {
         assert!(allowed("n1", "patch", "nodes", "status", "n1"));
         assert!(!allowed("n1", "patch", "nodes", "status", "n2"));
         assert!(!allowed("n1", "delete", "nodes", "", "n1"));
+    }
+
+    #[test]
+    fn a_stored_mirror_pod_gives_no_rights_on_what_it_names() {
+        let mut graph = NodeGraph::default();
+        graph.upsert_pod(&json!({
+            "metadata": {"namespace": "ns", "name": "p", "annotations": {"kubernetes.io/config.mirror": ""}},
+            "spec": {"nodeName": "n1", "imagePullSecrets": [{"name": "s"}]}}));
+        assert!(graph.runs_pod("n1", "ns", "p"));
+        assert!(!graph.pods_use_secret("n1", "ns", "s"));
     }
 
     #[test]

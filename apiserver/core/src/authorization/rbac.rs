@@ -3,16 +3,16 @@
 mod escalation;
 mod rule;
 
-pub use escalation::EscalationCheck;
+pub use escalation::{Escalation, EscalationCheck};
 pub use rule::{Rule, RuleSet, rules_of};
 
 use super::{Attributes, Decision, Subject};
 use crate::tree;
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The role to which a binding refers.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RoleRef {
     Role(String),
     ClusterRole(String),
@@ -93,7 +93,10 @@ impl RbacIndex {
     /// All rules that `user` has in `namespace` (cluster-wide ones included), in binding order.
     pub fn rules_for(&self, user: Subject<'_>, namespace: &str) -> Vec<Rule> {
         let bindings = self.bindings_for(user, namespace);
+        // Many small bindings of one large role must not multiply it.
+        let mut seen = BTreeSet::new();
         bindings
+            .filter(|&(within, _, binding)| seen.insert((within, &binding.role)))
             .flat_map(|(within, _, b)| self.rules(within, &b.role).iter().cloned())
             .collect()
     }
@@ -253,6 +256,27 @@ mod tests {
         assert!(index().authorize(&attributes).allowed());
         attributes.subresource = "exec";
         assert!(!index().authorize(&attributes).allowed());
+    }
+
+    #[test]
+    fn a_role_that_is_bound_twice_counts_once() {
+        let mut index = index();
+        let again = json!({"metadata": {"name": "again", "namespace": "dev"},
+            "roleRef": {"kind": "ClusterRole", "name": "view"}, "subjects": [{"kind": "User", "name": "ann"}]});
+        index.upsert("rolebindings", &again);
+        let groups = ["devs".to_owned()];
+        assert_eq!(
+            index
+                .rules_for(
+                    Subject {
+                        name: "ann",
+                        groups: &groups
+                    },
+                    "dev"
+                )
+                .len(),
+            2
+        );
     }
 
     #[test]

@@ -178,6 +178,21 @@ fn update_csr(new: &mut Value, old: &Value) {
     tree::restore(new, old, &["spec"]);
 }
 
+/// A signer can't reword the approver's conditions. Validation refuses to add or remove them.
+fn keep_decisions(new: &mut Value, old: &Value) {
+    let at = ["status", "conditions"];
+    for kind in ["Approved", "Denied"] {
+        let stored = tree::list(old, &at)
+            .iter()
+            .filter(|condition| condition["type"] == kind);
+        let sent = tree::list_mut(new, &at)
+            .iter_mut()
+            .filter(|condition| condition["type"] == kind);
+        sent.zip(stored)
+            .for_each(|(sent, stored)| sent.clone_from(stored));
+    }
+}
+
 /// Takes everything that an update of a subresource may not change from the old object.
 pub(super) fn prepare_subresource(
     (group, plural): (&str, &str),
@@ -189,6 +204,7 @@ pub(super) fn prepare_subresource(
         ("certificatesigningrequests", "approval") => keep_only(new, old, &[&["status", "conditions"]]),
         ("certificatesigningrequests", "status") => {
             keep_only(new, old, &[&["status", "conditions"], &["status", "certificate"]]);
+            keep_decisions(new, old);
         }
         ("namespaces", "finalize") => keep_only(new, old, &[&["spec", "finalizers"]]),
         ("pods", "ephemeralcontainers") => keep_only(new, old, &[&["spec", "ephemeralContainers"]]),

@@ -2,6 +2,8 @@
 //!
 //! The request itself is read as PEM only; what it asks for is judged by who signs it.
 
+use std::collections::BTreeSet;
+
 use base64::Engine;
 use serde_json::Value;
 
@@ -27,8 +29,9 @@ pub(super) fn request(object: &Value) -> ErrorList {
     if usages.is_empty() {
         errors.push(FieldError::required(&usages_path, ""));
     }
+    let mut seen = BTreeSet::new();
     for (i, usage) in usages.iter().enumerate() {
-        if usages[..i].contains(usage) {
+        if !seen.insert(usage.as_str()) {
             errors.push(FieldError::duplicate(&usages_path.index(i), usage.clone()));
         }
     }
@@ -79,6 +82,7 @@ fn conditions(object: &Value) -> ErrorList {
         .map(|condition| tree::text(condition, &["type"]))
         .collect();
     let mut errors = ErrorList::new();
+    let mut seen = BTreeSet::new();
     for (i, (condition, kind)) in list.iter().zip(&kinds).enumerate() {
         let path = path.index(i);
         errors.extend(check::required(condition, "type", &path));
@@ -96,7 +100,8 @@ fn conditions(object: &Value) -> ErrorList {
             "Denied" => "Approved",
             _ => continue,
         };
-        if kinds[..i].contains(&other) {
+        seen.insert(*kind);
+        if seen.contains(other) {
             let path = FieldPath::new("status.conditions").index(i).child("type");
             let why = "Approved and Denied conditions are mutually exclusive";
             errors.push(FieldError::invalid(&path, *kind, why));
@@ -105,18 +110,28 @@ fn conditions(object: &Value) -> ErrorList {
     errors
 }
 
-/// Decisions and certificates can't be changed.
+fn count(request: &Value, kind: &str) -> usize {
+    let conditions = tree::list(request, &["status", "conditions"]).iter();
+    conditions.filter(|condition| condition["type"] == kind).count()
+}
+
+/// Any update but that of `approval`, which alone requires the right to approve.
 pub(super) fn update(new: &Value, old: &Value) -> ErrorList {
+    let mut errors = approval(new, old);
+    for kind in ["Approved", "Denied"] {
+        if count(new, kind) > count(old, kind) {
+            let why = format!("updates may not add a condition of type \"{kind}\"");
+            errors.push(FieldError::forbidden(&FieldPath::new("status.conditions"), why));
+        }
+    }
+    errors
+}
+
+/// Decisions and certificates can't be taken back.
+pub(super) fn approval(new: &Value, old: &Value) -> ErrorList {
     let mut errors = request(new);
-    let kinds = |object: &Value| -> Vec<String> {
-        tree::list(object, &["status", "conditions"])
-            .iter()
-            .map(|condition| tree::text(condition, &["type"]).to_owned())
-            .collect()
-    };
-    let now = kinds(new);
-    for kind in kinds(old).iter().filter(|kind| !now.contains(kind)) {
-        if matches!(kind.as_str(), "Approved" | "Denied" | "Failed") {
+    for kind in ["Approved", "Denied", "Failed"] {
+        if count(new, kind) < count(old, kind) {
             let why = format!("updates may not remove a condition of type \"{kind}\"");
             errors.push(FieldError::forbidden(&FieldPath::new("status.conditions"), why));
         }

@@ -44,9 +44,10 @@ pub(super) fn node(object: &Value) -> ErrorList {
         .iter()
         .filter_map(Value::as_str)
         .collect();
+    let mut seen = BTreeSet::new();
     for (i, range) in ranges.iter().enumerate() {
         errors.extend(check::cidr(range, &path.index(i)));
-        if ranges[..i].contains(range) {
+        if !seen.insert(range) {
             errors.push(FieldError::duplicate(&path.index(i), *range));
         }
     }
@@ -87,8 +88,9 @@ fn taints(node: &Value) -> ErrorList {
 pub(super) fn node_update(new: &Value, old: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let addresses = tree::list(new, &["status", "addresses"]);
+    let mut seen = BTreeSet::new();
     for (i, address) in addresses.iter().enumerate() {
-        if addresses[..i].contains(address) {
+        if !seen.insert(address.to_string()) {
             let path = FieldPath::new("status.addresses").index(i);
             errors.push(FieldError::duplicate(&path, address.clone()));
         }

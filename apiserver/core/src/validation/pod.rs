@@ -1,12 +1,13 @@
 //! Pods and pod templates (`pkg/apis/core/validation/validation.go`, `ValidatePodSpec` and around).
 //!
-//! Not checked: options of Windows containers, and annotations that seccomp and AppArmor had before their fields.
+//! Not checked: options of Windows containers, and the annotations that seccomp had before its fields.
 
 mod affinity;
 mod containers;
 mod environment;
 mod handlers;
 mod mounts;
+mod platform;
 mod resources;
 mod security;
 #[cfg(test)]
@@ -21,9 +22,11 @@ use serde_json::Value;
 use self::containers::{Surroundings, image_padding};
 use super::check;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
+use crate::pod::MIRROR;
 use crate::{metadata, tree};
 
 pub(super) use affinity::{node_selector, taint_effect};
+pub(super) use platform::platform;
 pub(super) use resources::{allows_overcommit, container_name, quantities, resource_name};
 pub(super) use update::{ephemeral_containers, resize, status, update};
 pub(super) use volumes::plain_source;
@@ -94,7 +97,6 @@ fn template_metadata(template: &Value, path: &FieldPath) -> ErrorList {
 }
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
-const MIRROR: &str = "kubernetes.io/config.mirror";
 
 fn annotations(holder: &Value, spec: &Value, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();

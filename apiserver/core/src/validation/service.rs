@@ -188,6 +188,7 @@ fn cluster_ips(service: &Value, path: &FieldPath) -> ErrorList {
         errors.push(FieldError::invalid(&ips_path, json!(ips), why));
     }
     let supported = ["IPv4", "IPv6"];
+    let mut seen = BTreeSet::new();
     for (i, family) in families.iter().enumerate() {
         if !supported.contains(family) {
             errors.push(FieldError::not_supported(
@@ -196,7 +197,7 @@ fn cluster_ips(service: &Value, path: &FieldPath) -> ErrorList {
                 &supported,
             ));
         }
-        if families[..i].contains(family) {
+        if !seen.insert(family) {
             errors.push(FieldError::duplicate(&families_path.index(i), *family));
         }
     }

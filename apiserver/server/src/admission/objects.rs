@@ -40,12 +40,19 @@ pub(super) async fn prepare(state: &State) -> Result<(), ApiError> {
     Ok(())
 }
 
+/// Each run of the plugins can find that something else is missing. A node's token needs the most: the pod, a claim, its
+/// volume, its driver, and each authorization webhook. Beyond this number the write fails.
+const MAX_ROUNDS: usize = 16;
+
 type Key = (String, String, String, String);
 
 pub(super) struct Looked<'a> {
     state: &'a State,
     fetched: BTreeMap<Key, Option<Arc<Value>>>,
     missed: Mutex<BTreeSet<Key>>,
+    /// Lists of one namespace that the caches had nothing for. Their keys have no name.
+    empty: Mutex<BTreeSet<Key>>,
+    rounds: usize,
     asker: Asker<'a>,
 }
 
@@ -55,6 +62,8 @@ impl<'a> Looked<'a> {
             state,
             fetched: BTreeMap::new(),
             missed: Mutex::default(),
+            empty: Mutex::default(),
+            rounds: 0,
             asker: Asker::new(state, user),
         }
     }
@@ -75,6 +84,17 @@ impl<'a> Looked<'a> {
             self.fetched
                 .insert(key, found.map(|(object, ..)| Arc::new(object)));
             asked = true;
+        }
+        let empty = std::mem::take(&mut *self.empty.lock().unwrap_or_else(PoisonError::into_inner));
+        for (group, resource, namespace, _) in empty {
+            let cache = self.state.filled(&group, "v1", &resource).await?;
+            asked |= self.state.absences.refute(self.state, &cache, &namespace).await?;
+        }
+        self.rounds += 1;
+        if asked && self.rounds >= MAX_ROUNDS {
+            return Err(ApiError::service_unavailable(
+                "failed to read the objects that admission needs",
+            ));
         }
         Ok(asked)
     }
@@ -123,12 +143,19 @@ impl Objects for Looked<'_> {
             return Vec::new();
         };
         let cache = self.state.cache_of(&found);
-        let namespace = (!namespace.is_empty()).then(|| namespace.to_owned());
         let filter = crate::cache::Filter {
-            namespace,
+            namespace: (!namespace.is_empty()).then(|| namespace.to_owned()),
             ..crate::cache::Filter::default()
         };
-        cache.list(&filter).0.iter().map(|entry| entry.shared()).collect()
+        let (entries, _) = cache.list(&filter);
+        if entries.is_empty() && !namespace.is_empty() {
+            let key = [group, resource, namespace, ""].map(str::to_owned).into();
+            self.empty
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .insert(key);
+        }
+        entries.iter().map(|entry| entry.shared()).collect()
     }
 
     fn authorized(&self, attributes: &Attributes<'_>) -> bool {

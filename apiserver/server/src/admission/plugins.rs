@@ -8,9 +8,6 @@ use apiserver_core::admission::{Context, Request};
 use apiserver_core::{ApiError, Resource, names, tree};
 use serde_json::Value;
 
-/// Runs of the plugins, each with what the one before found missing in the caches.
-const ATTEMPTS: usize = 3;
-
 /// The mutating plugins.
 pub(super) async fn mutate(
     state: &State,
@@ -21,7 +18,7 @@ pub(super) async fn mutate(
     old: Option<&Value>,
 ) -> Result<(), ApiError> {
     let mut objects = Looked::new(state, &writer.user);
-    for attempt in 1.. {
+    loop {
         let mut candidate = new.clone();
         let (outcome, warnings) = {
             let mut suffix = suffix(state);
@@ -35,8 +32,8 @@ pub(super) async fn mutate(
             let outcome = apiserver_core::admission::mutate(&request, &mut candidate, &mut context);
             (outcome, context.warnings)
         };
-        // The refusal may be based on a cache that is behind, so missing objects are read from the store.
-        if outcome.is_err() && attempt < ATTEMPTS && objects.fetch_missing().await? {
+        // Either outcome may be based on a cache that is behind, so missing objects are read from the store.
+        if objects.fetch_missing().await? {
             continue;
         }
         outcome?;
@@ -44,7 +41,6 @@ pub(super) async fn mutate(
         writer.warnings.extend(warnings);
         return Ok(());
     }
-    Ok(())
 }
 
 /// The validating plugins; `new` is absent for a deletion.
@@ -57,7 +53,7 @@ pub(super) async fn validate(
     old: Option<&Value>,
 ) -> Result<(), ApiError> {
     let mut objects = Looked::new(state, &writer.user);
-    for attempt in 1.. {
+    loop {
         let (outcome, warnings) = {
             let mut suffix = suffix(state);
             let mut context = Context {
@@ -71,14 +67,13 @@ pub(super) async fn validate(
             let outcome = apiserver_core::admission::validate(&request, new, &mut context);
             (outcome, context.warnings)
         };
-        if outcome.is_err() && attempt < ATTEMPTS && objects.fetch_missing().await? {
+        if objects.fetch_missing().await? {
             continue;
         }
         outcome?;
         writer.warnings.extend(warnings);
         return Ok(());
     }
-    Ok(())
 }
 
 fn request<'a>(

@@ -191,6 +191,13 @@ impl Params for Parameters<'_> {
             (true, given) => given,
         };
         let cache = self.state.cache_of(resource);
+        // A cache that isn't filled says nothing about which parameters exist.
+        if cache.revision() == 0 {
+            return Err(format!(
+                "paramKind kind `{}` not yet synced to use for admission",
+                kind.kind
+            ));
+        }
         if !reference.name.is_empty() {
             let key = resource.key(namespace, &reference.name);
             let found = key.strip_prefix(&cache.prefix).and_then(|key| cache.get(key));

@@ -7,8 +7,12 @@ use crate::state::State;
 use crate::user::UserInfo;
 use crate::verbs::fetch_for_update;
 use apiserver_core::{ApiError, tree};
+use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 use std::collections::BTreeMap;
+
+/// How long a token outlives the deletion time of an object that it is bound to.
+const DELETION_LEEWAY: SignedDuration = SignedDuration::from_secs(60);
 
 /// The user and the audiences that the token and the caller have in common; `None` when the token is wrong.
 pub(super) async fn authenticate(
@@ -105,7 +109,7 @@ async fn exists(
     };
     let cache = state.filled("", "v1", &resource.gvr.resource).await?;
     let key = resource.key(namespace, &wanted.name);
-    let same = |object: &Value| tree::uid(object) == wanted.uid;
+    let same = |object: &Value| tree::uid(object) == wanted.uid && !is_deleted(object, state.now());
     if let Some(entry) = key.strip_prefix(&cache.prefix).and_then(|key| cache.get(key))
         && same(&entry.value())
     {
@@ -113,4 +117,14 @@ async fn exists(
     }
     let found = fetch_for_update(state, resource, namespace, &wanted.name).await?;
     Ok(found.is_some_and(|(object, ..)| same(&object)))
+}
+
+/// A finalizer or a lost node can keep a deleted object in the store. A pod's deletion time includes its grace period.
+fn is_deleted(object: &Value, now: Timestamp) -> bool {
+    match tree::text(object, &["metadata", "deletionTimestamp"]) {
+        "" => false,
+        time => !time
+            .parse()
+            .is_ok_and(|time| now.duration_since(time) <= DELETION_LEEWAY),
+    }
 }

@@ -9,13 +9,14 @@ use apiserver_core::authorization::{
 use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
-use tokio::sync::watch;
+use support::panics;
+use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 const RBAC: &str = "rbac.authorization.k8s.io";
 /// Everything that decisions are made of: group, resource.
-const FOLLOWED: [(&str, &str); 7] = [
+const FOLLOWED: [(&str, &str); 8] = [
     (RBAC, "clusterroles"),
     (RBAC, "clusterrolebindings"),
     (RBAC, "roles"),
@@ -23,6 +24,7 @@ const FOLLOWED: [(&str, &str); 7] = [
     ("", "pods"),
     ("", "persistentvolumes"),
     ("storage.k8s.io", "volumeattachments"),
+    ("resource.k8s.io", "resourceslices"),
 ];
 /// How long a question waits at start-up.
 const READY_WITHIN: Duration = Duration::from_secs(15);
@@ -87,13 +89,21 @@ impl Authorizer {
         self.with_rbac(|rbac| rbac.rules_for(user, namespace))
     }
 
+    /// An object that can't be indexed grants nothing, and doesn't hold up the others.
     fn upsert(&self, resource: &str, entry: &Entry) {
+        if panics::contain("authorizer", || self.index(resource, entry)).is_err() {
+            self.remove(resource, &entry.namespace, &entry.name);
+        }
+    }
+
+    fn index(&self, resource: &str, entry: &Entry) {
         let object = entry.value();
         let mut graph = self.graph.write().unwrap_or_else(PoisonError::into_inner);
         match resource {
             "pods" => graph.upsert_pod(&object),
             "persistentvolumes" => graph.upsert_volume(&object),
             "volumeattachments" => graph.upsert_attachment(&object),
+            "resourceslices" => graph.upsert_slice(&object),
             _ => self
                 .rbac
                 .write()
@@ -108,6 +118,7 @@ impl Authorizer {
             "pods" => graph.remove_pod(namespace, name),
             "persistentvolumes" => graph.remove_volume(name),
             "volumeattachments" => graph.remove_attachment(name),
+            "resourceslices" => graph.remove_slice(name),
             _ => self
                 .rbac
                 .write()
@@ -122,18 +133,26 @@ pub(crate) fn follow_all(state: &Arc<State>, tasks: &TaskTracker, cancel: &Cance
     for (group, resource) in FOLLOWED {
         let (state, cancel) = (Arc::clone(state), cancel.clone());
         tasks.spawn(async move {
+            let progress = Mutex::default();
             tokio::select! {
                 biased;
                 () = cancel.cancelled() => {}
-                () = follow(&state, group, resource) => {}
+                () = panics::supervise("authorizer", || follow(&state, group, resource, &progress)) => {}
             }
         });
     }
 }
 
-async fn follow(state: &State, group: &str, resource: &str) {
-    let mut known: BTreeSet<(String, String)> = BTreeSet::new();
-    let mut counted = false;
+/// It outlives a panic, so that objects that are deleted meanwhile leave the index.
+#[derive(Default)]
+struct Progress {
+    known: BTreeSet<(String, String)>,
+    counted: bool,
+}
+
+async fn follow(state: &State, group: &str, resource: &str, progress: &Mutex<Progress>) {
+    let mut progress = progress.lock().await;
+    let Progress { known, counted } = &mut *progress;
     loop {
         let subscribed = match state.filled(group, "v1", resource).await {
             Ok(cache) => cache.subscribe(Start::Snapshot, Filter::default()).ok(),
@@ -153,8 +172,8 @@ async fn follow(state: &State, group: &str, resource: &str) {
         for (namespace, name) in known.difference(&present) {
             state.authorizer.remove(resource, namespace, name);
         }
-        known = present;
-        if !std::mem::replace(&mut counted, true) {
+        *known = present;
+        if !std::mem::replace(counted, true) {
             state.authorizer.filled.send_modify(|filled| *filled += 1);
         }
         // Ends when the cache lost its history: begin again with what it holds then.

@@ -85,7 +85,12 @@ impl Question {
             resource: info.resource.clone(),
             subresource: info.subresource.clone(),
             namespace: info.namespace.clone(),
-            name: info.name.clone(),
+            // A rule for certain names doesn't allow the deletion of a collection, whatever its selector is.
+            name: if info.verb == "deletecollection" {
+                String::new()
+            } else {
+                info.name.clone()
+            },
             field_equals: super::field_equals(query),
             field_selector: field_requirements(&selector("fieldSelector")),
             label_selector: label_requirements(&selector("labelSelector")),

@@ -74,7 +74,7 @@ fn completed(present: &Value, wanted: &Value) -> Option<Value> {
     let lacking: Vec<Value> = tree::list(wanted, &["rules"])
         .iter()
         .zip(rules_of(wanted))
-        .filter(|(_, rule)| !check.missing(std::slice::from_ref(rule)).is_empty())
+        .filter(|(_, rule)| check.confirm(std::slice::from_ref(rule)).is_err())
         .map(|(shown, _)| shown.clone())
         .collect();
     if !lacking.is_empty() {

@@ -1,5 +1,6 @@
 //! The pods of each node, and the objects to which they refer.
 
+use crate::pod::{self, Kind};
 use crate::tree;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,20 +9,18 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Clone, Default)]
 struct PodRefs {
     node: String,
-    account: String,
-    secrets: BTreeSet<String>,
-    config_maps: BTreeSet<String>,
-    claims: BTreeSet<String>,
-    resource_claims: BTreeSet<String>,
+    /// Sorted.
+    objects: Vec<(Kind, String)>,
 }
 
-/// Pods by `(namespace, name)` and by node, volumes by the claim they serve, attachments by node.
+/// Pods by `(namespace, name)` and by node, volumes by the claim they serve, and the nodes of attachments and slices.
 #[derive(Debug, Clone, Default)]
 pub struct NodeGraph {
     pods: BTreeMap<(String, String), PodRefs>,
     by_node: BTreeMap<String, BTreeSet<(String, String)>>,
     volumes: BTreeMap<String, Volume>,
     attachments: BTreeMap<String, String>,
+    slices: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -105,6 +104,19 @@ impl NodeGraph {
         self.attachments.remove(name);
     }
 
+    pub fn upsert_slice(&mut self, slice: &Value) {
+        let node = tree::text(slice, &["spec", "nodeName"]).to_owned();
+        self.slices.insert(tree::name(slice).to_owned(), node);
+    }
+
+    pub fn remove_slice(&mut self, name: &str) {
+        self.slices.remove(name);
+    }
+
+    pub fn has_slice(&self, node: &str, slice: &str) -> bool {
+        self.slices.get(slice).is_some_and(|owner| owner == node)
+    }
+
     pub fn runs_pod(&self, node: &str, namespace: &str, name: &str) -> bool {
         let key = (namespace.to_owned(), name.to_owned());
         self.pods.get(&key).is_some_and(|refs| refs.node == node)
@@ -112,7 +124,7 @@ impl NodeGraph {
 
     pub fn pods_use_secret(&self, node: &str, namespace: &str, name: &str) -> bool {
         let wanted = (namespace.to_owned(), name.to_owned());
-        self.any_pod(node, namespace, |refs| refs.secrets.contains(name))
+        self.any_pod(node, namespace, |refs| refs.has(Kind::Secret, name))
             || self
                 .volumes
                 .values()
@@ -120,19 +132,19 @@ impl NodeGraph {
     }
 
     pub fn pods_use_config_map(&self, node: &str, namespace: &str, name: &str) -> bool {
-        self.any_pod(node, namespace, |refs| refs.config_maps.contains(name))
+        self.any_pod(node, namespace, |refs| refs.has(Kind::ConfigMap, name))
     }
 
     pub fn pods_use_claim(&self, node: &str, namespace: &str, name: &str) -> bool {
-        self.any_pod(node, namespace, |refs| refs.claims.contains(name))
+        self.any_pod(node, namespace, |refs| refs.has(Kind::VolumeClaim, name))
     }
 
     pub fn pods_use_resource_claim(&self, node: &str, namespace: &str, name: &str) -> bool {
-        self.any_pod(node, namespace, |refs| refs.resource_claims.contains(name))
+        self.any_pod(node, namespace, |refs| refs.has(Kind::ResourceClaim, name))
     }
 
     pub fn pods_use_account(&self, node: &str, namespace: &str, name: &str) -> bool {
-        self.any_pod(node, namespace, |refs| refs.account == name)
+        self.any_pod(node, namespace, |refs| refs.has(Kind::ServiceAccount, name))
     }
 
     pub fn pods_use_volume(&self, node: &str, name: &str) -> bool {
@@ -159,90 +171,24 @@ impl NodeGraph {
 
 impl PodRefs {
     fn read(pod: &Value) -> Self {
-        let spec = pod.get("spec").unwrap_or(&Value::Null);
-        let mut refs = Self {
-            node: tree::text(spec, &["nodeName"]).to_owned(),
-            account: tree::text(spec, &["serviceAccountName"]).to_owned(),
-            ..Self::default()
+        // A node writes its mirror pods itself, so they must not give it rights.
+        let references = if pod::is_mirror(pod) {
+            Vec::new()
+        } else {
+            pod::references(pod)
         };
-        for secret in tree::list(spec, &["imagePullSecrets"]) {
-            add(&mut refs.secrets, tree::text(secret, &["name"]));
-        }
-        for list in ["initContainers", "containers", "ephemeralContainers"] {
-            for container in tree::list(spec, &[list]) {
-                refs.read_container(container);
-            }
-        }
-        let pod_name = tree::name(pod);
-        for volume in tree::list(spec, &["volumes"]) {
-            refs.read_volume(pod_name, volume);
-        }
-        for claim in tree::list(pod, &["status", "resourceClaimStatuses"]) {
-            add(
-                &mut refs.resource_claims,
-                tree::text(claim, &["resourceClaimName"]),
-            );
-        }
-        for claim in tree::list(spec, &["resourceClaims"]) {
-            add(
-                &mut refs.resource_claims,
-                tree::text(claim, &["resourceClaimName"]),
-            );
-        }
-        refs
-    }
-
-    fn read_container(&mut self, container: &Value) {
-        for source in tree::list(container, &["envFrom"]) {
-            add(&mut self.secrets, tree::text(source, &["secretRef", "name"]));
-            add(
-                &mut self.config_maps,
-                tree::text(source, &["configMapRef", "name"]),
-            );
-        }
-        for variable in tree::list(container, &["env"]) {
-            add(
-                &mut self.secrets,
-                tree::text(variable, &["valueFrom", "secretKeyRef", "name"]),
-            );
-            add(
-                &mut self.config_maps,
-                tree::text(variable, &["valueFrom", "configMapKeyRef", "name"]),
-            );
-        }
-    }
-
-    fn read_volume(&mut self, pod_name: &str, volume: &Value) {
-        add(&mut self.secrets, tree::text(volume, &["secret", "secretName"]));
-        add(&mut self.config_maps, tree::text(volume, &["configMap", "name"]));
-        add(
-            &mut self.claims,
-            tree::text(volume, &["persistentVolumeClaim", "claimName"]),
-        );
-        if volume.get("ephemeral").is_some() {
-            self.claims
-                .insert(format!("{pod_name}-{}", tree::text(volume, &["name"])));
-        }
-        for source in tree::list(volume, &["projected", "sources"]) {
-            add(&mut self.secrets, tree::text(source, &["secret", "name"]));
-            add(&mut self.config_maps, tree::text(source, &["configMap", "name"]));
-        }
-        for driver in tree::map(volume, &[])
+        let objects = references
             .into_iter()
-            .flatten()
-            .map(|(_, driver)| driver)
-        {
-            add(&mut self.secrets, tree::text(driver, &["secretRef", "name"]));
-            add(
-                &mut self.secrets,
-                tree::text(driver, &["nodePublishSecretRef", "name"]),
-            );
+            .map(|found| (found.kind, found.name.into_owned()));
+        Self {
+            node: tree::text(pod, &["spec", "nodeName"]).to_owned(),
+            objects: objects.collect::<BTreeSet<_>>().into_iter().collect(),
         }
     }
-}
 
-fn add(set: &mut BTreeSet<String>, name: &str) {
-    if !name.is_empty() {
-        set.insert(name.to_owned());
+    fn has(&self, kind: Kind, name: &str) -> bool {
+        self.objects
+            .binary_search_by_key(&(kind, name), |(kind, name)| (*kind, name.as_str()))
+            .is_ok()
     }
 }

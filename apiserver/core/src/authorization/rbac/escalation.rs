@@ -1,7 +1,17 @@
 //! Users can't grant rights that they don't have. Follows `rbac/validation/policy_comparator.go`.
+//!
+//! A rule grants the product of its lists. That product is walked and never stored: each level keeps the owned rules
+//! that cover the values chosen so far. Time and the size of the result have limits.
 
 use super::Rule;
-use super::rule::{has, resource_matches, url_matches};
+use super::rule::{has, url_matches};
+
+/// Combinations of verb, group, resource and name in one role. The default role `admin` has fewer than 1,000.
+const MAX_PERMISSIONS: usize = 1_000_000;
+/// Comparisons of up to 64 bytes in one check. The writer can also make the owned rules large.
+const MAX_COMPARISONS: usize = 50_000_000;
+/// The search ends when the missing permissions take about this many bytes in a message.
+const MAX_REPORT_BYTES: usize = 32 * 1024;
 
 /// Compares the rules of a user with those of a role they want to write or bind.
 #[derive(Debug)]
@@ -9,143 +19,189 @@ pub struct EscalationCheck<'a> {
     owned: &'a [Rule],
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Escalation {
+    /// Permissions that no owned rule covers. Of very many, these are the first.
+    #[error("attempting to grant RBAC permissions not currently held:{}", lines(.0))]
+    NotHeld(Vec<Rule>),
+    #[error("the rules have more than {MAX_PERMISSIONS} combinations of verb, group, resource and name")]
+    TooManyPermissions,
+    #[error("checking the rules against those of the user takes more than {MAX_COMPARISONS} comparisons")]
+    TooManyComparisons,
+}
+
 impl<'a> EscalationCheck<'a> {
     pub fn new(owned: &'a [Rule]) -> Self {
         Self { owned }
     }
 
-    /// The individual permissions in `wanted` that no own rule covers. If there are none, the write is allowed.
-    pub fn missing(&self, wanted: &[Rule]) -> Vec<Rule> {
-        let mut missing: Vec<Rule> = wanted
-            .iter()
-            .flat_map(break_down)
-            .filter(|grant| !self.covers(grant))
-            .collect();
-        missing.sort();
-        missing.dedup();
-        missing
-    }
-
-    /// `grant` is broken down: one verb, group, resource and name (or one path).
-    fn covers(&self, grant: &Rule) -> bool {
-        self.owned.iter().any(|rule| {
-            let verbs = grant.verbs.iter().all(|verb| has(&rule.verbs, verb));
-            let urls = grant
-                .non_resource_urls
-                .iter()
-                .all(|url| rule.non_resource_urls.iter().any(|owned| url_matches(owned, url)));
-            let groups = grant.api_groups.iter().all(|group| has(&rule.api_groups, group));
-            let resources = grant.resources.iter().all(|wanted| {
-                let (resource, sub) = wanted.split_once('/').unwrap_or((wanted, ""));
-                rule.resources
-                    .iter()
-                    .any(|owned| owned == wanted || resource_matches(owned, resource, sub))
-            });
-            let names = rule.resource_names.is_empty()
-                || (!grant.resource_names.is_empty()
-                    && grant
-                        .resource_names
-                        .iter()
-                        .all(|name| rule.resource_names.contains(name)));
-            let same_kind = grant.resources.is_empty() || !rule.resources.is_empty();
-            verbs && urls && groups && resources && names && same_kind
-        })
+    /// # Errors
+    /// Unless the owned rules are known to cover all of `wanted`.
+    pub fn confirm(&self, wanted: &[Rule]) -> Result<(), Escalation> {
+        if wanted.iter().map(permissions).fold(0, usize::saturating_add) > MAX_PERMISSIONS {
+            return Err(Escalation::TooManyPermissions);
+        }
+        let owned: Vec<&Rule> = self.owned.iter().collect();
+        let mut search = Search::default();
+        wanted.iter().try_for_each(|rule| search.rule(&owned, rule))?;
+        if search.missing.is_empty() {
+            Ok(())
+        } else {
+            Err(search.refusal())
+        }
     }
 }
 
-fn break_down(rule: &Rule) -> Vec<Rule> {
-    let mut grants = Vec::new();
-    for verb in &rule.verbs {
-        for url in &rule.non_resource_urls {
-            grants.push(Rule {
-                verbs: vec![verb.clone()],
-                non_resource_urls: vec![url.clone()],
-                ..Rule::default()
-            });
+fn permissions(rule: &Rule) -> usize {
+    let resources = rule.api_groups.len().saturating_mul(rule.resources.len());
+    let objects = resources.saturating_mul(rule.resource_names.len().max(1));
+    objects
+        .saturating_add(rule.non_resource_urls.len())
+        .saturating_mul(rule.verbs.len().max(1))
+}
+
+fn lines(rules: &[Rule]) -> String {
+    rules
+        .iter()
+        .flat_map(|rule| ["\n".to_owned(), rule.to_string()])
+        .collect()
+}
+
+/// One of the lists of a rule.
+#[derive(Clone, Copy)]
+enum List {
+    Groups,
+    Resources,
+    Names,
+    Urls,
+    Verbs,
+}
+
+impl List {
+    fn of(self, rule: &Rule) -> &[String] {
+        match self {
+            Self::Groups => &rule.api_groups,
+            Self::Resources => &rule.resources,
+            Self::Names => &rule.resource_names,
+            Self::Urls => &rule.non_resource_urls,
+            Self::Verbs => &rule.verbs,
         }
-        for group in &rule.api_groups {
-            for resource in &rule.resources {
-                let names: Vec<Vec<String>> = if rule.resource_names.is_empty() {
-                    vec![Vec::new()]
-                } else {
-                    rule.resource_names
-                        .iter()
-                        .map(|name| vec![name.clone()])
-                        .collect()
-                };
-                for resource_names in names {
-                    grants.push(Rule {
-                        verbs: vec![verb.clone()],
-                        api_groups: vec![group.clone()],
-                        resources: vec![resource.clone()],
-                        resource_names,
-                        ..Rule::default()
-                    });
-                }
+    }
+
+    /// `None` stands for all names.
+    fn covers(self, owned: &[String], wanted: Option<&str>) -> bool {
+        let Some(wanted) = wanted else {
+            return owned.is_empty();
+        };
+        match self {
+            Self::Groups | Self::Verbs => has(owned, wanted),
+            Self::Names => owned.is_empty() || owned.iter().any(|name| name == wanted),
+            Self::Urls => owned.iter().any(|url| url_matches(url, wanted)),
+            Self::Resources => {
+                has(owned, wanted)
+                    || wanted.split_once('/').is_some_and(|(_, subresource)| {
+                        owned
+                            .iter()
+                            .any(|owned| owned.strip_prefix("*/") == Some(subresource))
+                    })
             }
         }
     }
-    grants
 }
 
-#[cfg(test)]
-mod tests {
-    use super::EscalationCheck;
-    use crate::authorization::Rule;
+#[derive(Default)]
+struct Search {
+    missing: Vec<Rule>,
+    report_bytes: usize,
+    comparisons: usize,
+}
 
-    fn rule(verbs: &[&str], resources: &[&str], names: &[&str]) -> Rule {
-        let owned = |list: &[&str]| list.iter().map(|s| (*s).to_owned()).collect();
-        Rule {
-            verbs: owned(verbs),
-            api_groups: owned(&[""]),
-            resources: owned(resources),
-            resource_names: owned(names),
-            ..Rule::default()
+impl Search {
+    fn rule(&mut self, owned: &[&Rule], wanted: &Rule) -> Result<(), Escalation> {
+        let mut names: Vec<_> = wanted
+            .resource_names
+            .iter()
+            .map(|name| Some(name.as_str()))
+            .collect();
+        if names.is_empty() {
+            names.push(None);
+        }
+        for group in &wanted.api_groups {
+            let owned = self.narrow(owned, List::Groups, Some(group))?;
+            for resource in &wanted.resources {
+                let owned = self.narrow(&owned, List::Resources, Some(resource))?;
+                for &name in &names {
+                    let owned = self.narrow(&owned, List::Names, name)?;
+                    self.verbs(&owned, wanted, || Rule {
+                        api_groups: vec![group.clone()],
+                        resources: vec![resource.clone()],
+                        resource_names: name.into_iter().map(str::to_owned).collect(),
+                        ..Rule::default()
+                    })?;
+                }
+            }
+        }
+        for url in &wanted.non_resource_urls {
+            let owned = self.narrow(owned, List::Urls, Some(url))?;
+            self.verbs(&owned, wanted, || Rule {
+                non_resource_urls: vec![url.clone()],
+                ..Rule::default()
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Notes the verbs that are missing on one object or path.
+    fn verbs(
+        &mut self,
+        owned: &[&Rule],
+        wanted: &Rule,
+        target: impl FnOnce() -> Rule,
+    ) -> Result<(), Escalation> {
+        let mut verbs = Vec::new();
+        for verb in &wanted.verbs {
+            if self.narrow(owned, List::Verbs, Some(verb))?.is_empty() {
+                verbs.push(verb.clone());
+            }
+        }
+        if !verbs.is_empty() {
+            let rule = Rule { verbs, ..target() };
+            self.report_bytes += rule.to_string().len();
+            self.missing.push(rule);
+        }
+        if self.report_bytes > MAX_REPORT_BYTES {
+            Err(self.refusal())
+        } else {
+            Ok(())
         }
     }
 
-    #[test]
-    fn a_grant_may_be_covered_by_several_rules_together() {
-        let owned = [rule(&["get"], &["pods"], &[]), rule(&["list"], &["pods"], &[])];
-        assert!(
-            EscalationCheck::new(&owned)
-                .missing(&[rule(&["get", "list"], &["pods"], &[])])
-                .is_empty()
-        );
+    fn narrow<'r>(
+        &mut self,
+        owned: &[&'r Rule],
+        list: List,
+        wanted: Option<&str>,
+    ) -> Result<Vec<&'r Rule>, Escalation> {
+        let entries: usize = owned.iter().map(|rule| list.of(rule).len().max(1)).sum();
+        let each = wanted.map_or(0, str::len) / 64 + 1;
+        self.comparisons = self.comparisons.saturating_add(entries.saturating_mul(each));
+        if self.comparisons > MAX_COMPARISONS {
+            return Err(Escalation::TooManyComparisons);
+        }
+        Ok(owned
+            .iter()
+            .copied()
+            .filter(|rule| list.covers(list.of(rule), wanted))
+            .collect())
     }
 
-    #[test]
-    fn what_is_owned_for_one_name_cannot_be_granted_for_all() {
-        let owned = [rule(&["get"], &["secrets"], &["mine"])];
-        let check = EscalationCheck::new(&owned);
-        assert!(
-            check
-                .missing(&[rule(&["get"], &["secrets"], &["mine"])])
-                .is_empty()
-        );
-        assert_eq!(check.missing(&[rule(&["get"], &["secrets"], &[])]).len(), 1);
-        assert_eq!(
-            check
-                .missing(&[rule(&["get"], &["secrets"], &["mine", "yours"])])
-                .len(),
-            1
-        );
-    }
-
-    #[test]
-    fn a_wildcard_is_only_covered_by_a_wildcard() {
-        let owned = [rule(&["get"], &["pods"], &[])];
-        assert_eq!(
-            EscalationCheck::new(&owned)
-                .missing(&[rule(&["*"], &["pods"], &[])])
-                .len(),
-            1
-        );
-        let all = [rule(&["*"], &["*"], &[])];
-        assert!(
-            EscalationCheck::new(&all)
-                .missing(&[rule(&["*"], &["*"], &[])])
-                .is_empty()
-        );
+    fn refusal(&mut self) -> Escalation {
+        let mut missing = std::mem::take(&mut self.missing);
+        missing.sort_by_cached_key(Rule::to_string);
+        missing.dedup();
+        Escalation::NotHeld(missing)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -87,19 +87,41 @@ impl Rule {
     }
 }
 
+/// The form in upstream's messages: `{APIGroups:[""], Resources:["pods"], Verbs:["get" "list"]}`.
+impl std::fmt::Display for Rule {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut parts = Vec::new();
+        for (name, values) in [
+            ("APIGroups", &self.api_groups),
+            ("Resources", &self.resources),
+            ("NonResourceURLs", &self.non_resource_urls),
+            ("ResourceNames", &self.resource_names),
+            ("Verbs", &self.verbs),
+        ] {
+            if !values.is_empty() {
+                let quoted: Vec<String> = values.iter().map(|value| format!("{value:?}")).collect();
+                parts.push(format!("{name}:[{}]", quoted.join(" ")));
+            }
+        }
+        write!(f, "{{{}}}", parts.join(", "))
+    }
+}
+
 pub(super) fn has(list: &[String], wanted: &str) -> bool {
     list.iter().any(|item| item == ALL || item == wanted)
 }
 
 /// `pods`, `pods/log`, `*`, `*/scale`.
-pub(super) fn resource_matches(rule: &str, resource: &str, subresource: &str) -> bool {
+fn resource_matches(rule: &str, resource: &str, subresource: &str) -> bool {
     if rule == ALL {
         return true;
     }
-    match rule.split_once('/') {
-        None => subresource.is_empty() && rule == resource,
-        Some((parent, child)) => child == subresource && (parent == ALL || parent == resource),
+    // The audience of a token is checked as a resource, and may contain slashes.
+    if subresource.is_empty() {
+        return rule == resource;
     }
+    rule.split_once('/')
+        .is_some_and(|(parent, child)| child == subresource && (parent == ALL || parent == resource))
 }
 
 /// Exact, or a prefix when the rule ends in `*`.

@@ -1,7 +1,7 @@
 //! Rules for where a pod runs: affinity to nodes and pods, tolerations, spreading (`validateAffinity`,
 //! `ValidateTolerations`, `validateTopologySpreadConstraints`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
@@ -236,6 +236,7 @@ pub(super) fn spread(spec: &Value, path: &FieldPath) -> ErrorList {
         let text = |field| tree::text(constraint, &[field]).to_owned();
         (text("topologyKey"), text("whenUnsatisfiable"))
     };
+    let last: BTreeMap<_, usize> = constraints.iter().map(kind).zip(0..).collect();
     for (i, constraint) in constraints.iter().enumerate() {
         let path = path.child("topologySpreadConstraints").index(i);
         let skew = tree::int(constraint, &["maxSkew"]).unwrap_or(0);
@@ -255,10 +256,7 @@ pub(super) fn spread(spec: &Value, path: &FieldPath) -> ErrorList {
             let path = path.child("whenUnsatisfiable");
             errors.push(FieldError::not_supported(&path, action.as_str(), &actions));
         }
-        if constraints[i + 1..]
-            .iter()
-            .any(|other| kind(other) == kind(constraint))
-        {
+        if last.get(&kind(constraint)) != Some(&i) {
             let path = path.child("{topologyKey, whenUnsatisfiable}");
             errors.push(FieldError::duplicate(&path, format!("{{{key}, {action}}}")));
         }

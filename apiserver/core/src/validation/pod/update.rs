@@ -1,9 +1,12 @@
 //! Checks what updates of a pod and of its subresources may change (`ValidatePodUpdate`, `ValidatePodStatusUpdate`,
 //! `ValidatePodEphemeralContainersUpdate`, `ValidatePodResize`).
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 
 use super::super::check;
+use super::platform::APP_ARMOR;
 use super::{MIRROR, affinity, any};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::strategy::qos_class;
@@ -18,7 +21,7 @@ const MAY_CHANGE: &str = "pod updates may not change fields other than `spec.con
 pub(in super::super) fn update(new: &Value, old: &Value) -> ErrorList {
     let path = FieldPath::new("spec");
     let mut errors = any(new);
-    errors.extend(mirror_annotation(new, old));
+    errors.extend(fixed_annotations(new, old));
     let null = Value::Null;
     let (new_spec, old_spec) = (new.get("spec").unwrap_or(&null), old.get("spec").unwrap_or(&null));
     for list in ["containers", "initContainers"] {
@@ -69,16 +72,25 @@ pub(in super::super) fn update(new: &Value, old: &Value) -> ErrorList {
     errors
 }
 
-fn mirror_annotation(new: &Value, old: &Value) -> Option<FieldError> {
-    let path = FieldPath::new("metadata.annotations").key(MIRROR);
-    match (tree::annotation(new, MIRROR), tree::annotation(old, MIRROR)) {
-        (now, before) if now == before => None,
-        (_, None) => Some(FieldError::forbidden(&path, "may not add mirror pod annotation")),
-        _ => Some(FieldError::forbidden(
-            &path,
-            "may not remove or update mirror pod annotation",
-        )),
-    }
+/// Admission judges these annotations only when the pod is created.
+fn fixed_annotations(new: &Value, old: &Value) -> ErrorList {
+    let at = ["metadata", "annotations"];
+    let changed = tree::strings(old, &at)
+        .filter(|&(key, value)| tree::annotation(new, key) != Some(value))
+        .map(|(key, _)| (key, "remove or update"));
+    let added = tree::strings(new, &at)
+        .filter(|(key, _)| tree::annotation(old, key).is_none())
+        .map(|(key, _)| (key, "add"));
+    let refusal = |(key, action): (&str, &str)| {
+        let what = match key {
+            MIRROR => "mirror pod annotation",
+            _ if key.starts_with(APP_ARMOR) => "AppArmor annotations",
+            _ => return None,
+        };
+        let path = FieldPath::new("metadata.annotations").key(key);
+        Some(FieldError::forbidden(&path, format!("may not {action} {what}")))
+    };
+    changed.chain(added).filter_map(refusal).collect()
 }
 
 /// A deadline may be set and shortened. The flag means that nothing else needs to be checked.
@@ -164,7 +176,7 @@ fn gated_changes(munged: &mut Value, old: &Value, path: &FieldPath) -> ErrorList
 
 /// An update of `status`.
 pub(in super::super) fn status(new: &Value, old: &Value) -> ErrorList {
-    let mut errors: ErrorList = mirror_annotation(new, old).into_iter().collect();
+    let mut errors = fixed_annotations(new, old);
     let path = FieldPath::new("status");
     for (i, condition) in tree::list(new, &["status", "conditions"]).iter().enumerate() {
         let path = FieldPath::new("metadata.conditions").index(i).child("Type");
@@ -244,9 +256,10 @@ fn addresses(pod: &Value, list: &str, single: &str, path: &FieldPath) -> ErrorLi
         let path = path.index(0).child("ip");
         errors.push(FieldError::invalid(&path, *first, "must be equal to `hostIP`"));
     }
+    let mut seen = BTreeSet::new();
     for (i, address) in addresses.iter().enumerate() {
         errors.extend(check::ip(address, &path.index(i)));
-        if addresses[..i].contains(address) {
+        if !seen.insert(address) {
             errors.push(FieldError::duplicate(&path.index(i), json!({"ip": address})));
         }
     }

@@ -1,12 +1,17 @@
 //! Warnings about pods and pod templates (`pkg/api/pod/warnings.go`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
 use super::{fractional, old_label, old_labels_in_term};
 use crate::field_error::FieldPath;
 use crate::tree;
+
+/// Files of a volume and ports of a pod are compared in pairs, so each is compared with only this many others.
+const MAX_COMPARED: usize = 100;
+/// Warnings about such pairs, for one volume or for all ports.
+const MAX_PAIRS: usize = 16;
 
 const OLD_ANNOTATIONS: [(&str, &str); 3] = [
     (
@@ -214,8 +219,14 @@ fn overlapping_paths(volume: &Value) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut judge = |shown: &str, files: Vec<(String, String)>| {
         for (i, (path, source)) in files.iter().enumerate() {
-            for (other, other_source) in &files[..i] {
-                let below = |a: &str, b: &str| format!("{a}/").starts_with(&format!("{b}/"));
+            for (other, other_source) in &files[..i.min(MAX_COMPARED)] {
+                if warnings.len() >= MAX_PAIRS {
+                    return;
+                }
+                let below = |a: &str, b: &str| {
+                    a.strip_prefix(b)
+                        .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+                };
                 if !path.is_empty() && !other.is_empty() && (below(path, other) || below(other, path)) {
                     warnings.push(format!(
                         "volume {name:?} ({shown}): overlapping paths: {path:?}{source} with {other:?}{other_source}"
@@ -249,7 +260,8 @@ fn overlapping_paths(volume: &Value) -> Vec<String> {
     for source in tree::list(volume, &["projected", "sources"]) {
         for (kind, word) in [("configMap", "ConfigMap"), ("secret", "Secret")] {
             if let Some(source) = tree::at(source, &[kind]) {
-                let from = format!(" ({word} {:?})", tree::text(source, &["name"]));
+                // Each file gets a copy, and validation doesn't limit the length of this name.
+                let from = format!(" ({word} \"{:.253}\")", tree::text(source, &["name"]));
                 projected.extend(files(source, &from));
             }
         }
@@ -268,19 +280,18 @@ fn overlapping_paths(volume: &Value) -> Vec<String> {
 /// A variable that is given twice hides its first value, unless the second is made of it.
 fn hidden_variables(container: &Value, path: &FieldPath) -> Vec<String> {
     let mut warnings = Vec::new();
-    let mut seen = Vec::new();
+    let mut seen = BTreeSet::new();
     for (i, variable) in tree::list(container, &["env"]).iter().enumerate() {
         let (name, value) = (tree::text(variable, &["name"]), tree::text(variable, &["value"]));
         let reference = format!("$({name})");
         let builds_on_it =
             tree::at(variable, &["valueFrom"]).is_none() && value != reference && value.contains(&reference);
-        if seen.contains(&name) && !builds_on_it {
+        if !seen.insert(name) && !builds_on_it {
             let path = path.child("env").index(i);
             warnings.push(format!(
                 "{path}: hides previous definition of \"{name}\", which may be dropped when using apply"
             ));
         }
-        seen.push(name);
     }
     warnings
 }
@@ -300,7 +311,10 @@ fn ports(spec: &Value, path: &FieldPath) -> Vec<String> {
                 warnings.push(format!("{path}: hostIP set without hostPort: {port}"));
             }
             let protocol = tree::text(port, &["protocol"]);
-            for (other, other_path) in &seen {
+            for (other, other_path) in seen.iter().take(MAX_COMPARED) {
+                if warnings.len() >= MAX_PAIRS {
+                    break;
+                }
                 let same = tree::int(other, &["containerPort"]).unwrap_or(0) == number
                     && tree::text(other, &["protocol"]) == protocol;
                 if !same {

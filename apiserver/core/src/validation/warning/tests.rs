@@ -117,3 +117,16 @@ fn other_kinds_have_their_warnings() {
         "{found:?}"
     );
 }
+
+#[test]
+fn warnings_about_pairs_do_not_grow_with_the_square_of_a_list() {
+    let (items, ports) = (
+        vec![json!({"key": "k", "path": "p"}); 300],
+        vec![json!({"containerPort": 1}); 300],
+    );
+    assert_eq!(
+        pod(json!({"volumes": [{"name": "v", "configMap": {"items": items}}]})).len(),
+        16
+    );
+    assert_eq!(pod(json!({"containers": [{"ports": ports}]})).len(), 16);
+}

@@ -1,0 +1,78 @@
+//! A node writes its own Node, except for what steers pods to it.
+
+use super::Write;
+use crate::admission::Operation;
+use crate::status::ApiError;
+use crate::tree;
+use serde_json::Value;
+
+/// Labels under this domain are for administrators only.
+const RESTRICTED_DOMAIN: &str = "node-restriction.kubernetes.io";
+const KUBERNETES_DOMAINS: [&str; 2] = ["kubernetes.io", "k8s.io"];
+const OWN_LABELS: [&str; 12] = [
+    "kubernetes.io/hostname",
+    "kubernetes.io/os",
+    "kubernetes.io/arch",
+    "beta.kubernetes.io/os",
+    "beta.kubernetes.io/arch",
+    "node.kubernetes.io/instance-type",
+    "beta.kubernetes.io/instance-type",
+    "topology.kubernetes.io/zone",
+    "topology.kubernetes.io/region",
+    "failure-domain.beta.kubernetes.io/zone",
+    "failure-domain.beta.kubernetes.io/region",
+    "node.kubernetes.io/windows-build",
+];
+const OWN_PREFIXES: [&str; 2] = ["kubelet.kubernetes.io", "node.kubernetes.io"];
+
+pub(super) fn check(write: &Write<'_>) -> Result<(), ApiError> {
+    let name = write.request.name;
+    if name != write.node {
+        return write.refuse(format!("is not allowed to modify node \"{name}\""));
+    }
+    let action = match write.request.operation {
+        Operation::Create => "set the following labels",
+        Operation::Update => "modify labels",
+        Operation::Delete | Operation::Connect => return Ok(()),
+    };
+    let source = ["spec", "configSource"];
+    if tree::at(write.new, &source).is_some() && write.changes(&source) {
+        return write.refuse("is not allowed to set a new non-nil configSource");
+    }
+    for path @ [_, field] in [["spec", "taints"], ["metadata", "ownerReferences"]] {
+        if write.request.operation == Operation::Update && write.changes(&path) {
+            return write.refuse(format!("is not allowed to modify {field}"));
+        }
+    }
+    let mut labels = changed_labels(write.new, write.old);
+    labels.retain(|label| is_restricted(label));
+    if labels.is_empty() {
+        return Ok(());
+    }
+    write.refuse(format!("is not allowed to {action}: {}", labels.join(", ")))
+}
+
+fn changed_labels<'a>(new: &'a Value, old: &'a Value) -> Vec<&'a str> {
+    let labels = ["metadata", "labels"];
+    let mut changed: Vec<&str> = tree::strings(new, &labels)
+        .filter(|(key, value)| tree::label(old, key) != Some(value))
+        .chain(tree::strings(old, &labels).filter(|(key, _)| tree::label(new, key).is_none()))
+        .map(|(key, _)| key)
+        .collect();
+    changed.sort_unstable();
+    changed.dedup();
+    changed
+}
+
+fn is_restricted(label: &str) -> bool {
+    let Some((domain, _)) = label.split_once('/') else {
+        return false;
+    };
+    let within = |parent: &str| domain == parent || domain.ends_with(&format!(".{parent}"));
+    if within(RESTRICTED_DOMAIN) {
+        return true;
+    }
+    KUBERNETES_DOMAINS.into_iter().any(within)
+        && !OWN_LABELS.contains(&label)
+        && !OWN_PREFIXES.into_iter().any(within)
+}

@@ -1,0 +1,115 @@
+//! A node creates mirror pods that refer to nothing. It reports on, evicts and deletes its own pods.
+
+use super::{Write, unexpected};
+use crate::admission::Operation;
+use crate::pod::{self, Kind, MIRROR, Place, Reference};
+use crate::status::ApiError;
+use crate::tree;
+use serde_json::Value;
+
+/// Labels put a pod behind Services and policies, and the node may read the claims that the status names.
+const KEPT_BY_STATUS: [([&str; 2], &str); 3] = [
+    (["metadata", "labels"], "labels through pod status"),
+    (["status", "resourceClaimStatuses"], "resource claim statuses"),
+    (
+        ["status", "extendedResourceClaimStatus"],
+        "extended resource claim status",
+    ),
+];
+
+pub(super) fn check(write: &Write<'_>) -> Result<(), ApiError> {
+    let request = write.request;
+    match (request.subresource, request.operation) {
+        ("", Operation::Create) => mirror(write),
+        ("", Operation::Delete) => own(write, write.old, "delete"),
+        ("", operation) => Err(request.forbidden(format!(
+            "{}, node \"{}\" can only create and delete mirror pods",
+            unexpected(operation),
+            write.node
+        ))),
+        ("status", Operation::Update) => {
+            own(write, write.old, "update pod status for")?;
+            match KEPT_BY_STATUS.iter().find(|(path, _)| write.changes(path)) {
+                Some((_, what)) => write.refuse(format!("cannot update {what}")),
+                None => Ok(()),
+            }
+        }
+        ("eviction", Operation::Create) => {
+            let pod = write.existing("pods", request.namespace, request.name)?;
+            own(write, &pod, "evict")
+        }
+        ("status" | "eviction", operation) => Err(request.forbidden(unexpected(operation))),
+        (other, _) => Err(request.forbidden(format!(
+            "unexpected pod subresource \"{other}\", only 'status' and 'eviction' are allowed"
+        ))),
+    }
+}
+
+fn own(write: &Write<'_>, pod: &Value, action: &str) -> Result<(), ApiError> {
+    if write.is_own(pod) {
+        return Ok(());
+    }
+    write.refuse(format!("can only {action} pods with spec.nodeName set to itself"))
+}
+
+fn mirror(write: &Write<'_>) -> Result<(), ApiError> {
+    if !pod::is_mirror(write.new) {
+        return Err(write.request.forbidden(format!(
+            "pod does not have \"{MIRROR}\" annotation, node \"{}\" can only create mirror pods",
+            write.node
+        )));
+    }
+    own(write, write.new, "create")?;
+    owner(write)?;
+    match pod::references(write.new)
+        .iter()
+        .min_by_key(|reference| reference.kind)
+    {
+        Some(reference) => write.refuse(format!("can not create pods that reference {}", shown(reference))),
+        None => Ok(()),
+    }
+}
+
+/// A pod without a controller could be adopted by a workload, and would take the place of one of its pods.
+fn owner(write: &Write<'_>) -> Result<(), ApiError> {
+    let node = write.node;
+    let is_node =
+        |owner: &Value| owner["apiVersion"] == "v1" && owner["kind"] == "Node" && owner["name"] == node;
+    let owner = match tree::list(write.new, &["metadata", "ownerReferences"]) {
+        [owner] if is_node(owner) => owner,
+        [] | [_] => return write.refuse("can only create pods with an owner reference set to itself"),
+        _ => return write.refuse("can only create pods with a single owner reference set to itself"),
+    };
+    if !tree::flag(owner, &["controller"]) {
+        return write.refuse("can only create pods with a controller owner reference set to itself");
+    }
+    if tree::flag(owner, &["blockOwnerDeletion"]) {
+        return write.refuse("must not set blockOwnerDeletion on an owner reference");
+    }
+    let stored = write.existing("nodes", "", node)?;
+    let (given, stored) = (tree::text(owner, &["uid"]), tree::uid(&stored));
+    if given != stored {
+        let why = format!("node {node} UID mismatch: expected {given} got {stored}");
+        return Err(write.request.forbidden(why));
+    }
+    Ok(())
+}
+
+fn shown(reference: &Reference<'_>) -> &'static str {
+    match (reference.kind, reference.place) {
+        (Kind::ServiceAccount, _) => "serviceaccounts",
+        (Kind::Secret, _) => "secrets",
+        (Kind::ConfigMap, _) => "configmaps",
+        (Kind::ResourceClaim | Kind::ResourceClaimTemplate, _) => "resourceclaims",
+        (Kind::VolumeClaim, Place::Volume { source: "ephemeral" }) => {
+            "persistentvolumeclaims (via ephemeral volumes)"
+        }
+        (Kind::VolumeClaim, _) => "persistentvolumeclaims",
+        (Kind::CsiDriver, _) => "csidrivers (via CSI volumes)",
+        (Kind::Endpoints, _) => "endpoints (via glusterFS volumes)",
+        (Kind::Token, _) => "serviceaccounts (via projected volumes)",
+        (Kind::TrustBundle, _) => "clustertrustbundles",
+        (Kind::CertificateSigner, _) => "podcertificates",
+        (Kind::UnknownVolume, _) => "a volume of an unknown source",
+    }
+}

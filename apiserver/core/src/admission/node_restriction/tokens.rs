@@ -1,0 +1,111 @@
+//! A node gets tokens that are bound to its own pods, for the audiences that their volumes need.
+
+use super::Write;
+use crate::authorization::Attributes;
+use crate::pod::{self, Kind};
+use crate::status::ApiError;
+use crate::tree;
+use serde_json::Value;
+
+/// Allows more audiences. In a rule, the audience is the resource and the service account is the name.
+const AUDIENCE_VERB: &str = "request-serviceaccounts-token-audience";
+/// The CSI drivers that serve the former built-in volume sources (`k8s.io/csi-translation-lib`).
+const MIGRATED: [(&str, &str); 7] = [
+    ("awsElasticBlockStore", "ebs.csi.aws.com"),
+    ("azureDisk", "disk.csi.azure.com"),
+    ("azureFile", "file.csi.azure.com"),
+    ("cinder", "cinder.csi.openstack.org"),
+    ("gcePersistentDisk", "pd.csi.storage.gke.io"),
+    ("portworxVolume", "pxd.portworx.com"),
+    ("vsphereVolume", "csi.vsphere.vmware.com"),
+];
+
+pub(super) fn check(write: &Write<'_>) -> Result<(), ApiError> {
+    let request = write.request;
+    let bound = |field: &str| tree::text(write.new, &["spec", "boundObjectRef", field]);
+    if bound("apiVersion") != "v1" || bound("kind") != "Pod" || bound("name").is_empty() {
+        return Err(request.forbidden("node requested token not bound to a pod"));
+    }
+    let uid = bound("uid");
+    if uid.is_empty() {
+        return Err(request.forbidden("node requested token with a pod binding without a uid"));
+    }
+    let pod = write.existing("pods", request.namespace, bound("name"))?;
+    if tree::uid(&pod) != uid {
+        return Err(request.forbidden(format!(
+            "the UID in the bound object reference ({uid}) does not match the UID in record"
+        )));
+    }
+    if !write.is_own(&pod) {
+        return Err(request.forbidden("node requested token bound to a pod scheduled on a different node"));
+    }
+    let audience = match tree::list(write.new, &["spec", "audiences"]) {
+        [] => "",
+        [Value::String(one)] => one.as_str(),
+        _ => return Err(request.forbidden("node may only request 0 or 1 audiences")),
+    };
+    if is_needed(write, &pod, audience) || is_granted(write, audience) {
+        return Ok(());
+    }
+    Err(request.forbidden(format!(
+        "audience \"{audience}\" not found in pod spec volume, {} is not authorized to request tokens for this audience",
+        request.user.name
+    )))
+}
+
+fn is_needed(write: &Write<'_>, pod: &Value, audience: &str) -> bool {
+    let references = pod::references(pod);
+    let named = |kind: Kind| {
+        let of_kind = references.iter().filter(move |reference| reference.kind == kind);
+        of_kind.map(|reference| &*reference.name)
+    };
+    let asks = |driver: &str| {
+        let driver = write.objects.get("storage.k8s.io", "csidrivers", "", driver);
+        driver.is_some_and(|driver| {
+            let mut requests = tree::list(&driver, &["spec", "tokenRequests"]).iter();
+            requests.any(|request| tree::text(request, &["audience"]) == audience)
+        })
+    };
+    named(Kind::Token).any(|projected| projected == audience)
+        || tree::list(pod, &["spec", "volumes"])
+            .iter()
+            .filter_map(driver_of)
+            .any(asks)
+        || named(Kind::VolumeClaim)
+            .filter_map(|claim| driver_of_claim(write, claim))
+            .any(|driver| asks(&driver))
+}
+
+/// `volume` is a volume of a pod, or the spec of a PersistentVolume.
+fn driver_of(volume: &Value) -> Option<&str> {
+    let migrated = MIGRATED
+        .into_iter()
+        .find(|&(source, _)| tree::at(volume, &[source]).is_some());
+    volume["csi"]["driver"]
+        .as_str()
+        .or(migrated.map(|(_, driver)| driver))
+}
+
+fn driver_of_claim(write: &Write<'_>, claim: &str) -> Option<String> {
+    let claim = write
+        .objects
+        .get("", "persistentvolumeclaims", write.request.namespace, claim)?;
+    let volume = claim["spec"]["volumeName"].as_str()?;
+    let volume = write.objects.get("", "persistentvolumes", "", volume)?;
+    driver_of(&volume["spec"]).map(str::to_owned)
+}
+
+fn is_granted(write: &Write<'_>, audience: &str) -> bool {
+    write.objects.authorized(&Attributes {
+        user: write.request.user,
+        verb: AUDIENCE_VERB,
+        resource_request: true,
+        path: "",
+        api_group: "",
+        resource: audience,
+        subresource: "",
+        namespace: write.request.namespace,
+        name: write.request.name,
+        field_equals: &[],
+    })
+}

@@ -1,0 +1,28 @@
+//! The parts of a pod that validation, admission and authorization have to agree on.
+
+mod references;
+
+pub(crate) use references::{Kind, Place, Reference, references};
+
+use crate::tree;
+use serde_json::Value;
+
+/// The annotation of a pod that shows a node's static pod.
+pub(crate) const MIRROR: &str = "kubernetes.io/config.mirror";
+pub(crate) const CONTAINER_LISTS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
+
+pub(crate) fn is_mirror(pod: &Value) -> bool {
+    tree::annotation(pod, MIRROR).is_some()
+}
+
+/// Where the objects of a resource have their pod template.
+pub(crate) fn template_path(group: &str, resource: &str) -> Option<&'static [&'static str]> {
+    match (group, resource) {
+        ("", "podtemplates") => Some(&["template"]),
+        ("", "replicationcontrollers")
+        | ("apps", "replicasets" | "deployments" | "statefulsets" | "daemonsets")
+        | ("batch", "jobs") => Some(&["spec", "template"]),
+        ("batch", "cronjobs") => Some(&["spec", "jobTemplate", "spec", "template"]),
+        _ => None,
+    }
+}

@@ -1,0 +1,251 @@
+//! The one list of what a pod refers to.
+//!
+//! The node authorizer grants rights by this list, and admission refuses mirror pods by it. So nothing that grants a
+//! right can be missing from the refusals. A volume source that isn't listed here counts as a reference.
+//! Follows `VisitPodSecretNames` and `HasAPIObjectReference` in `pkg/api/pod/util.go` of Kubernetes 1.36.
+
+use super::CONTAINER_LISTS;
+use crate::tree;
+use serde_json::Value;
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Reference<'a> {
+    pub kind: Kind,
+    /// In the pod's namespace, if the kind has namespaces. It can be empty.
+    pub name: Cow<'a, str>,
+    pub place: Place<'a>,
+}
+
+/// What is referred to, in the order in which refusals report it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Kind {
+    ServiceAccount,
+    Secret,
+    ConfigMap,
+    ResourceClaim,
+    ResourceClaimTemplate,
+    VolumeClaim,
+    CsiDriver,
+    Endpoints,
+    /// A token of the pod's service account. The name is its audience.
+    Token,
+    TrustBundle,
+    CertificateSigner,
+    /// The name is that of the volume.
+    UnknownVolume,
+}
+
+/// Where the pod has the reference, as far as a check depends on it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Place<'a> {
+    PullSecret {
+        index: usize,
+    },
+    /// `list` is one of [`CONTAINER_LISTS`]. `envFrom` has no variable.
+    Environment {
+        list: &'static str,
+        container: &'a str,
+        variable: Option<&'a str>,
+    },
+    /// `source` is the field of the volume, such as `secret`.
+    Volume {
+        source: &'a str,
+    },
+    Elsewhere,
+}
+
+/// Volume sources that need nothing from the API.
+const SELF_CONTAINED: [&str; 15] = [
+    "awsElasticBlockStore",
+    "azureDisk",
+    "downwardAPI",
+    "emptyDir",
+    "fc",
+    "flocker",
+    "gcePersistentDisk",
+    "gitRepo",
+    "hostPath",
+    "image",
+    "nfs",
+    "photonPersistentDisk",
+    "portworxVolume",
+    "quobyte",
+    "vsphereVolume",
+];
+
+pub(crate) fn references(pod: &Value) -> Vec<Reference<'_>> {
+    let mut found = Found::default();
+    let account = tree::text(pod, &["spec", "serviceAccountName"]);
+    found.add_if_named(Kind::ServiceAccount, account, Place::Elsewhere);
+    for volume in tree::list(pod, &["spec", "volumes"]) {
+        found.volume(pod, volume);
+    }
+    for list in CONTAINER_LISTS {
+        for container in tree::list(pod, &["spec", list]) {
+            found.environment(list, container);
+        }
+    }
+    for (index, secret) in tree::list(pod, &["spec", "imagePullSecrets"]).iter().enumerate() {
+        found.add_if_named(
+            Kind::Secret,
+            tree::text(secret, &["name"]),
+            Place::PullSecret { index },
+        );
+    }
+    found.resource_claims(pod);
+    found.0
+}
+
+#[derive(Default)]
+struct Found<'a>(Vec<Reference<'a>>);
+
+impl<'a> Found<'a> {
+    fn add(&mut self, kind: Kind, name: impl Into<Cow<'a, str>>, place: Place<'a>) {
+        let name = name.into();
+        self.0.push(Reference { kind, name, place });
+    }
+
+    fn add_if_named(&mut self, kind: Kind, name: &'a str, place: Place<'a>) {
+        if !name.is_empty() {
+            self.add(kind, name, place);
+        }
+    }
+
+    fn environment(&mut self, list: &'static str, container: &'a Value) {
+        let place = |variable| Place::Environment {
+            list,
+            container: tree::text(container, &["name"]),
+            variable,
+        };
+        for variable in tree::list(container, &["env"]) {
+            let place = place(Some(tree::text(variable, &["name"])));
+            for (kind, field) in [
+                (Kind::Secret, "secretKeyRef"),
+                (Kind::ConfigMap, "configMapKeyRef"),
+            ] {
+                self.add_if_named(kind, tree::text(variable, &["valueFrom", field, "name"]), place);
+            }
+        }
+        for source in tree::list(container, &["envFrom"]) {
+            for (kind, field) in [(Kind::Secret, "secretRef"), (Kind::ConfigMap, "configMapRef")] {
+                self.add_if_named(kind, tree::text(source, &[field, "name"]), place(None));
+            }
+        }
+    }
+
+    fn volume(&mut self, pod: &Value, volume: &'a Value) {
+        let name = tree::text(volume, &["name"]);
+        for (source, settings) in sources(volume) {
+            let place = Place::Volume { source };
+            let text = |path: &[&str]| tree::text(settings, path);
+            match source {
+                "secret" | "azureFile" => self.add(Kind::Secret, text(&["secretName"]), place),
+                "configMap" => self.add(Kind::ConfigMap, text(&["name"]), place),
+                "persistentVolumeClaim" => self.add(Kind::VolumeClaim, text(&["claimName"]), place),
+                "ephemeral" => self.add(Kind::VolumeClaim, ephemeral_claim(pod, name), place),
+                "glusterfs" => self.add(Kind::Endpoints, text(&["endpoints"]), place),
+                "csi" => {
+                    self.add(Kind::CsiDriver, text(&["driver"]), place);
+                    self.add_if_named(Kind::Secret, text(&["nodePublishSecretRef", "name"]), place);
+                }
+                "cephfs" | "cinder" | "flexVolume" | "iscsi" | "rbd" | "scaleIO" | "storageos" => {
+                    self.add_if_named(Kind::Secret, text(&["secretRef", "name"]), place);
+                }
+                "projected" => self.projected(name, settings, place),
+                _ if SELF_CONTAINED.contains(&source) => {}
+                _ => self.add(Kind::UnknownVolume, name, place),
+            }
+        }
+    }
+
+    fn projected(&mut self, volume: &'a str, projected: &'a Value, place: Place<'a>) {
+        for projection in tree::list(projected, &["sources"]) {
+            if sources(projection).next().is_none() {
+                self.add(Kind::UnknownVolume, volume, place);
+            }
+            for (source, settings) in sources(projection) {
+                let text = |field: &str| tree::text(settings, &[field]);
+                match source {
+                    "secret" => self.add(Kind::Secret, text("name"), place),
+                    "configMap" => self.add(Kind::ConfigMap, text("name"), place),
+                    "serviceAccountToken" => self.add(Kind::Token, text("audience"), place),
+                    "clusterTrustBundle" => self.add(Kind::TrustBundle, text("name"), place),
+                    "podCertificate" => self.add(Kind::CertificateSigner, text("signerName"), place),
+                    "downwardAPI" => {}
+                    _ => self.add(Kind::UnknownVolume, volume, place),
+                }
+            }
+        }
+    }
+
+    /// The status names the claims that were made for the pod. An entry counts only if the spec has a template for it.
+    fn resource_claims(&mut self, pod: &'a Value) {
+        let place = Place::Elsewhere;
+        let mut generated = BTreeSet::new();
+        for claim in tree::list(pod, &["spec", "resourceClaims"]) {
+            match tree::text(claim, &["resourceClaimName"]) {
+                "" => {
+                    generated.insert(tree::text(claim, &["name"]));
+                    let template = tree::text(claim, &["resourceClaimTemplateName"]);
+                    self.add(Kind::ResourceClaimTemplate, template, place);
+                }
+                name => self.add(Kind::ResourceClaim, name, place),
+            }
+        }
+        let statuses = tree::list(pod, &["status", "resourceClaimStatuses"]).iter();
+        let statuses = statuses.filter(|status| generated.remove(tree::text(status, &["name"])));
+        for status in statuses.chain(tree::at(pod, &["status", "extendedResourceClaimStatus"])) {
+            self.add_if_named(
+                Kind::ResourceClaim,
+                tree::text(status, &["resourceClaimName"]),
+                place,
+            );
+        }
+    }
+}
+
+/// The fields of a volume or projection that are objects. A valid one has exactly one.
+fn sources(holder: &Value) -> impl Iterator<Item = (&str, &Value)> {
+    let fields = holder.as_object().into_iter().flatten();
+    fields
+        .filter(|(_, value)| value.is_object())
+        .map(|(field, value)| (field.as_str(), value))
+}
+
+/// Admission also reads pods that aren't validated yet, so the pod's name is cut to the longest valid one.
+fn ephemeral_claim(pod: &Value, volume: &str) -> String {
+    format!("{:.253}-{volume}", tree::name(pod))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Kind, references};
+    use serde_json::{Value, json};
+
+    fn names(pod: &Value, kind: Kind) -> Vec<String> {
+        let found = references(pod)
+            .into_iter()
+            .filter(|reference| reference.kind == kind);
+        found.map(|reference| reference.name.into_owned()).collect()
+    }
+
+    #[test]
+    fn a_volume_source_that_is_not_listed_counts_as_a_reference() {
+        let pod = json!({"spec": {"volumes": [{"name": "a", "future": {}}, {"name": "b", "emptyDir": {}},
+            {"name": "c", "projected": {"sources": [{"future": {}}, {"downwardAPI": {}}]}}]}});
+        assert_eq!(names(&pod, Kind::UnknownVolume), ["a", "c"]);
+    }
+
+    #[test]
+    fn the_status_names_claims_only_for_templates_and_extended_resources() {
+        let status = |name: &str| json!({"name": name, "resourceClaimName": format!("for-{name}")});
+        let pod = json!({
+            "spec": {"resourceClaims": [{"name": "a", "resourceClaimName": "named"},
+                {"name": "b", "resourceClaimTemplateName": "t"}]},
+            "status": {"resourceClaimStatuses": [status("a"), status("b"), status("c")],
+                "extendedResourceClaimStatus": {"resourceClaimName": "extended"}}});
+        assert_eq!(names(&pod, Kind::ResourceClaim), ["named", "for-b", "extended"]);
+    }
+}

@@ -1,0 +1,62 @@
+//! A cache without LimitRanges or quotas for a namespace may only be behind, so the store has to confirm that there are
+//! none. Follows the live lookups of upstream's LimitRanger and ResourceQuota plugins.
+
+use crate::cache::WatchCache;
+use crate::state::{State, read_error, store_error};
+use apiserver_core::ApiError;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long a confirmation is used; upstream's time. It saves most writes a read of the store.
+const VALID_FOR: Duration = Duration::from_secs(30);
+/// Two resources in 10,000 namespaces. With more, all confirmations are forgotten.
+const MAX_CONFIRMATIONS: usize = 20_000;
+/// A write fails if the cache takes longer to get the objects.
+const CATCH_UP_WITHIN: Duration = Duration::from_secs(3);
+
+/// When the store had no keys below a prefix.
+#[derive(Default)]
+pub(crate) struct Absences(Mutex<BTreeMap<String, Instant>>);
+
+impl Absences {
+    /// Whether the namespace has objects although `cache` had none. If so, the cache has them on return.
+    ///
+    /// # Errors
+    /// When the store doesn't respond or the cache stays behind.
+    pub(crate) async fn refute(
+        &self,
+        state: &State,
+        cache: &WatchCache,
+        namespace: &str,
+    ) -> Result<bool, ApiError> {
+        let start = format!("{}{namespace}/", cache.prefix);
+        if self
+            .confirmed()
+            .get(&start)
+            .is_some_and(|at| at.elapsed() < VALID_FOR)
+        {
+            return Ok(false);
+        }
+        // `0` is the byte after `/`.
+        let end = format!("{}{namespace}0", cache.prefix);
+        let found = state.store.newest(start.as_bytes(), end.as_bytes()).await;
+        let (newest, count, _) = found.map_err(|error| store_error(&error))?;
+        if count > 0 {
+            let caught_up = cache.wait_until(newest, CATCH_UP_WITHIN).await;
+            caught_up.map_err(|error| read_error(&error.into()))?;
+            return Ok(true);
+        }
+        let mut confirmed = self.confirmed();
+        if confirmed.len() >= MAX_CONFIRMATIONS {
+            confirmed.clear();
+        }
+        confirmed.insert(start, Instant::now());
+        Ok(false)
+    }
+
+    fn confirmed(&self) -> MutexGuard<'_, BTreeMap<String, Instant>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
