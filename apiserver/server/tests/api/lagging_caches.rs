@@ -1,0 +1,104 @@
+//! Admission on a server whose watches of the store stand still, while its reads and writes work.
+
+use crate::cluster::Cluster;
+use futures::StreamExt as _;
+use http::{Request, Response};
+use http_body_util::{BodyStream, StreamBody};
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use serde_json::json;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use support::{BoxedIo, Listener, Network, TokioNetwork};
+
+/// Relays gRPC, and drops the responses of watches once the flag is set.
+struct StalledWatches(Arc<AtomicBool>);
+
+#[async_trait::async_trait]
+impl Network for StalledWatches {
+    async fn connect(&self, address: &str) -> io::Result<BoxedIo> {
+        let store = TokioIo::new(TokioNetwork.connect(address).await?);
+        let handshake = hyper::client::conn::http2::handshake::<_, _, Incoming>(TokioExecutor::new(), store);
+        let (sender, connection) = handshake.await.map_err(io::Error::other)?;
+        tokio::spawn(connection);
+        let stalled = Arc::clone(&self.0);
+        let relay = service_fn(move |request: Request<Incoming>| {
+            let (mut sender, stalled) = (sender.clone(), Arc::clone(&stalled));
+            async move {
+                let watches = request.uri().path().ends_with("/Watch");
+                let (parts, body) = sender.send_request(request).await?.into_parts();
+                let frames = BodyStream::new(body)
+                    // A broken body repeats its error forever.
+                    .take_while(|frame| std::future::ready(frame.is_ok()))
+                    .filter(move |_| std::future::ready(!(watches && stalled.load(Ordering::SeqCst))))
+                    .boxed();
+                hyper::Result::Ok(Response::from_parts(parts, StreamBody::new(frames)))
+            }
+        });
+        let (client, server) = tokio::io::duplex(64 << 10);
+        let builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+        tokio::spawn(builder.serve_connection(TokioIo::new(server), relay));
+        Ok(Box::new(client))
+    }
+
+    async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
+        TokioNetwork.listen(address).await
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_policy_that_the_cache_lacks_is_not_taken_for_absent() {
+    let mut cluster = Cluster::start().await;
+    let stalled = Arc::new(AtomicBool::new(false));
+    cluster.network = Arc::new(StalledWatches(Arc::clone(&stalled)));
+    cluster.add_server().await;
+    let (current, behind) = (cluster.client(), cluster.client_to(1, Some(&cluster.admin())));
+    let path = |namespace: &str, resource: &str| format!("/api/v1/namespaces/{namespace}/{resource}");
+    // The first write fills the caches of admission.
+    behind
+        .create(
+            &path("default", "configmaps"),
+            json!({"metadata": {"name": "first"}}),
+        )
+        .await;
+    stalled.store(true, Ordering::SeqCst);
+
+    let namespaces = [
+        ("free", "baseline"),
+        ("strict", "restricted"),
+        ("limited", "baseline"),
+        ("full", "baseline"),
+    ];
+    for (name, level) in namespaces {
+        let labels = json!({"pod-security.kubernetes.io/enforce": level});
+        current
+            .create(
+                "/api/v1/namespaces",
+                json!({"metadata": {"name": name, "labels": labels}}),
+            )
+            .await;
+        current
+            .create(
+                &path(name, "serviceaccounts"),
+                json!({"metadata": {"name": "default"}}),
+            )
+            .await;
+    }
+    let object = |spec| json!({"metadata": {"name": "x"}, "spec": spec});
+    let range = object(json!({"limits": [{"type": "Pod", "max": {"cpu": "1"}}]}));
+    current.create(&path("limited", "limitranges"), range).await;
+    current
+        .create(
+            &path("full", "resourcequotas"),
+            object(json!({"hard": {"pods": "0"}})),
+        )
+        .await;
+
+    let pod = object(json!({"containers": [{"name": "c", "image": "i"}]}));
+    let paths = namespaces.map(|(name, _)| path(name, "pods"));
+    let replies = futures::future::join_all(paths.iter().map(|path| behind.post(path, pod.clone()))).await;
+    let codes: Vec<u16> = replies.iter().map(|(code, _)| *code).collect();
+    assert_eq!(codes, [201, 403, 504, 504], "{replies:?}");
+}
