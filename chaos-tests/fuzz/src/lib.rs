@@ -1,0 +1,27 @@
+//! Fuzz targets for the parsers that we wrote. `cargo xtask fuzz` runs them under libFuzzer.
+//!
+//! No input may make a target panic, overflow its stack, hang or use up the memory.
+
+mod api;
+mod store;
+mod streams;
+
+/// A parser, and the code that uses what it has parsed.
+pub struct Target {
+    pub name: &'static str,
+    /// `None` if the input is refused.
+    pub run: fn(&[u8]) -> Option<()>,
+    /// Valid inputs from which the fuzzer starts.
+    pub seeds: fn() -> Vec<Vec<u8>>,
+}
+
+pub const TARGETS: [Target; 8] = [
+    api::CEL,
+    api::PROTOBUF,
+    api::PATCHES,
+    api::SELECTORS,
+    streams::SPDY,
+    streams::HPACK,
+    store::LOG_FRAMES,
+    store::SNAPSHOT_FILES,
+];
