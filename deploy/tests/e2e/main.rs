@@ -2,6 +2,7 @@
 //!
 //! Needs root, and what `cargo xtask setup` installs; without them these tests fail, they never skip.
 
+mod boundaries;
 mod browser;
 mod certificates;
 mod console;

@@ -50,7 +50,9 @@ impl World {
     }
 
     pub fn trireme_command(&self, args: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_trireme"));
+        // `cargo xtask sweep` names the packaged binary.
+        let binary = std::env::var_os("TRIREME_TEST_BINARY");
+        let mut command = Command::new(binary.unwrap_or_else(|| env!("CARGO_BIN_EXE_trireme").into()));
         command
             .args(args)
             .args(["-p", &self.profile])
