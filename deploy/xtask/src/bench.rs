@@ -14,8 +14,7 @@ const IDLE: Duration = Duration::from_secs(30);
 const PATIENCE: Duration = Duration::from_secs(120);
 const PODS: usize = 5;
 
-/// Builds the binary and prints a table of figures; the profile is cargo's, `debug` (what `cargo xtask up`
-/// installs) or `release`.
+/// Builds the binary and prints a table of figures; the profile is cargo's, `debug` or `release`.
 ///
 /// # Errors
 /// When a step fails; the cluster is removed all the same.

@@ -9,22 +9,24 @@ use std::process::Command;
 
 /// What Vite needs.
 const OLDEST_NODE: u32 = 20;
+/// The npm package that is used where the machine's Node.js is older, as in Debian 12.
+const NODE_PACKAGE: &str = "node@22";
 
-/// Checks types, runs the unit tests, builds the files again and compares them with the committed ones. Skipped without a
-/// recent Node.js, which is only needed to change the console.
+/// Checks types, runs the unit tests, builds the files again and compares them with the committed ones.
 ///
 /// # Errors
 /// When the source has errors, a test fails, or the committed files are outdated.
 pub fn check(root: &Path) -> anyhow::Result<()> {
-    let major = shell::find("npm").and_then(|_| node_version());
-    if major.is_none_or(|major| major < OLDEST_NODE) {
-        println!(
-            "no npm with Node.js {OLDEST_NODE} or later: the console's files are not compared with their source"
-        );
-        return Ok(());
-    }
+    let path = search_path()?;
     let folder = root.join("deploy/console");
-    let npm = |args: &[&str]| shell::run(Command::new("npm").current_dir(&folder).args(args));
+    let npm = |args: &[&str]| {
+        shell::run(
+            Command::new("npm")
+                .current_dir(&folder)
+                .env("PATH", &path)
+                .args(args),
+        )
+    };
     npm(&["ci", "--no-audit", "--no-fund"])?;
     npm(&["run", "check"])?;
     npm(&["test"])?;
@@ -52,6 +54,27 @@ pub fn check(root: &Path) -> anyhow::Result<()> {
         );
     }
     Ok(())
+}
+
+/// A PATH with a recent Node.js, which is installed into the cache directory if the machine has none.
+fn search_path() -> anyhow::Result<std::ffi::OsString> {
+    shell::find("npm").context("the console is checked with npm; `cargo xtask setup` installs it")?;
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    if node_version().is_some_and(|major| major >= OLDEST_NODE) {
+        return Ok(path);
+    }
+    let prefix = shell::cache()?.join("node");
+    let programs = prefix.join("node_modules/node/bin");
+    if !programs.join("node").is_file() {
+        shell::run(
+            Command::new("npm")
+                .args(["install", "--no-audit", "--no-fund", NODE_PACKAGE, "--prefix"])
+                .arg(&prefix),
+        )?;
+    }
+    Ok(std::env::join_paths(
+        std::iter::once(programs).chain(std::env::split_paths(&path)),
+    )?)
 }
 
 fn node_version() -> Option<u32> {

@@ -1,8 +1,9 @@
 //! Checks the direction of dependencies: `proto` ← `*/core` ← `kvstore/storage` ← `*/server` ← `deploy`.
 //!
-//! Two rules, both about what a crate is built with outside its tests:
+//! Three rules, all about what a crate is built with outside its tests:
 //! - every crate may use only the workspace crates that stand in [`ALLOWED`];
-//! - a core crate names none of [`EFFECTS`]: it is plain functions over data.
+//! - a core crate names none of [`EFFECTS`]: it is plain functions over data;
+//! - the binary contains no injected bugs and no fakes.
 
 use crate::shell;
 use anyhow::{Context as _, bail};
@@ -94,7 +95,13 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("xtask", &[]),
 ];
 /// The crates that put everything together, and may use anything.
-const ROOTS: &[&str] = &["trireme", "chaos-tests", "chaos-store", "chaos-processes"];
+const ROOTS: &[&str] = &[
+    "trireme",
+    "chaos-tests",
+    "chaos-store",
+    "chaos-processes",
+    "chaos-fuzz",
+];
 /// Crates for sockets, clocks, threads, disks and random numbers.
 const EFFECTS: &[&str] = &[
     "tokio",
@@ -150,7 +157,23 @@ pub fn check(root: &Path) -> anyhow::Result<()> {
             wrong.join("\n  ")
         );
     }
+    check_release(root)?;
     println!("{} crates, every edge as designed", members.len());
+    Ok(())
+}
+
+/// Injected bugs and fakes are behind the feature `simulation`, or in crates whose names begin with `test-`.
+fn check_release(root: &Path) -> anyhow::Result<()> {
+    let mut tree = shell::cargo(root);
+    tree.args([
+        "tree", "--locked", "-p", "trireme", "--edges", "normal", "--prefix", "none", "--format", "{p}|{f}",
+    ]);
+    for line in shell::output(&mut tree)?.lines() {
+        let (package, features) = line.rsplit_once('|').unwrap_or_default();
+        if package.starts_with("test-") || features.contains("simulation") {
+            bail!("the binary would contain code for simulations: {package} with features {features}");
+        }
+    }
     Ok(())
 }
 

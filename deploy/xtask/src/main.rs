@@ -7,6 +7,7 @@ mod bench;
 mod bill_of_materials;
 mod console;
 mod edges;
+mod fuzz;
 mod gen_kubeschema;
 mod gen_proto;
 mod package;
@@ -15,6 +16,9 @@ mod platform;
 mod rocksdb;
 mod setup;
 mod shell;
+mod sweep;
+mod test;
+mod tools;
 mod up;
 mod verify;
 
@@ -23,10 +27,13 @@ use std::path::Path;
 
 const TASKS: &str = "\
 tasks:
-  up [ARGS]        install missing packages, build, install the binary and run `trireme up ARGS`
+  up [ARGS]        install missing packages, build and install the release binary, and run `trireme up ARGS`
   setup            install the Debian packages that building, running and testing need
   rocksdb          build the RocksDB library once, outside the target folder
   verify [STEP]    check format, crate edges, console, lints, tests, docs and dependencies; changes nothing
+  test [--quick]   run the tests; the quick ones need no root
+  sweep [--seed N] send boundary values for every field and parameter to the release binary; needs root
+  fuzz [--seconds N] [TARGET...]  fuzz the parsers, for 600 seconds each by default
   fix              format the code and apply the suggestions of lints
   bench            measure the time, memory and CPU that a cluster takes; [--release]; needs root
   package          build a Debian package, an archive with an installer and a bill of materials;
@@ -47,6 +54,11 @@ fn main() -> anyhow::Result<()> {
         ["setup"] => setup::run(true),
         ["rocksdb"] => rocksdb::ensure(root),
         ["verify", rest @ ..] => verify::run(root, rest),
+        ["test"] => test::run(root),
+        ["test", "--quick"] => test::quick(root),
+        ["sweep"] => sweep::run(root, "1"),
+        ["sweep", "--seed", seed] => sweep::run(root, seed),
+        ["fuzz", rest @ ..] => fuzz::run(root, rest),
         ["bench"] => bench::run(root, false),
         ["bench", "--release"] => bench::run(root, true),
         ["package", options @ ..] => package::run(root, options),

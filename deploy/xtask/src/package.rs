@@ -42,6 +42,36 @@ struct Release {
 pub fn run(root: &Path, options: &[&str]) -> anyhow::Result<()> {
     let (is_release, platform) = parse(options)?;
     platform.check_tools(root)?;
+    let release = Release {
+        version: version(root)?,
+        platform,
+        time: commit_time(root)?,
+        binary: build(root, is_release, platform)?,
+        folder: up::target_folder(root)?.join("package"),
+    };
+    if release.folder.exists() {
+        fs::remove_dir_all(&release.folder).context("removing the last package")?;
+    }
+    fs::create_dir_all(&release.folder)?;
+    let files = shell::step("pack", || {
+        let bill = release.write_bill(root)?;
+        let archive = release.archive(root, &bill)?;
+        let installer = release.installer(root, &archive)?;
+        Ok([release.debian(root, &bill)?, archive, installer, bill])
+    })?;
+    let mut sums = Command::new("sha256sum");
+    sums.current_dir(&release.folder).args(&files);
+    let sums = shell::output(&mut sums)?;
+    fs::write(release.folder.join("SHA256SUMS"), &sums)?;
+    println!("\n{}:\n{sums}", release.folder.display());
+    Ok(())
+}
+
+/// Builds the binary that packages contain, and returns its path.
+///
+/// # Errors
+/// When the build fails.
+pub fn build(root: &Path, is_release: bool, platform: Platform) -> anyhow::Result<PathBuf> {
     let library = rocksdb::library(root, platform.cross_compiler())?;
     let target = up::target_folder(root)?;
     // Apart from other builds: with other flags, each would rebuild what the other has built.
@@ -66,31 +96,9 @@ pub fn run(root: &Path, options: &[&str]) -> anyhow::Result<()> {
     } else {
         built.join(platform.target())
     };
-    let release = Release {
-        version: version(root)?,
-        platform,
-        time: commit_time(root)?,
-        binary: of_target
-            .join(if is_release { "release" } else { "debug" })
-            .join("trireme"),
-        folder: target.join("package"),
-    };
-    if release.folder.exists() {
-        fs::remove_dir_all(&release.folder).context("removing the last package")?;
-    }
-    fs::create_dir_all(&release.folder)?;
-    let files = shell::step("pack", || {
-        let bill = release.write_bill(root)?;
-        let archive = release.archive(root, &bill)?;
-        let installer = release.installer(root, &archive)?;
-        Ok([release.debian(root, &bill)?, archive, installer, bill])
-    })?;
-    let mut sums = Command::new("sha256sum");
-    sums.current_dir(&release.folder).args(&files);
-    let sums = shell::output(&mut sums)?;
-    fs::write(release.folder.join("SHA256SUMS"), &sums)?;
-    println!("\n{}:\n{sums}", release.folder.display());
-    Ok(())
+    Ok(of_target
+        .join(if is_release { "release" } else { "debug" })
+        .join("trireme"))
 }
 
 /// Whether to build with all optimizations (`--debug`: faster to build, slower to run), and for which machine.

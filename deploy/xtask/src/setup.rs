@@ -65,6 +65,9 @@ pub fn run(with_tests: bool) -> anyhow::Result<()> {
         Some(kubectl) => println!("kubectl: {}", kubectl.display()),
         None => missing.push((KUBECTL_PACKAGE, "kubectl")),
     }
+    if with_tests && shell::find("npm").is_none() {
+        missing.push(("npm", "checks the console"));
+    }
     if missing.is_empty() {
         println!("all packages are installed");
         return Ok(());

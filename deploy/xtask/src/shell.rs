@@ -44,11 +44,16 @@ pub fn find(program: &str) -> Option<PathBuf> {
         .find(|file| file.is_file())
 }
 
-/// Runs `cargo` in the workspace. The variables that cargo sets for this program's own package are removed: build
+/// Runs `cargo` in the workspace.
+pub fn cargo(root: &Path) -> Command {
+    in_workspace(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()), root)
+}
+
+/// Runs a build tool in `root`. The variables that cargo sets for this program's own package are removed: build
 /// scripts that read them (ring's does) would see a change between two builds, and half of the workspace would be
 /// rebuilt.
-pub fn cargo(root: &Path) -> Command {
-    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+pub fn in_workspace(program: impl AsRef<std::ffi::OsStr>, root: &Path) -> Command {
+    let mut command = Command::new(program);
     command.current_dir(root);
     for (name, _) in std::env::vars_os() {
         let told = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");

@@ -1,6 +1,7 @@
-//! From a clone to a running cluster: installs packages, builds the library and the binary, runs `trireme up`.
+//! From a clone to a running cluster: installs packages, builds the binary that we ship, runs `trireme up`.
 
-use crate::{rocksdb, setup, shell};
+use crate::platform::Platform;
+use crate::{package, rocksdb, setup, shell};
 use anyhow::Context as _;
 use std::path::Path;
 use std::process::Command;
@@ -15,10 +16,7 @@ const INSTALLED: &str = "/usr/local/bin/trireme";
 pub fn run(root: &Path, args: &[&str]) -> anyhow::Result<()> {
     shell::step("packages", || setup::run(false))?;
     shell::step("RocksDB", || rocksdb::ensure(root))?;
-    shell::step("build", || {
-        shell::run(shell::cargo(root).args(["build", "--locked", "-p", "trireme"]))
-    })?;
-    let built = target_folder(root)?.join("debug/trireme");
+    let built = package::build(root, true, Platform::native()?)?;
     shell::step("install", || install(&built))?;
     shell::run(Command::new(INSTALLED).arg("up").args(args))
 }

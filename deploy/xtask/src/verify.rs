@@ -1,12 +1,9 @@
 //! Runs all checks without changing anything. CI and developers use the same command.
 
-use crate::{console, edges, rocksdb, setup, shell};
+use crate::{console, edges, rocksdb, setup, shell, test, tools};
 use anyhow::bail;
 use std::path::Path;
 use std::process::Command;
-
-/// Installed into the cache folder if it isn't on the PATH.
-const DENY_VERSION: &str = "0.20.2";
 
 type Step = (&'static str, fn(&Path) -> anyhow::Result<()>);
 
@@ -19,7 +16,7 @@ const STEPS: &[Step] = &[
     ("console", console::check),
     ("rocksdb", rocksdb::ensure),
     ("lint", lint),
-    ("test", test),
+    ("test", test::all),
     ("docs", docs),
     ("deny", deny),
 ];
@@ -68,31 +65,11 @@ fn lint(root: &Path) -> anyhow::Result<()> {
         "--locked",
         "--workspace",
         "--all-targets",
+        "--all-features",
         "--",
         "--deny",
         "warnings",
     ]))
-}
-
-/// Uses nextest if it is installed, which runs each test in its own process: simulations are only repeatable that way.
-/// Without it, those tests start such a process themselves.
-fn test(root: &Path) -> anyhow::Result<()> {
-    let mut command = shell::cargo(root);
-    if shell::find("cargo-nextest").is_some() {
-        command.args([
-            "nextest",
-            "run",
-            "--locked",
-            "--workspace",
-            "--no-fail-fast",
-            "--no-tests",
-            "pass",
-        ]);
-    } else {
-        println!("cargo-nextest is not installed; using cargo test");
-        command.args(["test", "--locked", "--workspace", "--no-fail-fast"]);
-    }
-    shell::run(&mut command)
 }
 
 fn docs(root: &Path) -> anyhow::Result<()> {
@@ -110,32 +87,8 @@ fn docs(root: &Path) -> anyhow::Result<()> {
 /// Licences, sources and banned crates. Advisories aren't checked: they need a database from the network, and they change
 /// without a change here.
 fn deny(root: &Path) -> anyhow::Result<()> {
-    let tools = shell::cache()?.join("tools");
-    let kept = tools.join("bin/cargo-deny");
-    let program = match shell::find("cargo-deny") {
-        Some(program) => program,
-        None if kept.is_file() => kept,
-        None => {
-            // About three minutes on two cores, once.
-            shell::run(
-                shell::cargo(root)
-                    .args([
-                        "install",
-                        "cargo-deny",
-                        "--locked",
-                        "--version",
-                        DENY_VERSION,
-                        "--root",
-                    ])
-                    .arg(&tools)
-                    // Outside of the workspace, whose configuration and lock file don't apply to it.
-                    .current_dir("/"),
-            )?;
-            kept
-        }
-    };
     shell::run(
-        Command::new(program)
+        Command::new(tools::DENY.find()?)
             .current_dir(root)
             .args(["check", "licenses", "bans", "sources"]),
     )

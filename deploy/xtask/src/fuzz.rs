@@ -1,0 +1,62 @@
+//! `cargo xtask fuzz`: runs the targets of `chaos-tests/fuzz` under libFuzzer, on the stable toolchain.
+
+use crate::{rocksdb, shell, up};
+use anyhow::{Context as _, ensure};
+use std::path::Path;
+use std::process::Command;
+
+const TARGETS: [&str; 8] = [
+    "cel",
+    "protobuf",
+    "patches",
+    "selectors",
+    "spdy",
+    "hpack",
+    "log-frames",
+    "snapshot-files",
+];
+
+/// Runs the targets that `arguments` name, or all, one after the other. Corpora and failing inputs stay in `target/fuzz`.
+///
+/// # Errors
+/// When an argument is unknown, or an input makes a target crash, hang or use more than 2 GiB.
+pub fn run(root: &Path, arguments: &[&str]) -> anyhow::Result<()> {
+    let (seconds, named) = match arguments {
+        ["--seconds", seconds, rest @ ..] => (seconds.parse().context("`--seconds` needs a number")?, rest),
+        rest => (600_u32, rest),
+    };
+    for name in named {
+        ensure!(
+            TARGETS.contains(name),
+            "no target `{name}`; targets: {}",
+            TARGETS.join(" ")
+        );
+    }
+    rocksdb::ensure(root)?;
+    let mut build = shell::cargo(root);
+    build.args(["build", "--locked", "-p", "chaos-fuzz", "--features", "libfuzzer"]);
+    shell::run(build.env(
+        "RUSTC_WORKSPACE_WRAPPER",
+        root.join("chaos-tests/fuzz/instrument"),
+    ))?;
+    let built = up::target_folder(root)?;
+    for name in if named.is_empty() { &TARGETS[..] } else { named } {
+        let corpus = built.join("fuzz").join(name);
+        std::fs::create_dir_all(&corpus)?;
+        let mut fuzzer = Command::new(built.join("debug/fuzz"));
+        fuzzer
+            .env("FUZZ_TARGET", name)
+            .env("FUZZ_CORPUS", &corpus)
+            .arg(&corpus);
+        fuzzer.arg(format!("-artifact_prefix={}-", corpus.display()));
+        fuzzer.arg(format!("-max_total_time={seconds}"));
+        fuzzer.args([
+            "-timeout=60",
+            "-rss_limit_mb=2048",
+            "-print_final_stats=1",
+            "-print_funcs=0",
+        ]);
+        shell::step(name, || shell::run(&mut fuzzer))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,65 @@
+//! `cargo xtask sweep`: the whole sweep of boundary values (`deploy/tests/e2e/boundaries.rs`) on the binary that we ship.
+
+use crate::platform::Platform;
+use crate::{package, rocksdb, setup, shell};
+use anyhow::Context as _;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// For the server, the agent, the container runtime and the test together. Containers have cgroups of their own.
+const MEMORY_BYTES: u64 = 2 << 30;
+
+/// # Errors
+/// When the build or the sweep fails.
+pub fn run(root: &Path, seed: &str) -> anyhow::Result<()> {
+    seed.parse::<u64>().context("`--seed` needs a number")?;
+    setup::run(false)?;
+    rocksdb::ensure(root)?;
+    let binary = package::build(root, true, Platform::native()?)?;
+    let test = || {
+        let mut test = shell::cargo(root);
+        test.args(["test", "--locked", "--workspace", "--test", "e2e"]);
+        test
+    };
+    shell::run(test().arg("--no-run"))?;
+    let _limit = MemoryLimit::enter().context("failed to limit the memory; the sweep needs root")?;
+    shell::run(
+        test()
+            .args(["boundaries::", "--", "--nocapture"])
+            .env("TRIREME_TEST_BINARY", binary)
+            .env("TRIREME_SWEEP_SEED", seed)
+            .env("TRIREME_SWEEP_FULL", "1"),
+    )
+}
+
+/// While it lives, this process and its children are in a cgroup with [`MEMORY_BYTES`].
+struct MemoryLimit(PathBuf);
+
+impl MemoryLimit {
+    fn enter() -> std::io::Result<Self> {
+        let (mount, own) = (
+            Path::new("/sys/fs/cgroup"),
+            fs::read_to_string("/proc/self/cgroup")?,
+        );
+        let (parent, setting) = match own.lines().find_map(|line| line.split_once(":memory:/")) {
+            Some((_, own)) => (mount.join("memory").join(own), "memory.limit_in_bytes"),
+            // In cgroup v2, only the root can have both processes and children with limits.
+            None => (mount.to_owned(), "memory.max"),
+        };
+        let cgroup = parent.join(format!("trireme-sweep-{}", std::process::id()));
+        fs::create_dir(&cgroup)?;
+        let limit = Self(cgroup);
+        fs::write(limit.0.join(setting), MEMORY_BYTES.to_string())?;
+        fs::write(limit.0.join("cgroup.procs"), "0")?;
+        Ok(limit)
+    }
+}
+
+impl Drop for MemoryLimit {
+    fn drop(&mut self) {
+        let left = fs::write(self.0.with_file_name("cgroup.procs"), "0");
+        if let Err(error) = left.and_then(|()| fs::remove_dir(&self.0)) {
+            eprintln!("failed to remove {}: {error}", self.0.display());
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! Runs the tests. `.config/nextest.toml` has their time limits and the selection of the quick ones.
+
+use crate::{rocksdb, setup, shell, tools};
+use std::path::Path;
+
+/// All tests, those in the documentation too. They need root.
+///
+/// # Errors
+/// When a test fails.
+pub fn all(root: &Path) -> anyhow::Result<()> {
+    shell::run(shell::cargo(root).args(["test", "--locked", "--workspace", "--doc", "--quiet"]))?;
+    nextest(root, "default")
+}
+
+/// `cargo xtask test`: installs what the tests need, and runs them.
+///
+/// # Errors
+/// When that fails.
+pub fn run(root: &Path) -> anyhow::Result<()> {
+    setup::run(true)?;
+    rocksdb::ensure(root)?;
+    all(root)
+}
+
+/// The tests that need neither root nor other programs, and take seconds at most.
+///
+/// # Errors
+/// When a test fails.
+pub fn quick(root: &Path) -> anyhow::Result<()> {
+    rocksdb::ensure(root)?;
+    nextest(root, "quick")
+}
+
+/// nextest runs each test in its own process. Only then can a test be ended at its time limit.
+fn nextest(root: &Path, profile: &str) -> anyhow::Result<()> {
+    let mut nextest = shell::in_workspace(tools::NEXTEST.find()?, root);
+    shell::run(nextest.args([
+        "nextest",
+        "run",
+        "--locked",
+        "--workspace",
+        "--no-fail-fast",
+        "--profile",
+        profile,
+    ]))
+}
