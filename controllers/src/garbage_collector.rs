@@ -145,10 +145,7 @@ impl Controller for GarbageCollector {
 
     fn sync<'a>(&'a self, key: &'a Key, context: &'a Context) -> BoxFuture<'a, Result<Plan, SyncError>> {
         Box::pin(async move {
-            if !self.monitor.is_complete() {
-                // Dependents that haven't been listed yet would be missed.
-                return Err(SyncError::Other("metadata is still being listed".into()));
-            }
+            let is_complete = self.monitor.is_complete();
             if self.sabotage.is(support::Bug::GarbageStays) {
                 return Ok(Plan::nothing());
             }
@@ -165,11 +162,16 @@ impl Controller for GarbageCollector {
                 let mut owners = owners.iter();
                 owners.any(|(uid, state)| *state == OwnerState::Present && graph.state(uid).is_none())
             });
-            let mut plan = plan::plan(&Observed {
+            let observed = Observed {
                 item,
                 dependents,
                 owners,
-            });
+            };
+            // Everything else goes on, so that one resource that can't be listed doesn't stop all collection.
+            if !is_complete && plan::needs_all_dependents(&observed) {
+                return Err(SyncError::Other("metadata is still being listed".into()));
+            }
+            let mut plan = plan::plan(&observed);
             if unseen {
                 // The object may be created and deleted before the watch shows it, and then there is no event.
                 plan.look_again(UNSEEN);

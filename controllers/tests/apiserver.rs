@@ -99,15 +99,48 @@ async fn a_deployment_lives_from_creation_to_garbage() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn garbage_is_collected_while_another_resource_cannot_be_listed() {
+    let cluster = Cluster::start().await;
+    let code = async |path: &str| match cluster
+        .client
+        .request_text(http::Request::get(path).body(Vec::new()).unwrap())
+        .await
+    {
+        Ok(_) => 200,
+        Err(kube::Error::Api(status)) => status.code,
+        Err(error) => panic!("{path}: {error}"),
+    };
+    wait("the API server", || async {
+        (code("/readyz").await == 200).then_some(())
+    })
+    .await;
+    cluster.put("/registry/example.test/wrecks/bad", "junk");
+    // Once the collector knows the second resource, it knows the first.
+    for (plural, kind) in [("wrecks", "Wreck"), ("boats", "Boat")] {
+        let definition = json!({"metadata": {"name": format!("{plural}.example.test")},
+            "spec": {"group": "example.test", "scope": "Cluster", "names": {"plural": plural, "kind": kind},
+                "versions": [{"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": {"type": "object"}}}]}});
+        let path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+        cluster.create(path.to_owned(), definition).await.unwrap();
+    }
+    let boat = json!({"apiVersion": "example.test/v1", "kind": "Boat", "metadata": {"name": "b",
+        "ownerReferences": [{"apiVersion": "v1", "kind": "Namespace", "name": "gone", "uid": "gone"}]}});
+    let boats = "/apis/example.test/v1/boats";
+    wait("the resource", || async {
+        cluster.create(boats.to_owned(), boat.clone()).await.ok()
+    })
+    .await;
+    assert_eq!(code("/apis/example.test/v1/wrecks").await, 500);
+    wait("the collection", || async {
+        (code(&format!("{boats}/b")).await == 404).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn huge_workloads_stop_at_their_quota_and_others_roll_out() {
     let cluster = Cluster::start().await;
     let client = &cluster.client;
-    let create = async |path: String, body: serde_json::Value| {
-        let request = http::Request::post(path).header("content-type", "application/json");
-        client
-            .request_text(request.body(body.to_string().into_bytes()).unwrap())
-            .await
-    };
     wait("the API server", || async {
         Api::<Namespace>::all(client.clone()).get("default").await.ok()
     })
@@ -122,7 +155,10 @@ async fn huge_workloads_stop_at_their_quota_and_others_roll_out() {
         (NAMESPACE, "apps", "Deployment", json!({"replicas": 10})),
     ] {
         let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
-        create("/api/v1/namespaces".to_owned(), object).await.unwrap();
+        cluster
+            .create("/api/v1/namespaces".to_owned(), object)
+            .await
+            .unwrap();
         let quotas: Api<ResourceQuota> = Api::namespaced(client.clone(), namespace);
         let quota = json!({"metadata": {"name": "q"}, "spec": {"hard": {"pods": "10"}}});
         quotas
@@ -135,12 +171,13 @@ async fn huge_workloads_stop_at_their_quota_and_others_roll_out() {
         spec["template"] = json!({"metadata": {"labels": {"app": "web"}},
             "spec": {"restartPolicy": restart, "containers": [{"name": "c", "image": "v1"}]}});
         let object = json!({"apiVersion": format!("{group}/v1"), "kind": kind, "metadata": {"name": "web"}, "spec": spec});
-        create(
-            format!("/apis/{group}/v1/namespaces/{namespace}/{}s", kind.to_lowercase()),
-            object,
-        )
-        .await
-        .unwrap();
+        cluster
+            .create(
+                format!("/apis/{group}/v1/namespaces/{namespace}/{}s", kind.to_lowercase()),
+                object,
+            )
+            .await
+            .unwrap();
         let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
         wait(kind, || async {
             (pods.list(&ListParams::default()).await.ok()?.items.len() >= 10).then_some(())

@@ -41,6 +41,17 @@ pub fn frees_dependents(item: &Item) -> bool {
     item.meta.is_terminating() && item.meta.has_finalizer(ORPHAN)
 }
 
+/// Whether the plan could be wrong if a dependent is unknown. A deletion in the background doesn't look at dependents.
+pub fn needs_all_dependents(observed: &Observed) -> bool {
+    let meta = &observed.item.meta;
+    let waits = meta.is_terminating() && (meta.has_finalizer(ORPHAN) || meta.has_finalizer(FOREGROUND));
+    waits
+        || observed
+            .owners
+            .values()
+            .any(|state| *state == OwnerState::WaitsForDependents)
+}
+
 pub fn plan(observed: &Observed) -> Plan {
     let item = &observed.item;
     if item.meta.is_terminating() {

@@ -21,6 +21,7 @@ pub struct Cluster {
     pub client: Client,
     cancel: CancellationToken,
     etcd: Child,
+    store_port: u16,
     _folder: TempDir,
 }
 
@@ -33,6 +34,25 @@ impl Drop for Cluster {
 }
 
 impl Cluster {
+    /// Writes to the store, past the API server.
+    pub fn put(&self, key: &str, value: &str) {
+        let endpoint = format!("--endpoints=127.0.0.1:{}", self.store_port);
+        assert!(
+            Command::new("etcdctl")
+                .args([&endpoint, "put", key, value])
+                .status()
+                .unwrap()
+                .success()
+        );
+    }
+
+    pub async fn create(&self, path: String, body: serde_json::Value) -> kube::Result<String> {
+        let request = http::Request::post(path).header("content-type", "application/json");
+        self.client
+            .request_text(request.body(body.to_string().into_bytes()).unwrap())
+            .await
+    }
+
     pub async fn start() -> Self {
         let env = Env::production();
         let folder = tempfile::tempdir().unwrap();
@@ -96,6 +116,7 @@ impl Cluster {
             client,
             cancel,
             etcd,
+            store_port: store,
             _folder: folder,
         }
     }
