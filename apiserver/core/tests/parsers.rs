@@ -91,6 +91,14 @@ fn a_label_selector_selects_what_its_conditions_mean() {
     );
 }
 
+/// `parseValues` in upstream's `labels/selector.go`.
+#[test]
+fn empty_parentheses_stand_for_the_empty_value() {
+    let selector = label_selector::parse("a in ()").expect("valid");
+    let matches = [Some(""), Some("b"), None].map(|value| selector.matches_labels(|_| value));
+    assert_eq!(matches, [true, false, false]);
+}
+
 #[test]
 fn a_field_selector_reads_back_with_everything_that_is_escaped() {
     let requirement = ("[a-z.]{1,9}", "[a-c\\\\,=! ]{0,6}", any::<bool>());

@@ -170,7 +170,7 @@ impl Parser {
         match self.peek() {
             (Token::Close, _) => {
                 self.next();
-                Ok(Vec::new())
+                Ok(vec![String::new()])
             }
             (Token::Identifier | Token::Comma, _) => self.identifiers(),
             (_, literal) => Err(format!("found '{literal}', expected: ',', ')' or identifier")),
@@ -219,10 +219,6 @@ impl Parser {
 }
 
 fn check_values(key: &str, operator: Operator, values: &[String]) -> Result<(), String> {
-    if matches!(operator, Operator::In | Operator::NotIn) && values.is_empty() {
-        let text = "for 'in', 'notin' operators, values set can't be empty";
-        return Err(FieldError::invalid(&FieldPath::new("values"), serde_json::json!([]), text).to_string());
-    }
     if matches!(operator, Operator::GreaterThan | Operator::LessThan)
         && values.first().is_none_or(|value| value.parse::<i64>().is_err())
     {
