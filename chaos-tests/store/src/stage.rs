@@ -107,3 +107,22 @@ impl Board {
         act(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{Board, Stage};
+
+    /// The last checks wait for this count. Otherwise a late write would have a revision that no recorder knows.
+    #[tokio::test]
+    async fn a_client_is_at_work_until_its_last_request_has_ended() {
+        let board = Board::default();
+        let client = board.run_client(async {
+            tokio::task::yield_now().await;
+            assert_eq!(board.at_work(), 1);
+        });
+        board.enter(Stage::Quiet);
+        assert_eq!(board.at_work(), 1);
+        client.await;
+        assert_eq!(board.at_work(), 0);
+    }
+}

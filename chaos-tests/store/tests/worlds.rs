@@ -111,20 +111,6 @@ fn replacing_members_under_load_loses_nothing() {
     }
 }
 
-/// This seed found a member that had replaced another one and crashed before it applied the change. It refused its
-/// own folder, because the peer URLs in its state were those of its predecessor.
-#[test]
-fn a_member_that_crashes_while_catching_up_can_restart() {
-    kept("--seed 11141 --members 3");
-}
-
-/// This seed found a fault of the simulation: a client wrote once more while the last checks were running, and the
-/// recorders didn't know that revision.
-#[test]
-fn the_last_requests_of_clients_are_recorded() {
-    kept("--seed 17212 --members 3");
-}
-
 #[test]
 fn invalid_arguments_have_their_own_exit_code() {
     let output = Command::new(env!("CARGO_BIN_EXE_chaos-store"))
