@@ -163,7 +163,7 @@ impl Release {
             write(&prefix.join(file), unit.as_bytes())?;
         }
         let documents = prefix.join("share/doc/trireme");
-        for file in ["README.md", "CHANGELOG.md"] {
+        for file in ["README.md", "CHANGELOG.md", "SECURITY.md"] {
             write(&documents.join(file), &fs::read(root.join(file))?)?;
         }
         write(&documents.join("copyright"), &fs::read(root.join("LICENSE"))?)?;

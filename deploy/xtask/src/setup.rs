@@ -28,6 +28,7 @@ const NEEDED: &[Package] = &[
 /// To run the tests.
 const FOR_TESTS: &[Package] = &[
     ("busybox-static", "test images"),
+    ("openssl", "tests make certificates as users do"),
     ("curl", "tests use the API without kubectl"),
     ("docker-registry", "tests pull from a real registry"),
     ("etcd-server", "tests run the API server on stock etcd"),
