@@ -79,6 +79,12 @@ groups:
         annotations:
           summary: The {{ $labels.component }} has no working leader
           description: Running pods continue, but new ones aren't created or scheduled. `trireme status` gives the reason.
+      - alert: TriremeUnreadableObjects
+        expr: trireme_apiserver_unreadable_objects > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} can't read some values in the store"
+          description: Lists that could contain them fail. The server's log names their keys.
       - alert: TriremePanic
         # A series starts at 1 with its first panic, which `increase` doesn't see.
         expr: increase(trireme_panics_total[15m]) > 0 or (trireme_panics_total > 0 unless trireme_panics_total offset 15m)
