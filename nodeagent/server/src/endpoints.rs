@@ -17,7 +17,7 @@ mod upgrade;
 use crate::context::Context;
 use crate::node::{Certificates, Purpose};
 use crate::pod::PodManager;
-use crate::tasks::Executor;
+use crate::tasks::EXECUTOR;
 use anyhow::Context as _;
 use http::StatusCode;
 use hyper::service::service_fn;
@@ -114,7 +114,7 @@ async fn connection(endpoints: Arc<Endpoints>, stream: support::Incoming) {
             Ok::<_, Infallible>(answer.await.unwrap_or_else(failed))
         }
     });
-    let server = auto::Builder::new(Executor);
+    let server = auto::Builder::new(EXECUTOR);
     let served = server.serve_connection_with_upgrades(TokioIo::new(stream), service);
     if let Err(error) = served.await {
         tracing::debug!(%error, "connection ended");

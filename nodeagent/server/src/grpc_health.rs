@@ -36,7 +36,7 @@ pub(crate) async fn check(stream: BoxedIo, service: &str) -> Result<(), String> 
         }
     });
     let channel = Endpoint::from(Uri::from_static("http://health.invalid"))
-        .executor(crate::tasks::Executor)
+        .executor(crate::tasks::EXECUTOR)
         .connect_with_connector(connector)
         .await
         .map_err(|error| format!("gRPC connection: {error}"))?;

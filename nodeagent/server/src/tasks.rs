@@ -4,17 +4,7 @@ use std::io;
 use support::panics;
 
 /// Runs the tasks that hyper and tonic start for a connection.
-#[derive(Clone, Copy)]
-pub(crate) struct Executor;
-
-impl<F> hyper::rt::Executor<F> for Executor
-where
-    F: Future<Output: Send> + Send + 'static,
-{
-    fn execute(&self, task: F) {
-        panics::spawn("connection", task);
-    }
-}
+pub(crate) const EXECUTOR: panics::Executor = panics::Executor("connection");
 
 /// Runs a background loop, and starts it again with a clone of `input` after each panic.
 pub(crate) async fn supervised<I: Clone, F: Future<Output = ()>>(

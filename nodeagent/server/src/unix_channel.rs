@@ -13,6 +13,6 @@ pub(crate) fn unix_channel(socket: &Path) -> Channel {
         async move { UnixStream::connect(socket).await.map(TokioIo::new) }
     });
     Endpoint::from(Uri::from_static("http://socket.invalid"))
-        .executor(crate::tasks::Executor)
+        .executor(crate::tasks::EXECUTOR)
         .connect_with_connector_lazy(connector)
 }

@@ -3,7 +3,7 @@
 mod authority;
 
 use crate::context::Context;
-use crate::tasks::Executor;
+use crate::tasks::EXECUTOR;
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
@@ -68,7 +68,7 @@ where
             service.clone().oneshot(request.map(Body::new))
         });
         // tonic's own server starts its tasks without a boundary for panics.
-        let served = http2::Builder::new(Executor).serve_connection(TokioIo::new(near), service);
+        let served = http2::Builder::new(EXECUTOR).serve_connection(TokioIo::new(near), service);
         panics::spawn("connection", served);
     }
 }

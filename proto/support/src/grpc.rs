@@ -210,7 +210,7 @@ pub fn incoming_with(
                 }
             };
             let (sender, security, rejected) = (sender.clone(), security.clone(), rejected.clone());
-            tokio::spawn(async move {
+            crate::panics::spawn("TLS handshake", async move {
                 let accepted = match security {
                     Security::Plain => Ok((stream, None)),
                     _ => match tokio::time::timeout(CONNECT_TIMEOUT * 5, security.secure(stream)).await {

@@ -62,6 +62,16 @@ where
     tokio::spawn(contained(unit, work))
 }
 
+/// Runs the tasks that hyper and tonic start for a connection, such as its HTTP/2 streams, with [`spawn`].
+#[derive(Debug, Clone, Copy)]
+pub struct Executor(pub &'static str);
+
+impl<F: Future<Output: Send> + Send + 'static> hyper::rt::Executor<F> for Executor {
+    fn execute(&self, task: F) {
+        spawn(self.0, task);
+    }
+}
+
 /// Runs a background loop, and starts it again after each panic.
 pub async fn supervise<F: Future>(unit: &'static str, mut start: impl FnMut() -> F) -> F::Output {
     loop {

@@ -35,16 +35,6 @@ pub(crate) struct Peer {
     pub hang_up: CancellationToken,
 }
 
-/// Runs each HTTP/2 stream, with its response body, inside a panic boundary.
-#[derive(Clone)]
-struct StreamExecutor;
-
-impl<F: Future<Output: Send> + Send + 'static> hyper::rt::Executor<F> for StreamExecutor {
-    fn execute(&self, stream: F) {
-        panics::spawn("HTTP/2 stream", stream);
-    }
-}
-
 /// Answers requests. Never fails: errors are responses.
 pub(crate) trait Handler: Send + Sync + 'static {
     fn handle(
@@ -64,7 +54,7 @@ pub(crate) async fn serve<H: Handler>(
 ) {
     let mut incoming = support::incoming(listener, tls);
     let connections = TaskTracker::new();
-    let mut builder = Builder::new(StreamExecutor);
+    let mut builder = Builder::new(panics::Executor("HTTP/2 stream"));
     builder
         .http1()
         .timer(TokioTimer::new())

@@ -26,16 +26,6 @@ const CONNECTION_WINDOW: u32 = 16 << 20;
 /// A panic closes the connection, and the next request opens another.
 const UNIT: &str = "API connection";
 
-/// Runs the tasks that hyper starts for a connection.
-#[derive(Clone)]
-struct Executor;
-
-impl<F: Future<Output: Send> + Send + 'static> hyper::rt::Executor<F> for Executor {
-    fn execute(&self, task: F) {
-        panics::spawn(UNIT, task);
-    }
-}
-
 /// A live HTTP/2 connection. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Connection {
@@ -76,7 +66,7 @@ pub(super) async fn connect_http2(
     credentials: &ActiveCredentials,
 ) -> io::Result<Connection> {
     let stream = open(env, server, credentials.http2_tls.as_ref()).await?;
-    let (sender, driver) = http2::Builder::new(Executor)
+    let (sender, driver) = http2::Builder::new(panics::Executor(UNIT))
         .timer(TokioTimer::new())
         .keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
