@@ -87,7 +87,7 @@ pub(super) fn secret(object: &Value) -> ErrorList {
             };
             let is_json = key.starts_with(".docker");
             let decoded = base64::engine::general_purpose::STANDARD.decode(value.as_str().unwrap_or(""));
-            if is_json && !decoded.is_ok_and(|bytes| serde_json::from_slice::<Value>(&bytes).is_ok()) {
+            if is_json && !decoded.is_ok_and(|bytes| kubeschema::json::parse(&bytes).is_ok()) {
                 errors.push(FieldError::invalid(
                     &path,
                     "<secret contents redacted>",
@@ -130,4 +130,19 @@ pub(super) fn secret_update(new: &Value, old: &Value) -> ErrorList {
     let mut errors = super::kept(new, old, "", &["type"]);
     errors.extend(immutable(new, old, &["data"]));
     errors
+}
+
+#[cfg(test)]
+mod tests {
+    use base64::Engine as _;
+    use serde_json::json;
+
+    #[test]
+    fn a_string_in_a_docker_configuration_is_not_read_as_another_document() {
+        let text = json!({kubeschema::json::RESERVED_KEY: "[".repeat(200)}).to_string();
+        let encoded = base64::engine::general_purpose::STANDARD.encode(text);
+        let secret =
+            json!({"type": "kubernetes.io/dockerconfigjson", "data": {".dockerconfigjson": encoded}});
+        assert!(super::secret(&secret).is_empty());
+    }
 }

@@ -123,7 +123,7 @@ pub(super) async fn mutate(
                 order.webhooks.changed();
             }
             writer.annotations.add_detail(format!("patch.{place}"), || {
-                let patch: Value = serde_json::from_slice(&change).unwrap_or_default();
+                let patch: Value = kubeschema::json::parse(&change).unwrap_or_default();
                 json!({"configuration": webhook.configuration, "webhook": webhook.name, "patch": patch,
                     "patchType": "JSONPatch"})
             });

@@ -132,7 +132,7 @@ impl Oidc {
     pub(crate) async fn authenticate(&self, token: &str) -> Option<UserInfo> {
         // Read before it is verified, only to find out who issued it.
         let body = token.split('.').nth(1)?;
-        let claims: Value = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(body).ok()?).ok()?;
+        let claims: Value = kubeschema::json::parse(&URL_SAFE_NO_PAD.decode(body).ok()?).ok()?;
         if tree::text(&claims, &["iss"]) != self.issuer {
             return None;
         }
@@ -179,7 +179,7 @@ impl Oidc {
 
     async fn fetch_keys(&self) -> anyhow::Result<JwkSet> {
         let discovery = self.get(&self.discovery).await?;
-        let discovery: Value = serde_json::from_slice(&discovery)?;
+        let discovery: Value = kubeschema::json::parse(&discovery)?;
         let named = tree::text(&discovery, &["issuer"]);
         anyhow::ensure!(
             named == self.issuer,

@@ -201,7 +201,7 @@ impl ReviewServer {
                 left -= 1;
                 let (status, answer) = self.exchange(&body).await?;
                 if status.is_success() {
-                    return serde_json::from_slice(&answer)
+                    return kubeschema::json::parse(&answer)
                         .map_err(|error| format!("couldn't decode the answer: {error}"));
                 }
                 // Upstream's DefaultShouldRetry.
