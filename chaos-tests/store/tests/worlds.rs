@@ -4,27 +4,29 @@
 
 use std::process::Command;
 
-/// Runs a world in its own process. Returns whether it kept its promises, and the last line of its output.
-fn world(arguments: &str) -> (bool, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_chaos-store"))
+const STORE: &str = env!("CARGO_BIN_EXE_chaos-store");
+const FOUNDING: &str = env!("CARGO_BIN_EXE_chaos-founding");
+
+/// Runs a program of this crate. Returns its exit code and its output.
+fn run(program: &str, arguments: &str) -> (Option<i32>, String) {
+    let output = Command::new(program)
         .args(arguments.split(' '))
         .args(["--failures", env!("CARGO_TARGET_TMPDIR")])
         .output()
         .unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    let ends = |line: &&str| line.starts_with("KEPT") || line.starts_with("BROKEN");
-    let last = text.lines().rfind(ends).unwrap_or_default().to_owned();
-    if !output.status.success() {
-        eprintln!("{text}\n{}", String::from_utf8_lossy(&output.stderr));
-    }
-    (output.status.success(), last)
+    eprintln!("{text}\n{}", String::from_utf8_lossy(&output.stderr));
+    (output.status.code(), text)
 }
 
+/// Runs a world that must keep its promises. Returns the line that says so.
 fn kept(arguments: &str) -> String {
-    let (kept, last) = world(arguments);
-    assert!(kept && last.starts_with("KEPT"), "{arguments}: {last}");
-    eprintln!("{last}");
-    last
+    let (code, text) = run(STORE, arguments);
+    assert_eq!(code, Some(0), "{arguments}");
+    text.lines()
+        .rfind(|line| line.starts_with("KEPT"))
+        .unwrap()
+        .to_owned()
 }
 
 #[test]
@@ -50,12 +52,28 @@ fn the_same_seed_gives_the_same_trace() {
     assert_eq!(kept(arguments), kept(arguments));
 }
 
-/// The canary: a store on disks that lie about syncs can't keep its promises. A suite that misses this is useless.
+/// Whether power cuts make one of some worlds with this bug end with this exit code and this violation.
+fn is_found(bug: &str, code: i32, violation: &str) -> bool {
+    (6..=30).any(|seed| {
+        let arguments =
+            format!("--seed {seed} --members 3 --trouble-ms 4000 --faults power-cut=2 --sabotage {bug}");
+        let (ended, text) = run(STORE, &arguments);
+        ended == Some(code)
+            && text
+                .lines()
+                .any(|line| line.starts_with("VIOLATION") && line.contains(violation))
+    })
+}
+
+/// The canary: a suite that misses lost writes is useless.
 #[test]
-fn a_store_on_disks_that_ignore_syncs_breaks_its_promises() {
-    let arguments = "--members 3 --faults power-cut=2,crash=2,crash-leader=2 --sabotage syncs-ignored";
-    let found = (1..=8).any(|seed| !world(&format!("--seed {seed} {arguments}")).0);
-    assert!(found, "eight worlds on lying disks kept every promise");
+fn a_store_that_acknowledges_before_the_sync_breaks_a_promise() {
+    assert!(is_found("ack-before-sync", 1, "members agree on every revision"));
+}
+
+#[test]
+fn a_member_notices_a_disk_that_ignores_syncs() {
+    assert!(is_found("syncs-ignored", 3, "of the log: is damaged"));
 }
 
 /// Worlds like these found a leader that restarted within its lease, continued without an election, and answered
@@ -88,17 +106,7 @@ fn members_that_restart_within_a_lease_cause_no_stale_reads() {
 #[test]
 fn no_store_is_founded_while_members_with_data_exist() {
     for seed in 1..=6 {
-        let output = Command::new(env!("CARGO_BIN_EXE_chaos-founding"))
-            .args([
-                "--seed",
-                &seed.to_string(),
-                "--failures",
-                env!("CARGO_TARGET_TMPDIR"),
-            ])
-            .output()
-            .unwrap();
-        let text = String::from_utf8_lossy(&output.stdout);
-        assert!(output.status.success(), "{text}");
+        assert_eq!(run(FOUNDING, &format!("--seed {seed}")).0, Some(0));
     }
 }
 
@@ -113,9 +121,5 @@ fn replacing_members_under_load_loses_nothing() {
 
 #[test]
 fn invalid_arguments_have_their_own_exit_code() {
-    let output = Command::new(env!("CARGO_BIN_EXE_chaos-store"))
-        .args(["--faults", "sunshine=1"])
-        .output()
-        .unwrap();
-    assert_eq!(output.status.code(), Some(4));
+    assert_eq!(run(STORE, "--faults sunshine=1").0, Some(4));
 }

@@ -32,6 +32,7 @@ tasks:
   rocksdb          build the RocksDB library once, outside the target folder
   verify [STEP]    check format, crate edges, console, lints, tests, docs and dependencies; changes nothing
   test [--quick]   run the tests; the quick ones need no root
+  prove            inject every known bug into the simulations, which must find it
   sweep [--seed N] send boundary values for every field and parameter to the release binary; needs root
   fuzz [--seconds N] [TARGET...]  fuzz the parsers, for 600 seconds each by default
   fix              format the code and apply the suggestions of lints
@@ -56,6 +57,7 @@ fn main() -> anyhow::Result<()> {
         ["verify", rest @ ..] => verify::run(root, rest),
         ["test"] => test::run(root),
         ["test", "--quick"] => test::quick(root),
+        ["prove"] => test::prove(root),
         ["sweep"] => sweep::run(root, "1"),
         ["sweep", "--seed", seed] => sweep::run(root, seed),
         ["fuzz", rest @ ..] => fuzz::run(root, rest),

@@ -44,3 +44,21 @@ fn nextest(root: &Path, profile: &str) -> anyhow::Result<()> {
         profile,
     ]))
 }
+
+/// Injects every known bug into the simulations, which must find it.
+///
+/// # Errors
+/// When a bug stays hidden.
+pub fn prove(root: &Path) -> anyhow::Result<()> {
+    rocksdb::ensure(root)?;
+    for (package, program) in [
+        ("chaos-store", "chaos-store"),
+        ("chaos-store", "chaos-founding"),
+        ("chaos-tests", "chaos-tests"),
+    ] {
+        let mut proof = shell::cargo(root);
+        proof.args(["run", "--locked", "-p", package, "--bin", program]);
+        shell::run(proof.args(["--", "--prove", "--jobs", "2"]))?;
+    }
+    Ok(())
+}
