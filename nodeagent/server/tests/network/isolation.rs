@@ -48,9 +48,7 @@ fn nft(command: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_command_of_a_pod_is_isolated_also_after_a_restart_of_the_agent() {
-    if ran_in_a_namespace(
-        "isolation::the_first_command_of_a_pod_is_isolated_also_after_a_restart_of_the_agent",
-    ) {
+    if ran_in_a_namespace() {
         return;
     }
     let mut world = World::new().await;
