@@ -87,6 +87,8 @@ pub(crate) fn pod_status(
         now,
     );
     let cause = memory.cause.as_ref();
+    // A pod that was rejected has no statuses of containers, as upstream. kubectl would show those instead of the reason.
+    let was_admitted = cause.is_none() || api.container_statuses.is_some() || !observed.containers.is_empty();
     // The actual resources of a pod that has requests as a whole.
     let actual = memory.pod_resources.clone();
     let actual = actual.unwrap_or_else(|| model.own_resources().cloned());
@@ -95,8 +97,8 @@ pub(crate) fn pod_status(
         reason: cause.map(|c| c.reason.clone()).or(api.reason),
         message: cause.map(|c| c.message.clone()).or(api.message),
         conditions: Some(conditions),
-        container_statuses: some(regular),
-        init_container_statuses: some(init),
+        container_statuses: some(regular).filter(|_| was_admitted),
+        init_container_statuses: some(init).filter(|_| was_admitted),
         ephemeral_container_statuses: some(ephemeral),
         host_ip: inputs.host_ips.first().cloned(),
         host_ips: some(

@@ -8,6 +8,8 @@ use quantity::{milli, whole};
 
 const CPU_PERIOD_US: i64 = 100_000;
 const MIN_QUOTA_US: i64 = 1_000;
+/// The kernel refuses more (`MAX_BW` in `kernel/sched/sched.h`).
+const MAX_QUOTA_US: i64 = (1 << 44) - 1;
 const MIN_SHARES: i64 = 2;
 const MAX_SHARES: i64 = 262_144;
 
@@ -213,7 +215,7 @@ fn quota(milli_cpu: i64) -> i64 {
     if milli_cpu == 0 {
         return 0;
     }
-    (milli_cpu.saturating_mul(CPU_PERIOD_US) / 1000).max(MIN_QUOTA_US)
+    (milli_cpu.saturating_mul(CPU_PERIOD_US) / 1000).clamp(MIN_QUOTA_US, MAX_QUOTA_US)
 }
 
 pub(crate) fn requested<'a>(resources: Option<&'a ResourceRequirements>, resource: &str) -> Option<&'a str> {
@@ -278,6 +280,6 @@ mod tests {
         let first = &pod.spec.as_ref().expect("a spec").containers[0];
         let first = container_resources(first, QosClass::Burstable, false, 1 << 30);
         assert_eq!(first.oom_score_adj, 3);
-        assert!(first.cpu_quota_us > 0);
+        assert_eq!(first.cpu_quota_us, 17_592_186_044_415);
     }
 }

@@ -23,6 +23,7 @@ async fn a_windows_pod_is_rejected_even_if_an_earlier_version_ran_it() {
             world.api.get(POD).expect("a pod")["status"]["reason"],
             "PodOSNotSupported"
         );
+        assert!(world.api.get(POD).expect("a pod")["status"]["containerStatuses"].is_null());
         assert_eq!(world.runtime.configuration("c"), None);
     }
 }
