@@ -91,6 +91,8 @@ pub(super) fn version(text: &str) -> Option<u64> {
 pub(super) enum Expectation {
     /// The object at this version or later.
     Version(u64),
+    /// The same, or no object. A write that removes the last finalizer deletes the object, and no change shows its version.
+    VersionOrGone(u64),
     /// No object of this uid, or one that is being deleted.
     Deletion(String),
 }
@@ -148,7 +150,8 @@ impl<K: Object> AnyCache for Cache<K> {
                 let upto = *seen.borrow_and_update();
                 let object = cache.get(&key);
                 let met = match &expectation {
-                    Expectation::Version(wanted) => {
+                    Expectation::VersionOrGone(_) if object.is_none() => true,
+                    Expectation::Version(wanted) | Expectation::VersionOrGone(wanted) => {
                         let have = object
                             .as_ref()
                             .and_then(|object| version(object.meta().resource_version()));
@@ -194,5 +197,27 @@ impl<K: Object> AnyCache for Cache<K> {
                 handler(&change);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{AnyCache as _, Cache, Expectation, Key, Store};
+    use k8s_openapi::api::core::v1::Pod;
+    use std::time::Duration;
+    use tokio::time::timeout;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_removal_of_the_last_finalizer_is_visible_once_the_object_is_gone() {
+        let pod = serde_json::json!({"metadata": {"namespace": "a", "name": "p", "resourceVersion": "5"}});
+        let pod: Pod = serde_json::from_value(pod).unwrap();
+        let store = Store::empty();
+        store.apply(pod.clone());
+        let cache = Cache::new(store.clone(), None);
+        tokio::spawn(cache.run());
+        let mut visible = cache.shows(Key::new("a", "p"), Expectation::VersionOrGone(6));
+        assert!(timeout(Duration::from_secs(1), &mut visible).await.is_err());
+        store.delete(&pod);
+        assert!(timeout(Duration::from_secs(1), visible).await.is_ok());
     }
 }

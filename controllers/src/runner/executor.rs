@@ -232,8 +232,13 @@ impl Executor {
             .await?
             .map_err(refusal)?;
         let key = Key::new(namespace, answer.metadata.name());
+        let expectation = if answer.metadata.is_terminating() {
+            Expectation::VersionOrGone
+        } else {
+            Expectation::Version
+        };
         Ok(version(answer.metadata.resource_version())
-            .map(|at| (resource.clone(), key, Expectation::Version(at)))
+            .map(|at| (resource.clone(), key, expectation(at)))
             .into_iter()
             .collect())
     }
