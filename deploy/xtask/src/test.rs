@@ -22,7 +22,7 @@ pub fn run(root: &Path) -> anyhow::Result<()> {
     all(root)
 }
 
-/// The tests that need neither root nor other programs, and take seconds at most.
+/// The tests that need no root and start no cluster, and take seconds at most.
 ///
 /// # Errors
 /// When a test fails.
