@@ -29,13 +29,17 @@ const HANDSHAKE_BACKLOG: usize = 64;
 
 /// A lazy channel to `address` (`host:port`); it connects at the first request and again after a failure.
 pub fn grpc_channel(env: &Env, address: &str, tls: Option<ClientTls>) -> Channel {
-    endpoint(address)
+    wide_endpoint(address)
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .keep_alive_while_idle(true)
-        .initial_stream_window_size(4 << 20)
-        .initial_connection_window_size(8 << 20)
         .connect_with_connector_lazy(connector(env, address, tls))
+}
+
+/// Like [`grpc_channel`], for large uploads. It sends no pings, because on a narrow link they would wait behind the data
+/// until they time out. The caller has to detect a lack of progress.
+pub fn upload_channel(env: &Env, address: &str, tls: Option<ClientTls>) -> Channel {
+    wide_endpoint(address).connect_with_connector_lazy(connector(env, address, tls))
 }
 
 /// Like [`grpc_channel`], for a collector of traces. It sends no pings, because grpc-go closes connections on which
@@ -44,6 +48,12 @@ pub(crate) fn collector_channel(env: &Env, address: &str, tls: Option<ClientTls>
     endpoint(address)
         .timeout(COLLECTOR_TIMEOUT)
         .connect_with_connector_lazy(connector(env, address, tls))
+}
+
+fn wide_endpoint(address: &str) -> Endpoint {
+    endpoint(address)
+        .initial_stream_window_size(4 << 20)
+        .initial_connection_window_size(8 << 20)
 }
 
 fn endpoint(address: &str) -> Endpoint {

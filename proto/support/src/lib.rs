@@ -25,7 +25,7 @@ pub mod traces;
 pub use backoff::Backoff;
 pub use clock::{SystemClock, WallClock};
 pub use env::Env;
-pub use grpc::{ConnectInfo, Incoming, Security, grpc_channel, incoming, incoming_with};
+pub use grpc::{ConnectInfo, Incoming, Security, grpc_channel, incoming, incoming_with, upload_channel};
 pub use net::{BoxedIo, CutNetwork, Io, Listener, Network, TokioNetwork};
 pub use private_directory::private_directory;
 pub use random::Random;

@@ -162,6 +162,7 @@ impl Connection {
             entries: request.entries.iter().map(entry_out).collect(),
             committed: request.leader_commit.as_ref().map(log_id_out),
             to: Some(self.to),
+            without_quorum: false,
         }
     }
 

@@ -171,7 +171,10 @@ fn stream_append_out(answer: StreamAppendResult<TypeConfig>) -> raftpb::AppendRe
         Err(StreamAppendError::Conflict(_)) => append_response::Result::Conflict(raftpb::Blank {}),
         Err(StreamAppendError::HigherVote(vote)) => append_response::Result::HigherVote(vote_out(&vote)),
     };
-    raftpb::AppendResponse { result: Some(result) }
+    raftpb::AppendResponse {
+        result: Some(result),
+        promise_ms: 0,
+    }
 }
 
 #[tonic::async_trait]
@@ -197,7 +200,10 @@ impl raft_server::Raft for RaftService {
             AppendEntriesResponse::Conflict => append_response::Result::Conflict(raftpb::Blank {}),
             AppendEntriesResponse::HigherVote(vote) => append_response::Result::HigherVote(vote_out(&vote)),
         };
-        Ok(Response::new(raftpb::AppendResponse { result: Some(result) }))
+        Ok(Response::new(raftpb::AppendResponse {
+            result: Some(result),
+            promise_ms: 0,
+        }))
     }
 
     type AppendStreamStream = BoxStream<'static, Result<raftpb::AppendResponse, Status>>;
