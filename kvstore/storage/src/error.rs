@@ -21,6 +21,12 @@ pub enum StorageError {
     CorruptLog { index: u64, reason: String },
     #[error("a file of the log is missing: {0:016x}")]
     MissingLogFile(u64),
+    #[error(
+        "the Raft log is missing or incomplete, and acknowledged writes would be lost: {missing}; if the log is on \
+         another disk, mount it; if it is gone for good, remove the data folder and let the member join again, or \
+         restore a backup"
+    )]
+    LostLog { missing: String },
     #[error("the state ends at entry {state}, but the log begins after entry {log}")]
     Gap { state: u64, log: u64 },
     #[error("invalid snapshot: {0}")]

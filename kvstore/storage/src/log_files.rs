@@ -49,6 +49,19 @@ pub trait LogFiles: Send + Sync + 'static {
     /// # Errors
     /// When the disk fails.
     fn sync(&self, number: u64) -> io::Result<()>;
+
+    /// Records the newest file with durable content. The record is kept with the state, apart from the files, so that
+    /// it outlasts their loss.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    fn record_newest(&self, number: u64) -> io::Result<()>;
+
+    /// The file that [`LogFiles::record_newest`] recorded last.
+    ///
+    /// # Errors
+    /// When the disk fails or the record is damaged.
+    fn recorded_newest(&self) -> io::Result<Option<u64>>;
 }
 
 /// Large enough to be replaced rarely, small enough for a cluster on a laptop.
@@ -56,18 +69,23 @@ const FILE_SIZE: u64 = 8 << 20;
 
 const ENDING: &str = "raft";
 
+/// The file in the store's folder that holds the number of the newest file of the log, in hexadecimal.
+const NEWEST: &str = "RAFT-LOG";
+
 /// A folder of the file system.
 pub struct LogFolder {
     path: PathBuf,
+    /// The folder of the state.
+    store: PathBuf,
     open: Mutex<BTreeMap<u64, Arc<File>>>,
 }
 
 impl LogFolder {
-    /// Opens or creates the folder.
+    /// Opens or creates the folder for the log of the state in `store`.
     ///
     /// # Errors
     /// When the disk fails.
-    pub fn open(path: PathBuf) -> io::Result<Self> {
+    pub fn open(path: PathBuf, store: &Path) -> io::Result<Self> {
         let is_new = !path.exists();
         crate::store_directory(&path)?;
         if is_new && let Some(parent) = path.parent() {
@@ -75,6 +93,7 @@ impl LogFolder {
         }
         Ok(Self {
             path,
+            store: store.to_owned(),
             open: Mutex::default(),
         })
     }
@@ -111,15 +130,7 @@ impl LogFiles for LogFolder {
     }
 
     fn list(&self) -> io::Result<Vec<(u64, u64)>> {
-        let mut files = Vec::new();
-        for entry in std::fs::read_dir(&self.path)? {
-            let entry = entry?;
-            if let Some(number) = number_of(&entry.path()) {
-                files.push((number, entry.metadata()?.len()));
-            }
-        }
-        files.sort_unstable();
-        Ok(files)
+        files_in(&self.path)
     }
 
     fn create(&self, number: u64, size: u64, used: Option<u64>) -> io::Result<()> {
@@ -167,6 +178,45 @@ impl LogFiles for LogFolder {
     fn sync(&self, number: u64) -> io::Result<()> {
         self.file(number)?.sync_data()
     }
+
+    fn record_newest(&self, number: u64) -> io::Result<()> {
+        let record = self.store.join(NEWEST);
+        let draft = record.with_extension("new");
+        let mut options = File::options();
+        let file = options
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(&draft)?;
+        file.write_all_at(format!("{number:016x}\n").as_bytes(), 0)?;
+        file.sync_all()?;
+        std::fs::rename(draft, record)?;
+        File::open(&self.store)?.sync_all()
+    }
+
+    fn recorded_newest(&self) -> io::Result<Option<u64>> {
+        match std::fs::read_to_string(self.store.join(NEWEST)) {
+            Ok(text) => u64::from_str_radix(text.trim_end(), 16)
+                .map(Some)
+                .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, format!("{NEWEST} is damaged"))),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// The numbers and sizes of the files of the log in `folder`, in the order of their numbers.
+pub(crate) fn files_in(folder: &Path) -> io::Result<Vec<(u64, u64)>> {
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(folder)? {
+        let entry = entry?;
+        if let Some(number) = number_of(&entry.path()) {
+            files.push((number, entry.metadata()?.len()));
+        }
+    }
+    files.sort_unstable();
+    Ok(files)
 }
 
 fn number_of(path: &Path) -> Option<u64> {

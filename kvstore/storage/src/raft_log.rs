@@ -8,6 +8,8 @@
 //! - An entry is only removed from disk when the state that it led to is durable. So after a crash, the log continues
 //!   where the state ends.
 //! - A file is complete and durable before the next one begins.
+//! - The newest file with durable content is recorded with the state before a sync returns. So a log that was lost, or
+//!   lost its last files, isn't taken for a new or a shorter one.
 //! - After a failed read, write or sync, the log accepts no more changes.
 
 mod compression;
@@ -44,6 +46,8 @@ pub enum LogBug {
     PurgesTooEarly,
     /// The oldest file becomes the next one although its entries are needed.
     ReusesTooEarly,
+    /// A lost log is taken for an empty one.
+    IgnoresLoss,
 }
 
 /// Entries, the vote, and the positions up to which entries were removed and committed. Clones share one log.
@@ -69,13 +73,15 @@ struct Disk {
     spare: Option<u64>,
     /// The oldest file when the state was last written to disk in order to remove it.
     flushed_for: Option<u64>,
+    /// The file that is recorded as the newest.
+    recorded: Option<u64>,
 }
 
 impl RaftLog {
     /// Opens the log that belongs to the state on `engine`. There must be only one at a time.
     ///
     /// # Errors
-    /// When the disk fails, or the log is damaged or doesn't continue the state.
+    /// When the disk fails, or the log is lost, is damaged or doesn't continue the state.
     pub fn open(engine: &Arc<dyn Engine>) -> Result<Self, StorageError> {
         Self::open_with(engine, LogBug::None)
     }
@@ -95,13 +101,21 @@ impl RaftLog {
                     .map_err(failed("removing a file of the log"))?;
             }
         }
-        let index = recovery::recover(&*files)?;
+        let recorded = files
+            .recorded_newest()
+            .map_err(failed("reading where the log ends"))?;
+        let ignored = is_former || cfg!(feature = "simulation") && bug == LogBug::IgnoresLoss;
+        let recorded = recorded.filter(|_| !ignored);
+        let index = recovery::recover(&*files, recorded)?;
         let log = Self {
             shared: Arc::new(Shared {
                 engine: Arc::clone(engine),
                 files,
                 index: Mutex::new(index),
-                disk: Mutex::default(),
+                disk: Mutex::new(Disk {
+                    recorded,
+                    ..Disk::default()
+                }),
                 bug,
             }),
         };
@@ -267,6 +281,13 @@ impl RaftLog {
         if let Some(file) = disk.unsynced {
             self.checked("syncing the log", self.shared.files.sync(file))?;
             disk.unsynced = None;
+            if disk.recorded != Some(file) {
+                self.checked(
+                    "recording where the log ends",
+                    self.shared.files.record_newest(file),
+                )?;
+                disk.recorded = Some(file);
+            }
         }
         self.index()?.set_durable(written);
         Ok(())
@@ -315,7 +336,7 @@ impl RaftLog {
             return Ok(());
         };
         let durable = match bug {
-            LogBug::None => self.durable_state()?,
+            LogBug::None | LogBug::IgnoresLoss => self.durable_state()?,
             LogBug::PurgesTooEarly | LogBug::ReusesTooEarly => Some(purged),
         };
         let Some(upto) = durable.map(|state| if state.index < purged.index { state } else { purged }) else {

@@ -139,7 +139,7 @@ impl RocksEngine {
         let log = log.map_err(|error| failed(error.to_string()))?;
         let place = read_place(&db).map_err(failed)?;
         let folder = place.choose(path, log.as_deref())?;
-        let log_files = LogFolder::open(folder).map_err(|error| failed(error.to_string()))?;
+        let log_files = LogFolder::open(folder, path).map_err(|error| failed(error.to_string()))?;
         let engine = Self {
             db,
             log_files: Arc::new(log_files),

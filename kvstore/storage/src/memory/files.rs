@@ -14,7 +14,7 @@ const SECTOR: usize = 512;
 /// Small, so that simulations use many files.
 const FILE_SIZE: u64 = 16 << 10;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct File {
     content: Vec<u8>,
     durable: Vec<u8>,
@@ -40,28 +40,32 @@ impl File {
     }
 }
 
-#[derive(Default)]
-pub struct Files(BTreeMap<u64, File>);
+#[derive(Clone, Default)]
+pub struct Files {
+    files: BTreeMap<u64, File>,
+    /// The record of the newest file, which is kept with the state.
+    newest: Option<u64>,
+}
 
 impl Files {
     pub fn unsynced(&self) -> usize {
-        self.0.values().map(|file| file.unsynced.len()).sum()
+        self.files.values().map(|file| file.unsynced.len()).sum()
     }
 
     pub fn bytes(&self) -> u64 {
-        self.0.values().map(|file| file.content.len() as u64).sum()
+        self.files.values().map(|file| file.content.len() as u64).sum()
     }
 
     /// Simulates what a power failure leaves: everything, or about half of the sectors, as `choice` has it.
     pub fn survive(&mut self, everything: bool, choice: usize) {
-        for (number, file) in &mut self.0 {
+        for (number, file) in &mut self.files {
             let number = *number as usize;
             file.keep(|sector| everything || scatter(choice ^ number.rotate_left(20) ^ sector));
         }
     }
 
     pub fn lose_unsynced(&mut self) {
-        for file in self.0.values_mut() {
+        for file in self.files.values_mut() {
             file.content.clone_from(&file.durable);
             file.unsynced.clear();
         }
@@ -82,6 +86,10 @@ pub struct MemoryFiles {
 
 impl MemoryFiles {
     fn change<T>(&self, change: impl FnOnce(&mut BTreeMap<u64, File>) -> io::Result<T>) -> io::Result<T> {
+        self.access(|all| change(&mut all.files))
+    }
+
+    fn access<T>(&self, change: impl FnOnce(&mut Files) -> io::Result<T>) -> io::Result<T> {
         let mut platter = self.disk.lock();
         if platter.boot != self.boot {
             return Err(io::Error::other("the disk was opened again"));
@@ -89,7 +97,7 @@ impl MemoryFiles {
         if platter.faults.failing {
             return Err(io::Error::other("simulated failure"));
         }
-        change(&mut platter.files.0)
+        change(&mut platter.files)
     }
 }
 
@@ -177,5 +185,19 @@ impl LogFiles for MemoryFiles {
             }
             Ok(())
         })
+    }
+
+    fn record_newest(&self, number: u64) -> io::Result<()> {
+        let ignored = self.disk.lock().faults.ignores_syncs;
+        self.access(|all| {
+            if !ignored {
+                all.newest = Some(number);
+            }
+            Ok(())
+        })
+    }
+
+    fn recorded_newest(&self) -> io::Result<Option<u64>> {
+        self.access(|all| Ok(all.newest))
     }
 }

@@ -17,17 +17,26 @@ struct Scanned {
 }
 
 /// What the files contain. The end of the newest one may be missing: a write that a crash has interrupted.
+/// `expected` is a file that is known to have had durable content.
 ///
 /// # Errors
 /// When the disk fails, or anything is missing that was durable once.
-pub fn recover(files: &dyn LogFiles) -> Result<Index, StorageError> {
+pub fn recover(files: &dyn LogFiles, expected: Option<u64>) -> Result<Index, StorageError> {
     let mut index = Index::new(files.file_size());
     let mut before: Option<Scanned> = None;
     let mut checksum = 0;
     let list = files.list().map_err(failed("listing the files of the log"))?;
+    if let Some(expected) = expected
+        && list.last().is_none_or(|(newest, _)| *newest < expected)
+    {
+        return Err(lost(expected, "is missing"));
+    }
     for (position, (number, size)) in list.iter().copied().enumerate() {
         let scanned = read(files, number, size)?;
         let Some((_, first)) = scanned.frames.first() else {
+            if expected == Some(number) && !frame::is_damaged(&scanned.bytes, number, 0) {
+                return Err(lost(number, "is empty"));
+            }
             // The file was created, and nothing in it had become durable.
             if position + 1 == list.len() && !frame::is_damaged(&scanned.bytes, number, 0) {
                 files
@@ -84,6 +93,12 @@ fn read(files: &dyn LogFiles, number: u64, size: u64) -> Result<Scanned, Storage
 
 fn name(number: u64) -> String {
     format!("file {number:016x} of the log")
+}
+
+fn lost(number: u64, how: &str) -> StorageError {
+    StorageError::LostLog {
+        missing: format!("{} {how}", name(number)),
+    }
 }
 
 fn damaged(file: &Scanned) -> StorageError {

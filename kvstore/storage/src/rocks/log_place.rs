@@ -4,7 +4,7 @@
 //! one that is empty.
 
 use crate::error::StorageError;
-use crate::log_files::{LogFiles as _, LogFolder};
+use crate::log_files::files_in;
 use std::path::{Path, PathBuf};
 
 /// The folder of the log, inside the store's.
@@ -50,10 +50,7 @@ impl Place {
 }
 
 fn has_log(folder: &Path) -> bool {
-    folder.exists()
-        && LogFolder::open(folder.to_owned())
-            .and_then(|folder| folder.list())
-            .is_ok_and(|files| !files.is_empty())
+    files_in(folder).is_ok_and(|files| !files.is_empty())
 }
 
 #[cfg(test)]

@@ -198,6 +198,14 @@ impl LogFiles for FaultyFiles {
     fn sync(&self, number: u64) -> io::Result<()> {
         self.call("syncing the log", || self.inner.sync(number))
     }
+
+    fn record_newest(&self, number: u64) -> io::Result<()> {
+        self.call("recording the newest file", || self.inner.record_newest(number))
+    }
+
+    fn recorded_newest(&self) -> io::Result<Option<u64>> {
+        self.call("reading the newest file", || self.inner.recorded_newest())
+    }
 }
 
 struct FaultyView<'a> {
