@@ -4,10 +4,15 @@
 //! and a single proposal doesn't wait.
 
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
 
 /// Batches in progress. With a single one, the leader would be idle while the answer travels.
 const IN_FLIGHT: usize = 4;
+/// Between regions and on slow disks, a batch takes long without costing anything. So after this time, another one
+/// starts nevertheless, up to a larger number.
+const LONGEST_WAIT: Duration = Duration::from_millis(20);
+const SLOW_IN_FLIGHT: usize = 32;
 /// The maximum number of proposals in a batch, and the size after which no further one is added.
 const MAX_PROPOSALS: usize = 1024;
 const MAX_BYTES: usize = 4 << 20;
@@ -22,8 +27,17 @@ pub async fn run<P, F>(
     F: Future<Output = ()> + Send + 'static,
 {
     let places = Arc::new(Semaphore::new(IN_FLIGHT));
+    let further = Arc::new(Semaphore::new(SLOW_IN_FLIGHT));
     while let Some(first) = proposals.recv().await {
-        let Ok(place) = Arc::clone(&places).acquire_owned().await else {
+        let place = tokio::select! {
+            biased;
+            place = Arc::clone(&places).acquire_owned() => place,
+            place = async {
+                tokio::time::sleep(LONGEST_WAIT).await;
+                Arc::clone(&further).acquire_owned().await
+            } => place,
+        };
+        let Ok(place) = place else {
             return;
         };
         let mut bytes = size(&first);

@@ -119,11 +119,12 @@ pub struct MemberConfig {
     /// How long the leader must have been in contact with a voter to count it as healthy in such changes (etcd
     /// `HealthInterval`, 5 s). Zero: the voter only has to answer now.
     pub health_interval: Duration,
+    /// The interval of a leader's heartbeats.
     pub heartbeat: Duration,
-    /// The lease of a leader lasts for `election_max` after its last sign of life. An election then starts after a
-    /// random time in this range, so a dead leader is replaced within the sum of both. A wide range makes it unlikely
-    /// that two members start an election at once.
+    /// Not used.
     pub election_min: Duration,
+    /// The shortest election timeout: how long a leader may be silent before another is elected. Distance and late
+    /// heartbeats lengthen it.
     pub election_max: Duration,
     /// The number of applied entries after which the log is truncated. As many entries are kept for members that are
     /// behind.
@@ -225,13 +226,6 @@ impl MemberConfig {
             tls: self.peer_tls.is_some(),
         });
         short.chain(self.peer_listeners.iter().cloned()).collect()
-    }
-
-    /// How long the leader may serve reads after a quorum answered, without asking again. Members don't elect another
-    /// leader within `election_max` of a sign of life. Half of that leaves room for clocks that run at different
-    /// speeds.
-    pub fn read_lease(&self) -> Duration {
-        self.election_max / 2
     }
 
     /// The timeout of a request (etcd: 5 s and two election timeouts).

@@ -5,17 +5,17 @@ mod forwarded;
 
 pub use cluster::{Progress, Standing};
 
+use crate::election::{Contact, Voters};
 use crate::forwarder::{Forwarder, replaced};
 use crate::local_proposals::{Elsewhere, LocalProposals, leader_of};
 use crate::peers::Peers;
-use crate::raft::{CommandBytes, PeerNode, Raft, RaftGate, Runtime, TypeConfig};
+use crate::raft::{CommandBytes, PeerNode, Raft, Runtime, TypeConfig};
 use crate::status;
 use crate::store::{Reply, Store};
 use bytes::Bytes;
 use forwarded::Forwarded;
 use futures::StreamExt as _;
 use kvstore_core::{Command, Response};
-use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
 use openraft::raft::linearizable_read::LinearizerOption;
@@ -35,6 +35,8 @@ use tonic::{Code, Status};
 const LEADER_RETRY: Duration = Duration::from_millis(10);
 /// A follower that lacks at most this many entries can catch up within milliseconds.
 const CLOSE: u64 = 500;
+/// After this number of election timeouts without contact, a leader no longer counts as the leader.
+const TIMEOUTS_IN_TOUCH: u32 = 2;
 
 /// A member that hasn't answered its leader for this long counts as disconnected.
 const SILENCE: Duration = Duration::from_secs(2);
@@ -62,17 +64,7 @@ pub struct Consensus {
     random: Random,
     timeout: Duration,
     pub sabotage: Sabotage,
-    lease: Duration,
-    touch: Touch,
-}
-
-/// Detects the loss of the leader.
-#[derive(Clone)]
-pub struct Touch {
-    /// Receives the leader's messages.
-    pub gate: Arc<RaftGate>,
-    /// A leader that is silent for this long, or that doesn't hear from a quorum, no longer counts as the leader.
-    pub patience: Duration,
+    contact: Arc<Contact>,
 }
 
 impl Consensus {
@@ -82,8 +74,8 @@ impl Consensus {
         peers: Peers,
         store: Arc<Store>,
         random: Random,
-        (timeout, lease): (Duration, Duration),
-        touch: Touch,
+        timeout: Duration,
+        contact: Arc<Contact>,
     ) -> Self {
         Self {
             id,
@@ -96,8 +88,7 @@ impl Consensus {
             random,
             timeout,
             sabotage: Sabotage::NONE,
-            lease,
-            touch,
+            contact,
         }
     }
 
@@ -115,6 +106,19 @@ impl Consensus {
         &self.store
     }
 
+    pub fn contact(&self) -> &Contact {
+        &self.contact
+    }
+
+    pub fn peers(&self) -> &Peers {
+        &self.peers
+    }
+
+    /// How long it takes to notice the loss of a leader and to elect another, with one failed attempt.
+    pub fn failover_time(&self) -> Duration {
+        (self.contact.timeout() * 3).max(self.contact.timeout() + self.contact.round() * 2)
+    }
+
     pub fn view(&self) -> LeaderView {
         self.with_metrics(|metrics| LeaderView {
             term: metrics.current_term,
@@ -129,17 +133,26 @@ impl Consensus {
     /// Raft itself remembers a lost leader until there is another one. (etcd forgets it when it starts an election,
     /// or through `CheckQuorum` if it is the leader itself.)
     pub fn leader_in_touch(&self) -> Option<u64> {
-        let Touch { gate, patience } = &self.touch;
         self.with_metrics(|metrics| {
             let in_touch = match metrics.state {
                 ServerState::Leader => {
-                    let alone = metrics.membership_config.voter_ids().nth(1).is_none();
-                    let acknowledged = metrics.last_quorum_acked.as_ref();
-                    alone || acknowledged.is_none_or(|at| at.elapsed() <= *patience)
+                    self.contact
+                        .has_quorum(metrics.current_term, voters_of(metrics), TIMEOUTS_IN_TOUCH)
                 }
-                _ => gate.silence() <= *patience,
+                _ => self.contact.silence() <= self.contact.timeout() * TIMEOUTS_IN_TOUCH,
             };
             metrics.current_leader.filter(|_| in_touch)
+        })
+    }
+
+    /// Whether this member leads, but a quorum doesn't respond. It takes no proposal then, because the next leader can
+    /// give it a certain outcome.
+    fn leads_unheard(&self) -> bool {
+        self.with_metrics(|metrics| {
+            metrics.state == ServerState::Leader
+                && !self
+                    .contact
+                    .has_quorum(metrics.current_term, voters_of(metrics), 1)
         })
     }
 
@@ -170,9 +183,11 @@ impl Consensus {
     pub fn peers_heard(&self) -> Vec<(u64, bool)> {
         self.with_metrics(|metrics| match &metrics.heartbeat {
             Some(heard) => {
-                let others = heard.iter().filter(|(id, _)| **id != self.id);
-                let heard = others.map(|(id, at)| (*id, at.is_some_and(|at| at.elapsed() < SILENCE)));
-                heard.collect()
+                let others = heard.keys().copied().filter(|id| *id != self.id);
+                let silence = |id| self.contact.silence_of(metrics.current_term, id);
+                others
+                    .map(|id| (id, silence(id).is_some_and(|silence| silence < SILENCE)))
+                    .collect()
             }
             None => metrics.current_leader.map(|id| (id, true)).into_iter().collect(),
         })
@@ -181,10 +196,11 @@ impl Consensus {
     /// The best successor: the other voter with the longest log among those that still answer.
     pub fn next_leader(&self) -> Option<u64> {
         self.with_metrics(|metrics| {
-            let (replication, heard) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
+            let replication = metrics.replication.as_ref()?;
+            let patience = self.contact.timeout() + self.contact.round();
             let answers = |id: &u64| {
-                let at = heard.get(id).and_then(Option::as_ref);
-                at.is_some_and(|at| at.elapsed() <= self.touch.patience)
+                let silence = self.contact.silence_of(metrics.current_term, *id);
+                silence.is_some_and(|silence| silence <= patience)
             };
             let voters = metrics.membership_config.voter_ids();
             voters
@@ -200,7 +216,7 @@ impl Consensus {
     /// until the target is level, which may never happen under load.
     ///
     /// # Errors
-    /// `Unavailable` if the target isn't the leader within `patience`.
+    /// `Unavailable` if the target isn't the leader within `patience` and the time that an election takes here.
     pub async fn transfer_leader(&self, target: u64, patience: Duration) -> Result<(), Status> {
         let is_close = || {
             self.with_metrics(|metrics| {
@@ -221,7 +237,7 @@ impl Consensus {
             }
             Ok(())
         };
-        tokio::time::timeout(patience, transfer)
+        tokio::time::timeout(patience + self.contact.round() * 2, transfer)
             .await
             .map_err(|_| status::transfer_timed_out())?
     }
@@ -320,6 +336,9 @@ impl Consensus {
     ) -> Result<Vec<Result<(Reply, u64), Status>>, Status> {
         self.within(async {
             loop {
+                while self.leads_unheard() {
+                    tokio::time::sleep(LEADER_RETRY).await;
+                }
                 let data = commands.iter().cloned().map(CommandBytes);
                 let write = self.raft.client_write_many(data);
                 let mut results = self.seeded(write).await.map_err(|_| status::stopped())?;
@@ -350,6 +369,9 @@ impl Consensus {
     }
 
     async fn propose_here(&self, bytes: Bytes) -> Result<(Reply, u64), Elsewhere> {
+        if self.leads_unheard() {
+            return Err(Elsewhere::Leader(None));
+        }
         self.proposals.propose(bytes).await
     }
 
@@ -400,9 +422,14 @@ impl Consensus {
         if self.sabotage.is(Bug::UncheckedLeaseRead) && self.view().is_leader {
             return Ok(self.store.applied.get());
         }
-        // If a quorum has answered recently, no other leader can have been elected, and there is no need to ask.
+        // While a quorum is bound by its promises, no other leader can have been elected, and there is no need to ask.
         // Otherwise, wait for the next answer of a quorum (ReadIndex).
-        let option = LinearizerOption::new(Some(self.lease), true);
+        let holds_lease = self.with_metrics(|metrics| {
+            metrics.state == ServerState::Leader
+                && self.contact.holds_lease(metrics.current_term, voters_of(metrics))
+        });
+        let last_answer_within = (!holds_lease).then_some(Duration::ZERO);
+        let option = LinearizerOption::new(last_answer_within, true).with_wait_timeout(self.timeout);
         let linearizer = self.raft.get_read_linearizer(option);
         match self.seeded(linearizer).await {
             Ok(linearizer) => {
@@ -490,6 +517,10 @@ impl Consensus {
     async fn seeded<F: Future>(&self, future: F) -> F::Output {
         Runtime::scope(self.random.u64(), future).await
     }
+}
+
+fn voters_of(metrics: &RaftMetrics<TypeConfig>) -> Voters<'_> {
+    Voters(metrics.membership_config.membership().get_joint_config())
 }
 
 pub type IntegrityClient = raftpb::integrity_client::IntegrityClient<tonic::transport::Channel>;

@@ -288,7 +288,7 @@ pub async fn step_aside(consensus: Consensus, store: Arc<Store>, cancel: Cancell
         let now = corrupt.contains(&consensus.id) && healthy.len() * 2 > voters.len();
         if now != aside {
             tracing::warn!(aside = now, "changed whether this member may lead");
-            consensus.raft().runtime_config().elect(!now);
+            consensus.contact().set_may_lead(!now);
             aside = now;
         }
         if aside && consensus.view().is_leader {

@@ -8,7 +8,6 @@ use crate::read_barrier::ReadBarrier;
 use crate::store::Store;
 use kvstore_core::{Command, member_attributes};
 use kvstore_storage::StorageError;
-use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver as _;
 use proto::membershippb::{Attributes, ClusterMemberAttrSetRequest};
 use std::sync::Arc;
@@ -73,28 +72,6 @@ pub async fn publish(
 pub async fn in_step(barrier: ReadBarrier) {
     while barrier.wait().await.is_err() {
         tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-}
-
-/// Stops Raft's clock while this member leads alone. Nobody needs heartbeats then, and nobody else can be elected, but
-/// the clock would wake the process a hundred times a second.
-pub async fn rest_while_alone(raft: Raft, cancel: CancellationToken) {
-    let mut metrics = raft.server_metrics();
-    loop {
-        let is_alone = {
-            let metrics = metrics.borrow_watched();
-            let memberships = [&metrics.membership_config, &metrics.committed_membership_config];
-            metrics.state == ServerState::Leader
-                && memberships
-                    .iter()
-                    .all(|membership| membership.nodes().count() == 1)
-        };
-        raft.runtime_config().tick(!is_alone);
-        tokio::select! {
-            biased;
-            () = cancel.cancelled() => return,
-            changed = metrics.changed() => if changed.is_err() { return },
-        }
     }
 }
 

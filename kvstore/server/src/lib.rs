@@ -22,6 +22,7 @@ mod consensus;
 mod corruption;
 mod descriptors;
 mod duties;
+mod election;
 mod forwarder;
 mod gateway;
 mod gathered;

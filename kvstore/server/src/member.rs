@@ -1,14 +1,16 @@
 //! A member: opens its state, joins Raft, and serves clients and peers until it is stopped.
 
+use crate::applied_state;
 use crate::auth::{AuthError, Settings};
 use crate::auto_compaction;
 use crate::compactor;
 use crate::config::{
     ClientListener, ConnectionLimits, DataDir, ListenerSecurity, MemberConfig, PeerListener,
 };
-use crate::consensus::{Consensus, Touch};
+use crate::consensus::Consensus;
 use crate::corruption::{self, Checker};
 use crate::duties;
+use crate::election::{Contact, Driver};
 use crate::gateway::Gateway;
 use crate::grpc_server::{self, Endpoint, Router};
 use crate::http::{AccessControl, HttpEndpoints};
@@ -17,12 +19,12 @@ use crate::leadership;
 use crate::local::Local;
 use crate::membership::{
     Changes, Desk, MembershipService, Roster, Rules, force_new_cluster, newest_membership, place_of,
-    take_place, tend, watch_removal,
+    probe_peers, take_place, tend,
 };
 use crate::peers::{MAX_PEER_MESSAGE, Peers};
 use crate::raft::{
-    LogStore, PeerNode, Raft, RaftGate, RaftNetwork, RaftService, Runtime as Seeded, StateMachine, SyncQueue,
-    node_in,
+    Inside, LogStore, PeerNode, Raft, RaftGate, RaftNetwork, RaftService, Runtime as Seeded, StateMachine,
+    SyncQueue, node_in, settings,
 };
 use crate::read_barrier::ReadBarrier;
 use crate::services::{
@@ -34,7 +36,6 @@ use crate::store::Store;
 use futures::future::BoxFuture;
 use kvstore_storage::{Engine, LogBug, RaftLog, RocksEngine, StorageError};
 use openraft::errors::{InitializeError, RaftError};
-use openraft::{Config, SnapshotPolicy};
 use proto::etcdserverpb::auth_server::AuthServer;
 use proto::etcdserverpb::cluster_server::ClusterServer;
 use proto::etcdserverpb::kv_server::KvServer;
@@ -44,7 +45,7 @@ use proto::raftpb::integrity_server::IntegrityServer;
 use proto::raftpb::leader_server::LeaderServer;
 use proto::raftpb::members_server::MembersServer;
 use proto::raftpb::raft_server::RaftServer;
-use proto::raftpb::{Identity, Standing};
+use proto::raftpb::{Identity, Receiver, Standing};
 use proto::v3electionpb::election_server::ElectionServer;
 use proto::v3lockpb::lock_server::LockServer;
 use std::collections::BTreeMap;
@@ -55,7 +56,6 @@ use std::time::Duration;
 use support::{Bug, Env, Listener, Sabotage, Security};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// How long open streams may take to end after the services were stopped.
@@ -161,6 +161,7 @@ impl Member {
                 desk.intend(cluster, member);
             }
             Standing::Founder | Standing::Admitted => {
+                refuse_lost_vote(&**store.engine(), &log, env.sabotage)?;
                 if config.force_new_cluster {
                     force_new_cluster(&**store.engine(), &log, identity.member)?;
                 }
@@ -227,21 +228,29 @@ impl Member {
             identity = self.identify(&peers) => identity?,
         };
         let (cluster, id) = (identity.cluster, identity.member);
-        // A member that has voted before may have made a promise to a leader that is still alive.
-        let voted = self.log.vote().is_some() && !self.env.sabotage.is(Bug::VoteRightAfterAStart);
-        let started = Instant::now();
-        let raft = self.start_raft(&identity, &peers, voted).await?;
+        let contact = Arc::new(Contact::new(
+            id,
+            &self.config,
+            self.log.clone(),
+            self.env.sabotage,
+        ));
+        let raft = self.start_raft(&identity, &peers, &contact).await?;
+        let driver = Driver {
+            cluster,
+            id,
+            raft: raft.clone(),
+            contact: Arc::clone(&contact),
+            peers: peers.clone(),
+            random: self.env.random.fork(),
+        };
         let consensus = Consensus::new(
             (id, cluster),
             raft.clone(),
             peers,
             Arc::clone(&self.store),
             self.env.random.fork(),
-            (self.config.request_timeout(), self.config.read_lease()),
-            Touch {
-                gate: Arc::clone(&gate),
-                patience: self.config.election_max * 2,
-            },
+            self.config.request_timeout(),
+            Arc::clone(&contact),
         )
         .with_sabotage(self.env.sabotage);
         let shared = Shared::new(
@@ -259,26 +268,16 @@ impl Member {
             health_interval: self.config.health_interval,
         };
         let changes = Changes::new(consensus.clone(), rules, self.env.random.fork());
-        self.initialize(&raft, &identity).await?;
+        let is_founded_now = self.initialize(&raft, &identity).await?;
         consensus.learn_addresses();
         self.desk.open_changes(changes.clone());
         for_peers.open(&shared);
-        if voted {
-            gate.abstain(started + self.config.election_max);
-            // Members that start together shouldn't campaign at the same moment, because two candidates split the
-            // votes.
-            let until = started + self.env.random.jitter(self.config.election_max, 0.5);
-            let (raft, services) = (raft.clone(), services.clone());
-            tasks.spawn(async move {
-                tokio::select! {
-                    biased;
-                    () = services.cancelled() => {}
-                    () = tokio::time::sleep_until(until) => raft.runtime_config().elect(true),
-                }
-                Ok(())
-            });
-        }
-        gate.open(raft.clone(), cluster, id);
+        gate.open(Inside {
+            raft: raft.clone(),
+            contact,
+            store: Arc::clone(&self.store),
+            receiver: Receiver { cluster, member: id },
+        });
         for clients in self.config.all_client_listeners() {
             let listener = self.listen(&clients.address).await?;
             tasks.spawn(self.serve_clients(
@@ -299,10 +298,11 @@ impl Member {
                 Ok(())
             });
         }
-        // A single member needn't wait for another leader.
-        if consensus.members().len() == 1 && !consensus.view().is_leader {
+        // The only voter needn't wait for another leader.
+        let standing = consensus.standing();
+        if standing.voters == [id] && !standing.leads && !is_founded_now {
             raft.trigger()
-                .elect(true)
+                .elect(false)
                 .await
                 .map_err(|error| MemberError::Raft(error.to_string()))?;
         }
@@ -335,17 +335,15 @@ impl Member {
                 Ok(())
             }
         });
-        tasks.spawn(watch_removal(
+        tasks.spawn(probe_peers(
             consensus.clone(),
-            Arc::clone(&gate),
             Arc::clone(&self.desk),
-            self.config.election_max * 2,
             duties.clone(),
         ));
         tasks.spawn({
-            let resting = duties::rest_while_alone(raft.clone(), duties.clone());
+            let clock = driver.run(duties.clone());
             async move {
-                resting.await;
+                clock.await;
                 Ok(())
             }
         });
@@ -451,53 +449,34 @@ impl Member {
         }
     }
 
-    /// A member that `abstains` doesn't start an election either, until it is allowed to.
     async fn start_raft(
         &self,
         identity: &Identity,
         peers: &Peers,
-        abstains: bool,
+        contact: &Arc<Contact>,
     ) -> Result<Raft, MemberError> {
-        let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-        let config = Config {
-            cluster_name: self.config.cluster_token.clone(),
-            heartbeat_interval: millis(self.config.heartbeat),
-            election_timeout_min: millis(self.config.election_min),
-            election_timeout_max: millis(self.config.election_max),
-            install_snapshot_timeout: 60_000,
-            snapshot_policy: SnapshotPolicy::LogsSinceLast(self.config.snapshot_entries),
-            max_in_snapshot_log_to_keep: self.config.snapshot_entries,
-            replication_lag_threshold: self.config.snapshot_entries * 2,
-            purge_batch_size: 256,
-            enable_pre_vote: Some(true),
-            enable_elect: !abstains,
-            // A former leader doesn't know what it had committed. If it became the leader again without an election,
-            // it would answer reads with state from before acknowledged writes.
-            enable_leader_restore: Some(false),
-            ..Config::default()
-        };
-        let config = config
-            .validate()
-            .map_err(|error| MemberError::Config(error.to_string()))?;
+        let config = settings(&self.config, self.env.sabotage);
+        let config = config.map_err(|error| MemberError::Config(error.to_string()))?;
         let engine = Arc::clone(self.store.engine());
         let metrics = &self.store.metrics;
         let durations = (metrics.state.wal_write.clone(), metrics.state.wal_fsync.clone());
-        let syncs =
-            SyncQueue::start(self.log.clone(), move || engine.sync_style(), durations).map_err(|source| {
-                MemberError::Start {
-                    what: "the log's thread",
-                    source,
-                }
-            })?;
+        let style = move || engine.sync_style();
+        let syncs = SyncQueue::start(self.log.clone(), style, durations, Arc::clone(contact));
+        let syncs = syncs.map_err(|source| MemberError::Start {
+            what: "the log's thread",
+            source,
+        })?;
         let log = LogStore::new(self.log.clone(), syncs, metrics.state.wal_bytes.clone());
         Raft::new(
             identity.member,
             Arc::new(config),
-            RaftNetwork::new(
-                (identity.cluster, identity.member),
-                peers.clone(),
-                Arc::clone(metrics),
-            ),
+            RaftNetwork {
+                cluster: identity.cluster,
+                id: identity.member,
+                peers: peers.clone(),
+                contact: Arc::clone(contact),
+                metrics: Arc::clone(metrics),
+            },
             log.with_sabotage(self.env.sabotage),
             StateMachine::new(Arc::clone(&self.store)),
         )
@@ -505,15 +484,17 @@ impl Member {
         .map_err(|error| MemberError::Raft(error.to_string()))
     }
 
-    /// All founders start the cluster with the same members, in any order.
-    async fn initialize(&self, raft: &Raft, identity: &Identity) -> Result<(), MemberError> {
+    /// All founders start the cluster with the same members, in any order. Returns whether this start has done
+    /// so, which includes the first election.
+    async fn initialize(&self, raft: &Raft, identity: &Identity) -> Result<bool, MemberError> {
         if identity.standing() != Standing::Founder {
-            return Ok(());
+            return Ok(false);
         }
         let members: BTreeMap<u64, PeerNode> = identity.initial.iter().cloned().map(node_in).collect();
         match raft.initialize(members).await {
-            // Rejected if there is a log already, from the other founders or from an earlier start.
-            Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
+            Ok(()) => Ok(true),
+            // There is a log already, from the other founders or from an earlier start.
+            Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(false),
             Err(error) => Err(MemberError::Raft(error.to_string())),
         }
     }
@@ -649,6 +630,8 @@ fn log_bug(sabotage: Sabotage) -> LogBug {
         LogBug::PurgesTooEarly
     } else if sabotage.is(Bug::LogFileReusedTooEarly) {
         LogBug::ReusesTooEarly
+    } else if sabotage.is(Bug::LostLogIgnored) {
+        LogBug::IgnoresLoss
     } else {
         LogBug::None
     }
@@ -660,6 +643,18 @@ fn refuse_orphan(log: &RaftLog) -> Result<(), MemberError> {
         return Err(MemberError::Config(
             "the data folder contains a Raft log, but not the identity of its member".to_owned(),
         ));
+    }
+    Ok(())
+}
+
+/// Rejects a state whose log has no vote, because a member votes before it applies anything. This finds the lost log of an
+/// earlier release, which didn't record where its log ends.
+fn refuse_lost_vote(engine: &dyn Engine, log: &RaftLog, sabotage: Sabotage) -> Result<(), StorageError> {
+    let is_checked = !sabotage.is(Bug::LostLogIgnored) && !sabotage.is(Bug::VoteNotPersisted);
+    if is_checked && log.vote().is_none() && applied_state::read(&*engine.view())?.log_id.is_some() {
+        return Err(StorageError::LostLog {
+            missing: "the log has no vote, although entries were applied".to_owned(),
+        });
     }
     Ok(())
 }

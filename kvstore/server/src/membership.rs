@@ -31,6 +31,6 @@ pub use changes::{Changes, Rules};
 pub use desk::{Desk, MembershipService};
 pub use joining::{place_of, take_place};
 pub use peer_urls::parse_peer_urls;
-pub use probe::watch_removal;
+pub use probe::probe_peers;
 pub use recovery::{force_new_cluster, newest_membership};
 pub use roster::{Roster, record_membership};

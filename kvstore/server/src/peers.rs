@@ -1,19 +1,41 @@
 //! Connections to the other members, at the addresses recorded in the membership.
 
+mod link;
+
+pub use link::{CallError, Link};
+
 use crate::config::MemberConfig;
 use proto::raftpb::integrity_client::IntegrityClient;
 use proto::raftpb::leader_client::LeaderClient;
 use proto::raftpb::members_client::MembersClient;
-use proto::raftpb::raft_client::RaftClient;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 use support::Env;
 use support::tls::{ClientTls, is_from_another_authority};
+use tokio::time::Instant;
 use tonic::transport::Channel;
 
 /// The maximum size of a message between members, such as an append of many entries or a chunk of a snapshot.
 pub const MAX_PEER_MESSAGE: usize = 256 << 20;
+
+/// The connections to a member. They are separate, so that a heartbeat or a vote never waits behind data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Lane {
+    /// Heartbeats and votes.
+    Control,
+    /// Log entries and snapshots.
+    Data,
+    /// Requests on behalf of clients.
+    Requests,
+}
+
+struct Open {
+    channel: Channel,
+    /// When the connection last answered or was created.
+    answered: Instant,
+}
 
 /// The address of a member.
 #[derive(Default)]
@@ -21,11 +43,26 @@ struct Known {
     urls: Vec<String>,
     /// The index of the URL in use. After a failure, the next one is tried.
     at: usize,
-    /// The connection for client requests. Raft has its own.
-    channel: Option<Channel>,
+    lanes: BTreeMap<Lane, Open>,
 }
 
-/// The addresses of the members, and a connection to each for client requests.
+impl Known {
+    /// `host:port`; empty without a peer URL.
+    fn address(&self) -> String {
+        self.urls
+            .get(self.at)
+            .map_or_else(String::new, |url| address_of(url))
+    }
+
+    fn try_next_url(&mut self) {
+        if self.urls.len() > 1 {
+            self.at = (self.at + 1) % self.urls.len();
+            self.lanes.clear();
+        }
+    }
+}
+
+/// The addresses of the members, and the connections to each.
 #[derive(Clone)]
 pub struct Peers {
     env: Env,
@@ -54,19 +91,25 @@ impl Peers {
         }
     }
 
-    /// `host:port` of a member; empty when it has no peer URL.
-    pub fn address(&self, id: u64) -> String {
-        self.lock()
-            .get(&id)
-            .and_then(|member| member.urls.get(member.at))
-            .map_or_else(String::new, |url| address_of(url))
-    }
-
-    /// A new connection for Raft.
-    pub fn raft(&self, address: &str) -> RaftClient<Channel> {
-        RaftClient::new(self.connect(address))
-            .max_decoding_message_size(MAX_PEER_MESSAGE)
-            .max_encoding_message_size(MAX_PEER_MESSAGE)
+    /// The shared connection of a lane. It is opened by its first call.
+    pub fn link(&self, id: u64, lane: Lane) -> Link {
+        let mut known = self.lock();
+        let member = known.entry(id).or_default();
+        let address = member.address();
+        let open = member.lanes.entry(lane).or_insert_with(|| Open {
+            channel: match lane {
+                Lane::Data => support::upload_channel(&self.env, &address, self.tls.clone()),
+                Lane::Control | Lane::Requests => self.connect(&address),
+            },
+            answered: Instant::now(),
+        });
+        Link {
+            peers: self.clone(),
+            id,
+            lane,
+            channel: open.channel.clone(),
+            address,
+        }
     }
 
     /// The shared connection to ask a member for the hash of its data.
@@ -112,37 +155,52 @@ impl Peers {
         greeted.is_err_and(|error| is_from_another_authority(&error))
     }
 
-    /// Drops the shared connection after a failure, because it may be stuck.
+    /// Drops the connection for requests after a failure, because it may be stuck.
     pub fn reconnect(&self, id: u64) {
         if let Some(member) = self.lock().get_mut(&id) {
-            member.channel = None;
-            member.at = (member.at + 1) % member.urls.len().max(1);
+            member.lanes.remove(&Lane::Requests);
+            member.try_next_url();
         }
     }
 
     /// Switches to the next URL of a member after `address` has failed.
-    pub fn failed(&self, id: u64, address: &str) {
-        let mut known = self.lock();
-        if let Some(member) = known.get_mut(&id)
-            && member.urls.len() > 1
-            // Another task may have switched already.
-            && member.urls.get(member.at).is_some_and(|url| address_of(url) == address)
+    fn failed(&self, id: u64, address: &str) {
+        // Another task may have switched already.
+        if let Some(member) = self
+            .lock()
+            .get_mut(&id)
+            .filter(|member| member.address() == address)
         {
-            member.at = (member.at + 1) % member.urls.len();
-            member.channel = None;
+            member.try_next_url();
+        }
+    }
+
+    fn answered(&self, id: u64, lane: Lane) {
+        if let Some(open) = self
+            .lock()
+            .get_mut(&id)
+            .and_then(|member| member.lanes.get_mut(&lane))
+        {
+            open.answered = Instant::now();
+        }
+    }
+
+    /// Replaces a connection that has answered nothing during `silence`. After an outage, TCP may wait minutes before it
+    /// tries again. Calls that still use the old connection continue.
+    fn renew_if_silent(&self, id: u64, lane: Lane, silence: Duration) {
+        if let Some(member) = self.lock().get_mut(&id)
+            && member
+                .lanes
+                .get(&lane)
+                .is_some_and(|open| open.answered.elapsed() >= silence)
+        {
+            member.lanes.remove(&lane);
         }
     }
 
     fn channel(&self, id: u64, urls: &[String]) -> Channel {
         self.learn(id, urls);
-        let address = self.address(id);
-        let mut known = self.lock();
-        known
-            .entry(id)
-            .or_default()
-            .channel
-            .get_or_insert_with(|| self.connect(&address))
-            .clone()
+        self.link(id, Lane::Requests).channel
     }
 
     fn connect(&self, address: &str) -> Channel {

@@ -1,12 +1,16 @@
-//! openraft, hidden behind our own log records and messages. Its types are used only in this module and in
-//! [`crate::consensus`].
+//! openraft, hidden behind our own log records and messages. Its types are used only in this module, in
+//! [`crate::consensus`] and in [`crate::election`].
 
 mod append_stream;
 mod convert;
+mod gate;
+mod heartbeats;
 mod log_cache;
 mod log_store;
 mod network;
+mod patience;
 mod service;
+mod settings;
 mod snapshot_receiver;
 mod snapshot_sender;
 mod state_machine;
@@ -14,9 +18,11 @@ mod sync_queue;
 mod types;
 
 pub use convert::{log_id_out, membership_in, node_in, node_out};
+pub use gate::{Inside, RaftGate};
 pub use log_store::LogStore;
 pub use network::RaftNetwork;
-pub use service::{RaftGate, RaftService};
+pub use service::RaftService;
+pub use settings::settings;
 pub use snapshot_receiver::ReceivedState;
 pub use state_machine::StateMachine;
 pub use sync_queue::SyncQueue;

@@ -135,7 +135,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Ends when this member has been without a leader for three election timeouts, if the client of a stream
+    /// Ends when this member has been without a leader for longer than a failover takes, if the client of a stream
     /// `requires` one (etcd `server/etcdserver/api/v3rpc/interceptor.go`, `monitorLeader`).
     async fn lost_leader(&self, requires: bool) {
         if !requires {
@@ -143,7 +143,7 @@ impl Shared {
         }
         let mut missing = 0;
         while missing < LEADER_PATIENCE {
-            tokio::time::sleep(self.election).await;
+            tokio::time::sleep(self.consensus.failover_time() / LEADER_PATIENCE).await;
             missing = match self.consensus.leader_in_touch() {
                 Some(_) => 0,
                 None => missing + 1,

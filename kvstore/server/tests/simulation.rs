@@ -4,6 +4,8 @@
 //! a crash. The test starts itself again for each run.
 #![allow(clippy::unwrap_used)]
 
+#[path = "simulation/lasting.rs"]
+mod lasting;
 #[path = "simulation/membership.rs"]
 mod membership;
 #[path = "simulation/votes.rs"]
@@ -301,4 +303,28 @@ fn no_read_is_stale_when_a_member_comes_back_within_the_lease() {
     // The world would show it.
     let mut seeds = 1..=5;
     assert!(seeds.any(|seed| in_a_process_of_its_own("world_of_early_votes", seed) != "None"));
+}
+
+/// One in which the members live with a lasting condition, whose number takes the place of the seed.
+#[test]
+fn world_of_lasting_conditions() {
+    if let Ok(number) = std::env::var(SEED) {
+        let (condition, bug) = lasting::CASES[number.parse::<usize>().unwrap() / 2];
+        let is_sabotaged = number.parse::<usize>().unwrap() % 2 == 1;
+        let sabotage = if is_sabotaged {
+            Sabotage::with(bug)
+        } else {
+            Sabotage::NONE
+        };
+        println!("\nRESULT {:?}", lasting::run_world(condition, sabotage));
+    }
+}
+
+#[test]
+fn a_healthy_majority_makes_progress_under_lasting_conditions() {
+    for (number, (condition, bug)) in (0..).zip(lasting::CASES) {
+        let run = |number| in_a_process_of_its_own("world_of_lasting_conditions", number);
+        assert_eq!(run(number * 2), "Ok(())", "{condition:?}");
+        assert_ne!(run(number * 2 + 1), "Ok(())", "{condition:?} with {bug}");
+    }
 }

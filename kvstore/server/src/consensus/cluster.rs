@@ -6,7 +6,6 @@ use crate::raft::PeerNode;
 use crate::status;
 use futures::FutureExt as _;
 use openraft::ChangeMembers;
-use openraft::Instant as _;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use proto::raftpb::members_client::MembersClient;
 use std::collections::BTreeMap;
@@ -57,12 +56,6 @@ impl Consensus {
     pub fn standing(&self) -> Standing {
         self.with_metrics(|metrics| {
             let membership = metrics.membership_config.membership();
-            let silences: BTreeMap<u64, Duration> = metrics
-                .heartbeat
-                .iter()
-                .flatten()
-                .filter_map(|(id, at)| Some((*id, at.as_ref()?.elapsed())))
-                .collect();
             let progress = metrics
                 .replication
                 .iter()
@@ -70,7 +63,7 @@ impl Consensus {
                 .map(|(id, matching)| {
                     let progress = Progress {
                         matching: matching.as_ref().map(|id| id.index),
-                        silence: silences.get(id).copied(),
+                        silence: self.contact.silence_of(metrics.current_term, *id),
                     };
                     (*id, progress)
                 })

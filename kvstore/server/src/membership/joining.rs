@@ -19,8 +19,8 @@ use support::{Bug, Sabotage};
 use tokio::time::Instant;
 use tonic::Code;
 
-/// How long another member may take to identify itself.
-const DESCRIBE_PATIENCE: Duration = Duration::from_secs(1);
+/// How long another member may take to identify itself. With a new connection, that is three round trips.
+const DESCRIBE_PATIENCE: Duration = Duration::from_secs(2);
 /// A leader gets this long to admit a member: it may have to reach a quorum first.
 const ADMIT_PATIENCE: Duration = Duration::from_secs(10);
 /// A machine gets this long to accept or refuse a connection.

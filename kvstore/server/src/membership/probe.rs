@@ -1,69 +1,114 @@
-//! How a member finds out that it was removed.
+//! Asks every other member once a second how it sees this one.
 //!
-//! A removed member no longer hears from the leader and may not have the log entry that removed it. A member that
-//! hasn't heard from the leader for a while therefore asks the others. Any of them may answer, because their answers
-//! are based on committed state.
+//! This has three purposes. It measures round trips, which the timeouts of elections follow. It keeps connections open, so
+//! that an election needs no handshake. And it tells a member that it was removed: such a member may not have the log entry
+//! that removed it, and may even have a leader, if a forced new cluster has left a majority behind. Any member may answer,
+//! because its answer is based on committed state.
 
 use super::desk::Desk;
 use crate::consensus::Consensus;
 use crate::member::MemberError;
-use crate::raft::RaftGate;
-use futures::future::join_all;
+use crate::peers::{CallError, Lane};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use kvstore_core::is_removed_member;
 use kvstore_storage::StorageError;
-use proto::raftpb::{DescribeRequest, Standing};
+use proto::raftpb::{DescribeRequest, DescribeResponse, Standing};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// How often a member checks whether it has heard from a leader.
+/// How often a member looks for new members, and for its removal in its own state.
 const TICK: Duration = Duration::from_millis(250);
-/// The timeout for answers of the others.
-const PATIENCE: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The connections that aren't used for measurements are checked after this number of probes.
+const PROBES_PER_CHECK: u32 = 10;
+/// A probe is what finds out how slow a link is, so it gets this much more time than is expected.
+const UNEXPECTED: Duration = Duration::from_secs(2);
 
-/// Checks until `cancel` that this member still belongs to the cluster.
+/// How the probing of a member has ended.
+enum End {
+    /// It has left the cluster.
+    Left(u64),
+    /// It reports that this member was removed.
+    Removed,
+}
+
+/// Probes the other members until `cancel`.
 ///
 /// # Errors
-/// [`MemberError::Removed`] if it doesn't. This is recorded durably, so the member won't start again.
-pub async fn watch_removal(
+/// [`MemberError::Removed`] if this member no longer belongs to the cluster. This is recorded durably, so the member won't
+/// start again.
+pub async fn probe_peers(
     consensus: Consensus,
-    gate: Arc<RaftGate>,
     desk: Arc<Desk>,
-    silence: Duration,
     cancel: CancellationToken,
 ) -> Result<(), MemberError> {
-    loop {
+    let mut probed = BTreeSet::from([consensus.id]);
+    let mut probes = FuturesUnordered::new();
+    while !is_removed_member(&*consensus.store().view(), consensus.id).map_err(StorageError::from)? {
+        let new = consensus.members().into_keys().filter(|id| probed.insert(*id));
+        probes.extend(new.map(|id| probe(&consensus, id)));
         tokio::select! {
             biased;
             () = cancel.cancelled() => return Ok(()),
+            Some(end) = probes.next() => match end {
+                End::Removed => break,
+                End::Left(id) => {
+                    probed.remove(&id);
+                    consensus.contact().retain(|id| probed.contains(&id));
+                }
+            },
             () = tokio::time::sleep(TICK) => {}
         }
-        let told = is_removed_member(&*consensus.store().view(), consensus.id).map_err(StorageError::from)?;
-        let unsure = !consensus.view().is_leader && gate.silence() > silence;
-        if told || (unsure && ask(&consensus).await) {
-            tracing::error!("this member has been permanently removed from the cluster");
-            desk.settle(Standing::Removed)?;
-            return Err(MemberError::Removed);
-        }
     }
+    tracing::error!("this member has been permanently removed from the cluster");
+    desk.settle(Standing::Removed)?;
+    Err(MemberError::Removed)
 }
 
-/// Whether one of the others reports the removal.
-async fn ask(consensus: &Consensus) -> bool {
-    let others = consensus.members().into_keys().filter(|id| *id != consensus.id);
-    let asked = others.map(|id| async move {
-        let mut client = consensus.membership_client(id);
-        let request = DescribeRequest { from: consensus.id };
-        match tokio::time::timeout(PATIENCE, client.describe(request)).await {
-            Ok(Ok(answer)) => {
-                let answer = answer.into_inner();
-                answer.removed && answer.cluster == consensus.cluster_id
-            }
-            _ => {
-                consensus.reconnect(id);
-                false
-            }
+async fn probe(consensus: &Consensus, id: u64) -> End {
+    let mut answered_in_a_row = 0_u32;
+    while let Some(node) = consensus.members().remove(&id) {
+        consensus.peers().learn(id, &node.peer_urls);
+        let asked = Instant::now();
+        let Ok(description) = describe(consensus, id, Lane::Control).await else {
+            answered_in_a_row = 0;
+            tokio::time::sleep(TICK).await;
+            continue;
+        };
+        let took = asked.elapsed();
+        if description.removed && description.cluster == consensus.cluster_id {
+            return End::Removed;
         }
-    });
-    join_all(asked).await.contains(&true)
+        // The first probe includes a handshake.
+        if answered_in_a_row > 0 {
+            consensus.contact().record_round_trip(id, took);
+            consensus.store().metrics.peers.of(id).answered(took);
+        }
+        if answered_in_a_row % PROBES_PER_CHECK == 1 {
+            // A call that fails has its connection replaced.
+            let _ = tokio::join!(
+                describe(consensus, id, Lane::Data),
+                describe(consensus, id, Lane::Requests)
+            );
+        }
+        if answered_in_a_row > 0 {
+            tokio::time::sleep(INTERVAL).await;
+        }
+        answered_in_a_row = answered_in_a_row.wrapping_add(1);
+    }
+    End::Left(id)
+}
+
+async fn describe(consensus: &Consensus, id: u64, lane: Lane) -> Result<DescribeResponse, CallError> {
+    let link = consensus.peers().link(id, lane);
+    let request = DescribeRequest { from: consensus.id };
+    link.call(
+        consensus.contact().patience() + UNEXPECTED,
+        link.members().describe(request),
+    )
+    .await
 }

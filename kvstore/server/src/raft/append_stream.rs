@@ -6,23 +6,29 @@
 //! - The source of appends is polled by the task that polls the responses, never by the connection's own task. Dropping
 //!   the stream therefore drops the source at once.
 
-use super::network::{APPEND_TIMEOUT, Connection, append_in};
+use super::network::{Route, append_in};
+use super::patience::Patience;
 use super::types::TypeConfig;
+use crate::peers::{CallError, Lane, Link};
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
 use openraft::alias::LogIdOf;
-use openraft::errors::{NetworkError, RPCError, Unreachable};
+use openraft::errors::RPCError;
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use openraft::{OptionalSend, RPCTypes};
+use prost::Message as _;
 use proto::raftpb;
 use std::collections::VecDeque;
+use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Status, Streaming};
+use tonic::{Status, Streaming};
 
-/// The maximum number of appends in transit, enough to keep a follower busy while its responses travel.
-const IN_FLIGHT: usize = 16;
+/// The maximum number of appends in transit, and their size from which no further one is sent. This keeps a distant
+/// follower busy while its responses travel.
+const IN_FLIGHT: usize = 64;
+const BYTES_IN_FLIGHT: usize = 8 << 20;
 
 /// A committed write is answered after about this number of steps in other tasks: it is applied, and its reply is
 /// forwarded, encoded and sent.
@@ -36,39 +42,44 @@ pub type Opened<'s> = Result<BoxStream<'s, Item>, RPCError<TypeConfig>>;
 struct Sent {
     previous: Option<LogIdOf<TypeConfig>>,
     last: Option<LogIdOf<TypeConfig>>,
-    at: Instant,
+    bytes: usize,
+    /// When it was sent, or when the append before it was answered.
+    since: Instant,
 }
 
 /// The stream itself.
-struct Link {
+struct Open {
+    link: Link,
     requests: mpsc::Sender<raftpb::AppendRequest>,
     answers: Streaming<raftpb::AppendResponse>,
 }
 
 struct AppendStream<'s, S> {
-    connection: &'s mut Connection,
+    route: &'s Route,
+    patience: &'s mut Patience,
     input: Option<S>,
     /// Created for the first append and not earlier, because creating it includes the pause after a failure.
-    link: Option<Link>,
+    open: Option<Open>,
     sent: VecDeque<Sent>,
 }
 
 /// The responses to the appends in `input`, which are sent when the responses are polled.
-pub fn open<S>(connection: &mut Connection, input: S) -> BoxStream<'_, Item>
+pub fn open<'s, S>(route: &'s Route, patience: &'s mut Patience, input: S) -> BoxStream<'s, Item>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
 {
     let stream = AppendStream {
-        connection,
+        route,
+        patience,
         input: Some(input),
-        link: None,
+        open: None,
         sent: VecDeque::new(),
     };
     futures::stream::unfold(Some(stream), |stream| async move {
         let mut stream = stream?;
         let item = stream.next().await?;
         if item.is_err() {
-            stream.connection.failed();
+            stream.route.failed();
         }
         let goes_on = matches!(&item, Ok(Ok(_)));
         Some((item, goes_on.then_some(stream)))
@@ -86,11 +97,16 @@ where
             if self.input.is_none() && self.sent.is_empty() {
                 return None;
             }
-            let deadline = self.sent.front().map(|sent| sent.at + APPEND_TIMEOUT);
-            let sends = self.sent.len() < IN_FLIGHT;
+            let allowed = self
+                .sent
+                .front()
+                .map_or(Duration::ZERO, |sent| self.patience.for_data(sent.bytes));
+            let deadline = self.sent.front().map(|sent| sent.since + allowed);
+            let bytes: usize = self.sent.iter().map(|sent| sent.bytes).sum();
+            let sends = self.sent.len() < IN_FLIGHT && bytes < BYTES_IN_FLIGHT;
             tokio::select! {
                 biased;
-                answer = answer_of(&mut self.link) => return Some(self.answered(answer)),
+                answer = answer_of(&mut self.open) => return Some(self.answered(answer, allowed)),
                 request = next_of(&mut self.input), if sends && self.input.is_some() => match request {
                     Some(request) => {
                         if request.entries.is_empty() {
@@ -101,30 +117,33 @@ where
                             }
                         }
                         if let Err(error) = self.send(&request).await {
-                            return Some(Err(error));
+                            return Some(Err(self.error(error)));
                         }
                     }
                     None => self.input = None,
                 },
                 () = tokio::time::sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {
-                    let error = self.connection.timed_out(RPCTypes::AppendEntries, APPEND_TIMEOUT);
-                    return Some(Err(error));
+                    self.patience.ran_out();
+                    let error = self.open.as_ref()?.link.timed_out(allowed);
+                    return Some(Err(self.error(error)));
                 }
             }
         }
     }
 
-    async fn send(&mut self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), RPCError<TypeConfig>> {
-        let message = self.connection.append_out(request);
-        self.connection.sends(&message);
-        let link = match &mut self.link {
-            Some(link) => link,
-            None => self.link.insert(connect(self.connection).await?),
+    async fn send(&mut self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), CallError> {
+        let open = match &mut self.open {
+            Some(open) => open,
+            None => self
+                .open
+                .insert(connect(self.route, self.patience.for_request()).await?),
         };
+        let message = self.route.append_out(request);
+        let bytes = message.encoded_len();
         // The channel has room for all appends in transit, so this fails only if the stream is gone.
-        link.requests
+        open.requests
             .try_send(message)
-            .map_err(|_| gone(&Status::unavailable("the stream of appends has ended")))?;
+            .map_err(|_| Status::unavailable("the stream of appends has ended"))?;
         self.sent.push_back(Sent {
             previous: request.prev_log_id,
             last: request
@@ -132,58 +151,54 @@ where
                 .last()
                 .map(|entry| entry.log_id)
                 .or(request.prev_log_id),
-            at: Instant::now(),
+            bytes,
+            since: Instant::now(),
         });
         Ok(())
     }
 
-    fn answered(&mut self, answer: Result<Option<raftpb::AppendResponse>, Status>) -> Item {
-        let answer = match answer {
-            Ok(Some(answer)) => answer,
-            Ok(None) => return Err(gone(&Status::unavailable("the follower has ended the stream"))),
-            Err(status) => return Err(gone(&status)),
-        };
-        self.connection.heard();
-        // The time of the next append starts with this response.
-        if let Some(next) = self.sent.get_mut(1) {
-            next.at = Instant::now();
-        }
+    fn answered(&mut self, answer: Result<raftpb::AppendResponse, Status>, allowed: Duration) -> Item {
+        let answer = answer.map_err(|status| self.error(status.into()))?;
         let Some(sent) = self.sent.pop_front() else {
-            return Err(gone(&Status::internal("an answer to nothing")));
+            return Err(self.error(Status::internal("an answer to nothing").into()));
         };
+        self.patience.progressed(sent.since.elapsed(), allowed);
+        if let Some(next) = self.sent.front_mut() {
+            next.since = Instant::now();
+        }
         Ok(append_in(answer)?.into_stream_result(sent.previous, sent.last))
+    }
+
+    fn error(&self, error: CallError) -> RPCError<TypeConfig> {
+        self.route.error(RPCTypes::AppendEntries, error)
     }
 }
 
-async fn connect(connection: &mut Connection) -> Result<Link, RPCError<TypeConfig>> {
+async fn connect(route: &Route, patience: Duration) -> Result<Open, CallError> {
     let (requests, receiver) = mpsc::channel(IN_FLIGHT);
-    let mut client = connection.client();
-    let call = async move { client.append_stream(ReceiverStream::new(receiver)).await };
-    let answers = connection
-        .call(RPCTypes::AppendEntries, APPEND_TIMEOUT, call)
+    let link = route.link(Lane::Data);
+    let answers = link
+        .call(patience, link.raft().append_stream(ReceiverStream::new(receiver)))
         .await?;
-    Ok(Link { requests, answers })
+    Ok(Open {
+        link,
+        requests,
+        answers,
+    })
 }
 
 /// The next response. Never returns while there is no stream.
-async fn answer_of(link: &mut Option<Link>) -> Result<Option<raftpb::AppendResponse>, Status> {
-    match link {
-        Some(link) => link.answers.message().await,
-        None => std::future::pending().await,
-    }
+async fn answer_of(open: &mut Option<Open>) -> Result<raftpb::AppendResponse, Status> {
+    let Some(open) = open else {
+        return std::future::pending().await;
+    };
+    let answer = open.link.ended(open.answers.message().await)?;
+    answer.ok_or_else(|| Status::unavailable("the follower has ended the stream"))
 }
 
 async fn next_of<S: Stream + Unpin>(input: &mut Option<S>) -> Option<S::Item> {
     match input {
         Some(input) => input.next().await,
         None => None,
-    }
-}
-
-fn gone(status: &Status) -> RPCError<TypeConfig> {
-    if status.code() == Code::Unavailable {
-        Unreachable::new(status).into()
-    } else {
-        NetworkError::new(status).into()
     }
 }

@@ -16,8 +16,9 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use support::{Bug, Sabotage};
 
-/// The size of the entries in a replication message. A single entry may exceed it.
-const MAX_READ_BYTES: usize = 4 << 20;
+/// The size of the entries in a replication message. A single entry may exceed it. Each response is a sign of progress,
+/// so messages are small.
+const MAX_READ_BYTES: usize = 256 << 10;
 
 /// The log as openraft uses it.
 #[derive(Clone)]
@@ -90,6 +91,9 @@ impl RaftLogReader<TypeConfig> for LogStore {
         start: u64,
         end: u64,
     ) -> Result<Vec<EntryOf<TypeConfig>>, io::Error> {
+        if self.sabotage.is(Bug::FixedTransferDeadline) {
+            return self.read(start, end, MAX_READ_BYTES * 16);
+        }
         self.read(start, end, MAX_READ_BYTES)
     }
 

@@ -2,11 +2,14 @@
 
 use super::append_stream::{self, Opened};
 use super::convert::{entry_out, log_id_in, log_id_out, vote_in, vote_out};
-use super::snapshot_sender::snapshot_chunks;
+use super::heartbeats::Heartbeats;
+use super::patience::Patience;
+use super::snapshot_sender::send_snapshot;
 use super::state_machine::SnapshotData;
 use super::types::{PeerNode, TypeConfig};
+use crate::election::Contact;
 use crate::metrics::Metrics;
-use crate::peers::Peers;
+use crate::peers::{CallError, Lane, Link, Peers};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, Stream};
 use openraft::alias::{SnapshotOf, VoteOf};
@@ -19,41 +22,23 @@ use openraft::raft::{
 use openraft::{OptionalSend, RPCTypes};
 use prost::Message as _;
 use proto::raftpb;
-use proto::raftpb::raft_client::RaftClient;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
-use tonic::transport::Channel;
-use tonic::{Code, Response, Status};
+use tonic::{Code, Status};
 
 /// How often an unreachable member is tried again, so that a restarted one is back within a heartbeat or two.
 const RETRY: Duration = Duration::from_millis(100);
-/// The timeout of an append with entries. A follower's disk may be slower than a heartbeat.
-pub(super) const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a connection may be silent before it is replaced. A connection that lost a segment may never recover, but
-/// a slow response is no reason for a new handshake.
-const SILENCE: Duration = Duration::from_secs(1);
-/// The timeout of a whole snapshot. It may take long as long as it progresses, which the keep-alive of the connection
-/// checks.
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long a response to a vote request still counts. The next election doesn't wait for this.
+const LATEST_VOTE: Duration = Duration::from_secs(30);
 
 /// Creates connections for openraft.
+#[derive(Clone)]
 pub struct RaftNetwork {
-    cluster: u64,
-    id: u64,
-    peers: Peers,
-    metrics: Arc<Metrics>,
-}
-
-impl RaftNetwork {
-    pub fn new((cluster, id): (u64, u64), peers: Peers, metrics: Arc<Metrics>) -> Self {
-        Self {
-            cluster,
-            id,
-            peers,
-            metrics,
-        }
-    }
+    pub cluster: u64,
+    pub id: u64,
+    pub peers: Peers,
+    pub contact: Arc<Contact>,
+    pub metrics: Arc<Metrics>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
@@ -61,172 +46,87 @@ impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &PeerNode) -> Connection {
         Connection {
-            beats: true,
+            heartbeats: Some(Heartbeats::new()),
             ..self.new_client(target, node).await
         }
     }
 
     async fn new_client(&mut self, target: u64, node: &PeerNode) -> Connection {
         self.peers.learn(target, &node.peer_urls);
-        let address = self.peers.address(target);
         Connection {
-            id: self.id,
-            target,
-            to: raftpb::Receiver {
-                cluster: self.cluster,
-                member: target,
+            route: Route {
+                network: self.clone(),
+                target,
             },
-            client: self.peers.raft(&address),
-            address,
-            beats: false,
-            answered: Instant::now(),
-            last_beat: Instant::now(),
-            inactive: false,
-            peers: self.peers.clone(),
-            metrics: Arc::clone(&self.metrics),
+            heartbeats: None,
+            patience: Patience::new(Arc::clone(&self.contact)),
         }
     }
 }
 
-/// A connection to a member.
-pub struct Connection {
-    id: u64,
-    target: u64,
-    to: raftpb::Receiver,
-    address: String,
-    client: RaftClient<Channel>,
-    /// Only for heartbeats. Each is a separate call, which is cheaper than a stream for each.
-    beats: bool,
-    /// When the connection last answered or was created.
-    answered: Instant,
-    /// When a heartbeat was last answered or the connection was created.
-    last_beat: Instant,
-    /// Whether the member has been reported as silent.
-    inactive: bool,
-    peers: Peers,
-    metrics: Arc<Metrics>,
+/// The way from this member to another.
+#[derive(Clone)]
+pub(super) struct Route {
+    pub network: RaftNetwork,
+    pub target: u64,
 }
 
-impl Connection {
-    /// Switches to the member's current address if it has changed.
-    pub(super) fn client(&mut self) -> RaftClient<Channel> {
-        let address = self.peers.address(self.target);
-        if address != self.address {
-            self.client = self.peers.raft(&address);
-            self.address = address;
-            self.answered = Instant::now();
-        }
-        self.client.clone()
+impl Route {
+    pub fn link(&self, lane: Lane) -> Link {
+        self.network.peers.link(self.target, lane)
     }
 
-    /// Limits the duration of a call and maps failures to openraft's error types.
-    pub(super) async fn call<T>(
-        &mut self,
-        action: RPCTypes,
-        timeout: Duration,
-        call: impl Future<Output = Result<Response<T>, Status>>,
-    ) -> Result<T, RPCError<TypeConfig>> {
-        match tokio::time::timeout(timeout, call).await {
-            Ok(Ok(response)) => {
-                self.answered = Instant::now();
-                Ok(response.into_inner())
-            }
-            Ok(Err(status)) if status.code() == Code::Unavailable => {
-                self.peers.failed(self.target, &self.address);
-                Err(Unreachable::new(&status).into())
-            }
-            Ok(Err(status)) => Err(NetworkError::new(&status).into()),
-            Err(_) => Err(self.timed_out(action, timeout)),
-        }
+    fn receiver(&self) -> Option<raftpb::Receiver> {
+        Some(raftpb::Receiver {
+            cluster: self.network.cluster,
+            member: self.target,
+        })
     }
 
-    /// There was no answer within `timeout`.
-    pub(super) fn timed_out(&mut self, action: RPCTypes, timeout: Duration) -> RPCError<TypeConfig> {
-        if self.answered.elapsed() > SILENCE {
-            self.client = self.peers.raft(&self.address);
-            self.answered = Instant::now();
-        }
-        Timeout {
-            action,
-            id: self.id,
-            target: self.target,
-            timeout,
-        }
-        .into()
-    }
-
-    pub(super) fn append_out(&self, request: &AppendEntriesRequest<TypeConfig>) -> raftpb::AppendRequest {
-        raftpb::AppendRequest {
+    /// The message for an append that is about to be sent.
+    pub fn append_out(&self, request: &AppendEntriesRequest<TypeConfig>) -> raftpb::AppendRequest {
+        let message = raftpb::AppendRequest {
             vote: Some(vote_out(&request.vote)),
             previous: request.prev_log_id.as_ref().map(log_id_out),
             entries: request.entries.iter().map(entry_out).collect(),
             committed: request.leader_commit.as_ref().map(log_id_out),
-            to: Some(self.to),
-            without_quorum: false,
-        }
-    }
-
-    /// Records that an append is sent.
-    pub(super) fn sends(&self, message: &raftpb::AppendRequest) {
-        let peer = self.metrics.peers.of(self.target);
+            to: self.receiver(),
+            without_quorum: self.network.contact.has_given_up(request.vote.leader_id.term),
+        };
+        let peer = self.network.metrics.peers.of(self.target);
         peer.sent_bytes.inc_by(message.encoded_len() as u64);
+        message
     }
 
     /// Records that an append or a stream of them has failed.
-    pub(super) fn failed(&self) {
-        self.metrics.peers.of(self.target).send_failures.inc();
+    pub fn failed(&self) {
+        self.network.metrics.peers.of(self.target).send_failures.inc();
     }
 
-    /// Logs once when the member becomes silent and once when it is back (etcd
-    /// `server/etcdserver/api/rafthttp/peer_status.go`).
-    fn note_beat(&mut self, failure: Option<&RPCError<TypeConfig>>) {
-        match failure {
-            None => {
-                self.last_beat = Instant::now();
-                if std::mem::take(&mut self.inactive) {
-                    tracing::info!("peer-id" = format!("{:x}", self.target), "peer became active");
-                }
+    /// The failure of a call in openraft's terms.
+    pub fn error(&self, action: RPCTypes, error: CallError) -> RPCError<TypeConfig> {
+        match error {
+            CallError::Failed(status) if status.code() == Code::Unavailable => {
+                Unreachable::new(&status).into()
             }
-            Some(error) if !self.inactive && self.last_beat.elapsed() > SILENCE => {
-                self.inactive = true;
-                tracing::warn!("peer-id" = format!("{:x}", self.target), %error, "peer became inactive");
+            CallError::Failed(status) => NetworkError::new(&status).into(),
+            CallError::Timeout(timeout) => Timeout {
+                action,
+                id: self.network.id,
+                target: self.target,
+                timeout,
             }
-            Some(_) => {}
+            .into(),
         }
     }
+}
 
-    /// Records an answer.
-    pub(super) fn heard(&mut self) {
-        self.answered = Instant::now();
-    }
-
-    async fn ask_vote(
-        &mut self,
-        request: VoteRequest<TypeConfig>,
-        option: RPCOption,
-        pre: bool,
-    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let message = raftpb::VoteRequest {
-            vote: Some(vote_out(&request.vote)),
-            last_log: request.last_log_id.as_ref().map(log_id_out),
-            leadership_transfer: request.leadership_transfer,
-            to: Some(self.to),
-        };
-        let mut client = self.client();
-        let call = async move {
-            if pre {
-                client.pre_vote(message).await
-            } else {
-                client.vote(message).await
-            }
-        };
-        let answer = self.call(RPCTypes::Vote, option.soft_ttl(), call).await?;
-        Ok(VoteResponse {
-            vote: vote_in(answer.vote),
-            vote_granted: answer.granted,
-            last_log_id: answer.last_log.map(log_id_in),
-        })
-    }
+/// What one of openraft's tasks uses to reach a member.
+pub struct Connection {
+    route: Route,
+    /// Only for the task that sends heartbeats.
+    heartbeats: Option<Heartbeats>,
+    patience: Patience,
 }
 
 pub(super) fn append_in(
@@ -250,58 +150,44 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let timeout = if request.entries.is_empty() {
-            option.soft_ttl()
-        } else {
-            APPEND_TIMEOUT
-        };
-        let message = self.append_out(&request);
-        self.sends(&message);
-        let asked = Instant::now();
-        let mut client = self.client();
-        let call = async move { client.append(message).await };
-        let answered = self.call(RPCTypes::AppendEntries, timeout, call).await;
-        if self.beats {
-            self.note_beat(answered.as_ref().err());
-        }
-        match (&answered, request.entries.is_empty()) {
-            (Ok(_), true) => self.metrics.peers.of(self.target).answered(asked.elapsed()),
-            (Ok(_), false) => {}
-            (Err(_), heartbeat) => {
-                self.failed();
-                self.metrics.state.heartbeats_failed.inc_by(u64::from(heartbeat));
-            }
-        }
-        append_in(answered?)
+        // Entries take the stream.
+        let heartbeats = self.heartbeats.get_or_insert_with(Heartbeats::new);
+        let response = heartbeats.send(&self.route, &request).await;
+        append_in(response.map_err(|error| self.route.error(RPCTypes::AppendEntries, error))?)
     }
 
     fn stream_append<'s, S>(&'s mut self, input: S, option: RPCOption) -> BoxFuture<'s, Opened<'s>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        if self.beats {
+        if self.heartbeats.is_some() {
             return stream_append_sequential(self, input, option);
         }
-        let answers = append_stream::open(self, input);
+        let answers = append_stream::open(&self.route, &mut self.patience, input);
         futures::future::ready(Ok(answers)).boxed()
     }
 
     async fn vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask_vote(request, option, false).await
-    }
-
-    async fn pre_vote(
-        &mut self,
-        request: VoteRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask_vote(request, option, true).await
+        let message = raftpb::VoteRequest {
+            vote: Some(vote_out(&request.vote)),
+            last_log: request.last_log_id.as_ref().map(log_id_out),
+            leadership_transfer: request.leadership_transfer,
+            to: self.route.receiver(),
+        };
+        let link = self.route.link(Lane::Control);
+        let answer = link.call(LATEST_VOTE, link.raft().vote(message)).await;
+        let answer = answer.map_err(|error| self.route.error(RPCTypes::Vote, error))?;
+        Ok(VoteResponse {
+            vote: vote_in(answer.vote),
+            vote_granted: answer.granted,
+            last_log_id: answer.last_log.map(log_id_in),
+        })
     }
 
     async fn full_snapshot(
@@ -317,25 +203,19 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         };
         let first = raftpb::SnapshotChunk {
             vote: Some(vote_out(&vote)),
-            to: Some(self.to),
+            to: self.route.receiver(),
             ..raftpb::SnapshotChunk::default()
         };
-        let chunks = snapshot_chunks(store, first);
-        let mut client = self.client();
-        let metrics = Arc::clone(&self.metrics);
-        let peer = metrics.peers.of(self.target);
+        let peer = self.route.network.metrics.peers.of(self.route.target);
         let sending = peer.sending_snapshot();
-        let send = async move { client.snapshot(chunks).await };
-        let send = self
-            .call(RPCTypes::InstallSnapshot, SNAPSHOT_TIMEOUT, send)
-            .fuse();
-        let send = std::pin::pin!(send);
+        let link = self.route.link(Lane::Data);
+        let send = send_snapshot(&link, &mut self.patience, store, first);
         let cancel = std::pin::pin!(cancel);
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
             answer = send => {
-                let answer = answer?;
+                let answer = answer.map_err(|error| self.route.error(RPCTypes::InstallSnapshot, error))?;
                 sending.succeeded();
                 Ok(SnapshotResponse::new(vote_in(answer.vote)))
             }
@@ -345,19 +225,17 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let message = raftpb::TransferLeaderRequest {
             from: Some(vote_out(request.from_leader())),
             to: *request.to_node_id(),
             last_log: request.last_log_id().map(log_id_out),
-            receiver: Some(self.to),
+            receiver: self.route.receiver(),
         };
-        let mut client = self.client();
-        let call = async move { client.transfer_leader(message).await };
-        let answer = self
-            .call(RPCTypes::TransferLeader, option.soft_ttl(), call)
-            .await?;
+        let link = self.route.link(Lane::Control);
+        let answer = link.call(LATEST_VOTE, link.raft().transfer_leader(message)).await;
+        let answer = answer.map_err(|error| self.route.error(RPCTypes::TransferLeader, error))?;
         if !answer.accepted {
             return Err(NetworkError::new(&Status::failed_precondition(answer.reason)).into());
         }

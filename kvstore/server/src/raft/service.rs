@@ -1,9 +1,11 @@
 //! The Raft service, called by other members.
 
 use super::convert::{entry_in, log_id_in, log_id_out, stored_membership_in, vote_in, vote_out};
+use super::gate::{Inside, RaftGate};
 use super::snapshot_receiver::{ReceivedSnapshot, SnapshotReceiver};
 use super::state_machine::SnapshotData;
-use super::types::{Raft, Runtime, TypeConfig};
+use super::types::{Runtime, TypeConfig};
+use crate::election::Candidate;
 use crate::metrics::Metrics;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _};
@@ -12,90 +14,16 @@ use openraft::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderRequest, VoteRequest, VoteResponse,
+    TransferLeaderRequest, VoteRequest,
 };
 use prost::Message as _;
 use proto::raftpb::raft_server;
 use proto::raftpb::{self, append_response};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use support::Random;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
-
-/// Accepts Raft messages once the member knows its identity, and only those addressed to it.
-#[derive(Default)]
-pub struct RaftGate {
-    inside: OnceLock<(Raft, raftpb::Receiver)>,
-    /// When a leader last sent something, or when the gate was opened.
-    heard: Mutex<Option<Instant>>,
-    /// When this member starts to vote for others; see [`RaftGate::abstain`].
-    votes_from: OnceLock<Instant>,
-}
-
-impl RaftGate {
-    /// Accepts messages for member `member` of `cluster`.
-    pub fn open(&self, raft: Raft, cluster: u64, member: u64) {
-        self.hear();
-        // Called only once. A second call would be a bug and would change nothing.
-        let _ = self.inside.set((raft, raftpb::Receiver { cluster, member }));
-    }
-
-    /// Until then, this member doesn't vote, unless the leader itself asks for it. A member that has just started doesn't
-    /// know which leader it promised to follow before it stopped, and for how long. That leader may still rely on the
-    /// promise to answer reads without asking a quorum.
-    pub fn abstain(&self, until: Instant) {
-        // Called once after each start.
-        let _ = self.votes_from.set(until);
-    }
-
-    /// The response to a vote request that arrives too early.
-    fn abstention(
-        &self,
-        raft: &Raft,
-        request: &raftpb::VoteRequest,
-    ) -> Option<Response<raftpb::VoteResponse>> {
-        let abstains = self.votes_from.get().is_some_and(|from| Instant::now() < *from);
-        (abstains && !request.leadership_transfer).then(|| {
-            let known = raft.metrics().borrow_watched().vote;
-            Response::new(raftpb::VoteResponse {
-                vote: Some(vote_out(&known)),
-                granted: false,
-                last_log: None,
-            })
-        })
-    }
-
-    /// How long no leader has sent anything.
-    pub fn silence(&self) -> Duration {
-        let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
-        heard.map_or(Duration::ZERO, |heard| heard.elapsed())
-    }
-
-    fn hear(&self) {
-        *self.heard.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
-    }
-
-    /// This member's Raft, if the message is addressed to it.
-    fn raft(&self, to: Option<raftpb::Receiver>) -> Result<&Raft, Status> {
-        let (raft, receiver) = self
-            .inside
-            .get()
-            .ok_or_else(|| Status::unavailable("this member doesn't take part yet"))?;
-        let fits = |wanted: u64, is: u64| wanted == 0 || wanted == is;
-        let to = to.unwrap_or_default();
-        if fits(to.cluster, receiver.cluster) && fits(to.member, receiver.member) {
-            return Ok(raft);
-        }
-        tracing::debug!(
-            cluster = format!("{:x}", to.cluster),
-            member = format!("{:x}", to.member),
-            "received a Raft message for another member"
-        );
-        Err(Status::unavailable("this is another member"))
-    }
-}
 
 /// Serves Raft messages.
 pub struct RaftService {
@@ -134,20 +62,34 @@ fn fatal(error: impl std::fmt::Display) -> Status {
     Status::unavailable(format!("raft: {error}"))
 }
 
-fn vote_request(message: raftpb::VoteRequest) -> VoteRequest<TypeConfig> {
-    VoteRequest {
-        vote: vote_in(message.vote),
-        last_log_id: message.last_log.map(log_id_in),
-        leadership_transfer: message.leadership_transfer,
-    }
+fn term_of(vote: Option<raftpb::Vote>) -> u64 {
+    vote.and_then(|vote| vote.leader).unwrap_or_default().term
 }
 
-fn vote_response(answer: &VoteResponse<TypeConfig>) -> Response<raftpb::VoteResponse> {
+fn candidate_of(request: &raftpb::VoteRequest) -> Candidate {
+    let id = request.vote.and_then(|vote| vote.leader).unwrap_or_default().node;
+    Candidate::new(id, request.last_log)
+}
+
+/// The response to a vote request that Raft didn't see.
+fn own_response(inside: &Inside, granted: bool) -> Response<raftpb::VoteResponse> {
+    let known = inside.raft.server_metrics().borrow_watched().vote;
     Response::new(raftpb::VoteResponse {
-        vote: Some(vote_out(&answer.vote)),
-        granted: answer.vote_granted,
-        last_log: answer.last_log_id.as_ref().map(log_id_out),
+        vote: Some(vote_out(&known)),
+        granted,
+        last_log: inside.contact.last_log(),
     })
+}
+
+/// Records an append before Raft sees it. Returns the promise that its leader gets.
+fn hear(inside: &Inside, message: &raftpb::AppendRequest) -> Result<Duration, Status> {
+    if message.without_quorum {
+        return Ok(Duration::ZERO);
+    }
+    inside
+        .contact
+        .hear(term_of(message.vote), message.committed)
+        .map_err(fatal)
 }
 
 fn append_in(metrics: &Metrics, message: raftpb::AppendRequest) -> AppendEntriesRequest<TypeConfig> {
@@ -184,12 +126,13 @@ impl raft_server::Raft for RaftService {
         request: Request<raftpb::AppendRequest>,
     ) -> Result<Response<raftpb::AppendResponse>, Status> {
         let message = request.into_inner();
-        let raft = self.gate.raft(message.to)?;
+        let inside = self.gate.admit(message.vote, message.to)?;
+        let promise = hear(inside, &message)?;
         let request = append_in(&self.metrics, message);
-        let answer = self.seeded(raft.append_entries(request)).await.map_err(fatal)?;
-        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
-            self.gate.hear();
-        }
+        let answer = self
+            .seeded(inside.raft.append_entries(request))
+            .await
+            .map_err(fatal)?;
         let result = match answer {
             AppendEntriesResponse::Success => append_response::Result::Success(raftpb::Blank {}),
             AppendEntriesResponse::PartialSuccess(matching) => {
@@ -202,7 +145,7 @@ impl raft_server::Raft for RaftService {
         };
         Ok(Response::new(raftpb::AppendResponse {
             result: Some(result),
-            promise_ms: 0,
+            promise_ms: u32::try_from(promise.as_millis()).unwrap_or(0),
         }))
     }
 
@@ -213,7 +156,7 @@ impl raft_server::Raft for RaftService {
         request: Request<Streaming<raftpb::AppendRequest>>,
     ) -> Result<Response<Self::AppendStreamStream>, Status> {
         let (stop, metrics) = (self.stop.clone(), Arc::clone(&self.metrics));
-        let (gate, hearer) = (Arc::clone(&self.gate), Arc::clone(&self.gate));
+        let gate = Arc::clone(&self.gate);
         // An error is the end: the leader has gone away, or opens another stream.
         let mut messages = request
             .into_inner()
@@ -225,21 +168,20 @@ impl raft_server::Raft for RaftService {
             let Some(first) = messages.next().await else {
                 return Ok(futures::stream::empty().boxed());
             };
-            let raft = gate.raft(first.to)?.clone();
+            let raft = gate.admit(first.vote, first.to)?.raft.clone();
             let requests = futures::stream::iter([first])
                 .chain(messages)
+                .take_while(move |message| {
+                    let inside = gate.admit(message.vote, message.to);
+                    std::future::ready(inside.and_then(|inside| hear(inside, message)).is_ok())
+                })
                 .map(move |message| append_in(&metrics, message));
             Ok::<_, Status>(raft.stream_append(requests).map_err(fatal).boxed())
         };
         // openraft draws its seeds from the task it is called in.
         let answers = Runtime::scope(self.random.u64(), answers)
             .try_flatten_stream()
-            .map_ok(move |answer| {
-                if !matches!(answer, Err(StreamAppendError::HigherVote(_))) {
-                    hearer.hear();
-                }
-                stream_append_out(answer)
-            })
+            .map_ok(stream_append_out)
             // Without this, the stream would delay the shutdown of a member.
             .take_until(stop.cancelled_owned())
             .boxed();
@@ -250,26 +192,43 @@ impl raft_server::Raft for RaftService {
         &self,
         request: Request<raftpb::VoteRequest>,
     ) -> Result<Response<raftpb::VoteResponse>, Status> {
-        let raft = self.gate.raft(request.get_ref().to)?;
-        if let Some(abstention) = self.gate.abstention(raft, request.get_ref()) {
-            return Ok(abstention);
+        let message = request.into_inner();
+        let inside = self.gate.admit(message.vote, message.to)?;
+        let term = term_of(message.vote);
+        // A leader that transfers its leadership has given up its lease, so no promise to it counts.
+        let ballot = inside.contact.ballot(term, candidate_of(&message));
+        if ballot.is_none() && !message.leadership_transfer {
+            return Ok(own_response(inside, false));
         }
-        let request = vote_request(request.into_inner());
-        let answer = self.seeded(raft.vote(request)).await.map_err(fatal)?;
-        Ok(vote_response(&answer))
+        let request = VoteRequest {
+            vote: vote_in(message.vote),
+            last_log_id: message.last_log.map(log_id_in),
+            // This makes openraft skip its own check of the leader's lease, whose length is fixed.
+            leadership_transfer: true,
+        };
+        let answer = self.seeded(inside.raft.vote(request)).await.map_err(fatal)?;
+        if answer.vote_granted {
+            inside.contact.voted(term);
+        }
+        drop(ballot);
+        Ok(Response::new(raftpb::VoteResponse {
+            vote: Some(vote_out(&answer.vote)),
+            granted: answer.vote_granted,
+            last_log: answer.last_log_id.as_ref().map(log_id_out),
+        }))
     }
 
+    /// Terms aren't compared. A candidate whose term is behind learns that from the vote itself.
     async fn pre_vote(
         &self,
         request: Request<raftpb::VoteRequest>,
     ) -> Result<Response<raftpb::VoteResponse>, Status> {
-        let raft = self.gate.raft(request.get_ref().to)?;
-        if let Some(abstention) = self.gate.abstention(raft, request.get_ref()) {
-            return Ok(abstention);
-        }
-        let request = vote_request(request.into_inner());
-        let answer = self.seeded(raft.pre_vote(request)).await.map_err(fatal)?;
-        Ok(vote_response(&answer))
+        let message = request.into_inner();
+        let inside = self.gate.admit(message.vote, message.to)?;
+        Ok(own_response(
+            inside,
+            inside.contact.pre_vote(candidate_of(&message)),
+        ))
     }
 
     async fn snapshot(
@@ -281,9 +240,7 @@ impl raft_server::Raft for RaftService {
             .message()
             .await?
             .ok_or_else(|| Status::invalid_argument("an empty snapshot"))?;
-        let raft = self.gate.raft(first.to)?;
-        // A long transfer is a sign of life.
-        self.gate.hear();
+        let raft = &self.gate.admit(first.vote, first.to)?.raft;
         let format = first.meta.as_ref().map_or(0, |meta| meta.format);
         check_state_format(format).map_err(|error| Status::failed_precondition(error.to_string()))?;
         // A leader of the past must not break off what the present one sends.
@@ -318,13 +275,17 @@ impl raft_server::Raft for RaftService {
         request: Request<raftpb::TransferLeaderRequest>,
     ) -> Result<Response<raftpb::TransferLeaderResponse>, Status> {
         let message = request.into_inner();
-        let raft = self.gate.raft(message.receiver)?;
+        let inside = self.gate.admit(message.from, message.receiver)?;
+        let raft = &inside.raft;
         let request =
             TransferLeaderRequest::new(vote_in(message.from), message.to, message.last_log.map(log_id_in));
         let answer = self
             .seeded(raft.handle_transfer_leader(request))
             .await
             .map_err(fatal)?;
+        if answer.is_ok() && message.to == inside.receiver.member {
+            inside.contact.stood();
+        }
         Ok(Response::new(match answer {
             Ok(()) => raftpb::TransferLeaderResponse {
                 accepted: true,

@@ -1,23 +1,63 @@
 //! Sends a Raft snapshot, read from a single view of the state.
 
+use super::patience::Patience;
 use crate::applied_state;
+use crate::peers::{CallError, Link};
 use crate::store::Store;
+use futures::StreamExt as _;
 use kvstore_core::FORMAT;
 use kvstore_storage::{StateDigest, StorageError, SyncStyle, each_state_chunk};
-use proto::raftpb::{SnapshotChunk, SnapshotMeta, StateRecord};
+use prost::Message as _;
+use proto::raftpb::{SnapshotChunk, SnapshotMeta, SnapshotResponse, StateRecord};
 use std::sync::Arc;
-use tokio::sync::mpsc;
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 
 /// Chunks that wait for the network; each is about a mebibyte.
 const QUEUE: usize = 2;
 
+/// At most this much of what the connection has taken is still on its way: HTTP/2's window and one chunk.
+const IN_TRANSIT: usize = 5 << 20;
+/// The least time for the receiver to make the state durable.
+const INSTALLATION: Duration = Duration::from_secs(5);
+
+/// Sends a snapshot of the current state. It may take any time, as long as the connection takes chunk after chunk.
+///
+/// # Errors
+/// When the receiver refuses it, or there is no progress.
+pub async fn send_snapshot(
+    link: &Link,
+    patience: &mut Patience,
+    store: Arc<Store>,
+    first: SnapshotChunk,
+) -> Result<SnapshotResponse, CallError> {
+    let (taken, mut progress) = watch::channel(0_usize);
+    let chunks = snapshot_chunks(store, first).inspect(move |chunk| {
+        taken.send_modify(|bytes| *bytes = bytes.saturating_add(chunk.encoded_len()));
+    });
+    let mut client = link.raft();
+    let mut call = std::pin::pin!(client.snapshot(chunks));
+    loop {
+        let allowed = INSTALLATION + patience.for_data(IN_TRANSIT.min(*progress.borrow_and_update()));
+        tokio::select! {
+            biased;
+            response = &mut call => return Ok(link.ended(response)?.into_inner()),
+            Ok(()) = progress.changed() => {}
+            () = tokio::time::sleep(allowed) => {
+                patience.ran_out();
+                return Err(link.timed_out(allowed));
+            }
+        }
+    }
+}
+
 /// The messages of a snapshot of the current state, which is at least as new as openraft requires.
 ///
 /// The view exists until all messages are sent. This doesn't affect writers, but what they overwrite stays on disk
 /// until then.
-pub fn snapshot_chunks(store: Arc<Store>, first: SnapshotChunk) -> ReceiverStream<SnapshotChunk> {
+fn snapshot_chunks(store: Arc<Store>, first: SnapshotChunk) -> ReceiverStream<SnapshotChunk> {
     if let SyncStyle::Simulated(_) = store.engine().sync_style() {
         // A simulation has one thread, and little data.
         let mut chunks = Vec::new();

@@ -1,6 +1,7 @@
 //! Group commit: everyone who waits while the log is being synced shares the next sync.
 
 use super::types::TypeConfig;
+use crate::election::Contact;
 use kvstore_storage::{RaftLog, StorageError, SyncStyle};
 use openraft::storage::IOFlushed;
 use prometheus::Histogram;
@@ -46,11 +47,12 @@ impl Drop for Shared {
 
 impl SyncQueue {
     /// Runs until all its handles are dropped. `durations` receives how long each sync took, `writes` how long it took to
-    /// pass the changes to the operating system before.
+    /// pass the changes to the operating system before. `contact` learns of both together.
     pub fn start(
         log: RaftLog,
         style: impl Fn() -> SyncStyle + Send + 'static,
         (writes, durations): (Histogram, Histogram),
+        contact: Arc<Contact>,
     ) -> io::Result<Self> {
         let (sender, mut receiver) = mpsc::channel(QUEUE);
         let write = move |log: &RaftLog| {
@@ -64,10 +66,12 @@ impl SyncQueue {
                 move || {
                     let mut waiting = Vec::new();
                     while receiver.blocking_recv_many(&mut waiting, QUEUE) > 0 {
+                        contact.begin_sync();
                         let written = write(&log);
                         let begun = Instant::now();
                         complete(written.and_then(|()| log.sync()), &mut waiting);
                         durations.observe(begun.elapsed().as_secs_f64());
+                        contact.end_sync();
                     }
                 },
             )?),
@@ -75,6 +79,7 @@ impl SyncQueue {
                 tokio::spawn(async move {
                     let mut waiting = Vec::new();
                     while receiver.recv_many(&mut waiting, QUEUE).await > 0 {
+                        contact.begin_sync();
                         let written = write(&log);
                         let begun = Instant::now();
                         // Asked every time: a simulated disk may become slower.
@@ -83,6 +88,7 @@ impl SyncQueue {
                         }
                         complete(written.and_then(|()| log.sync()), &mut waiting);
                         durations.observe(begun.elapsed().as_secs_f64());
+                        contact.end_sync();
                     }
                 });
                 None

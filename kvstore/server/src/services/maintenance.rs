@@ -11,9 +11,14 @@ use proto::etcdserverpb::{
     DowngradeResponse, HashKvRequest, HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest,
     MoveLeaderResponse, SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse, maintenance_server,
 };
+use std::time::Duration;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
+
+/// A sync that takes this long is reported as an error of the member. It may still apply entries from memory, but it
+/// doesn't count for a quorum.
+const STALLED: Duration = Duration::from_secs(5);
 
 /// etcd's Maintenance service.
 #[derive(Clone)]
@@ -73,6 +78,10 @@ impl maintenance_server::Maintenance for MaintenanceService {
         let mut errors = Vec::new();
         if leader.is_none() {
             errors.push("etcdserver: no leader".to_owned());
+        }
+        let syncing = self.shared.consensus.contact().syncing_for();
+        if syncing >= STALLED {
+            errors.push(format!("the log hasn't been synced for {} s", syncing.as_secs()));
         }
         for alarm in alarms(&*self.shared.store.view()).map_err(|error| status::unreadable(&error))? {
             errors.push(format!(

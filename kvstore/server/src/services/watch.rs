@@ -88,7 +88,7 @@ fn start(
         random: shared.random.clone(),
         progress_interval: shared.progress_interval,
         fragment_bytes: shared.max_request_bytes + (512 << 10),
-        leader_patience: requires_leader(&request).then_some(shared.election * 3),
+        leader_patience: requires_leader(&request).then_some(shared.consensus.failover_time()),
     };
     let (sender, receiver) = mpsc::channel(QUEUE);
     let (store, id) = (Arc::clone(&shared.store), shared.consensus.id);

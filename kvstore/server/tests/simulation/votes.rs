@@ -13,7 +13,7 @@ use support::{Env, Random, Sabotage};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// The leader reads for half of it without asking a quorum.
+/// Long enough for the longest read lease.
 const ELECTION: Duration = Duration::from_secs(5);
 /// How long members are watched once the link is cut.
 const TROUBLE: Duration = Duration::from_secs(60);
@@ -101,8 +101,6 @@ pub fn run_world(seed: u64, sabotage: Sabotage) -> Option<String> {
                 ..sim_env(boot, &trace)
             };
             let config = MemberConfig {
-                heartbeat: ELECTION / 10,
-                election_min: ELECTION / 2,
                 election_max: ELECTION,
                 ..config(name, &disk)
             };

@@ -1,0 +1,84 @@
+//! The pre-vote: a member asks whether a quorum would elect it, before it disturbs anybody with a new term (Raft
+//! dissertation, section 9.6).
+
+use super::contact::Contact;
+use super::quorum::Voters;
+use crate::peers::{Lane, Peers};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use proto::raftpb::{LeaderId, Receiver, Vote, VoteRequest};
+use std::collections::BTreeSet;
+use tokio::time::Instant;
+
+pub struct Campaign<'a> {
+    pub cluster: u64,
+    pub id: u64,
+    /// This member's current term.
+    pub term: u64,
+    pub voters: Voters<'a>,
+    pub contact: &'a Contact,
+    pub peers: &'a Peers,
+}
+
+impl Campaign<'_> {
+    /// Whether a quorum agrees. Gives up when this member hears of a leader or a better candidate, or when the first
+    /// answers have become too old to rely on.
+    pub async fn pre_vote(&self) -> bool {
+        let others: BTreeSet<u64> = self.voters.0.iter().flatten().copied().collect();
+        let others = others.into_iter().filter(|id| *id != self.id);
+        let mut asking: FuturesUnordered<_> = others.map(|id| self.persuade(id)).collect();
+        let mut agreeing = BTreeSet::from([self.id]);
+        let end = Instant::now() + self.contact.patience() * 2;
+        while self.contact.may_campaign() && Instant::now() < end {
+            if self.voters.is_quorum(|id| agreeing.contains(&id)) {
+                return true;
+            }
+            tokio::select! {
+                biased;
+                Some(id) = asking.next() => { agreeing.insert(id); }
+                () = tokio::time::sleep(self.contact.heartbeat) => {}
+            }
+        }
+        false
+    }
+
+    /// Asks `member` until it agrees, and returns its id. Its promise to the last leader may end a little later than
+    /// this member's.
+    async fn persuade(&self, member: u64) -> u64 {
+        let mut term = self.term;
+        loop {
+            let request = VoteRequest {
+                vote: Some(Vote {
+                    leader: Some(LeaderId {
+                        term: term.saturating_add(1),
+                        node: self.id,
+                    }),
+                    committed: false,
+                }),
+                last_log: self.contact.last_log(),
+                leadership_transfer: false,
+                to: Some(Receiver {
+                    cluster: self.cluster,
+                    member,
+                }),
+            };
+            let link = self.peers.link(member, Lane::Control);
+            if let Ok(response) = link
+                .call(self.contact.patience(), link.raft().pre_vote(request))
+                .await
+            {
+                if response.granted {
+                    return member;
+                }
+                // Members of earlier releases refuse a term that is behind theirs.
+                term = term.max(
+                    response
+                        .vote
+                        .and_then(|vote| vote.leader)
+                        .map_or(0, |leader| leader.term),
+                );
+            }
+            tokio::time::sleep(self.contact.heartbeat).await;
+        }
+    }
+}

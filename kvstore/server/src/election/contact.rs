@@ -1,0 +1,301 @@
+//! The state of elections, shared by the tasks that send and receive Raft's messages.
+
+use super::followers::Followers;
+use super::pace::Pace;
+use super::quorum::Voters;
+use super::voter::{Candidate, LONGEST_PROMISE, LogEnd, Voter};
+use crate::config::MemberConfig;
+use kvstore_storage::RaftLog;
+use proto::raftpb::LogId;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use support::{Bug, Sabotage};
+use tokio::time::Instant;
+
+/// After this number of election timeouts without a quorum, a leader lets its followers elect another one.
+const TIMEOUTS_TO_GIVE_UP: u32 = 4;
+
+/// This member's contact with its leader or its followers.
+pub struct Contact {
+    id: u64,
+    log: RaftLog,
+    /// The interval of heartbeats.
+    pub heartbeat: Duration,
+    pub sabotage: Sabotage,
+    started: Instant,
+    state: Mutex<State>,
+}
+
+struct State {
+    pace: Pace,
+    voter: Voter,
+    followers: Followers,
+    /// The term of the last leader, and the time of its last message.
+    heard: Option<(u64, Instant)>,
+    /// The term in which this member leads without a quorum, if it does.
+    given_up: Option<u64>,
+    may_lead: bool,
+    /// When the current sync of the log began.
+    syncing: Option<Instant>,
+}
+
+/// A leader's message that must not reach Raft, because this member is voting in a later term.
+#[derive(Debug, thiserror::Error)]
+#[error("this member is voting in a later term")]
+pub struct Superseded;
+
+/// Permits one vote. Hold it until Raft has received the request.
+pub struct Ballot<'a> {
+    contact: &'a Contact,
+    term: u64,
+}
+
+impl Drop for Ballot<'_> {
+    fn drop(&mut self) {
+        self.contact.lock().voter.close_ballot(self.term);
+    }
+}
+
+impl Contact {
+    pub fn new(id: u64, config: &MemberConfig, log: RaftLog, sabotage: Sabotage) -> Self {
+        let now = Instant::now();
+        let vote = log.vote().filter(|_| !sabotage.is(Bug::VoteRightAfterAStart));
+        // A leader of an earlier release assumes a promise of the configured length.
+        let abstention = vote.map_or(Duration::ZERO, |_| LONGEST_PROMISE.max(config.election_max));
+        let term = vote.and_then(|vote| vote.leader).map_or(0, |leader| leader.term);
+        Self {
+            id,
+            log,
+            heartbeat: config.heartbeat,
+            sabotage,
+            started: now,
+            state: Mutex::new(State {
+                pace: Pace::new(config.election_max),
+                voter: Voter::new(term, abstention, now),
+                followers: Followers::new(0, now),
+                heard: None,
+                given_up: None,
+                may_lead: true,
+                syncing: None,
+            }),
+        }
+    }
+
+    /// The id of the last entry of this member's log.
+    pub fn last_log(&self) -> Option<LogId> {
+        self.log.last().or_else(|| self.log.purged())
+    }
+
+    fn myself(&self) -> Candidate {
+        Candidate::new(self.id, self.last_log())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Measurements, and the timeouts that follow from them.
+impl Contact {
+    pub fn record_round_trip(&self, member: u64, took: Duration) {
+        self.lock().pace.record_round_trip(member, took);
+    }
+
+    pub fn begin_sync(&self) {
+        self.lock().syncing = Some(Instant::now());
+    }
+
+    pub fn end_sync(&self) {
+        let mut state = self.lock();
+        if let Some(begun) = state.syncing.take() {
+            state.pace.record_sync(begun.elapsed());
+        }
+    }
+
+    /// How long the log has been waiting for its disk.
+    pub fn syncing_for(&self) -> Duration {
+        self.lock()
+            .syncing
+            .map_or(Duration::ZERO, |begun| begun.elapsed())
+    }
+
+    /// Forgets the measurements of members that have left.
+    pub fn retain(&self, is_member: impl Fn(u64) -> bool) {
+        self.lock().pace.retain(is_member);
+    }
+
+    /// The election timeout: how long a leader may be silent.
+    pub fn timeout(&self) -> Duration {
+        self.lock().pace.timeout(Instant::now())
+    }
+
+    /// How long one election may take.
+    pub fn round(&self) -> Duration {
+        self.lock().pace.round()
+    }
+
+    /// How long a small request to another member may take.
+    pub fn patience(&self) -> Duration {
+        self.lock().pace.patience()
+    }
+}
+
+/// As a follower.
+impl Contact {
+    /// Records a message of the leader of `term`, before Raft sees it. Returns the promise to state in the response.
+    ///
+    /// # Errors
+    /// When Raft must not see the message.
+    pub fn hear(&self, term: u64, committed: Option<LogId>) -> Result<Duration, Superseded> {
+        let now = Instant::now();
+        let mut state = self.lock();
+        if state.voter.is_voting_against(term) {
+            return Err(Superseded);
+        }
+        if !self.sabotage.is(Bug::RevertedLogIgnored) {
+            state.voter.learn_committed(committed.map(LogEnd::from));
+        }
+        let timeout = state.pace.timeout(now);
+        if !state.voter.follow(term, now + timeout, now) {
+            return Ok(Duration::ZERO);
+        }
+        if let Some((_, before)) = state.heard.replace((term, now)).filter(|(of, _)| *of == term) {
+            state.pace.record_gap(now - before, now);
+        }
+        Ok(timeout.min(LONGEST_PROMISE))
+    }
+
+    /// How long no leader has sent anything.
+    pub fn silence(&self) -> Duration {
+        self.lock().heard.map_or(self.started, |(_, at)| at).elapsed()
+    }
+}
+
+/// As a voter and a candidate.
+impl Contact {
+    /// Whether this member would vote for `candidate`.
+    pub fn pre_vote(&self, candidate: Candidate) -> bool {
+        let myself = self.myself();
+        let mut state = self.lock();
+        let round = state.pace.round();
+        state.voter.pre_vote(candidate, myself, round, Instant::now())
+    }
+
+    /// Permits a vote for `candidate` in `term`, unless this member must not give it.
+    pub fn ballot(&self, term: u64, candidate: Candidate) -> Option<Ballot<'_>> {
+        let is_open = self.lock().voter.open_ballot(term, candidate, Instant::now());
+        is_open.then(|| Ballot { contact: self, term })
+    }
+
+    /// Records a vote for another member in `term`.
+    pub fn voted(&self, term: u64) {
+        let mut state = self.lock();
+        let round = state.pace.round();
+        state.voter.voted(term, round, Instant::now());
+    }
+
+    /// Records that this member has become a candidate.
+    pub fn stood(&self) {
+        let mut state = self.lock();
+        let round = state.pace.round();
+        state.voter.await_winner(round, Instant::now());
+    }
+
+    /// Sets whether this member starts elections.
+    pub fn set_may_lead(&self, may_lead: bool) {
+        self.lock().may_lead = may_lead;
+    }
+
+    /// The earliest time for a campaign.
+    pub(super) fn quiet_until(&self) -> Instant {
+        let myself = self.myself();
+        let state = self.lock();
+        let listened = self.started + state.pace.timeout(Instant::now());
+        state.voter.quiet_until(myself).max(listened)
+    }
+
+    /// Whether this member supports itself as a candidate at this moment.
+    pub(super) fn may_campaign(&self) -> bool {
+        let may_lead = self.lock().may_lead;
+        may_lead && self.quiet_until() <= Instant::now() && self.pre_vote(self.myself())
+    }
+
+    /// Permits this member's vote for itself. Its term isn't known before Raft chooses it.
+    pub(super) fn own_ballot(&self) -> Option<Ballot<'_>> {
+        self.ballot(u64::MAX, self.myself())
+    }
+}
+
+/// As the leader of `term`.
+impl Contact {
+    /// Records that `member` accepted a request from the time `sent`.
+    pub fn responded(&self, term: u64, member: u64, sent: Instant, promise: Duration) {
+        let now = Instant::now();
+        if let Some(followers) = self.lock().followers_in(term, now) {
+            followers.record(member, sent, promise, now);
+        }
+    }
+
+    /// The time since the last response of `member`, if there was one.
+    pub fn silence_of(&self, term: u64, member: u64) -> Option<Duration> {
+        let now = Instant::now();
+        self.lock().followers_in(term, now)?.silence_of(member, now)
+    }
+
+    /// Whether the responses of a quorum are at most this number of election timeouts overdue.
+    pub fn has_quorum(&self, term: u64, voters: Voters<'_>, timeouts: u32) -> bool {
+        let now = Instant::now();
+        let mut state = self.lock();
+        let allowed = state.pace.timeout(now) * timeouts;
+        let followers = state.followers_in(term, now);
+        followers.is_some_and(|followers| followers.overdue(self.id, voters, now) <= allowed)
+    }
+
+    /// Whether no other leader can have been elected, provided that Raft still leads afterwards.
+    pub fn holds_lease(&self, term: u64, voters: Voters<'_>) -> bool {
+        let now = Instant::now();
+        let mut state = self.lock();
+        let followers = state.followers_in(term, now);
+        followers.is_some_and(|followers| followers.holds_lease(self.id, voters, now))
+    }
+
+    /// Whether the leader's messages should say that it has no quorum. Otherwise, a follower that it still reaches would
+    /// keep a majority without it from electing another.
+    pub fn has_given_up(&self, term: u64) -> bool {
+        self.lock().given_up == Some(term)
+    }
+
+    /// Reviews the contact with the followers before a heartbeat.
+    pub(super) fn review(&self, term: u64, voters: Voters<'_>) {
+        let is_followed = self.has_quorum(term, voters, 1);
+        let gives_up = !self.has_quorum(term, voters, TIMEOUTS_TO_GIVE_UP)
+            && !self.sabotage.is(Bug::HeartbeatsWithoutQuorum);
+        let now = Instant::now();
+        let mut state = self.lock();
+        if is_followed {
+            // Like its followers, a leader votes for nobody else.
+            let until = now + state.pace.timeout(now);
+            state.voter.follow(term, until, now);
+            state.heard = Some((term, now));
+        }
+        let before = std::mem::replace(&mut state.given_up, gives_up.then_some(term));
+        match (before == Some(term), gives_up) {
+            (false, true) => tracing::warn!(
+                term,
+                "failed to reach a quorum; the others may elect a new leader"
+            ),
+            (true, false) => tracing::info!(term, "reached a quorum again"),
+            _ => {}
+        }
+    }
+}
+
+impl State {
+    /// The followers in `term`, unless this member has led in a later one.
+    fn followers_in(&mut self, term: u64, now: Instant) -> Option<&mut Followers> {
+        if term > self.followers.term {
+            self.followers = Followers::new(term, now + self.pace.round());
+        }
+        (term == self.followers.term).then_some(&mut self.followers)
+    }
+}

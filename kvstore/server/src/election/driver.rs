@@ -1,0 +1,128 @@
+//! Raft's clock: triggers heartbeats while this member leads, and elections while it has no leader.
+
+use super::campaign::Campaign;
+use super::contact::Contact;
+use super::quorum::Voters;
+use crate::peers::Peers;
+use crate::raft::{Raft, TypeConfig};
+use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::errors::Fatal;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use support::Random;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+pub struct Driver {
+    pub cluster: u64,
+    pub id: u64,
+    pub raft: Raft,
+    pub contact: Arc<Contact>,
+    pub peers: Peers,
+    pub random: Random,
+}
+
+/// What this member is in its term.
+enum Role {
+    Leader,
+    Voter,
+    /// A learner, or a leader without followers. Neither needs a clock.
+    Idle,
+}
+
+impl Driver {
+    /// Runs until `cancel`, or until Raft stops.
+    pub async fn run(self, cancel: CancellationToken) {
+        let mut changes = self.raft.server_metrics();
+        loop {
+            changes.borrow_and_update();
+            let (role, term, voters) = self.place();
+            let step = async {
+                match role {
+                    Role::Leader => self.lead(term, Voters(&voters)).await,
+                    Role::Voter => self.follow(term, Voters(&voters)).await,
+                    Role::Idle => std::future::pending().await,
+                }
+            };
+            let goes_on = tokio::select! {
+                biased;
+                () = cancel.cancelled() => false,
+                changed = changes.changed() => changed.is_ok(),
+                done = step => done.is_ok(),
+            };
+            if !goes_on {
+                return;
+            }
+        }
+    }
+
+    fn place(&self) -> (Role, u64, Vec<BTreeSet<u64>>) {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let memberships = [&metrics.membership_config, &metrics.committed_membership_config];
+        let role = if metrics.state == ServerState::Leader {
+            let mut members = memberships.iter().flat_map(|membership| membership.nodes());
+            if members.all(|(id, _)| *id == self.id) {
+                Role::Idle
+            } else {
+                Role::Leader
+            }
+        } else if memberships
+            .iter()
+            .any(|of| of.voter_ids().any(|id| id == self.id))
+        {
+            Role::Voter
+        } else {
+            Role::Idle
+        };
+        let voters = metrics.membership_config.membership().get_joint_config();
+        (role, metrics.vote.leader_id.term, voters.clone())
+    }
+
+    async fn lead(&self, term: u64, voters: Voters<'_>) -> Result<(), Fatal<TypeConfig>> {
+        self.contact.review(term, voters);
+        self.raft.trigger().heartbeat().await?;
+        tokio::time::sleep(self.contact.heartbeat).await;
+        Ok(())
+    }
+
+    async fn follow(&self, term: u64, voters: Voters<'_>) -> Result<(), Fatal<TypeConfig>> {
+        if !self.await_silence().await {
+            return Ok(());
+        }
+        let campaign = Campaign {
+            cluster: self.cluster,
+            id: self.id,
+            term,
+            voters,
+            contact: &self.contact,
+            peers: &self.peers,
+        };
+        if !campaign.pre_vote().await {
+            return Ok(());
+        }
+        if let Some(_ballot) = self.contact.own_ballot() {
+            tracing::info!(term, "starting an election");
+            self.contact.stood();
+            self.raft.trigger().elect(false).await?;
+        }
+        // While a disk is frozen, elections must not pile up in Raft's queue.
+        self.raft.with_raft_state(|_| ()).await
+    }
+
+    /// Waits for the earliest time of a campaign, and a little at random. Returns `false` if that time has moved.
+    async fn await_silence(&self) -> bool {
+        let quiet = self.contact.quiet_until();
+        let spread = self.contact.heartbeat.max(self.contact.timeout() / 8);
+        let due = quiet.max(Instant::now()) + self.random.jitter(spread / 4, 3.0);
+        tokio::time::sleep_until(due).await;
+        // If this process didn't run, the leader may not have run either, or its messages haven't been read yet.
+        let overslept = due.elapsed();
+        if overslept > Duration::from_millis(20) && self.contact.quiet_until() <= due {
+            tokio::time::sleep((overslept * 2).min(self.contact.timeout())).await;
+        }
+        self.contact.quiet_until() <= due
+    }
+}

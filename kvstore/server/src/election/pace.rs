@@ -1,0 +1,139 @@
+//! Derives timeouts from measured round trips, syncs and delays of heartbeats.
+
+use super::samples::{Peak, Recent};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// What scheduling alone may add to any step on a LAN.
+const SLACK: Duration = Duration::from_millis(250);
+/// Late heartbeats raise the election timeout up to etcd's default.
+const WHEN_BUSY: Duration = Duration::from_secs(1);
+/// A longer round trip or sync is an outage, and counts as this long.
+const LONGEST_SAMPLE: Duration = Duration::from_secs(3);
+
+#[derive(Debug)]
+pub struct Pace {
+    /// The shortest election timeout.
+    floor: Duration,
+    round_trips: BTreeMap<u64, Recent>,
+    syncs: Recent,
+    gaps: Peak,
+}
+
+impl Pace {
+    pub fn new(floor: Duration) -> Self {
+        Self {
+            floor,
+            round_trips: BTreeMap::new(),
+            syncs: Recent::default(),
+            gaps: Peak::default(),
+        }
+    }
+
+    pub fn record_round_trip(&mut self, member: u64, took: Duration) {
+        self.round_trips
+            .entry(member)
+            .or_default()
+            .record(took.min(LONGEST_SAMPLE));
+    }
+
+    pub fn record_sync(&mut self, took: Duration) {
+        self.syncs.record(took.min(LONGEST_SAMPLE));
+    }
+
+    /// Records the time between two messages of a leader. One beyond the timeout was an outage, and says nothing about
+    /// the next one.
+    pub fn record_gap(&mut self, gap: Duration, now: Instant) {
+        if gap <= self.timeout(now) {
+            self.gaps.record(gap, now);
+        }
+    }
+
+    /// Forgets members that have left.
+    pub fn retain(&mut self, is_member: impl Fn(u64) -> bool) {
+        self.round_trips.retain(|id, _| is_member(*id));
+    }
+
+    /// The round trip to the farthest member.
+    pub fn round_trip(&self) -> Duration {
+        self.round_trips
+            .values()
+            .map(Recent::least)
+            .max()
+            .unwrap_or_default()
+    }
+
+    /// The election timeout: how long a leader may be silent. Heartbeats don't wait for responses or disks, so distance
+    /// only matters when TCP has to send one again.
+    pub fn timeout(&self, now: Instant) -> Duration {
+        let distant = self.slack() + self.round_trip() * 2;
+        let busy = (self.gaps.get(now) * 2).min(WHEN_BUSY);
+        self.floor.max(distant).max(busy)
+    }
+
+    /// How long an election may take from the end of the pre-vote until the winner's first heartbeat arrives. That is a
+    /// round trip and a half, and three syncs, each of which may have to wait for another.
+    pub fn round(&self) -> Duration {
+        self.slack() + self.round_trip() * 2 + self.syncs.median() * 4
+    }
+
+    /// How long a small request to another member may take, with a handshake and a sync.
+    pub fn patience(&self) -> Duration {
+        Duration::from_secs(1) + self.round_trip() * 4 + self.syncs.median() * 2
+    }
+
+    fn slack(&self) -> Duration {
+        self.floor.min(SLACK)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Pace;
+    use std::time::Duration;
+    use tokio::time::Instant;
+
+    fn ms(count: u64) -> Duration {
+        Duration::from_millis(count)
+    }
+
+    #[test]
+    fn distance_lengthens_the_timeout_and_one_slow_probe_does_not() {
+        let (mut pace, now) = (Pace::new(ms(250)), Instant::now());
+        pace.record_round_trip(1, ms(0));
+        pace.record_round_trip(1, ms(900));
+        assert_eq!(pace.timeout(now), ms(250));
+        pace.record_round_trip(2, ms(300));
+        assert_eq!(pace.timeout(now), ms(850));
+        pace.retain(|id| id == 1);
+        assert_eq!(pace.timeout(now), ms(250));
+    }
+
+    #[test]
+    fn slow_disks_lengthen_elections_but_not_the_timeout() {
+        let (mut pace, now) = (Pace::new(ms(250)), Instant::now());
+        pace.record_sync(ms(200));
+        assert_eq!((pace.timeout(now), pace.round()), (ms(250), ms(1050)));
+    }
+
+    #[test]
+    fn late_heartbeats_lengthen_the_timeout_for_a_while_and_outages_do_not() {
+        let (mut pace, now) = (Pace::new(ms(250)), Instant::now());
+        pace.record_gap(ms(5000), now);
+        assert_eq!(pace.timeout(now), ms(250));
+        for (gap, timeout) in [(200, 400), (390, 780), (700, 1000)] {
+            pace.record_gap(ms(gap), now);
+            assert_eq!(pace.timeout(now), ms(timeout));
+        }
+        assert_eq!(pace.timeout(now + ms(11_000)), ms(250));
+    }
+
+    #[test]
+    fn a_configured_timeout_is_the_shortest() {
+        let (mut pace, now) = (Pace::new(ms(3000)), Instant::now());
+        pace.record_round_trip(1, ms(300));
+        assert_eq!(pace.timeout(now), ms(3000));
+        assert_eq!(Pace::new(ms(100)).timeout(now), ms(100));
+    }
+}

@@ -1,0 +1,73 @@
+//! Calls on one connection to a member.
+
+use super::{Lane, MAX_PEER_MESSAGE, Peers};
+use proto::raftpb::members_client::MembersClient;
+use proto::raftpb::raft_client::RaftClient;
+use std::time::Duration;
+use tonic::transport::Channel;
+use tonic::{Code, Response, Status};
+
+/// A connection to a member. What its calls experience decides whether it is replaced.
+#[derive(Clone)]
+pub struct Link {
+    pub(super) peers: Peers,
+    pub(super) id: u64,
+    pub(super) lane: Lane,
+    pub(super) address: String,
+    pub(super) channel: Channel,
+}
+
+/// Why a call has no response.
+#[derive(Debug, thiserror::Error)]
+pub enum CallError {
+    #[error("no response within {0:?}")]
+    Timeout(Duration),
+    #[error(transparent)]
+    Failed(#[from] Status),
+}
+
+impl Link {
+    pub fn raft(&self) -> RaftClient<Channel> {
+        RaftClient::new(self.channel.clone())
+            .max_decoding_message_size(MAX_PEER_MESSAGE)
+            .max_encoding_message_size(MAX_PEER_MESSAGE)
+    }
+
+    pub fn members(&self) -> MembersClient<Channel> {
+        MembersClient::new(self.channel.clone())
+    }
+
+    /// Waits for the response to `call` for at most `patience`.
+    ///
+    /// # Errors
+    /// When the call fails or takes longer.
+    pub async fn call<T>(
+        &self,
+        patience: Duration,
+        call: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<T, CallError> {
+        match tokio::time::timeout(patience, call).await {
+            Ok(outcome) => Ok(self.ended(outcome)?.into_inner()),
+            Err(_) => Err(self.timed_out(patience)),
+        }
+    }
+
+    /// Takes note of the outcome of a call, or of a message of a stream.
+    ///
+    /// # Errors
+    /// That of `outcome`.
+    pub fn ended<T>(&self, outcome: Result<T, Status>) -> Result<T, Status> {
+        match &outcome {
+            Ok(_) => self.peers.answered(self.id, self.lane),
+            Err(status) if status.code() == Code::Unavailable => self.peers.failed(self.id, &self.address),
+            Err(_) => {}
+        }
+        outcome
+    }
+
+    /// Takes note that nothing happened during `patience`.
+    pub fn timed_out(&self, patience: Duration) -> CallError {
+        self.peers.renew_if_silent(self.id, self.lane, patience);
+        CallError::Timeout(patience)
+    }
+}

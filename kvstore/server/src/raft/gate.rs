@@ -1,0 +1,76 @@
+//! Decides which messages of other members reach Raft.
+
+use super::types::Raft;
+use crate::election::Contact;
+use crate::status;
+use crate::store::Store;
+use kvstore_core::is_removed_member;
+use openraft::async_runtime::WatchReceiver as _;
+use proto::raftpb::{Receiver, Vote};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use tonic::Status;
+
+/// Accepts Raft messages once the member knows its identity: those addressed to it, from members that weren't removed.
+#[derive(Default)]
+pub struct RaftGate {
+    inside: OnceLock<Inside>,
+    /// The last sender that was found to be a member. A leader that removes itself still has to complete that.
+    admitted: AtomicU64,
+}
+
+/// What is behind the gate.
+pub struct Inside {
+    pub raft: Raft,
+    pub contact: Arc<Contact>,
+    pub store: Arc<Store>,
+    pub receiver: Receiver,
+}
+
+impl RaftGate {
+    pub fn open(&self, inside: Inside) {
+        // Called only once. A second call would be a bug and would change nothing.
+        let _ = self.inside.set(inside);
+    }
+
+    /// Admits a message `to` this member from the leader or candidate that `vote` names.
+    pub(super) fn admit(&self, vote: Option<Vote>, to: Option<Receiver>) -> Result<&Inside, Status> {
+        let inside = self
+            .inside
+            .get()
+            .ok_or_else(|| Status::unavailable("this member doesn't take part yet"))?;
+        let fits = |wanted: u64, is: u64| wanted == 0 || wanted == is;
+        let to = to.unwrap_or_default();
+        if !fits(to.cluster, inside.receiver.cluster) || !fits(to.member, inside.receiver.member) {
+            tracing::debug!(
+                cluster = format!("{:x}", to.cluster),
+                member = format!("{:x}", to.member),
+                "received a Raft message for another member"
+            );
+            return Err(Status::unavailable("this is another member"));
+        }
+        let sender = vote.and_then(|vote| vote.leader).unwrap_or_default().node;
+        if self.admitted.load(Ordering::Relaxed) != sender {
+            if inside.is_shut_out(sender)? {
+                return Err(Status::unavailable("the sender was removed from the cluster"));
+            }
+            self.admitted.store(sender, Ordering::Relaxed);
+        }
+        Ok(inside)
+    }
+}
+
+impl Inside {
+    /// Whether `sender` was removed. After a forced new cluster, the former members can have a majority and a later term,
+    /// and would overwrite the log. The only voter refuses them even before it has applied their removal.
+    fn is_shut_out(&self, sender: u64) -> Result<bool, Status> {
+        let metrics = self.raft.server_metrics();
+        let is_only_voter = metrics
+            .borrow_watched()
+            .membership_config
+            .voter_ids()
+            .eq([self.receiver.member]);
+        let is_removed = is_removed_member(&*self.store.view(), sender);
+        Ok(is_only_voter || is_removed.map_err(|error| status::unreadable(&error))?)
+    }
+}

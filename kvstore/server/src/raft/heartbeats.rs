@@ -1,0 +1,136 @@
+//! Heartbeats to one follower.
+//!
+//! openraft sends the next heartbeat only after the response to the last, which takes a round trip and up to two syncs. So
+//! a heartbeat is repeated at the usual interval until there is a response. Followers then hear from their leader equally
+//! often at any distance, and notice its death equally soon.
+
+use super::network::Route;
+use super::types::TypeConfig;
+use crate::peers::{CallError, Lane, Link};
+use openraft::raft::AppendEntriesRequest;
+use proto::raftpb::{AppendResponse, append_response};
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+/// Heartbeats are no longer repeated for a member that has been silent for this long.
+const GONE: Duration = Duration::from_secs(3);
+/// How much longer than expected a response may take and still count.
+const LATE: Duration = Duration::from_secs(4);
+
+pub struct Heartbeats {
+    /// When the last response came, or when this was created.
+    answered: Instant,
+    /// Whether the member has been reported as silent.
+    inactive: bool,
+}
+
+impl Heartbeats {
+    pub fn new() -> Self {
+        Self {
+            answered: Instant::now(),
+            inactive: false,
+        }
+    }
+
+    /// The first response to `request` or to one of its repetitions.
+    ///
+    /// # Errors
+    /// When one of them fails, or none is answered in the time that the measurements suggest.
+    pub async fn send(
+        &mut self,
+        route: &Route,
+        request: &AppendEntriesRequest<TypeConfig>,
+    ) -> Result<AppendResponse, CallError> {
+        let outcome = self.repeat(route, request).await;
+        if outcome.is_err() {
+            route.failed();
+            route.network.metrics.state.heartbeats_failed.inc();
+        }
+        self.report(route, outcome.as_ref());
+        outcome
+    }
+
+    async fn repeat(
+        &self,
+        route: &Route,
+        request: &AppendEntriesRequest<TypeConfig>,
+    ) -> Result<AppendResponse, CallError> {
+        let contact = &route.network.contact;
+        let (link, patience) = (route.link(Lane::Control), contact.patience());
+        let (sender, mut outcomes) = mpsc::channel(1);
+        let end = Instant::now() + patience;
+        loop {
+            // A task of its own, because the response counts even if another came first.
+            let (beat, sender) = (
+                beat(route, link.clone(), request, patience + LATE),
+                sender.clone(),
+            );
+            tokio::spawn(async move { drop(sender.try_send(beat.await)) });
+            let silence = contact.silence_of(request.vote.leader_id.term, route.target);
+            let next = if silence.unwrap_or_else(|| self.answered.elapsed()) < GONE {
+                end.min(Instant::now() + contact.heartbeat)
+            } else {
+                end
+            };
+            tokio::select! {
+                biased;
+                Some(outcome) = outcomes.recv() => return outcome,
+                () = tokio::time::sleep_until(next) => if next == end { return Err(link.timed_out(patience)) },
+            }
+        }
+    }
+
+    /// Logs once when the member becomes silent and once when it is back (etcd
+    /// `server/etcdserver/api/rafthttp/peer_status.go`).
+    fn report(&mut self, route: &Route, outcome: Result<&AppendResponse, &CallError>) {
+        let peer = || format!("{:x}", route.target);
+        match outcome {
+            Ok(response) => {
+                self.answered = Instant::now();
+                if std::mem::take(&mut self.inactive) {
+                    tracing::info!("peer-id" = peer(), "peer became active");
+                }
+                // A heartbeat refers to the last entry that the follower has acknowledged.
+                if matches!(response.result, Some(append_response::Result::Conflict(_))) {
+                    tracing::warn!(
+                        "peer-id" = peer(),
+                        "peer has lost entries that it had acknowledged, as when a disk is restored from a copy; \
+                         sending them again"
+                    );
+                }
+            }
+            Err(error) if !self.inactive && self.answered.elapsed() >= route.network.contact.patience() => {
+                self.inactive = true;
+                tracing::warn!("peer-id" = peer(), %error, "peer became inactive");
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+/// Sends one heartbeat, and records the follower's promise.
+fn beat(
+    route: &Route,
+    link: Link,
+    request: &AppendEntriesRequest<TypeConfig>,
+    patience: Duration,
+) -> impl Future<Output = Result<AppendResponse, CallError>> + use<> {
+    let (message, term, route) = (
+        route.append_out(request),
+        request.vote.leader_id.term,
+        route.clone(),
+    );
+    async move {
+        let sent = Instant::now();
+        let response = link.call(patience, link.raft().append(message)).await?;
+        if !matches!(
+            response.result,
+            None | Some(append_response::Result::HigherVote(_))
+        ) {
+            let promise = Duration::from_millis(response.promise_ms.into());
+            route.network.contact.responded(term, route.target, sent, promise);
+        }
+        Ok(response)
+    }
+}

@@ -1,0 +1,37 @@
+//! The configuration of openraft.
+
+use crate::config::MemberConfig;
+use openraft::{Config, ConfigError, SnapshotPolicy};
+use support::{Bug, Sabotage};
+
+/// openraft's clock is off, and [`crate::election`] takes its place. What remains of its timers are limits on calls and on
+/// the leader's lease. They are so long that ours always come first.
+const UNREACHED_MS: u64 = 120_000;
+
+/// # Errors
+/// When openraft refuses the settings.
+pub fn settings(config: &MemberConfig, sabotage: Sabotage) -> Result<Config, ConfigError> {
+    let call_limit_ms = if sabotage.is(Bug::FixedRaftDeadlines) {
+        45
+    } else {
+        UNREACHED_MS
+    };
+    Config {
+        cluster_name: config.cluster_token.clone(),
+        enable_tick: false,
+        heartbeat_interval: call_limit_ms,
+        election_timeout_min: call_limit_ms + 1,
+        election_timeout_max: call_limit_ms * 5,
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_entries),
+        max_in_snapshot_log_to_keep: config.snapshot_entries,
+        replication_lag_threshold: config.snapshot_entries * 2,
+        purge_batch_size: 256,
+        // A follower whose disk went back in time gets its entries again.
+        allow_log_reversion: Some(!sabotage.is(Bug::RevertedLogIgnored)),
+        // A former leader doesn't know what it had committed. If it became the leader again without an election, it
+        // would answer reads with state from before acknowledged writes.
+        enable_leader_restore: Some(false),
+        ..Config::default()
+    }
+    .validate()
+}
