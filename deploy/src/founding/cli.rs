@@ -5,7 +5,7 @@ use super::token::Token;
 use crate::cli::duration;
 use crate::local::profile;
 use crate::roles::cli::{
-    AgentRuntime, ClusterNetwork, ConfigFile, ExternalStore, NodeMonitoring, Tolerations,
+    AgentRuntime, ClusterNetwork, ConfigFile, ExternalStore, NodeMonitoring, Place, StoreTimers, Tolerations,
 };
 use clap::{Args, Subcommand};
 use std::net::IpAddr;
@@ -45,6 +45,10 @@ pub struct Machine {
     /// Run in the foreground until SIGTERM instead of as systemd units
     #[arg(long)]
     pub foreground: bool,
+    #[command(flatten)]
+    pub place: Place,
+    #[command(flatten)]
+    pub timers: StoreTimers,
     #[command(flatten)]
     pub folders: Folders,
     #[command(flatten)]

@@ -131,6 +131,13 @@ impl<'a> Joining<'a> {
             (_, true) => Right::Store,
             _ => Right::Node,
         };
+        if right == Right::Node && machine.timers.is_set() {
+            bail!(
+                "--heartbeat-interval and --election-timeout need --server or --store: a node has no store member"
+            );
+        }
+        // A member that was added and can't start would count against the quorum.
+        machine.timers.check()?;
         let mut listeners = match right {
             Right::Server => ports::of_server(),
             // Whether a server has a member depends on the cluster.
@@ -180,6 +187,7 @@ impl<'a> Joining<'a> {
             servers: vec![self.first.clone()],
             ca,
             token_file: Some(token_file),
+            place: self.machine.place.clone(),
             folders: folders.agent(),
             runtime: self.machine.runtime.clone(),
             pods: AgentPods::default(),
@@ -295,6 +303,12 @@ impl<'a> Joining<'a> {
             members: Vec::new(),
             store_state: StoreState::Existing,
             store_only: false,
+            place: self.machine.place.clone(),
+            // The members of a store should agree on their timers.
+            timers: match self.machine.timers {
+                own if own.is_set() => own,
+                _ => first.timers,
+            },
             ..first.clone()
         };
         // Copies of these files are part of the bundle.

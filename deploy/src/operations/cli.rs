@@ -15,7 +15,7 @@ pub enum Command {
     #[command(subcommand)]
     Backup(Backup),
     /// Restore a backup: make this machine the first server of the cluster; others join it
-    Restore(Restore),
+    Restore(Box<Restore>),
     /// Install another version on this machine, or in a whole local cluster
     Upgrade(Upgrade),
 }

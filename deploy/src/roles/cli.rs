@@ -1,5 +1,11 @@
 //! The flags of the roles.
 
+pub mod place;
+mod timers;
+
+pub use place::Place;
+pub use timers::StoreTimers;
+
 use super::protection::Protection;
 use super::ranges::Ranges;
 use crate::cli::duration;
@@ -11,6 +17,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 #[derive(Debug, Subcommand)]
+#[expect(clippy::large_enum_variant, reason = "a process has one")]
 pub enum Command {
     /// Run a control plane: store, API server, scheduler and controllers; or manage the servers of a cluster
     Server(ServerRole),
@@ -120,6 +127,12 @@ pub struct Server {
     #[arg(long, value_name = "DURATION", default_value = "8760h", value_parser = duration)]
     #[serde(serialize_with = "milliseconds")]
     pub certificate_validity: Duration,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub place: Place,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub timers: StoreTimers,
     #[command(flatten)]
     #[serde(flatten)]
     pub external: ExternalStore,
@@ -367,6 +380,9 @@ pub struct Agent {
     #[arg(long, value_name = "FILE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token_file: Option<PathBuf>,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub place: Place,
     #[command(flatten)]
     #[serde(flatten)]
     pub folders: AgentFolders,

@@ -85,6 +85,7 @@ impl Server {
         if self.store_state == StoreState::Existing {
             flags.push(flag("initial-cluster-state", "existing"));
         }
+        flags.extend(self.timers.flags());
         Ok(flags)
     }
 
@@ -400,6 +401,7 @@ pub fn agent(options: &Agent) -> anyhow::Result<NodeAgentConfig> {
         options.folders.run.clone(),
     );
     config.api_servers = api_servers(options);
+    config.labels = options.place.labels();
     config.ca_pem = Some(files::read(&options.ca)?);
     if let Some(file) = &options.token_file
         && file.exists()
@@ -550,11 +552,43 @@ mod tests {
     #[test]
     fn what_a_configuration_file_of_a_server_says_is_what_it_was_made_of() {
         let line = "trireme server --pki /p --address 10.0.0.2 --name b --endpoint api.example.com --store-state existing \
-                    --store https://10.0.0.9:2379 --node-monitor-period 1500ms --service-cidr 10.43.0.0/16";
+                    --store https://10.0.0.9:2379 --node-monitor-period 1500ms --service-cidr 10.43.0.0/16 \
+                    --region no --zone 010 --heartbeat-interval 200 --election-timeout 2000";
         let server = server(&line.split_whitespace().collect::<Vec<_>>().join(" "));
         let text = yaml::to_string(&server).expect("text");
         let read = crate::founding::machine::server_of(&text).expect("good");
         assert_eq!(format!("{read:?}"), format!("{server:?}"), "{text}");
+    }
+
+    /// Earlier releases refuse a file with a key that they don't know.
+    #[test]
+    fn place_and_timers_are_passed_on_only_if_they_are_given() {
+        let line = "trireme server --pki /p --address 10.0.0.2";
+        let plain = server(line);
+        let written =
+            yaml::to_string(&plain).expect("text") + &plain.store_flags(&[]).expect("good").concat();
+        for key in ["region", "zone:", "heartbeat", "election"] {
+            assert!(!written.contains(key), "{written}");
+        }
+        let tuned = server(&format!("{line} --election-timeout 2500"));
+        let flags = tuned.store_flags(&[]).expect("good");
+        assert_eq!(flags.last().expect("flags"), "--election-timeout=2500");
+        tuned.timers.check().expect("good");
+        let hasty = server(&format!("{line} --heartbeat-interval 500 --election-timeout 600"));
+        let refusal = hasty.timers.check().expect_err("refused").to_string();
+        assert!(refusal.contains("5 times"), "{refusal}");
+    }
+
+    #[test]
+    fn a_node_is_labelled_with_its_place() {
+        let Command::Agent(agent) = parse(
+            "trireme agent --name n --address 10.0.0.2 --server s:1 --ca Cargo.toml --region eu --zone eu-1",
+        ) else {
+            panic!("another command");
+        };
+        let labels = super::agent(&agent).expect("good").labels;
+        assert_eq!(labels["topology.kubernetes.io/region"], "eu");
+        assert_eq!(labels["topology.kubernetes.io/zone"], "eu-1");
     }
 
     #[test]

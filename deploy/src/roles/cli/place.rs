@@ -1,0 +1,76 @@
+//! The region and the zone of a machine.
+
+use clap::Args;
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+const REGION_LABEL: &str = "topology.kubernetes.io/region";
+const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
+/// The longest value of a label.
+const LONGEST: usize = 63;
+
+/// Where a machine is. It is never copied from another machine.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Args, Serialize)]
+pub struct Place {
+    /// Region of this machine; a node gets it as the label `topology.kubernetes.io/region`
+    #[arg(long, value_parser = label_value)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
+    /// Zone of this machine; a node gets it as the label `topology.kubernetes.io/zone`
+    #[arg(long, value_parser = label_value)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
+}
+
+impl Place {
+    /// The labels of a node in this place.
+    pub fn labels(&self) -> BTreeMap<String, String> {
+        [(REGION_LABEL, &self.region), (ZONE_LABEL, &self.zone)]
+            .into_iter()
+            .filter_map(|(key, value)| Some((key.to_owned(), value.clone()?)))
+            .collect()
+    }
+}
+
+/// Accepts the value of a label, except for the empty one. Source: `IsValidLabelValue` (1.36).
+///
+/// # Errors
+/// The rule that the text breaks.
+pub fn label_value(text: &str) -> Result<String, String> {
+    let is_end = |c: char| c.is_ascii_alphanumeric();
+    let is_inner = |c: char| is_end(c) || matches!(c, '-' | '_' | '.');
+    if text.len() <= LONGEST
+        && text.starts_with(is_end)
+        && text.ends_with(is_end)
+        && text.chars().all(is_inner)
+    {
+        return Ok(text.to_owned());
+    }
+    Err(format!(
+        "expected up to {LONGEST} letters, digits, `-`, `_` and `.`, with a letter or digit at both ends"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::label_value;
+
+    #[test]
+    fn only_values_of_labels_name_a_place() {
+        for good in ["a", "eu-west-1", "Rack_7.b", "010", &"a".repeat(63)] {
+            assert_eq!(label_value(good).as_deref(), Ok(good));
+        }
+        for bad in [
+            "",
+            "-a",
+            "a.",
+            "eu west",
+            "eu/west",
+            "zürich",
+            "a\nb",
+            &"a".repeat(64),
+        ] {
+            assert!(label_value(bad).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Overrides for the Raft timers of a machine's store member.
+
+use clap::Args;
+use kvstore_cli::Surroundings;
+use serde::Serialize;
+
+/// etcd's two flags. Without them, the store chooses its timers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct StoreTimers {
+    /// Time between the heartbeats of the store's leader, as in etcd [default: chosen by the store]
+    #[arg(long, value_name = "MILLISECONDS")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub heartbeat_interval: Option<u64>,
+    /// Time without a leader after which a store member starts an election, as in etcd [default: chosen by the store]
+    #[arg(long, value_name = "MILLISECONDS")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub election_timeout: Option<u64>,
+}
+
+impl StoreTimers {
+    pub fn is_set(self) -> bool {
+        self != Self::default()
+    }
+
+    /// The flags of the store member.
+    pub fn flags(self) -> impl Iterator<Item = String> {
+        [
+            ("heartbeat-interval", self.heartbeat_interval),
+            ("election-timeout", self.election_timeout),
+        ]
+        .into_iter()
+        .filter_map(|(name, value)| Some(format!("--{name}={}", value?)))
+    }
+
+    /// # Errors
+    /// When the store would refuse to start with these values.
+    pub fn check(self) -> anyhow::Result<()> {
+        kvstore_cli::options(&Vec::from_iter(self.flags()), &Surroundings::default())?;
+        Ok(())
+    }
+}
