@@ -4,6 +4,8 @@
 //! An annotation of each node names the parent folder of its volumes. The agent creates a volume's folder when it is
 //! first mounted, and deletes it on request through the node's proxy.
 
+mod usage;
+
 use super::matching::claim_mode;
 use super::{BIND_COMPLETED, PROVISIONED_BY, SELECTED_NODE, claim_class, named_volume, requested};
 use crate::action::{Action, Plan, reference};
@@ -11,7 +13,7 @@ use crate::object::{Key, MetaView, labels};
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
 use k8s_openapi::api::core::v1::{
     LocalVolumeSource, Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolume,
-    PersistentVolumeClaim, PersistentVolumeSpec, VolumeNodeAffinity,
+    PersistentVolumeClaim, PersistentVolumeSpec, Pod, VolumeNodeAffinity,
 };
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -217,6 +219,7 @@ pub struct FolderProvisioner {
     volumes: Cache<PersistentVolume>,
     classes: Cache<StorageClass>,
     nodes: Cache<Node>,
+    pods: Cache<Pod>,
 }
 
 impl FolderProvisioner {
@@ -226,6 +229,7 @@ impl FolderProvisioner {
             volumes: informers.of(),
             classes: informers.of(),
             nodes: informers.of(),
+            pods: informers.of(),
         }
     }
 }
@@ -237,8 +241,25 @@ impl Controller for FolderProvisioner {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.on(&self.claims, |change| {
-            let claim = change.new.as_ref().filter(|claim| wants_folder(claim));
+            let is_ours = |claim: &&Arc<PersistentVolumeClaim>| {
+                claim.metadata.annotation(super::PROVISIONER) == Some(PROVISIONER)
+            };
+            let claim = change.new.as_ref().filter(is_ours);
             claim.map(|claim| Key::of(&claim.metadata)).into_iter().collect()
+        });
+        watches.on(&self.pods, |change| {
+            let Some(pod) = &change.new else { return Vec::new() };
+            let claims = usage::mounted_claims(pod).into_iter();
+            claims
+                .map(|claim| Key::new(pod.metadata.namespace(), &claim))
+                .collect()
+        });
+        watches.on(&self.volumes, |change| {
+            let volume = change.new.as_ref().filter(|volume| usage::is_unused(volume));
+            let claim = volume.and_then(|volume| volume.spec.as_ref()?.claim_ref.as_ref());
+            let key =
+                claim.and_then(|claim| Some(Key::new(claim.namespace.as_deref()?, claim.name.as_deref()?)));
+            key.into_iter().collect()
         });
         let claims = self.claims.clone();
         watches.on(&self.nodes, move |change| {
@@ -258,6 +279,13 @@ impl Controller for FolderProvisioner {
         let Some(claim) = self.claims.get(key) else {
             return Plan::nothing();
         };
+        if !named_volume(&claim).is_empty() {
+            let volume = self.volumes.get(&Key::cluster(named_volume(&claim)));
+            return match volume.filter(|volume| usage::is_unused(volume)) {
+                Some(volume) => usage::plan(&claim, &volume, &self.pods.list_namespace(&key.namespace)),
+                None => Plan::nothing(),
+            };
+        }
         let immediate = claim.metadata.annotation(SELECTED_NODE).is_none();
         let made = Key::cluster(&format!("pvc-{}", claim.metadata.uid()));
         plan(&Observed {

@@ -44,7 +44,7 @@ pub(super) async fn set_up(
         context.host.check_host_path(&path, "BlockDevice").await?;
         return Ok(path);
     }
-    let is_provisioned = provisioned::make(context, &path).await?;
+    let is_provisioned = provisioned::make(context, &path, &volume.metadata).await?;
     context.host.check_host_path(&path, kind).await?;
     let group = security.and_then(|s| s.fs_group);
     if let Some(group) = group.filter(|_| is_provisioned || spec.local.is_some()) {

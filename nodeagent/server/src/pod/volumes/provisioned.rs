@@ -5,8 +5,12 @@
 
 use super::recorded;
 use crate::context::Context;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use std::io;
 use std::path::Path;
+
+/// The provisioner sets this annotation on a volume once a pod has run with it.
+const USED: &str = "trireme.io/folder-used";
 
 /// Why a folder stays.
 #[derive(Debug, thiserror::Error)]
@@ -19,8 +23,8 @@ pub(crate) enum RemovalError {
     Io(#[from] io::Error),
 }
 
-/// Makes the folder if it is one of these and not there yet. True when it is one of these.
-pub(super) async fn make(context: &Context, path: &Path) -> io::Result<bool> {
+/// Makes the folder if it is one of these and has never been used. True when it is one of these.
+pub(super) async fn make(context: &Context, path: &Path, volume: &ObjectMeta) -> io::Result<bool> {
     let name = path
         .file_name()
         .and_then(|name| name.to_str())
@@ -28,7 +32,19 @@ pub(super) async fn make(context: &Context, path: &Path) -> io::Result<bool> {
     if path.parent() != Some(&context.config.volumes_dir()) || !is_name(name) {
         return Ok(false);
     }
-    context.host.make_volume_folder(path).await?;
+    if !volume
+        .annotations
+        .as_ref()
+        .is_some_and(|all| all.contains_key(USED))
+    {
+        context.host.make_volume_folder(path).await?;
+    } else if context.host.check_host_path(path, "Directory").await.is_err() {
+        return Err(io::Error::other(format!(
+            "the folder of volume {name} was in use, but {} is missing on this node: put its contents back, or create it \
+             to start with an empty volume",
+            path.display()
+        )));
+    }
     Ok(true)
 }
 
