@@ -58,4 +58,4 @@ pub use config::{
 };
 pub use metrics::MoreMetrics;
 pub use server::{ApiServer, BoundApiServer};
-pub use store::{SEALED_FOLDERS, reseal};
+pub use store::{SEALED_FOLDERS, reseal, store_record};

@@ -34,6 +34,7 @@ pub struct ApiServer {
     more_metrics: Option<MoreMetrics>,
     audit: Option<Arc<AuditLog>>,
     follows_members: bool,
+    store_cluster: Option<u64>,
     more_encryption_keys: Vec<[u8; 32]>,
     authenticators: Authenticators,
     authorizers: Authorizers,
@@ -62,6 +63,7 @@ impl ApiServer {
             more_metrics: None,
             audit: None,
             follows_members: false,
+            store_cluster: None,
             more_encryption_keys: Vec::new(),
             authenticators: Authenticators::default(),
             authorizers: Authorizers::default(),
@@ -110,6 +112,15 @@ impl ApiServer {
     pub fn with_members_followed(self) -> Self {
         Self {
             follows_members: true,
+            ..self
+        }
+    }
+
+    /// Uses only the store with this cluster id, or one that has taken its place.
+    #[must_use]
+    pub fn with_store_cluster(self, cluster: u64) -> Self {
+        Self {
+            store_cluster: Some(cluster),
             ..self
         }
     }
@@ -214,6 +225,7 @@ impl ApiServer {
             more_metrics: self.more_metrics,
             audit: self.audit,
             follows_members: self.follows_members,
+            store_cluster: self.store_cluster,
             more_encryption_keys: self.more_encryption_keys,
             authenticators: self.authenticators,
             authorizers: self.authorizers,
@@ -232,6 +244,7 @@ pub struct BoundApiServer {
     more_metrics: Option<MoreMetrics>,
     audit: Option<Arc<AuditLog>>,
     follows_members: bool,
+    store_cluster: Option<u64>,
     more_encryption_keys: Vec<[u8; 32]>,
     authenticators: Authenticators,
     authorizers: Authorizers,
@@ -258,7 +271,8 @@ impl BoundApiServer {
     async fn serve(self, cancel: CancellationToken) -> anyhow::Result<()> {
         // Watches and background work end when the listeners stop accepting.
         let work = CancellationToken::new();
-        let store = StoreClient::new(&self.config.store, &self.more_encryption_keys, &self.env);
+        let store = StoreClient::new(&self.config.store, &self.more_encryption_keys, &self.env)
+            .expecting(self.store_cluster);
         let state = Arc::new(State::new(
             self.config,
             self.env,

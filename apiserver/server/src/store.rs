@@ -28,5 +28,6 @@ pub(crate) use compaction::run_compaction;
 pub(crate) use error::StoreError;
 pub(crate) use event_lease::EventLeases;
 pub(crate) use format::{Defect, Unreadable, check_object, read_object};
+pub use home::store_record;
 pub(crate) use membership::follow_members;
 pub(crate) use watch::{StoreEvent, StoreWatch, WatchMessage};

@@ -19,4 +19,4 @@ pub use inspect::{InspectError, history_hash, snapshot_status};
 pub use print::WriteOut;
 pub use restore::{RestoreError, RestoreOptions, Restored, restore};
 pub use run::main;
-pub use save::{SaveError, SaveOptions, Saved, save};
+pub use save::{SaveError, SaveOptions, Saved, save, save_into};

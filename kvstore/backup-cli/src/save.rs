@@ -55,12 +55,20 @@ pub struct Saved {
 /// unchanged.
 pub async fn save(client: Client, options: &SaveOptions) -> Result<Saved, SaveError> {
     let part = Part::create(&options.file)?;
-    let saved = receive(client, &part).await?;
+    let saved = save_into(client, &part.file, &part.path).await?;
     part.finish(&options.file)?;
     Ok(saved)
 }
 
-async fn receive(mut client: Client, part: &Part) -> Result<Saved, SaveError> {
+/// Like [`save`], into an open file, which isn't synced. Errors call it `path`.
+///
+/// # Errors
+/// When the member refuses or the file can't be written. The file is incomplete then.
+pub async fn save_into(mut client: Client, mut file: &File, path: &Path) -> Result<Saved, SaveError> {
+    let mut write = |bytes: &[u8]| match file.write_all(bytes) {
+        Ok(()) => Ok(bytes.len() as u64),
+        Err(source) => Err(failed(path, source)),
+    };
     let answer = client.snapshot(SnapshotRequest {}).await;
     let mut messages = answer.map_err(SaveError::Refused)?.into_inner();
     let mut digest = Sha256::new();
@@ -74,7 +82,7 @@ async fn receive(mut client: Client, part: &Part) -> Result<Saved, SaveError> {
         saved.version = message.version;
         if let Some((blob, _)) = last.replace((message.blob.to_vec(), message.remaining_bytes)) {
             digest.update(&blob);
-            saved.bytes += part.write(&blob)?;
+            saved.bytes += write(&blob)?;
         }
     }
     let (checksum, remaining) = last.ok_or(SaveError::NoChecksum)?;
@@ -87,7 +95,7 @@ async fn receive(mut client: Client, part: &Part) -> Result<Saved, SaveError> {
     if digest.finalize()[..] != checksum[..] {
         return Err(SaveError::Damaged);
     }
-    saved.bytes += part.write(&checksum)?;
+    saved.bytes += write(&checksum)?;
     Ok(saved)
 }
 
@@ -114,13 +122,6 @@ impl Part {
             Ok(file) => Ok(Self { path, file }),
             Err(source) => Err(failed(&path, source)),
         }
-    }
-
-    fn write(&self, bytes: &[u8]) -> Result<u64, SaveError> {
-        (&self.file)
-            .write_all(bytes)
-            .map_err(|source| failed(&self.path, source))?;
-        Ok(bytes.len() as u64)
     }
 
     fn finish(&self, target: &Path) -> Result<(), SaveError> {

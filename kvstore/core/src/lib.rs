@@ -50,7 +50,10 @@ pub use hash::{Crc, OnSlice, STATE_HASH_DEFINITION, hash_kv, state_hash};
 pub use history::{HistoryPage, PageLimits, history_page};
 pub use key_range::KeyRange;
 pub use lease::{LeaseRecord, MAX_LEASE_TTL, MIN_LEASE_TTL, effective_ttl, lease, lease_keys, leases};
-pub use meta::{APPLIED_KEY, FORMAT, MemberAttributes, Meta, compaction_done, member_attributes};
+pub use meta::{
+    APPLIED_KEY, FORMAT, MemberAttributes, Meta, compaction_done, member_attributes, recovered_at,
+    skip_to_revision, write_recovered_at,
+};
 pub use overlay::Overlay;
 pub use quota::{LEASE_COST, put_cost, txn_cost};
 pub use range::{EncodedRange, RangeOutcome, encoded_range, range};

@@ -20,6 +20,7 @@ pub const APPLIED_KEY: &[u8] = b"applied";
 /// Values that belong to a single member and may differ between members with equal data.
 pub const LOCAL_KEYS: [&[u8]; 4] = [COMPACTION_DONE, BYTES_ADDED, BYTES_REMOVED, APPLIED_KEY];
 const ALARMS: &[u8] = b"alarms";
+const RECOVERED_AT: &[u8] = b"recovered_at";
 const MEMBER: &[u8] = b"member/";
 
 /// The attributes that a member publishes.
@@ -51,6 +52,25 @@ pub fn set_revision(state: &mut Overlay<'_>, revision: i64) {
 
 pub fn set_compacted(state: &mut Overlay<'_>, revision: i64) {
     write_i64(state, COMPACTED, revision);
+}
+
+/// Continues at `revision` and counts everything before it as compacted, so that every watcher has to list again.
+pub fn skip_to_revision(state: &mut Overlay<'_>, revision: i64) {
+    set_revision(state, revision);
+    set_compacted(state, revision);
+}
+
+/// Orders the clusters that were recovered from the same data: a later recovery has a higher number. 0 for a cluster that
+/// doesn't come from a recovery.
+///
+/// # Errors
+/// When the store can't be read.
+pub fn recovered_at(view: &dyn Read) -> Result<i64, ReadError> {
+    Ok(read_i64(view, RECOVERED_AT)?.unwrap_or(0))
+}
+
+pub fn write_recovered_at(state: &mut Overlay<'_>, at: i64) {
+    write_i64(state, RECOVERED_AT, at);
 }
 
 /// The revision up to which superseded versions have been removed from disk.

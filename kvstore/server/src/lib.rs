@@ -43,6 +43,7 @@ mod raft;
 mod read_barrier;
 mod reads;
 mod reclaimer;
+mod recovered;
 mod restored;
 mod services;
 mod status;
@@ -57,5 +58,6 @@ pub use config::{
 };
 pub use identity::{cluster_id, member_id};
 pub use member::{Member, MemberError, runtime};
+pub use recovered::{Recovered, RecoveryError, Succession, recover};
 pub use restored::{FoundError, Founded, found_restored_cluster};
 pub use services::ETCD_VERSION;

@@ -184,6 +184,12 @@ impl Member {
         self.desk.identity().member
     }
 
+    /// The id of its cluster; `None` for a fresh folder.
+    pub fn cluster(&self) -> Option<u64> {
+        let identity = self.desk.identity();
+        (identity.standing() != Standing::Fresh).then_some(identity.cluster)
+    }
+
     /// Cancelled once the member serves as part of a cluster with a leader.
     pub fn ready(&self) -> CancellationToken {
         self.ready.clone()

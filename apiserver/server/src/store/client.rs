@@ -81,6 +81,12 @@ impl StoreClient {
         }
     }
 
+    /// As if it had used the store with this id before.
+    pub(crate) fn expecting(mut self, cluster: Option<u64>) -> Self {
+        self.endpoints.expected = cluster;
+        self
+    }
+
     /// The id of the store in use; see [`Endpoints::cluster`].
     pub(crate) fn cluster(&self) -> Option<u64> {
         self.endpoints.cluster()

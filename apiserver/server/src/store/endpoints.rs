@@ -145,6 +145,8 @@ pub(crate) struct Endpoints {
     /// of the last failure.
     looking: Mutex<Option<Undecided>>,
     looks: AtomicU64,
+    /// The id of our store, if it is known before the first answer.
+    pub(super) expected: Option<u64>,
     tls: Option<ClientTls>,
     env: Env,
 }
@@ -185,6 +187,7 @@ impl Endpoints {
             home: RwLock::default(),
             looking: Mutex::new(None),
             looks: AtomicU64::new(0),
+            expected: None,
             tls: config.tls.clone(),
             env: env.clone(),
         }
@@ -269,7 +272,7 @@ impl Endpoints {
         let stores: Vec<(Seen, Option<(Bytes, i64)>)> = stores.into_iter().flatten().collect();
         let seen: Vec<Seen> = stores.iter().map(|(seen, _)| seen.clone()).collect();
         let cluster = known.as_ref().map(|known| known.cluster);
-        let decided = home::decide(&seen, members.len(), cluster);
+        let decided = home::decide(&seen, members.len(), cluster.or(self.expected));
         let ours = decided.as_ref().ok().map(|ours| ours.cluster).or(cluster);
         for seen in &seen {
             members[seen.endpoint].judge(seen.cluster, ours);

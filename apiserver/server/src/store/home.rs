@@ -7,14 +7,29 @@
 //! - An API server that knows its store takes no other, but for a restored copy that has replaced it.
 //! - An empty store is taken for a new cluster's only if more than half of the endpoints answer. Else the one with the
 //!   data may merely be down.
+//! - A recovery writes the record itself ([`store_record`]), and decides whether API servers follow.
 //!
 //! Pure decisions; the shell is [`super::endpoints`].
+
+use proto::etcdserverpb::PutRequest;
 
 /// Beside the objects, below the prefix to which a store's user may be confined. No resource has this folder.
 pub(super) const KEY: &str = "/registry/trireme/store";
 const FORMAT: &str = "v1";
 /// Restores that are remembered.
 const LINEAGE: usize = 16;
+
+/// The record for a recovered store with the id `cluster`. It must be in place before that store serves: from then on, the
+/// writes of API servers that still use the former store fail their guard.
+///
+/// The API servers of the store `followed_from` switch to the recovered one. All others refuse it until they are restarted.
+pub fn store_record(cluster: u64, followed_from: Option<u64>) -> PutRequest {
+    PutRequest {
+        key: KEY.into(),
+        value: record(cluster, followed_from.as_slice()).into(),
+        ..PutRequest::default()
+    }
+}
 
 /// The record's text: the format, the id of the store that it was written for, and the ids before its restores.
 pub(super) fn record(cluster: u64, before: &[u64]) -> String {
@@ -131,7 +146,7 @@ impl std::fmt::Display for Undecided {
 
 #[cfg(test)]
 mod tests {
-    use super::{Seen, Undecided, decide, ids, record};
+    use super::{Seen, Undecided, decide, ids, record, store_record};
 
     fn store(endpoint: usize, cluster: u64, lineage: &[u64], used: bool) -> Seen {
         Seen {
@@ -195,6 +210,14 @@ mod tests {
         );
         assert_eq!(chosen(&[other, store(0, 1, &[], true)], 2, Some(1)), Ok(1));
         assert_eq!(chosen(&[], 2, Some(1)), Err(Undecided::Silent));
+    }
+
+    #[test]
+    fn a_recovery_decides_whether_the_former_api_servers_follow() {
+        let recovered = |followed_from| [store(2, 2, &ids(&store_record(2, followed_from).value), true)];
+        assert_eq!(chosen(&recovered(Some(1)), 3, Some(1)), Ok(2));
+        assert_eq!(chosen(&recovered(None), 3, Some(1)), Err(Undecided::Foreign(2)));
+        assert_eq!(chosen(&recovered(None), 3, Some(2)), Ok(2));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use super::changes::Changes;
 use crate::identity::{load_identity, save_identity};
 use crate::raft::node_out;
 use crate::status;
-use kvstore_core::is_removed_member;
+use kvstore_core::{is_removed_member, recovered_at};
 use kvstore_storage::{Engine, StorageError};
 use proto::raftpb::{
     AdmitRequest, AdmitResponse, ChangeRequest, ChangeResponse, DescribeRequest, DescribeResponse, Identity,
@@ -105,6 +105,7 @@ impl Desk {
             incarnation: identity.incarnation,
             standing: identity.standing,
             founders: identity.founders,
+            recovered_at: recovered_at(&*self.engine.view()).map_err(|error| status::unreadable(&error))?,
             ..DescribeResponse::default()
         };
         if let Some(changes) = self.changes.get() {

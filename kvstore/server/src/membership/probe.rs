@@ -4,6 +4,10 @@
 //! that an election needs no handshake. And it tells a member that it was removed: such a member may not have the log entry
 //! that removed it, and may even have a leader, if a forced new cluster has left a majority behind. Any member may answer,
 //! because its answer is based on committed state.
+//!
+//! A member also stops if a later recovery ([`crate::recover`]) answers at the address of another member. Otherwise a majority
+//! of the former members would go on accepting writes. A recovered copy at any other address isn't noticed, so trying out a
+//! backup doesn't stop the original.
 
 use super::desk::Desk;
 use crate::consensus::Consensus;
@@ -11,7 +15,7 @@ use crate::member::MemberError;
 use crate::peers::{CallError, Lane};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use kvstore_core::is_removed_member;
+use kvstore_core::{is_removed_member, recovered_at};
 use kvstore_storage::StorageError;
 use proto::raftpb::{DescribeRequest, DescribeResponse, Standing};
 use std::collections::BTreeSet;
@@ -32,7 +36,7 @@ const UNEXPECTED: Duration = Duration::from_secs(2);
 enum End {
     /// It has left the cluster.
     Left(u64),
-    /// It reports that this member was removed.
+    /// It reports that this member was removed, or belongs to a cluster that has replaced ours.
     Removed,
 }
 
@@ -83,6 +87,14 @@ async fn probe(consensus: &Consensus, id: u64) -> End {
         if description.removed && description.cluster == consensus.cluster_id {
             return End::Removed;
         }
+        if is_successor(consensus, &description) {
+            tracing::error!(
+                at = node.peer_urls.join(","),
+                cluster = format!("{:x}", description.cluster),
+                "the cluster was recovered without this member, which stops and keeps its data"
+            );
+            return End::Removed;
+        }
         // The first probe includes a handshake.
         if answered_in_a_row > 0 {
             consensus.contact().record_round_trip(id, took);
@@ -101,6 +113,12 @@ async fn probe(consensus: &Consensus, id: u64) -> End {
         answered_in_a_row = answered_in_a_row.wrapping_add(1);
     }
     End::Left(id)
+}
+
+/// Whether the answer comes from a later recovery than our own cluster. A state that can't be read ends the member anyway.
+fn is_successor(consensus: &Consensus, description: &DescribeResponse) -> bool {
+    description.cluster != consensus.cluster_id
+        && recovered_at(&*consensus.store().view()).is_ok_and(|own| description.recovered_at > own)
 }
 
 async fn describe(consensus: &Consensus, id: u64, lane: Lane) -> Result<DescribeResponse, CallError> {

@@ -1,0 +1,351 @@
+//! Turns the folder of a stopped member into the only member of a new cluster with the same data. `trireme restore` and
+//! `trireme server reset-quorum` do this; etcd has no counterpart.
+//!
+//! Invariants:
+//! - Cluster and member get random ids, so no message of a former member is taken for one of the new cluster.
+//! - The revision continues above all that the former cluster or an earlier recovery has used, and everything before it
+//!   counts as compacted. This relies on the clock, because those revisions are unknown.
+//! - The whole log is applied, because an entry that only this member has may have been acknowledged.
+//! - After an interruption, the member doesn't start until the recovery has been repeated.
+
+use crate::applied_state;
+use crate::config::{DataDir, MemberConfig};
+use crate::identity::{load_identity, save_identity};
+use crate::store::{Committed, Store};
+use kvstore_core::{
+    Command, Meta, Overlay, ReadError, Refusal, alarms, member_attributes, recovered_at, remove_member,
+    skip_to_revision, stops_member, write_recovered_at,
+};
+use kvstore_storage::{Engine, RaftLog, RocksEngine, StorageError};
+use prost::Message as _;
+use proto::etcdserverpb::alarm_request::AlarmAction;
+use proto::etcdserverpb::{AlarmRequest, PutRequest};
+use proto::raftpb::entry::Payload;
+use proto::raftpb::{self, Identity, LogId, Standing};
+use std::sync::Arc;
+use support::{Bug, Env};
+
+/// Added to a revision that is ahead of the clock. This is more than a cluster writes between a backup and its loss.
+const BLIND_STEP: i64 = 1_000_000_000;
+/// How many bytes of the log are applied at once.
+const PAGE: usize = 4 << 20;
+
+/// The ids of the new cluster and of the one that it replaces.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Succession {
+    pub cluster: u64,
+    pub replaced: u64,
+}
+
+/// The only member of the new cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Recovered {
+    pub cluster: u64,
+    pub member: u64,
+    pub revision: i64,
+    /// Whether an alarm said that its data differed from that of the other members. All alarms are cleared.
+    pub was_corrupt: bool,
+}
+
+/// Why a folder wasn't recovered.
+#[derive(Debug, thiserror::Error)]
+pub enum RecoveryError {
+    #[error("the data folder has no data of a cluster")]
+    Empty,
+    #[error("the initial cluster doesn't name this member, {0:?}")]
+    NotNamed(String),
+    #[error("the store refused a write of the recovery: {0}")]
+    Refused(Refusal),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    #[error(transparent)]
+    Read(#[from] ReadError),
+}
+
+/// Makes the member in the folder of `config` the only one of a new cluster. The writes of `stamp` are stored before it
+/// serves its first request.
+///
+/// # Errors
+/// When the member runs or has never had data, or the disk fails.
+pub fn recover(
+    config: &MemberConfig,
+    env: &Env,
+    stamp: impl FnOnce(Succession) -> Vec<PutRequest>,
+) -> Result<Recovered, RecoveryError> {
+    let myself = config
+        .initial_cluster
+        .iter()
+        .find(|peer| peer.name == config.name);
+    let myself = myself.ok_or_else(|| RecoveryError::NotNamed(config.name.clone()))?;
+    let engine = open(config)?;
+    let log = RaftLog::open(&engine)?;
+    let former = load_identity(&*engine)?.filter(|identity| identity.standing() != Standing::Fresh);
+    let former = former.filter(|_| log.last().or(log.purged()).is_some());
+    let former = former.ok_or(RecoveryError::Empty)?;
+    let retired = Identity {
+        standing: Standing::Removed.into(),
+        ..former.clone()
+    };
+    save_identity(&*engine, &retired)?;
+    apply_log(
+        &Store::open(Arc::clone(&engine), config.auth_token_ttl, env.sabotage)?,
+        &log,
+    )?;
+
+    let keeps_identity = env.sabotage.is(Bug::RestoreKeepsIdentity);
+    let id = |former: u64| {
+        if keeps_identity {
+            former
+        } else {
+            env.random.u64().max(1)
+        }
+    };
+    let (cluster, member) = (id(former.cluster), id(former.member));
+    let mut peer_urls = myself.peer_urls.clone();
+    peer_urls.sort_unstable();
+    let node = raftpb::Member {
+        id: member,
+        name: config.name.clone(),
+        peer_urls,
+        ..raftpb::Member::default()
+    };
+
+    let view = engine.view();
+    let mut state = Overlay::new(&*view);
+    let was_corrupt = stops_member(&alarms(&state)?, former.member);
+    let replaced = former.cluster;
+    amend(&mut state, stamp(Succession { cluster, replaced }))?;
+    let floor = next_revision(Meta::read(&state)?.revision, env.clock.now().as_microsecond());
+    if !env.sabotage.is(Bug::RevisionsReused) {
+        skip_to_revision(&mut state, floor);
+    }
+    let at = floor.max(recovered_at(&state)?.saturating_add(1));
+    write_recovered_at(&mut state, at);
+    if !keeps_identity {
+        for (id, _) in member_attributes(&state)? {
+            remove_member(&mut state, id);
+        }
+    }
+    let start = start_alone(&mut state, &log, &node)?;
+    let revision = Meta::read(&state)?.revision;
+    let batch = state.into_batch();
+    drop(view);
+    engine.write(&batch)?;
+    engine.sync()?;
+
+    // Members that join later receive the state, because no entry of the log leads to it.
+    log.purge(start)?;
+    log.set_vote(raftpb::Vote {
+        leader: Some(raftpb::LeaderId {
+            term: start.term,
+            node: member,
+        }),
+        committed: false,
+    })?;
+    log.sync()?;
+    let identity = Identity {
+        incarnation: former.incarnation,
+        standing: Standing::Founder.into(),
+        cluster,
+        member,
+        initial: vec![node],
+        ..Identity::default()
+    };
+    save_identity(&*engine, &identity)?;
+    Ok(Recovered {
+        cluster,
+        member,
+        revision,
+        was_corrupt,
+    })
+}
+
+/// The revision at which a recovered store continues: the time in microseconds. No store writes a million revisions a second,
+/// so a cluster that has started at or below its clock stays below it.
+fn next_revision(revision: i64, now_microseconds: i64) -> i64 {
+    if now_microseconds > revision {
+        now_microseconds
+    } else {
+        revision.saturating_add(BLIND_STEP)
+    }
+}
+
+fn open(config: &MemberConfig) -> Result<Arc<dyn Engine>, StorageError> {
+    Ok(match &config.data_dir {
+        DataDir::Directory(path, options) => Arc::new(RocksEngine::open_with_log(
+            path,
+            config.log_dir.as_deref(),
+            *options,
+        )?),
+        #[cfg(feature = "simulation")]
+        DataDir::Simulated(disk, latency) => Arc::new(disk.open(*latency)),
+    })
+}
+
+/// Applies all entries, committed or not. Members and checkpoints concern only the former cluster.
+fn apply_log(store: &Store, log: &RaftLog) -> Result<(), StorageError> {
+    loop {
+        let applied = applied_state::read(&*store.view())?.log_id;
+        let entries = log.read(applied.map_or(0, |id| id.index + 1), u64::MAX, PAGE)?;
+        if entries.is_empty() {
+            return Ok(());
+        }
+        let decode = |entry: raftpb::Entry| {
+            let id = entry.id.unwrap_or_default();
+            let Some(Payload::Command(bytes)) = entry.payload else {
+                return Ok((id, Committed::Blank));
+            };
+            match Command::decode(bytes) {
+                Ok(command) if command.checkpoint.is_some() => Ok((id, Committed::Blank)),
+                Ok(command) => Ok((id, Committed::Command(Box::new(command)))),
+                Err(error) => Err(StorageError::CorruptLog {
+                    index: id.index,
+                    reason: error.to_string(),
+                }),
+            }
+        };
+        store.apply(entries.into_iter().map(decode).collect::<Result<_, _>>()?)?;
+    }
+}
+
+/// Clears the alarms, which name former members, and performs the writes.
+fn amend(state: &mut Overlay<'_>, puts: Vec<PutRequest>) -> Result<(), RecoveryError> {
+    let disarming = alarms(state)?.into_iter().map(|alarm| Command {
+        alarm: Some(AlarmRequest {
+            action: AlarmAction::Deactivate.into(),
+            member_id: alarm.member_id,
+            alarm: alarm.alarm,
+        }),
+        ..Command::default()
+    });
+    let writing = puts.into_iter().map(|put| Command {
+        put: Some(put),
+        ..Command::default()
+    });
+    for command in disarming.chain(writing) {
+        let applied = kvstore_core::apply(state, &command)?;
+        applied.reply.map_err(RecoveryError::Refused)?;
+        if let Some(stored) = kvstore_core::StoredBytes::read(state)? {
+            let added: u64 = applied.events.iter().map(kvstore_core::event_bytes).sum();
+            kvstore_core::write_added(state, stored.added + added);
+        }
+    }
+    Ok(())
+}
+
+/// Records that the state is the result of an entry after the end of the log, which has made `node` the only member.
+fn start_alone(state: &mut Overlay<'_>, log: &RaftLog, node: &raftpb::Member) -> Result<LogId, ReadError> {
+    let last = applied_state::read(state)?.log_id.unwrap_or_default();
+    let voted = log.vote().and_then(|vote| vote.leader).unwrap_or_default();
+    let start = LogId {
+        term: last.term.max(voted.term) + 1,
+        index: last.index + 1,
+    };
+    let membership = raftpb::Membership {
+        configs: vec![raftpb::Voters { ids: vec![node.id] }],
+        members: vec![node.clone()],
+    };
+    let applied = raftpb::Applied {
+        log_id: Some(start),
+        membership: Some(raftpb::StoredMembership {
+            log_id: Some(start),
+            membership: Some(membership),
+        }),
+    };
+    applied_state::write(state, &applied);
+    Ok(start)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Recovered, RecoveryError, next_revision, recover};
+    use crate::config::{ClusterPeer, DataDir, MemberConfig};
+    use crate::identity::load_identity;
+    use crate::restored::{Founded, found_restored_cluster};
+    use kvstore_core::{Command, Meta, recovered_at};
+    use kvstore_storage::{Engine, MemoryDisk, RaftLog};
+    use prost::Message as _;
+    use proto::etcdserverpb::PutRequest;
+    use proto::raftpb::{Entry, LogId, Standing, entry};
+    use std::sync::Arc;
+    use std::time::Duration;
+    use support::Env;
+
+    fn config(disk: &MemoryDisk) -> MemberConfig {
+        let peer = |name: &str| ClusterPeer::new(name, format!("http://{name}:2380"));
+        MemberConfig {
+            initial_cluster: ["a", "b", "c"].map(peer).into(),
+            ..MemberConfig::single("a", DataDir::Simulated(disk.clone(), Duration::ZERO), "a:2379")
+        }
+    }
+
+    fn open(disk: &MemoryDisk) -> Arc<dyn Engine> {
+        Arc::new(disk.open(Duration::ZERO))
+    }
+
+    fn put(key: &'static str) -> PutRequest {
+        PutRequest {
+            key: key.into(),
+            ..PutRequest::default()
+        }
+    }
+
+    /// A member of three, with a write in its log that it hasn't applied.
+    fn survivor() -> (MemoryDisk, Founded) {
+        let disk = MemoryDisk::new();
+        let engine = open(&disk);
+        let founded = found_restored_cluster(&engine, "t", &config(&disk).initial_cluster, "a").unwrap();
+        let command = Command {
+            put: Some(put("acknowledged")),
+            ..Command::default()
+        };
+        let log = RaftLog::open(&engine).unwrap();
+        let entry = Entry {
+            id: Some(LogId { term: 1, index: 2 }),
+            payload: Some(entry::Payload::Command(command.encode_to_vec().into())),
+        };
+        log.append([entry]).unwrap();
+        log.sync().unwrap();
+        (disk, founded)
+    }
+
+    fn recovered(disk: &MemoryDisk) -> Recovered {
+        recover(&config(disk), &Env::production(), |_| vec![put("stamp")]).unwrap()
+    }
+
+    #[test]
+    fn a_survivor_keeps_its_whole_log_and_gets_another_identity() {
+        let (disk, former) = survivor();
+        let new = recovered(&disk);
+        assert!(new.cluster != former.cluster && new.member != former.member);
+        assert_eq!(disk.keys(kvstore_core::Space::Live), ["acknowledged", "stamp"]);
+        let engine = open(&disk);
+        let identity = load_identity(&*engine).unwrap().unwrap();
+        assert_eq!(
+            (identity.standing(), identity.cluster),
+            (Standing::Founder, new.cluster)
+        );
+        let meta = Meta::read(&*engine.view()).unwrap();
+        assert_eq!((meta.revision, meta.compacted), (new.revision, new.revision));
+        assert_eq!(recovered_at(&*engine.view()).unwrap(), new.revision);
+    }
+
+    #[test]
+    fn the_same_data_recovered_again_is_another_cluster_at_a_higher_revision() {
+        let (first, second) = (recovered(&survivor().0), recovered(&survivor().0));
+        assert_ne!(first.cluster, second.cluster);
+        assert!(first.revision < second.revision);
+    }
+
+    #[test]
+    fn the_revision_rises_even_if_the_clock_is_behind() {
+        assert_eq!(next_revision(500, 7_000_000), 7_000_000);
+        assert_eq!(next_revision(7_000_000, 500), 1_007_000_000);
+    }
+
+    #[test]
+    fn an_empty_folder_is_not_recovered() {
+        let refused = recover(&config(&MemoryDisk::new()), &Env::production(), |_| Vec::new());
+        assert!(matches!(refused, Err(RecoveryError::Empty)), "{refused:?}");
+    }
+}
