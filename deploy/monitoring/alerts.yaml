@@ -70,6 +70,13 @@ groups:
         annotations:
           summary: Certificate {{ $labels.certificate }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
           description: Certificates are renewed after two thirds of their life. `journalctl -u trireme-server` says why this one wasn't.
+      - alert: TriremeBackupOverdue
+        expr: time() - trireme_backup_last_success_timestamp_seconds > trireme_backup_interval_seconds
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: The scheduled backup of {{ $labels.instance }} is overdue
+          description: The usual causes are a full or missing folder, or a store without a quorum. `journalctl -u trireme-server` gives the reason.
   - name: trireme-components
     rules:
       - alert: TriremeLeaderNotWorking

@@ -1,8 +1,8 @@
-//! Writes files atomically, with their final permissions from the start.
+//! Writes files atomically and durably, with their final permissions from the start.
 
 use anyhow::Context as _;
 use std::fs::{File, OpenOptions};
-use std::io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
+use std::io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
 use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
@@ -13,7 +13,8 @@ pub const PUBLIC: u32 = 0o644;
 pub const SECRET: u32 = 0o600;
 const STICKY: u32 = 0o1000;
 
-/// Replaces `path` atomically: written beside it, synced, renamed.
+/// Replaces `path` atomically: written beside it, synced, renamed. After a crash, a file that was written later never
+/// exists without those before it.
 ///
 /// # Errors
 /// When the folder can't be written.
@@ -34,9 +35,64 @@ pub fn write(path: &Path, content: &[u8], mode: u32) -> anyhow::Result<()> {
             .open(beside)?;
         file.write_all(content)?;
         file.sync_all()?;
-        std::fs::rename(beside, path)
+        rename(beside, path)
     };
     attempt().with_context(|| format!("writing {}", path.display()))
+}
+
+/// Renames a file or folder, and syncs the folders of both names.
+///
+/// # Errors
+/// When one of them can't be written.
+pub fn rename(from: &Path, to: &Path) -> std::io::Result<()> {
+    std::fs::rename(from, to)?;
+    sync_parent(to)?;
+    if from.parent() != to.parent() {
+        sync_parent(from)?;
+    }
+    Ok(())
+}
+
+/// Removes a file durably; a missing one is fine.
+///
+/// # Errors
+/// When the folder can't be written.
+pub fn remove(path: &Path) -> anyhow::Result<()> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        removed => removed
+            .and_then(|()| sync_parent(path))
+            .with_context(|| format!("removing {}", path.display())),
+    }
+}
+
+/// Makes the name of a file durable.
+fn sync_parent(path: &Path) -> std::io::Result<()> {
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+    match File::open(parent.unwrap_or(Path::new("."))).and_then(|folder| folder.sync_all()) {
+        // Some file systems can't sync folders, and a folder may be writable without being readable.
+        Err(error) if matches!(error.kind(), InvalidInput | Unsupported | PermissionDenied) => Ok(()),
+        synced => synced,
+    }
+}
+
+/// Creates a file without a name on the file system of `path`, which must be unused. Its content is gone when the process ends,
+/// however that happens.
+///
+/// # Errors
+/// When the folder can't be written.
+pub fn nameless(path: &Path) -> anyhow::Result<File> {
+    remove(path)?;
+    let mut options = OpenOptions::new();
+    let file = options
+        .read(true)
+        .write(true)
+        .create_new(true)
+        .mode(SECRET)
+        .open(path);
+    let file = file.with_context(|| format!("writing {}", path.display()))?;
+    remove(path)?;
+    Ok(file)
 }
 
 /// Opens a lock file, and creates it if necessary. Only the owner can read it.
@@ -89,10 +145,13 @@ pub fn create_secret(path: &Path) -> anyhow::Result<File> {
 /// When a parent can't be written.
 pub fn private_folder(path: &Path) -> anyhow::Result<()> {
     let attempt = || {
+        let is_new = |folder: &&Path| !folder.as_os_str().is_empty() && !folder.exists();
+        let new: Vec<&Path> = path.ancestors().take_while(is_new).collect();
         std::fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(path)?;
+        new.into_iter().try_for_each(sync_parent)?;
         if path.metadata()?.mode() & STICKY != 0 {
             return Ok(());
         }

@@ -4,14 +4,17 @@ pub mod bundle;
 pub mod cli;
 mod discovery;
 mod foreground;
-mod init;
+pub mod init;
 pub mod join;
 mod joining;
 mod leaving;
 pub mod machine;
 pub mod members;
+pub mod named_files;
 pub mod past;
 pub mod ports;
+pub mod processes;
+pub mod quorum;
 pub mod rights;
 pub mod servers;
 mod setup;
@@ -21,7 +24,7 @@ pub mod tokens;
 pub mod upkeep;
 
 pub use foreground::follow_parent;
-pub use setup::{as_node, node_is_ready, write_kubeconfig};
+pub use setup::{as_node, node_is_ready, prepare_node_of_server, write_kubeconfig};
 
 use crate::api;
 use crate::files;
@@ -38,7 +41,10 @@ use tokens::{Right, Source};
 use tokio::runtime::{Builder, Runtime};
 
 /// With several threads, because this process may found and run a store.
-fn runtime() -> anyhow::Result<Runtime> {
+///
+/// # Errors
+/// When its threads can't be started.
+pub fn runtime() -> anyhow::Result<Runtime> {
     let runtime = Builder::new_multi_thread().enable_all().build();
     runtime.context("starting the runtime")
 }

@@ -7,10 +7,11 @@ pub mod images;
 mod keys;
 pub mod leaders;
 pub mod overview;
-mod restore;
+pub mod reset_quorum;
+pub mod restore;
 pub mod upgrade;
 
-use crate::commands;
+use crate::{commands, founding};
 use cli::{Backup, Command};
 
 /// Does what the command says.
@@ -22,7 +23,7 @@ pub fn run(command: Command) -> anyhow::Result<()> {
         Command::Keys(options) => keys::run(&options),
         Command::Backup(Backup::Save(options)) => commands()?.block_on(backup::save(&options)),
         Command::Backup(Backup::Schedule(options)) => backup::schedule::set(&options),
-        Command::Restore(options) => restore::restore(&options),
+        Command::Restore(options) => founding::runtime()?.block_on(restore::restore(&options)),
         Command::Upgrade(options) => commands()?.block_on(upgrade::upgrade(&options)),
     }
 }

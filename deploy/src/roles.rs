@@ -15,16 +15,18 @@ mod traces;
 pub use configuration::{API_PORT, api_servers, store_tls};
 
 use crate::balancer;
-use crate::founding::{self, members, past, upkeep};
+use crate::founding::{self, machine, members, past, upkeep};
+use crate::operations::backup::schedule;
+use crate::operations::restore;
 use crate::output::explain;
 use crate::pki::{Holder, Pki};
 use crate::rotation::{self, Restart};
 use crate::store::Notes;
 use anyhow::{Context as _, bail};
-use apiserver_server::MoreMetrics;
+use apiserver_server::{MoreMetrics, store_record};
 use cli::{Agent, ApiClient, ApiServer, Command, Controllers, Server, ServerRole, StoreState};
 use controllers::ControllerManager;
-use kvstore_server::{Member, MemberConfig, MemberError};
+use kvstore_server::{Member, MemberConfig, MemberError, Recovered, Succession, recover};
 use prometheus::{Registry, TextEncoder};
 use scheduler_server::Scheduler;
 use std::process::ExitCode;
@@ -41,6 +43,8 @@ use tokio_util::sync::CancellationToken;
 const SNAPSHOT: &str = "snapshot";
 /// Exit status of a server whose member was removed from the store. Restarting it wouldn't help.
 pub const REMOVED: u8 = 64;
+const AFTER_REMOVAL: &str = "It was removed, or the cluster was recovered without it. To join again, first run \
+                             `trireme leave --force --keep-volumes`";
 /// A store of one member is ready within a second, on a busy machine a little later.
 const FOUNDING: Duration = Duration::from_secs(60);
 
@@ -61,7 +65,9 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Kvstore(options) => return Ok(store("trireme kvstore", &options.arguments)),
         Command::Apiserver(options) => {
             let traces = traces::export("apiserver", options.protection.tracing_config_file.as_deref());
-            until_stopped(traces, |cancel| apiserver(*options, Registry::new(), cancel))
+            until_stopped(traces, |cancel| {
+                apiserver(*options, None, Registry::new(), cancel)
+            })
         }
         Command::Scheduler(options) => {
             until_stopped(Ok(None), |cancel| scheduler(options, Registry::new(), cancel))
@@ -76,7 +82,7 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
     };
     match ended {
         Err(error) if is_removed(&error) => {
-            eprintln!("trireme: {}", explain(&error));
+            eprintln!("trireme: {}. {AFTER_REMOVAL}", explain(&error));
             Ok(ExitCode::from(REMOVED))
         }
         Err(error) if error.is::<Restart>() => Err(rotation::restart()),
@@ -129,21 +135,28 @@ where
 /// # Errors
 /// That of the first role that fails.
 pub async fn server(options: Server, cancel: CancellationToken) -> anyhow::Result<()> {
+    restore::refuse_unfinished(&options.keys.pki)?;
     rotation::machine::finish(&options)?;
     let mut together = Together::default();
     let known = members::known(&options.keys.pki)?;
+    let mut store = None;
     if options.external.urls.is_empty() {
         check_place(&options, &known)?;
-        let store = configuration::member(&options)?;
+        let member = Member::new(configuration::member(&options)?, Env::production());
+        store = member.as_ref().ok().and_then(Member::cluster);
+        if member.is_err() && !machine::moving(&options.keys.pki).exists() {
+            // Nothing else may start: it would use the members at the known addresses, whichever cluster they belong to now.
+            return member.map(drop).context("store");
+        }
         let server = options.clone();
-        together.start("store", |stop| own_member(server, store, stop));
+        together.start("store", |stop| own_member(server, member, stop));
     }
     if !options.store_only {
         let (client, controllers) = (options.api_client(), options.controllers());
         let api = options.apiserver(&known)?;
         // The API server serves the metrics of all three.
         let metrics = Registry::new();
-        together.start("API server", |stop| apiserver(api, metrics.clone(), stop));
+        together.start("API server", |stop| apiserver(api, store, metrics.clone(), stop));
         // Until its start-up objects exist, the API server refuses their requests.
         let ready = CancellationToken::new();
         let (server, signal) = (options.clone(), ready.clone());
@@ -199,28 +212,37 @@ fn check_place(options: &Server, known: &[members::Known]) -> anyhow::Result<()>
 /// # Errors
 /// When the member can't start.
 pub async fn found_store(server: &Server) -> anyhow::Result<()> {
-    let founder = Server {
+    let env = Env::production();
+    let mut config = configuration::member(&Server {
         store_state: StoreState::New,
         ..server.clone()
-    };
-    let forgetting = async {
-        let env = Env::production();
-        past::forget(&Notes::new(&env, server)?, env.clock.now()).await
-    };
-    run_once(configuration::member(&founder)?, forgetting).await
+    })?;
+    // Otherwise the ids would follow from the address, and be those of every earlier cluster that was founded here.
+    config.cluster_token = env.random.uuid();
+    let forgetting = async { past::forget(&Notes::new(&env, server)?, env.clock.now()).await };
+    run_once(config, forgetting).await
 }
 
-/// Makes the member in the server's folder the only one of its store; it keeps its data.
+/// Makes the member in the server's folder the only one of a new cluster with the same data.
 ///
 /// # Errors
 /// When there is no data, or the member runs.
-pub async fn reset_quorum(server: &Server) -> anyhow::Result<()> {
+pub fn recover_store(server: &Server) -> anyhow::Result<Recovered> {
     if !server.data.join("CURRENT").exists() {
         bail!("{} holds no store", server.data.display());
     }
-    let mut config = configuration::member(server)?;
-    config.force_new_cluster = true;
-    run_once(config, async { Ok(()) }).await
+    // API servers without members of their own go on with the recovered store. Those beside former members must not.
+    let stamp = |ids: Succession| {
+        vec![store_record(
+            ids.cluster,
+            server.store_only.then_some(ids.replaced),
+        )]
+    };
+    Ok(recover(
+        &configuration::member(server)?,
+        &Env::production(),
+        stamp,
+    )?)
 }
 
 /// Runs a member until it is ready and `work` is done, and stops it.
@@ -247,8 +269,13 @@ async fn run_once(
 }
 
 /// Runs a server's store member. If the store moves to separate machines, the server continues without one.
-async fn own_member(server: Server, config: MemberConfig, cancel: CancellationToken) -> anyhow::Result<()> {
-    let Err(error) = kvstore(config, server.store_only, cancel.clone()).await else {
+async fn own_member(
+    server: Server,
+    member: Result<Member, MemberError>,
+    cancel: CancellationToken,
+) -> anyhow::Result<()> {
+    let running = async { kvstore(member?, server.store_only, cancel.clone()).await };
+    let Err(error) = running.await else {
         return Ok(());
     };
     if !is_removed(&error) || !upkeep::moved(&server)? {
@@ -263,8 +290,7 @@ async fn own_member(server: Server, config: MemberConfig, cancel: CancellationTo
 ///
 /// # Errors
 /// When it can't start, or its disk fails.
-async fn kvstore(config: MemberConfig, alone: bool, cancel: CancellationToken) -> anyhow::Result<()> {
-    let member = Member::new(config, Env::production())?;
+async fn kvstore(member: Member, alone: bool, cancel: CancellationToken) -> anyhow::Result<()> {
     if alone {
         let ready = member.ready();
         tokio::spawn(async move {
@@ -275,12 +301,13 @@ async fn kvstore(config: MemberConfig, alone: bool, cancel: CancellationToken) -
     Ok(member.run(cancel).await?)
 }
 
-/// An API server, which also serves `metrics`.
+/// An API server, which also serves `metrics`. `store` is the cluster id of the member beside it.
 ///
 /// # Errors
 /// When it can't start.
 pub async fn apiserver(
     options: ApiServer,
+    store: Option<u64>,
     metrics: Registry,
     cancel: CancellationToken,
 ) -> anyhow::Result<()> {
@@ -293,6 +320,9 @@ pub async fn apiserver(
     // The members of an external etcd may advertise addresses that can't be reached from here.
     if !options.plain_store && options.store_ca.is_none() {
         server = server.with_members_followed();
+    }
+    if let Some(store) = store {
+        server = server.with_store_cluster(store);
     }
     let accounts = Pki::new(&options.keys.pki).account_public_keys()?;
     let server = options.protection.apply(server.with_account_keys(&accounts)?)?;
@@ -316,12 +346,12 @@ pub async fn apiserver(
     result
 }
 
-/// `metrics`, and the expiry of this server's certificates.
+/// `metrics`, the expiry of this server's certificates, and its scheduled backups.
 fn more_metrics(options: &ApiServer, metrics: Registry) -> MoreMetrics {
     let pki = Pki::new(&options.keys.pki);
     Arc::new(move || {
         let text = TextEncoder::new().encode_to_string(&metrics.gather());
-        certificate::ends(&pki) + &text.unwrap_or_default()
+        certificate::ends(&pki) + &schedule::metrics() + &text.unwrap_or_default()
     })
 }
 

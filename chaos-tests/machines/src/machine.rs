@@ -162,6 +162,26 @@ impl Machine {
         )
     }
 
+    /// Runs `trireme` with arguments that it must refuse. Returns all of its output.
+    pub fn refuses(&self, line: &str) -> String {
+        let words: Vec<&str> = line.split(' ').collect();
+        let output = self.output(&self.program.to_string_lossy(), &words);
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert!(!output.status.success(), "{}: {line}: {said}", self.namespace);
+        said
+    }
+
+    /// Starts `trireme` like [`Machine::start`], and waits until it says that it is ready.
+    pub fn start_until_ready(&mut self, line: &str) {
+        let said = std::fs::read_to_string(self.log()).unwrap_or_default();
+        let before = said
+            .lines()
+            .filter(|line| line.trim().starts_with("ready"))
+            .count();
+        self.start(line);
+        self.says("ready", before + 1);
+    }
+
     /// Runs stock kubectl with this server's kubeconfig.
     pub fn kubectl(&self, line: &str) -> String {
         self.run("kubectl", &kubectl(line))

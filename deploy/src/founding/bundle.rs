@@ -1,5 +1,6 @@
 //! Transfers the files that all servers share to a joining server, encrypted with a key that is part of the token.
 
+use super::named_files::NamedFiles;
 use aes_gcm::aead::{Aead as _, KeyInit as _, Payload};
 use aes_gcm::{Aes256Gcm, Nonce};
 use anyhow::{Context as _, bail};
@@ -22,6 +23,9 @@ pub struct Bundle {
     pub files: BTreeMap<String, String>,
     /// Configuration file of the server that made it.
     pub server: String,
+    /// The files that this configuration names.
+    #[serde(default)]
+    pub named: NamedFiles,
 }
 
 impl Bundle {
@@ -99,6 +103,7 @@ mod tests {
         let bundle = Bundle {
             files: BTreeMap::from([("ca.key".to_owned(), "very secret".to_owned())]),
             server: "name: a".to_owned(),
+            named: super::NamedFiles::default(),
         };
         let sealed = bundle.seal("key", "abcdef", &Random::seeded(1)).expect("sealed");
         assert!(!sealed.windows(6).any(|window| window == b"secret"));

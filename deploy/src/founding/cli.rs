@@ -103,6 +103,12 @@ pub struct Leave {
     /// Leave even if this machine has the only copy of the cluster's data
     #[arg(long)]
     pub delete_cluster: bool,
+    /// Leave without telling the cluster, for example because it has no quorum or was recovered without this machine
+    #[arg(long)]
+    pub force: bool,
+    /// Keep the folders of the node's persistent volumes
+    #[arg(long)]
+    pub keep_volumes: bool,
 }
 
 /// Commands for the servers of this machine's cluster.

@@ -14,6 +14,7 @@ use super::token::{Token, authority_hash};
 use super::tokens::{self, Right, Source};
 use crate::files;
 use crate::local::preflight;
+use crate::operations::{restore, upgrade};
 use crate::pki::Pki;
 use crate::roles::cli::{Agent, AgentPods, ConfigFile, ExternalStore, Keys, Server, StoreState};
 use crate::roles::{found_store, store_tls};
@@ -47,6 +48,7 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
     }
     let env = Env::production();
     let folders = &machine.folders;
+    restore::refuse_unfinished(&folders.pki)?;
     let steps;
     if folders.config(Part::Server).exists() {
         steps = Steps::begin("this machine is already a server; starting it:");
@@ -59,12 +61,21 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
         ));
         found(&env, &steps, options, &server).await?;
     }
-    let server = folders.server()?;
+    start(&steps, options, cancel).await
+}
+
+/// Starts the parts of a machine that is a server, and waits until they are ready.
+///
+/// # Errors
+/// What failed.
+pub async fn start(steps: &Steps, options: &Init, cancel: CancellationToken) -> anyhow::Result<()> {
+    let (env, machine) = (Env::production(), &options.machine);
+    let server = machine.folders.server()?;
     let started = Started::new(machine)?;
     let result = tokio::select! {
         biased;
         () = cancel.cancelled() => Err(anyhow::anyhow!("stopped before the server was ready")),
-        result = get_ready(&env, &steps, options, &server) => result,
+        result = get_ready(&env, steps, options, &server) => result,
     };
     if let Err(error) = result {
         started.abandon().await;
@@ -74,7 +85,8 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
     Ok(())
 }
 
-fn listeners(server: &Server, no_node: bool) -> Vec<ports::Listener> {
+/// The ports that a new server needs.
+pub fn listeners(server: &Server, no_node: bool) -> Vec<ports::Listener> {
     let mut listeners = ports::of_server();
     if server.external.urls.is_empty() {
         listeners.extend(ports::of_store(server.address));
@@ -85,7 +97,11 @@ fn listeners(server: &Server, no_node: bool) -> Vec<ports::Listener> {
     listeners
 }
 
-fn plan(options: &Init) -> anyhow::Result<Server> {
+/// The configuration of a server with these flags.
+///
+/// # Errors
+/// When the machine has no usable name or address, or flags contradict each other.
+pub fn plan(options: &Init) -> anyhow::Result<Server> {
     let machine = &options.machine;
     let name = match &machine.name {
         Some(name) => name.clone(),
@@ -227,6 +243,7 @@ async fn get_ready(env: &Env, steps: &Steps, options: &Init, server: &Server) ->
     let folders = &options.machine.folders;
     let letting = async {
         rights::publish(&client, &server.network, &server.own_store()?).await?;
+        upgrade::offer_to_nodes(&client).await?;
         if options.no_tokens {
             return Ok(None);
         }

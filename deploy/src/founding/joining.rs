@@ -217,6 +217,9 @@ impl<'a> Joining<'a> {
                 let mode = if public { files::PUBLIC } else { files::SECRET };
                 files::write(&folders.pki.join(name), text.as_bytes(), mode)?;
             }
+            for remark in bundle.named.put_back(&server)? {
+                eprintln!("{remark}");
+            }
             pki.ensure_named(&server.names()?, &self.env.random, Timestamp::now())?;
             setup::write_kubeconfig(&folders.pki, &server)?;
             anyhow::Ok(server)

@@ -1,9 +1,12 @@
 //! `trireme leave`: removes this machine from its cluster.
 //!
 //! First the node is removed, then the store's member, then all files. If a step fails, the same command continues there.
+//! With `--force`, the cluster isn't asked or told.
 
 use super::cli::Leave;
 use super::machine::{Folders, Part};
+use super::members;
+use super::processes::{self, STOP};
 use super::servers;
 use super::systemd;
 use crate::api;
@@ -12,7 +15,7 @@ use crate::local::leftovers;
 use crate::local::preflight;
 use crate::local::process::{self, Identity};
 use crate::steps::Steps;
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -20,8 +23,11 @@ use support::Env;
 
 /// Containers get this long to end.
 const CONTAINERS: Duration = Duration::from_secs(30);
-/// Time for the server and the agent to stop in order.
-const STOP: Duration = Duration::from_secs(40);
+/// The folder of a node's persistent volumes, in its data folder.
+const VOLUMES: &str = "volumes";
+const ONLY_COPY: &str =
+    "this machine has the only copy of the cluster's data; use --delete-cluster to delete it";
+const FORCE: &str = "`trireme leave --force` leaves without the cluster";
 
 /// Leaves the cluster.
 ///
@@ -38,43 +44,15 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
         );
     }
     let steps = Steps::begin("leaving the cluster:");
-    let mut node = None;
-    if parts.contains(&Part::Agent) {
-        let agent = folders.node()?;
-        let admin = folders.admin();
-        if admin.exists() {
-            let client = super::client_of(&env, &admin)?;
-            let forgetting = api::forget_node(&client, &agent.name);
-            steps.step("removing the node", forgetting).await?;
-        } else {
-            println!(
-                "  an administrator may remove its entry: kubectl delete node {}",
-                agent.name
-            );
-        }
-        node = Some(agent.name);
-    }
-    if parts.contains(&Part::Server) {
-        let server = folders.server()?;
-        if server.external.is_ours() {
-            let leaving = async {
-                let store = servers::store(&env, &server)?;
-                let members = store.list().await.context(
-                    "the store has no quorum, so this machine can't leave; `trireme server list` shows more",
-                )?;
-                let own = server.peer_url();
-                let own = members.iter().find(|member| member.peer_ur_ls.contains(&own));
-                match own {
-                    None => Ok(()),
-                    Some(_) if members.len() == 1 && !options.delete_cluster => bail!(
-                        "this machine has the only copy of the cluster's data; use --delete-cluster to delete it"
-                    ),
-                    Some(_) if members.len() == 1 => Ok(()),
-                    Some(own) => store.remove(own.id).await,
-                }
-            };
-            steps.step("leaving the store", leaving).await?;
-        }
+    let node = parts.contains(&Part::Agent).then(|| folders.node()).transpose()?;
+    let node = node.map(|agent| agent.name);
+    if options.force {
+        check_forced(options, &parts)?;
+        println!(
+            "  the cluster isn't told; if it still lists this machine, use `trireme server remove` or `kubectl delete node`"
+        );
+    } else {
+        tell_cluster(&env, &steps, options, node.as_deref()).await?;
     }
     steps
         .step(
@@ -82,6 +60,8 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
             end(folders, &parts, node.as_deref()),
         )
         .await?;
+    let volumes = folders.agent_data.join(VOLUMES);
+    let kept = options.keep_volumes.then_some(volumes.as_path());
     let removing = async {
         for folder in [
             &folders.agent_run,
@@ -89,7 +69,7 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
             &folders.server_data,
             &folders.pki,
         ] {
-            empty(folder)?;
+            empty(folder, kept)?;
         }
         anyhow::Ok(())
     };
@@ -100,19 +80,63 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Without the cluster, only the saved list says whether other machines have its data.
+fn check_forced(options: &Leave, parts: &[Part]) -> anyhow::Result<()> {
+    if options.delete_cluster || !parts.contains(&Part::Server) {
+        return Ok(());
+    }
+    let server = options.folders.server()?;
+    let (own, known) = (server.peer_url(), members::known(&server.keys.pki)?);
+    let is_alone = known.iter().all(|member| member.peer_urls.contains(&own));
+    ensure!(!(is_alone && server.external.urls.is_empty()), ONLY_COPY);
+    Ok(())
+}
+
+/// Removes the machine's node and its member from the cluster.
+async fn tell_cluster(env: &Env, steps: &Steps, options: &Leave, node: Option<&str>) -> anyhow::Result<()> {
+    let folders = &options.folders;
+    if let Some(node) = node {
+        let admin = folders.admin();
+        if admin.exists() {
+            let client = super::client_of(env, &admin)?;
+            let forgetting = async { api::forget_node(&client, node).await.context(FORCE) };
+            steps.step("removing the node", forgetting).await?;
+        } else {
+            println!("  an administrator may remove its entry: kubectl delete node {node}");
+        }
+    }
+    if !folders.config(Part::Server).exists() {
+        return Ok(());
+    }
+    let server = folders.server()?;
+    if !server.external.is_ours() {
+        return Ok(());
+    }
+    let leaving = async {
+        let store = servers::store(env, &server)?;
+        let members = store
+            .list()
+            .await
+            .context(format!("the store has no quorum; {FORCE}"))?;
+        let own = server.peer_url();
+        let own = members.iter().find(|member| member.peer_ur_ls.contains(&own));
+        match own {
+            None => Ok(()),
+            Some(_) if members.len() == 1 && !options.delete_cluster => bail!(ONLY_COPY),
+            Some(_) if members.len() == 1 => Ok(()),
+            Some(own) => store.remove(own.id).await,
+        }
+    };
+    steps.step("leaving the store", leaving).await
+}
+
 async fn end(folders: &Folders, parts: &[Part], node: Option<&str>) -> anyhow::Result<()> {
     if systemd::is_running() {
         for part in parts.iter().rev() {
             systemd::remove(*part)?;
         }
     }
-    // Processes of `init` or `join` in the foreground: the parents first, because they would restart the others.
-    for part in parts {
-        let roles = with_argument(&folders.config(*part));
-        let parents: Vec<Identity> = roles.iter().filter_map(|role| parent(role.pid)).collect();
-        process::end(&parents, STOP).await?;
-        process::end(&roles, STOP).await?;
-    }
+    processes::stop(&folders.pki).await?;
     let Some(node) = node else { return Ok(()) };
     let group = format!("trireme-{node}");
     process::end(&members_of_cgroup(&group), CONTAINERS).await?;
@@ -122,10 +146,13 @@ async fn end(folders: &Folders, parts: &[Part], node: Option<&str>) -> anyhow::R
     Ok(())
 }
 
-/// Removes what is in a folder, and the folder unless something is mounted there.
-fn empty(folder: &Path) -> anyhow::Result<()> {
+/// Removes what is in a folder, and the folder unless something is mounted or `kept` there.
+fn empty(folder: &Path, kept: Option<&Path>) -> anyhow::Result<()> {
     for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
         let path = entry.path();
+        if Some(path.as_path()) == kept {
+            continue;
+        }
         leftovers::unmount_below(&path)?;
         if entry.file_type()?.is_dir() {
             files::remove_folder(&path)?;
@@ -146,25 +173,10 @@ fn with_argument(path: &Path) -> Vec<Identity> {
         let words = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         words.split(|byte| *byte == 0).any(|word| word == path) && network(&pid.to_string()) == own
     };
-    pids("/proc").filter(is_ours).filter_map(Identity::of).collect()
-}
-
-/// The process that started this one, if that was this program.
-fn parent(pid: i32) -> Option<Identity> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let parent: i32 = status
-        .lines()
-        .find_map(|line| line.strip_prefix("PPid:"))?
-        .trim()
-        .parse()
-        .ok()?;
-    let program = |pid: i32| std::fs::read_link(format!("/proc/{pid}/exe")).ok();
-    (program(parent).is_some() && program(parent) == program(pid)).then(|| Identity::of(parent))?
-}
-
-fn pids(folder: &str) -> impl Iterator<Item = i32> {
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+    processes::pids()
+        .filter(is_ours)
+        .filter_map(Identity::of)
+        .collect()
 }
 
 /// Every process in a top-level control group and those below it: the pods of a node.

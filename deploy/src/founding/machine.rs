@@ -108,6 +108,11 @@ pub fn admin_conf(pki: &Path) -> PathBuf {
     pki.join("admin.conf")
 }
 
+/// The file that exists while this server's member leaves because the store moves.
+pub fn moving(pki: &Path) -> PathBuf {
+    pki.join("store-moves")
+}
+
 /// # Errors
 /// When the folder can't be written.
 pub fn write_config(pki: &Path, part: Part, options: &impl serde::Serialize) -> anyhow::Result<()> {

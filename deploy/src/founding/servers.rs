@@ -1,10 +1,10 @@
 //! `trireme server list | remove | reset-quorum`: manages the members of the store.
 
 use super::cli::ServerAction;
-use super::machine::{Folders, Part};
+use super::machine::Folders;
 use super::members::{DEDICATED, Known, Members};
-use super::systemd;
 use crate::api;
+use crate::operations::reset_quorum::reset_quorum;
 use crate::output::explain;
 use crate::pki::Pki;
 use crate::roles::cli::Server;
@@ -164,29 +164,5 @@ async fn remove(name: &str, folders: &Folders) -> anyhow::Result<()> {
         "{name} may still have the keys of the cluster's authorities: unless you erase its disk, replace them with \
          `trireme keys rotate`"
     );
-    Ok(())
-}
-
-/// Makes this machine's member the only one of the store. It keeps its data.
-async fn reset_quorum(folders: &Folders) -> anyhow::Result<()> {
-    let server = folders.server()?;
-    let with_systemd = systemd::is_running();
-    if with_systemd {
-        systemd::stop(Part::Server)?;
-    }
-    crate::roles::reset_quorum(&server)
-        .await
-        .context("resetting the store to this member; if its server is still running, stop it first")?;
-    super::members::remember(&folders.pki, &[])?;
-    println!(
-        "{} is the only member now and has kept its data. On each other server, remove {} and join again",
-        server.name,
-        server.data.display()
-    );
-    if with_systemd {
-        systemd::start(folders, &folders.parts())?;
-    } else {
-        println!("start this server as usual");
-    }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! Units for systemd.
 
-use super::machine::{Folders, Part};
+use super::machine::{Folders, Part, config};
+use super::processes::LAST_LINES;
 use crate::command;
 use crate::roles::REMOVED;
 use anyhow::Context as _;
@@ -37,6 +38,41 @@ pub fn start(folders: &Folders, parts: &[Part]) -> anyhow::Result<()> {
 /// When systemd refuses.
 pub fn stop(part: Part) -> anyhow::Result<()> {
     command::run("systemctl", &["stop", &part.unit()]).map(drop)
+}
+
+/// Restarts the part, even after systemd has given up on it. Doesn't wait for it.
+///
+/// # Errors
+/// When systemd refuses.
+pub fn restart(part: Part) -> anyhow::Result<()> {
+    // This fails for a unit that isn't loaded, which has nothing to reset.
+    let _not_loaded = command::run("systemctl", &["reset-failed", &part.unit()]);
+    command::run("systemctl", &["restart", "--no-block", &part.unit()]).map(drop)
+}
+
+/// The program of the part's unit, if systemd runs the part with this folder of keys.
+pub fn program(pki: &Path, part: Part) -> Option<PathBuf> {
+    let unit = std::fs::read_to_string(file(part))
+        .ok()
+        .filter(|_| is_running())?;
+    let arguments = format!(" {} --config {}", part.role(), config(pki, part).display());
+    let command = unit.lines().find_map(|line| line.strip_prefix("ExecStart="))?;
+    command.strip_suffix(&arguments).map(PathBuf::from)
+}
+
+/// The end of the part's journal.
+pub fn last_words(part: Part) -> Option<String> {
+    let (unit, lines) = (part.unit(), LAST_LINES.to_string());
+    let flags = [
+        "--unit",
+        &unit,
+        "--lines",
+        &lines,
+        "--output",
+        "cat",
+        "--no-pager",
+    ];
+    command::run("journalctl", &flags).ok()
 }
 
 /// Stops the part and removes its unit; one that isn't there is fine.

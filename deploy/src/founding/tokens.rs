@@ -4,6 +4,8 @@
 //! with the encrypted files that these share. Only this token may read it, and it is deleted with the first one.
 
 use super::bundle::Bundle;
+use super::machine::server_of;
+use super::named_files::NamedFiles;
 use super::rights::{self, JOINERS, SYSTEM, create};
 use super::token::Token;
 use crate::api::{bounded, is_status};
@@ -136,6 +138,10 @@ fn bundle(right: Right, source: &Source<'_>) -> anyhow::Result<Bundle> {
             .map(read)
             .collect::<anyhow::Result<_>>()?,
         server: source.server.clone(),
+        named: match right {
+            Right::Server => NamedFiles::of(&server_of(&source.server)?, Path::new("/"))?,
+            Right::Node | Right::Store => NamedFiles::default(),
+        },
     })
 }
 

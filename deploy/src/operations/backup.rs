@@ -1,10 +1,11 @@
-//! `trireme backup save`: writes a cluster's state and keys to one encrypted file.
+//! `trireme backup save`: writes a cluster's state, keys and settings to one encrypted file.
 //!
 //! - The file gets its name only when it is complete and synced.
-//! - It contains a tar archive: a description (`backup.json`), the store in etcd's snapshot format, the keys that servers
-//!   share, and a server's configuration. It contains no certificates, because a restored server issues its own.
+//! - The state comes from a member that is in touch with a quorum. Any other backup has to be asked for, and is marked.
+//! - The state is never on disk unsealed under a name.
 //! - Time and place of the last backup are recorded in the cluster.
 
+pub mod archive;
 mod passphrase;
 pub mod schedule;
 mod sealed;
@@ -13,41 +14,43 @@ use super::access::Access;
 use super::cli::Save;
 use crate::api;
 use crate::files;
-use crate::pki::{EXTERNAL, SHARED};
+use crate::founding::quorum;
+use crate::pki::Pki;
 use crate::steps::Steps;
 use anyhow::{Context as _, bail};
-use flate2::Compression;
-use flate2::read::GzDecoder;
-use flate2::write::GzEncoder;
+use archive::Contents;
+use futures::future::join_all;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, Patch, PatchParams};
-use kvstore_backup_cli::{ConnectOptions, SaveOptions};
-use sealed::{Opener, Sealer};
+use kvstore_backup_cli::ConnectOptions;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::fs::File;
-use std::io::{BufReader, BufWriter, Read as _, Write as _};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 pub use passphrase::Passphrase;
 
-const FORMAT: u32 = 1;
-const ABOUT: &str = "backup.json";
-const STORE: &str = "store.snapshot";
-const SERVER: &str = "server.yaml";
-const KEYS: &str = "keys/";
+/// How long a quorum is waited for. An election is over by then.
+const ELECTION: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_millis(500);
 /// ConfigMap that records the last backup.
 const RECORD: &str = "trireme-last-backup";
 const NAMESPACE: &str = "kube-system";
 
-/// The description in a backup.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct About {
-    format: u32,
-    /// The release that saved it.
-    release: String,
-    pub time: String,
+/// Whether a backup may come from a member without a quorum.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Staleness {
+    Refused,
+    Allowed,
+}
+
+/// A complete backup.
+pub struct Written {
+    pub bytes: u64,
+    contents: Contents,
 }
 
 /// Time and place of the last backup.
@@ -60,16 +63,30 @@ pub struct Record {
 /// Saves a backup.
 ///
 /// # Errors
-/// When no member gives its state, keys are missing, or the file can't be written; an older file stays.
+/// When the store has no quorum, keys are missing, or the file can't be written; an older file stays.
 pub async fn save(options: &Save) -> anyhow::Result<()> {
     let passphrase = options.passphrase.read(true)?;
     let access = Access::open(&options.target)?;
     let steps = Steps::begin("saving the cluster:");
-    let saved = steps.step(
-        "saving its store and keys",
-        write(&access, &options.file, &passphrase),
-    );
-    let bytes = saved.await?;
+    let staleness = if options.allow_stale {
+        Staleness::Allowed
+    } else {
+        Staleness::Refused
+    };
+    let saving = write(&access, &options.file, &passphrase, staleness);
+    let Written { bytes, contents } = steps.step("saving its store, keys and settings", saving).await?;
+    for path in contents.named.left_out() {
+        eprintln!(
+            "WARNING: {} isn't in the backup: it is unreadable or too large, or its path is relative",
+            path.display()
+        );
+    }
+    let place = format!("{} ({} KB)", options.file.display(), bytes >> 10);
+    if contents.about.stale {
+        eprintln!("WARNING: the store has no quorum, so the latest writes may be missing");
+        steps.finish(&format!("a backup that may be STALE is in {place}"));
+        return Ok(());
+    }
     let noted = steps.step(
         "recording it in the cluster",
         remember(&access.client, &options.file),
@@ -77,19 +94,21 @@ pub async fn save(options: &Save) -> anyhow::Result<()> {
     if let Err(error) = noted.await {
         eprintln!("the backup is complete, but `trireme status` won't show it: {error:#}");
     }
-    steps.finish(&format!(
-        "the backup is in {} ({} KB)",
-        options.file.display(),
-        bytes >> 10
-    ));
+    steps.finish(&format!("the backup is in {place}"));
+    println!("it doesn't contain images or the contents of volumes");
     Ok(())
 }
 
-/// Saves a backup to `file`; gives its size in bytes.
+/// Saves a backup to `file`.
 ///
 /// # Errors
 /// As [`save`].
-pub async fn write(access: &Access, file: &Path, passphrase: &[u8]) -> anyhow::Result<u64> {
+pub async fn write(
+    access: &Access,
+    file: &Path,
+    passphrase: &[u8],
+    staleness: Staleness,
+) -> anyhow::Result<Written> {
     let Some(keys) = &access.keys else {
         bail!(
             "a backup contains the keys of the servers: run this on a server, or name the folder with its keys with --pki"
@@ -101,20 +120,40 @@ pub async fn write(access: &Access, file: &Path, passphrase: &[u8]) -> anyhow::R
             keys.display()
         );
     }
-    let snapshot = beside(file, "store");
-    let result = async {
-        fetch(access, keys, &snapshot).await?;
-        pack(access, keys, &snapshot, file, passphrase)
-    };
-    let result = result.await;
-    // It isn't sealed.
-    match std::fs::remove_file(&snapshot) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            return Err(error).with_context(|| format!("removing {}", snapshot.display()));
+    let mut contents = Contents::of(keys)?;
+    let unsealed = beside(file, "store");
+    let snapshot = files::nameless(&unsealed)?;
+    let endpoint = match (current(access, keys).await?, staleness) {
+        (Some(endpoint), _) => endpoint,
+        (None, Staleness::Allowed) => {
+            contents.about.stale = true;
+            newest(access).await?
         }
-        _ => {}
+        (None, Staleness::Refused) => bail!(
+            "no member of the store is in touch with a quorum, so the latest writes may be missing. Try another server, \
+             or use --allow-stale to save what there is"
+        ),
+    };
+    let fetched = fetch(access, keys, &endpoint, (&snapshot, &unsealed)).await;
+    fetched.with_context(|| format!("store member {endpoint}"))?;
+
+    let fresh = beside(file, "new");
+    let packing = || -> anyhow::Result<u64> {
+        let out = files::create_secret(&fresh)?;
+        let out = contents.pack(&snapshot, out, passphrase, &access.env.random)?;
+        out.sync_all()?;
+        files::rename(&fresh, file)?;
+        Ok(out.metadata()?.len())
+    };
+    let bytes = packing().with_context(|| format!("writing {}", file.display()));
+    if bytes.is_err() {
+        // The first error is reported.
+        let _left = files::remove(&fresh);
     }
-    result
+    Ok(Written {
+        bytes: bytes?,
+        contents,
+    })
 }
 
 fn beside(file: &Path, ending: &str) -> PathBuf {
@@ -123,142 +162,46 @@ fn beside(file: &Path, ending: &str) -> PathBuf {
     name.into()
 }
 
-/// The state of the first member that gives it.
-async fn fetch(access: &Access, keys: &Path, to: &Path) -> anyhow::Result<()> {
-    let mut last = None;
-    for endpoint in &access.stores {
-        let options = ConnectOptions {
-            endpoint: endpoint.clone(),
-            cacert: Some(keys.join("store-ca.crt")),
-            identity: Some((
-                keys.join("apiserver-store-client.crt"),
-                keys.join("apiserver-store-client.key"),
-            )),
-            ..ConnectOptions::default()
-        };
-        let client = options.client(&access.env).await?;
-        match kvstore_backup_cli::save(client, &SaveOptions { file: to.to_owned() }).await {
-            Ok(_) => return Ok(()),
-            Err(error) => last = Some(anyhow::Error::new(error).context(format!("store member {endpoint}"))),
+/// A member that has every acknowledged write.
+async fn current(access: &Access, keys: &Path) -> anyhow::Result<Option<String>> {
+    let deadline = Instant::now() + ELECTION;
+    loop {
+        let found = quorum::find(&access.env, &Pki::new(keys), &access.stores).await?;
+        if found.is_some() || Instant::now() >= deadline {
+            return Ok(found.map(|found| found.endpoint));
         }
+        sleep(PAUSE).await;
     }
-    Err(last.unwrap_or_else(|| anyhow::anyhow!("no member of the store is known")))
 }
 
-fn pack(
+/// The member that has applied the most, of those that answer.
+async fn newest(access: &Access) -> anyhow::Result<String> {
+    let members = access.members()?.context("the store's keys are at hand")?;
+    let asked = access.stores.iter().map(|endpoint| async {
+        let status = members.status(endpoint).await.ok()?;
+        Some((status.raft_applied_index, endpoint.clone()))
+    });
+    let newest = join_all(asked).await.into_iter().flatten().max();
+    Ok(newest.context("no member of the store answers")?.1)
+}
+
+async fn fetch(
     access: &Access,
     keys: &Path,
-    snapshot: &Path,
-    file: &Path,
-    passphrase: &[u8],
-) -> anyhow::Result<u64> {
-    let fresh = beside(file, "new");
-    let out = files::create_secret(&fresh)?;
-    let packed = || -> anyhow::Result<u64> {
-        let sealer = Sealer::new(BufWriter::new(out), passphrase, &access.env.random)?;
-        let mut archive = tar::Builder::new(GzEncoder::new(sealer, Compression::fast()));
-        let about = About {
-            format: FORMAT,
-            release: env!("CARGO_PKG_VERSION").to_owned(),
-            time: Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
-        };
-        append(&mut archive, ABOUT, &serde_json::to_vec(&about)?)?;
-        for name in SHARED.iter().chain(&EXTERNAL) {
-            let path = keys.join(name);
-            if path.exists() {
-                append(
-                    &mut archive,
-                    &format!("{KEYS}{name}"),
-                    files::read(&path)?.as_bytes(),
-                )?;
-            }
-        }
-        let server = keys.join(SERVER);
-        if server.exists() {
-            append(&mut archive, SERVER, files::read(&server)?.as_bytes())?;
-        }
-        archive.append_path_with_name(snapshot, STORE)?;
-        let written = archive.into_inner()?.finish()?.finish()?;
-        let written = written.into_inner().map_err(|error| error.into_error())?;
-        written.sync_all()?;
-        std::fs::rename(&fresh, file)?;
-        Ok(written.metadata()?.len())
+    endpoint: &str,
+    (file, path): (&File, &Path),
+) -> anyhow::Result<()> {
+    let options = ConnectOptions {
+        endpoint: endpoint.to_owned(),
+        cacert: Some(keys.join("store-ca.crt")),
+        identity: Some((
+            keys.join("apiserver-store-client.crt"),
+            keys.join("apiserver-store-client.key"),
+        )),
+        ..ConnectOptions::default()
     };
-    let packed = packed().with_context(|| format!("writing {}", file.display()));
-    if packed.is_err() {
-        // The file may not exist.
-        let _absent = std::fs::remove_file(&fresh);
-    }
-    packed
-}
-
-fn append(archive: &mut tar::Builder<impl std::io::Write>, name: &str, content: &[u8]) -> anyhow::Result<()> {
-    let mut header = tar::Header::new_gnu();
-    header.set_size(content.len() as u64);
-    header.set_mode(files::SECRET);
-    Ok(archive.append_data(&mut header, name, content)?)
-}
-
-/// The contents of a backup.
-pub struct Unpacked {
-    pub about: About,
-    /// Configuration of the server that saved it. `None` for a server that was configured by hand.
-    pub server: Option<String>,
-    /// The store, in etcd's snapshot format.
-    pub snapshot: PathBuf,
-}
-
-/// Decrypts a backup and unpacks it into the folder `keys`.
-///
-/// # Errors
-/// When it is damaged, of a newer release, or sealed under another passphrase.
-pub fn unpack(file: &Path, passphrase: &[u8], keys: &Path) -> anyhow::Result<Unpacked> {
-    let sealed = File::open(file).with_context(|| format!("opening {}", file.display()))?;
-    let opener = Opener::new(BufReader::new(sealed), passphrase)
-        .with_context(|| format!("opening {}", file.display()))?;
-    let mut archive = tar::Archive::new(GzDecoder::new(opener));
-    let (mut about, mut server, mut snapshot) = (None, None, None);
-    files::private_folder(keys)?;
-    for entry in archive.entries()? {
-        let mut entry = entry?;
-        let name = entry.path()?.to_string_lossy().into_owned();
-        if name == STORE {
-            let path = keys.join(STORE);
-            let mut out = files::create_secret(&path)?;
-            std::io::copy(&mut entry, &mut out)?;
-            out.flush()?;
-            snapshot = Some(path);
-            continue;
-        }
-        let mut text = String::new();
-        entry.read_to_string(&mut text)?;
-        match name.strip_prefix(KEYS) {
-            // Accept only plain file names, although the archive is our own.
-            Some(key) if SHARED.contains(&key) || EXTERNAL.contains(&key) => {
-                let public = key.ends_with(".crt") || key.ends_with(".pub");
-                let mode = if public { files::PUBLIC } else { files::SECRET };
-                files::write(&keys.join(key), text.as_bytes(), mode)?;
-            }
-            _ if name == SERVER => server = Some(text),
-            _ if name == ABOUT => {
-                let found: About = serde_json::from_str(&text)?;
-                if found.format > FORMAT {
-                    bail!(
-                        "it has format {}, but this release knows {FORMAT}; use release {} or later",
-                        found.format,
-                        found.release
-                    );
-                }
-                about = Some(found);
-            }
-            _ => bail!("it contains {name}, which this release doesn't know"),
-        }
-    }
-    Ok(Unpacked {
-        about: about.context("it doesn't describe itself")?,
-        server,
-        snapshot: snapshot.context("it holds no store")?,
-    })
+    kvstore_backup_cli::save_into(options.client(&access.env).await?, file, path).await?;
+    Ok(())
 }
 
 /// When the cluster was last saved.

@@ -80,6 +80,9 @@ pub enum Backup {
 pub struct Save {
     /// File to write; an existing one is replaced once the backup is complete
     pub file: PathBuf,
+    /// Save even if the store has no quorum; the latest writes may be missing then
+    #[arg(long)]
+    pub allow_stale: bool,
     #[command(flatten)]
     pub passphrase: Passphrase,
     #[command(flatten)]
@@ -117,6 +120,9 @@ pub struct Restore {
     /// Additional name or address of the API servers; those in the backup are kept; repeatable
     #[arg(long = "endpoint", value_name = "NAME-OR-IP")]
     pub endpoints: Vec<String>,
+    /// Replace the cluster that this machine belongs to. Its data is set aside; pods and volumes stay
+    #[arg(long)]
+    pub replace: bool,
     #[command(flatten)]
     pub machine: Machine,
 }
@@ -126,6 +132,9 @@ pub struct Upgrade {
     /// Program to install [default: this one]
     #[arg(long, value_name = "FILE")]
     pub binary: Option<PathBuf>,
+    /// Don't wait for the cluster, and install a program that has failed on another machine
+    #[arg(long)]
+    pub force: bool,
     #[command(flatten)]
     pub target: Target,
 }

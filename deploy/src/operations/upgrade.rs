@@ -3,26 +3,36 @@
 //! - On a machine that was set up by `init` or `join`: only this machine ([`machine`]).
 //! - For a local cluster: all machines.
 //! - A machine is only stopped while the others can do without it. Pods keep running.
+//! - A machine on which the release doesn't start returns to the previous one, and no further machine is changed.
 
+mod crashes;
 mod machine;
+mod release;
+mod service;
+mod turns;
 
 use super::access::Access;
 use super::cli::Upgrade;
 use super::overview::Overview;
 use crate::api;
-use crate::command;
 use crate::founding::cli::Cluster as Which;
 use crate::founding::machine::{Part, config};
 use crate::founding::members::CLIENT_PORT;
+use crate::founding::processes;
 use crate::local::cluster::{CONTROL_PLANE, Cluster};
 use crate::local::preflight;
 use crate::local::profile::{self, Machine, Role};
 use crate::output::explain;
 use crate::roles::API_PORT;
-use crate::steps::Steps;
-use anyhow::{Context as _, ensure};
-use std::path::PathBuf;
+use crate::steps::{Steps, Waiting};
+use anyhow::{Context as _, bail};
+use release::Release;
+use std::fs::File;
+use std::os::fd::AsRawFd as _;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
+
+pub use turns::offer_to_nodes;
 
 /// If a machine isn't ready by then, the upgrade stops and the remaining machines aren't changed.
 const PATIENCE: Duration = Duration::from_secs(180);
@@ -39,13 +49,7 @@ pub async fn upgrade(options: &Upgrade) -> anyhow::Result<()> {
         Some(program) => std::path::absolute(program)?,
         None => std::env::current_exe().context("finding this program")?,
     };
-    let version = command::run(&program.to_string_lossy(), &["--version"])
-        .with_context(|| format!("{} isn't running here", program.display()))?;
-    ensure!(
-        version.starts_with("trireme "),
-        "{} is another program",
-        program.display()
-    );
+    let release = Release::at(program)?;
     let target = &options.target;
     let is_set_up = |part| config(&target.pki, part).exists();
     match target.cluster() {
@@ -53,29 +57,27 @@ pub async fn upgrade(options: &Upgrade) -> anyhow::Result<()> {
         Which::Local(name)
             if target.profile.is_some() || ![Part::Server, Part::Agent].map(is_set_up).contains(&true) =>
         {
-            local(&name, program).await
+            local(&name, release.path, options.force).await
         }
-        _ => machine::upgrade(&target.pki, &program).await,
+        _ => machine::upgrade(&target.pki, &release, options.force).await,
     }
 }
 
-async fn local(name: &str, program: PathBuf) -> anyhow::Result<()> {
+async fn local(name: &str, program: PathBuf, force: bool) -> anyhow::Result<()> {
     let _guard = profile::lock(name)?;
     let cluster = Cluster::open(name)?.with_program(program);
     let access = Access::local(&cluster)?;
     let steps = Steps::begin(&format!("upgrading cluster `{name}`:"));
     let profile = &cluster.profile;
     if profile.topology.is_none() {
-        let restart = async {
-            cluster.restart(CONTROL_PLANE).await?;
-            wait(&access, &format!("{}:{API_PORT}", profile.control_address())).await
-        };
-        steps.step("upgrading the control plane", restart).await?;
+        let address = format!("{}:{API_PORT}", profile.control_address());
+        let ready = async || wait(&access, &address).await;
+        replace(&cluster, &steps, CONTROL_PLANE, ready).await?;
     }
     let machines = [&profile.stores, &profile.servers, &profile.nodes];
     for machine in machines.into_iter().flatten() {
         let address = profile.address_of(machine).to_string();
-        if machine.role != Role::Node {
+        if machine.role != Role::Node && !force {
             steps
                 .step(
                     &format!("waiting until the others can do without {}", machine.name),
@@ -83,16 +85,83 @@ async fn local(name: &str, program: PathBuf) -> anyhow::Result<()> {
                 )
                 .await?;
         }
-        let restart = async {
-            cluster.restart(&machine.name).await?;
-            ready(&access, machine, &address).await
-        };
-        steps
-            .step(&format!("upgrading {}", machine.name), restart)
-            .await?;
+        let ready = async || ready(&access, machine, &address).await;
+        replace(&cluster, &steps, &machine.name, ready).await?;
     }
     // The balancer of a local cluster isn't restarted: without it, the API's address would refuse clients.
     steps.finish("servers and nodes run the new release");
+    Ok(())
+}
+
+/// Restarts a process of a local cluster from the cluster's program, or else from the one that it ran.
+async fn replace(
+    cluster: &Cluster,
+    steps: &Steps,
+    name: &str,
+    ready: impl AsyncFn() -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let image = cluster
+        .processes
+        .find(name)
+        .map(|process| format!("/proc/{}/exe", process.pid));
+    // Held open, because its path may lead to the new program by now.
+    let previous = image.and_then(|image| File::open(image).ok());
+    let restarted = steps
+        .step(&format!("upgrading {name}"), restart(cluster, name, &ready))
+        .await;
+    let Err(error) = restarted else { return Ok(()) };
+    eprintln!("{}", cluster.processes.last_words(name).trim_start());
+    let Some(previous) = previous else {
+        return Err(error);
+    };
+    let kept = cluster.profile.folder().join("trireme.previous");
+    release::duplicate(
+        Path::new(&format!("/proc/self/fd/{}", previous.as_raw_fd())),
+        &kept,
+    )?;
+    let before = Cluster::open(&cluster.profile.name)?.with_program(kept);
+    let step = format!("returning {name} to the previous program");
+    match steps.step(&step, restart(&before, name, &ready)).await {
+        Ok(()) => bail!(
+            "{}; it runs the previous release again, like the machines after it",
+            explain(&error)
+        ),
+        Err(back) => bail!("{}; {}", explain(&error), explain(&back)),
+    }
+}
+
+async fn restart(
+    cluster: &Cluster,
+    name: &str,
+    ready: &impl AsyncFn() -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    cluster.restart(name).await?;
+    let find = || {
+        let process = cluster.processes.find(name)?;
+        // With a topology, that is `init` or `join`, which restarts its parts.
+        let part = match cluster.profile.topology.and(cluster.profile.machine(name)) {
+            None => return Some(process),
+            Some(machine) if machine.role == Role::Node => Part::Agent,
+            Some(_) => Part::Server,
+        };
+        Some(processes::below(process, part)?.identity)
+    };
+    tokio::select! {
+        biased;
+        ready = ready() => ready,
+        error = crashes::noticed(find) => Err(error),
+    }
+}
+
+/// Repeats `attempt` until it succeeds, and reports what it waits for.
+async fn until(
+    patience: Duration,
+    mut attempt: impl AsyncFnMut() -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let mut waiting = Waiting::new(patience);
+    while let Err(reason) = attempt().await {
+        waiting.because(&format!("{reason:#}")).await?;
+    }
     Ok(())
 }
 
@@ -173,49 +242,4 @@ pub fn can_spare(overview: &Overview, address: &str) -> Result<(), String> {
         return Err("no other API server is ready".to_owned());
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::can_spare;
-    use crate::operations::overview::{Overview, Part, StoreMember};
-
-    fn cluster(store: &[bool], servers: &[bool]) -> Overview {
-        let member = |(number, healthy): (usize, &bool)| StoreMember {
-            name: String::new(),
-            endpoint: format!("10.0.0.{number}:2379"),
-            healthy: *healthy,
-            leads: false,
-            lag: 0,
-            bytes: 0,
-            version: String::new(),
-            message: None,
-        };
-        let server = |(number, healthy): (usize, &bool)| Part {
-            name: format!("10.0.0.{number}:6443"),
-            healthy: *healthy,
-            message: None,
-        };
-        Overview {
-            store: store.iter().enumerate().map(member).collect(),
-            servers: servers.iter().enumerate().map(server).collect(),
-            ..Overview::default()
-        }
-    }
-
-    #[test]
-    fn no_machine_is_stopped_while_the_others_need_it() {
-        let spare =
-            |store: &[bool], servers: &[bool]| can_spare(&cluster(store, servers), "10.0.0.0").is_ok();
-        assert!(spare(&[true, true, true], &[true, true, true]));
-        assert!(spare(&[false, true, true], &[false, true, true]));
-        assert!(!spare(&[true, true, false], &[true, true, false]));
-        assert!(spare(&[true, true, true, true, false], &[true; 5]));
-        assert!(!spare(&[true, true, true, false, false], &[true; 5]));
-        // Waiting wouldn't help.
-        assert!(spare(&[true], &[true]));
-        assert!(spare(&[true, true], &[true]));
-        // An API server without a member of the store.
-        assert!(!spare(&[], &[true, false]));
-    }
 }

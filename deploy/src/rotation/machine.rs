@@ -154,7 +154,7 @@ pub fn finish(server: &Server) -> anyhow::Result<()> {
             .iter()
             .any(|ending| name.to_string_lossy().ends_with(ending));
         if is_key {
-            std::fs::rename(&path, pki.join(&name))
+            files::rename(&path, &pki.join(&name))
                 .with_context(|| format!("replacing {}", pki.join(&name).display()))?;
         }
     }

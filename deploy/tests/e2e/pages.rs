@@ -20,7 +20,7 @@ const ONE_CLUSTER: [(&str, &str); 6] = [
 ];
 const THREE_SERVERS: (&str, &str) = ("docs/local-clusters.md", "High availability");
 /// Sections whose commands don't run here, and why.
-const ELSEWHERE: [(&str, &str, &str); 14] = [
+const ELSEWHERE: &[(&str, &str, &str)] = &[
     (README, "Install, run, test", "CI runs them"),
     (README, "Clusters on several machines", "tests/machines/pages.rs"),
     ("docs/installation.md", "Packages", "packaging/fresh-debian.sh"),
@@ -60,6 +60,18 @@ const ELSEWHERE: [(&str, &str, &str); 14] = [
         "docs/roles.md",
         "Control planes without `init`",
         "released.rs starts such servers",
+    ),
+    ("docs/recovery.md", "Backups", "tests/machines/pages.rs"),
+    (
+        "docs/recovery.md",
+        "Restoring a backup",
+        "tests/machines/pages.rs",
+    ),
+    ("docs/recovery.md", "A lost quorum", "tests/machines/pages.rs"),
+    (
+        "docs/recovery.md",
+        "The former servers",
+        "tests/machines/pages.rs",
     ),
     ("docs/security.md", "Certificates", "tests/machines/keys.rs"),
     ("docs/upgrades.md", "", "tests/machines/day_two.rs"),
@@ -220,7 +232,7 @@ fn every_section_with_commands_is_run_or_says_why_not() {
         found.extend(with_commands.map(|(heading, _)| (page.clone(), heading)));
     }
     let run = ONE_CLUSTER.into_iter().chain([THREE_SERVERS]);
-    let known = run.chain(ELSEWHERE.map(|(page, heading, _)| (page, heading)));
+    let known = run.chain(ELSEWHERE.iter().map(|&(page, heading, _)| (page, heading)));
     let known: BTreeSet<_> = known
         .map(|(page, heading)| (page.to_owned(), heading.to_owned()))
         .collect();

@@ -1,4 +1,4 @@
-//! Images for nodes that join later, and backups.
+//! Images for nodes that join later, and backups with everything that belongs to them.
 
 use crate::founding::{init, lan, tell};
 use std::path::PathBuf;
@@ -30,6 +30,17 @@ fn later_machines_get_loaded_images_and_use_backups() {
     });
 
     server.kubectl("create configmap saved");
+    use_a_volume(&server, &node);
+    // The server reads its settings only when it starts, but a backup contains them at once.
+    let policy = "{apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Metadata}]}";
+    std::fs::write(server.path("/etc/trireme/policy"), policy).expect("written");
+    let settings = server.path("/etc/trireme/server.yaml");
+    let audit = "audit-policy-file: /etc/trireme/policy\naudit-log-path: /var/log/audit/log\n";
+    std::fs::write(
+        &settings,
+        std::fs::read_to_string(&settings).expect("settings") + audit,
+    )
+    .expect("written");
     std::fs::write(
         server.path("/etc/trireme/passphrase"),
         "correct horse battery staple",
@@ -43,6 +54,12 @@ fn later_machines_get_loaded_images_and_use_backups() {
     let second = backup(&server, Some(&first));
     tell("the next scheduled backup came after", began);
     assert!(!first.exists());
+    let metrics = server.kubectl("get --raw /metrics");
+    assert!(
+        metrics.contains("\ntrireme_backup_interval_seconds 1\n"),
+        "{metrics}"
+    );
+    assert!(!metrics.contains("\ntrireme_backup_last_success_timestamp_seconds 0\n"));
     server.trireme("backup schedule --off");
     let status = server.trireme("status");
     assert!(status.contains("last backup: 2"), "{status}");
@@ -60,6 +77,10 @@ fn later_machines_get_loaded_images_and_use_backups() {
     restored.kubectl("get configmap saved");
     // The API servers of the time of the backup are gone.
     assert_eq!(restored.kubectl(ADDRESSES), restored.address);
+    let audited = std::fs::read_to_string(restored.path("/var/log/audit/log")).expect("an audit log");
+    assert!(audited.contains("configmaps/saved"));
+    // The schedule continues, with its passphrase.
+    backup(&restored, None);
     drop(restored);
 
     // Restores at the address that the nodes know. The node of the server itself is lost.
@@ -70,6 +91,15 @@ fn later_machines_get_loaded_images_and_use_backups() {
     std::fs::write(server.path("/var/log/passphrase"), "correct horse battery staple").expect("written");
     server.start("restore /var/log/backup --key-file /var/log/passphrase --no-node");
     server.says("ready", 2);
+    // A backup that can't be opened changes nothing, even with `--replace`.
+    let again = "restore /var/log/backup --key-file /etc/trireme/policy";
+    assert!(server.refuses(again).contains("--replace"));
+    assert!(
+        server
+            .refuses(&format!("{again} --replace"))
+            .contains("wrong passphrase")
+    );
+    server.kubectl("get configmap saved");
     server.kubectl("create deployment hello --image=trireme/hello:1 --replicas=3");
     server.kubectl("rollout status deployment/hello --timeout=120s");
     let nodes = "get pods -l app=hello -o jsonpath={.items[*].spec.nodeName}";
@@ -78,6 +108,36 @@ fn later_machines_get_loaded_images_and_use_backups() {
     let nodes = server.kubectl(ready);
     assert!(nodes.contains(&format!("{}=True", node.name())), "{nodes}");
     assert!(nodes.contains(&format!("{}=Unknown", server.name())), "{nodes}");
+
+    // The node has lost the folder of a volume.
+    server.kubectl("delete pod keeper --ignore-not-found --grace-period=1");
+    node.wipe("/var/lib/trireme-agent/volumes");
+    apply(&server, &keeper(&node));
+    server.kubectl_until("get events", |events| events.contains("was in use, but"));
+}
+
+fn keeper(node: &Machine) -> String {
+    format!(
+        "{{apiVersion: v1, kind: Pod, metadata: {{name: keeper}}, spec: {{nodeSelector: {{kubernetes.io/hostname: {}}}, \
+         containers: [{{name: c, image: 'trireme/hello:1', volumeMounts: [{{name: v, mountPath: /v}}]}}], \
+         volumes: [{{name: v, persistentVolumeClaim: {{claimName: kept}}}}]}}}}",
+        node.name()
+    )
+}
+
+fn apply(server: &Machine, manifest: &str) {
+    std::fs::write(server.path("/var/log/manifest"), format!("---\n{manifest}")).expect("written");
+    server.kubectl("apply -f /var/log/manifest");
+}
+
+fn use_a_volume(server: &Machine, node: &Machine) {
+    let claim = "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: kept}, \
+                 spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}";
+    apply(server, claim);
+    apply(server, &keeper(node));
+    server.kubectl_until("get pv -o yaml", |volumes| {
+        volumes.contains("trireme.io/folder-used")
+    });
 }
 
 fn ctr(machine: &Machine, words: &[&str]) -> String {

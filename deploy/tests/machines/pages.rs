@@ -1,18 +1,22 @@
-//! Runs the commands in `docs/operations.md` as they are written there. These machines have no resolvable names and
+//! Runs the commands in `docs/operations.md` and `docs/recovery.md` as they are written there. These machines have no resolvable names and
 //! no systemd, so names are replaced with addresses, and `systemctl` with signals.
 
 use crate::founding::{Tokens, init, lan};
 use std::collections::BTreeMap;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use test_machines::{Lan, Machine};
+use test_machines::{Lan, Machine, wait};
 
 /// The names on the page, with the last byte of their address.
 const MACHINES: [(&str, u8); 5] = [("m1", 1), ("m2", 2), ("m3", 3), ("w1", 4), ("w2", 5)];
 
+/// The folder for backups on the page, and one that each machine has for itself here.
+const BACKUPS: (&str, &str) = ("/var/backups", "/var/log");
+
 /// The commands of a section: the machine, and what is typed there.
-fn commands(heading: &str) -> Vec<(String, String)> {
+fn commands(page: &str, heading: &str) -> Vec<(String, String)> {
     let folder = std::env::var_os("CARGO_MANIFEST_DIR").expect("set by cargo");
-    let page = Path::new(&folder).join("../docs/operations.md");
+    let page = Path::new(&folder).join("../docs").join(page);
     let page = std::fs::read_to_string(page).expect("the page");
     let section = page.split("\n## ").find(|section| section.starts_with(heading));
     let blocks = section.expect(heading).split("```console\n").skip(1);
@@ -23,7 +27,7 @@ fn commands(heading: &str) -> Vec<(String, String)> {
         MACHINES
             .iter()
             .any(|(name, _)| *name == machine)
-            .then(|| (machine.to_owned(), command.to_owned()))
+            .then(|| (machine.to_owned(), command.replace(BACKUPS.0, BACKUPS.1)))
     });
     typed.collect()
 }
@@ -64,12 +68,13 @@ impl Cluster {
                 &tokens.node
             };
             let first = first.expect("`init` comes first");
-            machine.start(
+            machine.start_until_ready(
                 &line
                     .replace(" m1 ", &format!(" {first} "))
                     .replace("TOKEN", token),
             );
-            machine.says("ready", 1);
+        } else if line.starts_with("restore ") {
+            machine.start_until_ready(line);
         } else {
             // The last line of a list names the newest.
             let id = self
@@ -82,8 +87,12 @@ impl Cluster {
         }
     }
 
-    fn follow(&mut self, heading: &str) {
-        let commands = commands(heading);
+    fn machine(&mut self, name: &str) -> &mut Machine {
+        self.machines.get_mut(name).expect(name)
+    }
+
+    fn follow(&mut self, page: &str, heading: &str) {
+        let commands = commands(page, heading);
         assert!(!commands.is_empty(), "no commands below {heading:?}");
         for (machine, command) in commands {
             self.types(&machine, &command);
@@ -92,22 +101,97 @@ impl Cluster {
 }
 
 #[test]
-fn the_page_about_operations_can_be_followed() {
+fn the_pages_about_operations_and_recovery_can_be_followed() {
     let mut cluster = Cluster {
         lan: lan(),
         machines: BTreeMap::new(),
         tokens: None,
         said: String::new(),
     };
-    cluster.follow("Five machines, five commands");
+    cluster.follow("operations.md", "Five machines, five commands");
     assert_eq!(cluster.machines.len(), 5);
+    a_release_that_does_not_start_is_taken_back_and_stops_the_others(&mut cluster);
+    let passphrase = cluster.machine("m1").path("/etc/trireme/passphrase");
+    std::fs::write(passphrase, "a passphrase").expect("written");
+    cluster.follow("recovery.md", "Backups");
+    cluster.machine("m1").kubectl("create configmap after-backup");
+    let refusal = cluster.machine("m1").refuses("server reset-quorum");
+    assert!(refusal.contains("still has a quorum"), "{refusal}");
+
     // The majority of the servers is lost.
     for name in ["m2", "m3"] {
-        cluster.machines.get_mut(name).expect(name).kill();
+        cluster.machine(name).kill();
     }
-    cluster.follow("Troubleshooting");
-    let server = cluster.machines.get_mut("m1").expect("the first");
-    server.start("init");
-    server.says("ready", 2);
-    server.kubectl("create configmap after");
+    let save = "backup save /var/log/stale --key-file /etc/trireme/passphrase";
+    let refusal = cluster.machine("m1").refuses(save);
+    assert!(refusal.contains("--allow-stale"), "{refusal}");
+    cluster.follow("recovery.md", "A lost quorum");
+    cluster.machine("m1").start_until_ready("init");
+    cluster.machine("m1").kubectl("get configmap after-backup");
+    let reset = revision(cluster.machine("m1"));
+    // Together, they are a majority of the former cluster.
+    for name in ["m2", "m3"] {
+        cluster.machine(name).start("join 10.77.0.1 --server");
+    }
+    for name in ["m2", "m3"] {
+        stops(cluster.machine(name));
+        cluster.machine(name).kill();
+    }
+    let token = cluster.machine("m1").trireme("token create --server");
+    cluster.tokens.as_mut().expect("`init` has run").server = token.trim().to_owned();
+    cluster.follow("recovery.md", "The former servers");
+    cluster.machine("m2").kubectl("get configmap after-backup");
+
+    // The backup is older than the first recovery, and the second server runs.
+    cluster.follow("recovery.md", "Restoring a backup");
+    let log = cluster.machine("m2").log();
+    wait("the second server stops again", || {
+        let said = std::fs::read_to_string(&log).unwrap_or_default();
+        (said.matches(STOPPED).count() == 2).then_some(()).ok_or(said)
+    });
+    let server = cluster.machine("m1");
+    assert!(revision(server) > reset);
+    assert_eq!(
+        server.kubectl("get configmap after-backup --ignore-not-found"),
+        ""
+    );
+    // The workers have been running all the time.
+    server.kubectl("create deployment hello --image=trireme/hello:1 --replicas=2");
+    server.kubectl("rollout status deployment/hello --timeout=150s");
+}
+
+/// What a server logs when it has found the recovered cluster.
+const STOPPED: &str = "the cluster was recovered without this member";
+
+fn stops(server: &Machine) {
+    wait("a former server stops", || {
+        let said = std::fs::read_to_string(server.log()).unwrap_or_default();
+        let has_stopped = said.contains(STOPPED) && said.contains("it is not started again");
+        has_stopped.then_some(()).ok_or(said)
+    });
+}
+
+fn revision(server: &Machine) -> u64 {
+    let version = server.kubectl("create configmap now -o jsonpath={.metadata.resourceVersion}");
+    server.kubectl("delete configmap now");
+    version.parse().expect("a revision")
+}
+
+fn a_release_that_does_not_start_is_taken_back_and_stops_the_others(cluster: &mut Cluster) {
+    let folder = tempfile::tempdir().expect("a folder");
+    let broken = folder.path().join("broken");
+    let script = "#!/bin/sh\n[ \"$1\" = --version ] && exec echo trireme 9.9.9\necho a library is missing >&2\nexit 1\n";
+    std::fs::write(&broken, script).expect("written");
+    std::fs::set_permissions(&broken, std::fs::Permissions::from_mode(0o755)).expect("changed");
+    let upgrade = format!("upgrade --binary {}", broken.display());
+    let said = cluster.machine("m1").refuses(&upgrade);
+    assert!(
+        said.contains("a library is missing") && said.contains("runs the previous release again"),
+        "{said}"
+    );
+    cluster.machine("m1").kubectl("get --raw /readyz");
+    for name in ["m2", "w1"] {
+        let said = cluster.machine(name).refuses(&upgrade);
+        assert!(said.contains("this release has failed on"), "{name}: {said}");
+    }
 }

@@ -2,18 +2,17 @@
 //!
 //! This also moves a store to separate machines. As soon as it has as many members there as on servers, the members on
 //! servers leave one after the other, and the API servers use the remaining ones. This server's API server must know them
-//! before its own member leaves. The file [`MOVING`] records that the member was removed for this reason, and not because
+//! before its own member leaves. The file [`moving`] records that the member was removed for this reason, and not because
 //! the server was removed from the cluster.
 
 use crate::api::bounded;
 use crate::files;
-use crate::founding::machine::{Part, config};
+use crate::founding::machine::{Part, config, moving};
 use crate::founding::members::{self, Known, Members};
 use crate::founding::rights;
 use crate::operations::images;
 use crate::pki::Pki;
 use crate::roles::cli::{ExternalStore, Server};
-use anyhow::Context as _;
 use proto::etcdserverpb::Member;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -24,8 +23,6 @@ use tokio::time::sleep;
 /// Interval between updates.
 const LOOK: Duration = Duration::from_secs(5);
 const FIRST: Duration = Duration::from_secs(1);
-/// File beside the keys: this server's member is about to leave because the store moves.
-const MOVING: &str = "store-moves";
 /// A member that is further behind has not caught up.
 const LAG: u64 = 1000;
 
@@ -57,7 +54,7 @@ async fn once(env: &Env, server: &Server, client: Option<&kube::Client>) -> anyh
         && api_server_uses(client, &known).await?
     {
         tracing::info!("the store has members on separate machines: this server's member leaves");
-        files::write(&pki.join(MOVING), b"", files::PUBLIC)?;
+        files::write(&moving(pki), b"", files::PUBLIC)?;
         store.remove(own).await?;
     }
     Ok(())
@@ -123,7 +120,7 @@ async fn api_server_uses(client: &kube::Client, known: &[Known]) -> anyhow::Resu
 /// When a file can't be read or written.
 pub fn moved(server: &Server) -> anyhow::Result<bool> {
     let pki = &server.keys.pki;
-    let marker = pki.join(MOVING);
+    let marker = moving(pki);
     if !marker.exists() {
         return Ok(false);
     }
@@ -143,7 +140,7 @@ pub fn moved(server: &Server) -> anyhow::Result<bool> {
         crate::founding::machine::write_config(pki, Part::Server, &next)?;
     }
     set_aside(&server.data)?;
-    std::fs::remove_file(&marker).with_context(|| format!("removing {}", marker.display()))?;
+    files::remove(&marker)?;
     Ok(true)
 }
 
@@ -159,7 +156,7 @@ fn set_aside(data: &Path) -> anyhow::Result<()> {
         .flatten()
         .filter(|entry| entry.path() != aside && entry.path() != images::kept(data))
     {
-        std::fs::rename(entry.path(), aside.join(entry.file_name()))?;
+        files::rename(&entry.path(), &aside.join(entry.file_name()))?;
     }
     Ok(())
 }

@@ -1,99 +1,233 @@
 //! `trireme upgrade` on a machine made by `init` or `join`.
 //!
 //! The program is replaced on disk and each part is stopped gracefully; systemd, or the command in the foreground, starts it
-//! again with the new program. Servers and store members take turns through a record in the store, and each one waits until
-//! the others can do without it. Nodes need no turns, because their pods keep running.
+//! again with the new program.
+//!
+//! - A machine waits for its turn ([`super::turns`]), and a server until the others can do without it. A machine that is down
+//!   waits for nothing, because the upgrade may be its repair.
+//! - If a part doesn't start, the whole machine returns to the previous program, and the other machines stop.
 
-use super::can_spare;
+use super::release::{Installed, Release};
+use super::service::{Config, Goal, Service};
+use super::turns::{Attempt, Board, Outcome, Permission, offer_to_nodes};
+use super::{TURN, can_spare, until};
 use crate::api;
-use crate::files;
+use crate::founding::as_node;
 use crate::founding::cli::Target;
-use crate::founding::machine::{Part, admin_conf, config, host_name, server_of};
-use crate::founding::members::{self, CLIENT_PORT, Members};
-use crate::founding::node_is_ready;
-use crate::local::process::Identity;
+use crate::founding::machine::{Part, admin_conf};
+use crate::founding::members::{self, Members};
 use crate::operations::access::Access;
 use crate::operations::overview::{self, Overview};
+use crate::output::explain;
 use crate::pki::Pki;
 use crate::roles::cli::Server;
 use crate::steps::{Steps, Waiting};
 use crate::store::Notes;
 use anyhow::{Context as _, bail, ensure};
-use jiff::Timestamp;
-use rustix::process::Signal;
-use serde::{Deserialize, Serialize};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 use support::Env;
 
-/// How long a restarted part may take to become ready.
-const PATIENCE: Duration = Duration::from_secs(180);
-/// How long to wait for a healthy cluster, or for the upgrades of other machines.
-const TURN: Duration = Duration::from_secs(1800);
-/// Key of the record about the machine that is being upgraded.
-const TURNS: &str = "/registry/trireme/upgrade";
-/// A turn that lasts longer was interrupted.
-const TURN_SECONDS: i64 = 900;
-/// Port of an agent's endpoints.
-const AGENT_PORT: u16 = 10250;
+/// How long to try to tell the other machines. After that, the turn expires by itself.
+const TELLING: Duration = Duration::from_secs(30);
 
-/// The machine that is being upgraded, and the end of its turn in seconds since 1970.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Turn {
-    holder: String,
-    until: i64,
+struct Machine {
+    env: Env,
+    /// The server comes first. Never empty.
+    services: Vec<Service>,
+    attempt: Attempt,
+    steps: Steps,
 }
 
-/// A running part of this machine.
-struct Running {
-    part: Part,
-    identity: Identity,
-    program: PathBuf,
-}
-
-/// Installs `program` on this machine and restarts everything with it.
+/// Installs the release on this machine and restarts everything with it.
 ///
 /// # Errors
-/// When nothing runs here, or a part doesn't get ready.
-pub async fn upgrade(pki: &Path, program: &Path) -> anyhow::Result<()> {
-    let (env, name) = (Env::production(), host_name()?);
-    let parts: Vec<Running> = [Part::Server, Part::Agent]
-        .into_iter()
-        .filter_map(|part| running(part, pki))
-        .collect();
-    if parts.is_empty() {
-        bail!("nothing that uses {} is running on this machine", pki.display());
+/// When the machine isn't set up, the release has failed elsewhere, or a part doesn't get ready.
+pub async fn upgrade(pki: &Path, release: &Release, force: bool) -> anyhow::Result<()> {
+    let env = Env::production();
+    let mut services = Vec::new();
+    for part in [Part::Server, Part::Agent] {
+        services.extend(Service::find(&env, pki, part)?);
     }
-    let steps = Steps::begin(&format!("upgrading {name}:"));
-    for part in &parts {
-        let restarting = |what| steps.step(what, restart(&env, part, pki));
-        match part.part {
-            Part::Agent => {
-                install(program, &part.program)?;
-                restarting("upgrading its agent").await?;
-            }
-            Part::Server => {
-                let server = server_of(&files::read(&config(pki, Part::Server))?)?;
-                let notes = Notes::new(&env, &server)?;
-                let waiting = until(TURN, async || take_turn(&notes, &name).await);
-                steps.step("waiting for this machine's turn", waiting).await?;
-                let waiting = until(TURN, async || {
-                    let overview = overview(&env, &server).await?;
-                    can_spare(&overview, &server.address.to_string()).map_err(anyhow::Error::msg)
-                });
-                steps
-                    .step("waiting until the other servers can do without this one", waiting)
+    let name = match services.first().map(|service| &service.config) {
+        Some(Config::Server(server)) => server.name.clone(),
+        Some(Config::Agent(agent)) => agent.name.clone(),
+        None => bail!(
+            "this machine isn't part of a cluster: {} has no configuration",
+            pki.display()
+        ),
+    };
+    let machine = Machine {
+        env,
+        services,
+        steps: Steps::begin(&format!("upgrading {name}:")),
+        attempt: Attempt {
+            machine: name,
+            release: release.digest.clone(),
+        },
+    };
+    if !machine.services.iter().any(Service::is_restarted) {
+        machine.install(release)?;
+        let program = machine.services[0].program.display();
+        machine
+            .steps
+            .finish(&format!("{program} is the new release; nothing runs it yet"));
+        return Ok(());
+    }
+    let goal = if !force && machine.is_up().await {
+        Goal::Ready
+    } else {
+        Goal::Started
+    };
+    machine.upgrade(release, goal).await
+}
+
+impl Machine {
+    /// Whether its first part runs. One that keeps ending doesn't count.
+    async fn is_up(&self) -> bool {
+        self.services[0].running().is_some() && self.services[0].serves().await
+    }
+
+    async fn upgrade(&self, release: &Release, goal: Goal) -> anyhow::Result<()> {
+        let installing = async {
+            if goal == Goal::Ready {
+                self.steps
+                    .step("waiting for this machine's turn", self.wait())
                     .await?;
-                install(program, &part.program)?;
-                let done = restarting("upgrading its server").await;
-                // If this fails, the turn expires.
-                let _ends = notes.remove(TURNS, false).await;
-                done?;
+            }
+            self.install(release)
+        };
+        let installed = match installing.await {
+            Ok(installed) => installed,
+            Err(error) => {
+                self.tell(Outcome::NotTried, Duration::ZERO).await;
+                return Err(error);
+            }
+        };
+        for (index, service) in self.services.iter().enumerate() {
+            let step = format!("upgrading its {}", service.part.role());
+            if let Err(error) = self.steps.step(&step, service.restart(goal)).await {
+                eprintln!("{}", service.last_words());
+                let back = self.roll_back(&installed, &self.services[..=index], goal).await;
+                self.tell(Outcome::Failed, TELLING).await;
+                let now = back.unwrap_or_else(|error| explain(&error));
+                bail!("{}; {now}", explain(&error));
             }
         }
+        let patience = if goal == Goal::Ready {
+            TELLING
+        } else {
+            Duration::ZERO
+        };
+        self.tell(Outcome::Worked, patience).await;
+        if let Some(previous) = installed.iter().find_map(|installed| installed.previous.as_ref()) {
+            println!("  the previous program is {}", previous.display());
+        }
+        self.steps.finish("this machine runs the new release");
+        Ok(())
     }
-    steps.finish("this machine runs the new release");
-    Ok(())
+
+    fn install(&self, release: &Release) -> anyhow::Result<Vec<Installed>> {
+        let mut installed = Vec::new();
+        for (index, service) in self.services.iter().enumerate() {
+            if self.services[..index]
+                .iter()
+                .all(|other| other.program != service.program)
+            {
+                let working = service.running().map(|running| running.image());
+                installed.push(release.install(&service.program, working.as_deref())?);
+            }
+        }
+        Ok(installed)
+    }
+
+    /// Returns what the machine runs now.
+    async fn roll_back(
+        &self,
+        installed: &[Installed],
+        restarted: &[Service],
+        goal: Goal,
+    ) -> anyhow::Result<String> {
+        ensure!(
+            installed.iter().any(|installed| installed.previous.is_some()),
+            "it ran the same program before, so there is none to return to"
+        );
+        installed.iter().try_for_each(Installed::undo)?;
+        for service in restarted {
+            let step = format!("returning its {} to the previous program", service.part.role());
+            self.steps.step(&step, service.restart(goal)).await?;
+        }
+        Ok("this machine runs the previous release again".to_owned())
+    }
+
+    /// Waits until it is this machine's turn and the others can do without it.
+    async fn wait(&self) -> anyhow::Result<()> {
+        let mut waiting = Waiting::new(TURN);
+        loop {
+            let reason = match self.ask().await {
+                Ok(Permission::Go) => return Ok(()),
+                Ok(Permission::Stop(machine)) => bail!(
+                    "this release has failed on {machine}, so it isn't installed here. Upgrade {machine} first, or use --force"
+                ),
+                Ok(Permission::Wait(machine)) => format!("{machine} is being upgraded"),
+                Err(error) => format!("{} (--force doesn't wait)", explain(&error)),
+            };
+            waiting.because(&reason).await?;
+        }
+    }
+
+    async fn ask(&self) -> anyhow::Result<Permission> {
+        let boards = self.boards()?;
+        let permission = boards[0].take(&self.attempt).await?;
+        if let (Permission::Go, Config::Server(server)) = (&permission, &self.services[0].config) {
+            let overview = overview(&self.env, server).await?;
+            can_spare(&overview, &server.address.to_string()).map_err(anyhow::Error::msg)?;
+            if let Some(Board::Nodes(admin)) = boards.get(1) {
+                offer_to_nodes(admin).await?;
+            }
+        }
+        Ok(permission)
+    }
+
+    /// The record in which this machine takes its turn, then any other that it can reach.
+    fn boards(&self) -> anyhow::Result<Vec<Board>> {
+        Ok(match &self.services[0].config {
+            Config::Agent(agent) => {
+                let client = as_node(&self.env, agent)?.context("the cluster hasn't admitted this node")?;
+                vec![Board::Nodes(client)]
+            }
+            Config::Server(server) if server.store_only => {
+                vec![Board::Servers(Notes::new(&self.env, server)?)]
+            }
+            Config::Server(server) => vec![
+                Board::Servers(Notes::new(&self.env, server)?),
+                Board::Nodes(api::of_server(&self.env, server)?),
+            ],
+        })
+    }
+
+    /// Ends the turn. The first attempt is made however short `patience` is.
+    async fn tell(&self, outcome: Outcome, patience: Duration) {
+        // That a release works on a server without an agent says nothing about nodes.
+        let has_agent = self.services.iter().any(|service| service.part == Part::Agent);
+        let concerned = if outcome == Outcome::Failed || has_agent {
+            2
+        } else {
+            1
+        };
+        let telling = until(patience, async || {
+            for board in self.boards()?.iter().take(concerned) {
+                board.finish(&self.attempt, outcome).await?;
+            }
+            Ok(())
+        });
+        if let Err(error) = telling.await {
+            eprintln!(
+                "failed to tell the other machines how the upgrade went: {}",
+                explain(&error)
+            );
+        }
+    }
 }
 
 /// The state of the cluster, as far as this machine may see it: a store member sees only the other members.
@@ -115,110 +249,4 @@ async fn overview(env: &Env, server: &Server) -> anyhow::Result<Overview> {
         store: overview::store(&members, known).await,
         ..Overview::default()
     })
-}
-
-/// Stops the part and waits until its next process is ready.
-async fn restart(env: &Env, part: &Running, pki: &Path) -> anyhow::Result<()> {
-    part.identity.signal(Signal::TERM);
-    until(PATIENCE, async || match running(part.part, pki) {
-        Some(new) if new.identity != part.identity => Ok(()),
-        _ => bail!("it wasn't started again; is `trireme init` or `trireme join` still running?"),
-    })
-    .await?;
-    until(PATIENCE, async || is_ready(env, part.part, pki).await).await
-}
-
-async fn is_ready(env: &Env, part: Part, pki: &Path) -> anyhow::Result<()> {
-    let text = files::read(&config(pki, part))?;
-    if part == Part::Agent {
-        let agent = crate::founding::machine::agent_of(&text)?;
-        // Served once the agent has found its pods again.
-        let address = std::net::SocketAddr::new(agent.address, AGENT_PORT).to_string();
-        env.net
-            .connect(&address)
-            .await
-            .context("the agent doesn't serve yet")?;
-        return node_is_ready(env, &agent).await;
-    }
-    let (server, keys) = (server_of(&text)?, Pki::new(pki));
-    if server.store_only {
-        let endpoint = format!("{}:{CLIENT_PORT}", server.address);
-        let status = Members::new(env, &keys, vec![endpoint.clone()])?
-            .status(&endpoint)
-            .await?;
-        ensure!(status.leader != 0, "it has no leader");
-        return Ok(());
-    }
-    api::ready(&api::of_server(env, &server)?).await
-}
-
-/// Replaces the file by renaming, so that running processes keep the old one.
-fn install(program: &Path, installed: &Path) -> anyhow::Result<()> {
-    if program == installed {
-        return Ok(());
-    }
-    let mut fresh = installed.as_os_str().to_owned();
-    fresh.push(".new");
-    std::fs::copy(program, &fresh)
-        .and_then(|_| std::fs::rename(&fresh, installed))
-        .with_context(|| format!("installing {}", installed.display()))
-}
-
-/// The process that `init` or `join` started for a part with this folder of keys. If machines are namespaces, processes of
-/// other machines are visible too, with other folders.
-fn running(part: Part, pki: &Path) -> Option<Running> {
-    let config = config(pki, part);
-    let config = config.to_string_lossy();
-    let here = std::fs::read_link("/proc/self/ns/mnt").ok()?;
-    let processes = std::fs::read_dir("/proc").ok()?.flatten();
-    let mut pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
-    pids.find_map(|pid| {
-        let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).ok()?;
-        let words: Vec<&str> = line.trim_end_matches('\0').split('\0').collect();
-        let ours = words.get(1..) == Some(&[part.role(), "--config", &*config][..]);
-        if !ours || std::fs::read_link(format!("/proc/{pid}/ns/mnt")).ok()? != here {
-            return None;
-        }
-        Some(Running {
-            part,
-            identity: Identity::of(pid)?,
-            program: PathBuf::from(words[0]),
-        })
-    })
-}
-
-/// Records that this machine is being upgraded; fails while another one is.
-async fn take_turn(notes: &Notes, name: &str) -> anyhow::Result<()> {
-    let now = Timestamp::now().as_second();
-    let present = notes.read::<Turn>(TURNS).await?;
-    if let Some(note) = &present {
-        let turn = &note.content;
-        ensure!(
-            turn.holder == name || turn.until < now,
-            "{} is being upgraded",
-            turn.holder
-        );
-    }
-    let turn = Turn {
-        holder: name.to_owned(),
-        until: now + TURN_SECONDS,
-    };
-    let revision = present.map_or(0, |note| note.revision);
-    ensure!(
-        notes.replace(TURNS, revision, &turn).await?,
-        "another machine took its turn first"
-    );
-    Ok(())
-}
-
-/// Repeats `attempt` until it succeeds, and reports what it waits for.
-async fn until(
-    patience: Duration,
-    mut attempt: impl AsyncFnMut() -> anyhow::Result<()>,
-) -> anyhow::Result<()> {
-    let mut waiting = Waiting::new(patience);
-    while let Err(reason) = attempt().await {
-        waiting.because(&format!("{reason:#}")).await?;
-    }
-    Ok(())
 }
