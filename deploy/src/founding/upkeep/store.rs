@@ -10,12 +10,10 @@ use crate::files;
 use crate::founding::machine::{Part, config, moving};
 use crate::founding::members::{self, Known, Members};
 use crate::founding::rights;
-use crate::operations::images;
 use crate::pki::Pki;
 use crate::roles::cli::{ExternalStore, Server};
 use proto::etcdserverpb::Member;
 use serde_json::Value;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 use support::Env;
 use tokio::time::sleep;
@@ -114,7 +112,7 @@ async fn api_server_uses(client: &kube::Client, known: &[Known]) -> anyhow::Resu
 }
 
 /// After this server's member was removed: whether the store has only moved. The server then starts without a member from
-/// now on.
+/// now on. The member's folder stays as a precaution; its files can't be moved, because the database may still be closing.
 ///
 /// # Errors
 /// When a file can't be read or written.
@@ -139,26 +137,8 @@ pub fn moved(server: &Server) -> anyhow::Result<bool> {
     if server.file.config.as_deref() == Some(config(pki, Part::Server).as_path()) {
         crate::founding::machine::write_config(pki, Part::Server, &next)?;
     }
-    set_aside(&server.data)?;
     files::remove(&marker)?;
     Ok(true)
-}
-
-/// The member's data isn't needed any more. It is kept until the next move as a precaution.
-fn set_aside(data: &Path) -> anyhow::Result<()> {
-    if !data.join("CURRENT").exists() {
-        return Ok(());
-    }
-    let aside: PathBuf = data.join("removed");
-    files::remove_folder(&aside)?;
-    files::private_folder(&aside)?;
-    for entry in std::fs::read_dir(data)?
-        .flatten()
-        .filter(|entry| entry.path() != aside && entry.path() != images::kept(data))
-    {
-        files::rename(&entry.path(), &aside.join(entry.file_name()))?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]
