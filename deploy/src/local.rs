@@ -1,9 +1,12 @@
 //! Clusters on this machine: each node a network namespace, each part a process in the background.
 
+mod chaos;
 pub mod cli;
 pub mod cluster;
+mod disk;
 pub mod fault;
 mod firewall;
+mod forwarder;
 mod health;
 mod image;
 pub mod leftovers;
@@ -13,6 +16,7 @@ pub mod network;
 pub mod preflight;
 pub mod process;
 pub mod profile;
+mod regions;
 mod service;
 
 use crate::commands;
@@ -51,7 +55,9 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Node(Node::Remove { selected, name }) => {
             commands()?.block_on(cluster::remove_node(&selected.profile, &name))
         }
-        Command::Fault(command) => commands()?.block_on(fault::run_command(command)),
+        Command::Fault(command) => commands()?.block_on(fault::command::run(command)),
+        Command::Chaos(command) => return Ok(chaos::run(command)),
+        Command::Forwarder { namespace, delays } => forwarder::serve(&namespace, &delays).map(drop),
         Command::Profile(Profile::List) => commands()?.block_on(list_profiles()),
     };
     done.map(|()| ExitCode::SUCCESS)

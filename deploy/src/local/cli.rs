@@ -1,10 +1,11 @@
 //! The commands for clusters on this machine.
 
 use crate::founding::cli::Target;
-use crate::local::profile;
+use crate::local::{chaos, disk, profile, regions};
 use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 use clap::{Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
+use std::time::Duration;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -31,6 +32,12 @@ pub enum Command {
     /// Inject faults into a local cluster, to see how it copes
     #[command(subcommand)]
     Fault(Fault),
+    /// Test a local cluster and your application under a series of faults
+    #[command(subcommand)]
+    Chaos(chaos::cli::Command),
+    /// Delay the packets of a local cluster; `up` and `fault` start it
+    #[command(hide = true)]
+    Forwarder { namespace: String, delays: PathBuf },
     /// Manage the local clusters on this machine
     #[command(subcommand)]
     Profile(Profile),
@@ -48,7 +55,7 @@ pub struct Selected {
 pub struct Up {
     #[command(flatten)]
     pub selected: Selected,
-    /// Number of nodes; an existing cluster grows but never shrinks [default: 1; `all-in-one`: 0 in addition to the server]
+    /// Number of nodes; an existing cluster grows but never shrinks [default: 1, or one in each region; `all-in-one`: 0 in addition to the server]
     #[arg(short, long, value_parser = clap::value_parser!(u8).range(1..=i64::from(profile::MAX_NODES)))]
     pub nodes: Option<u8>,
     /// Run servers, store members and nodes as separate machines, set up by `trireme init` and `trireme join`
@@ -57,6 +64,15 @@ pub struct Up {
     /// Number of servers, and of external store members, in a highly available cluster [default: 3]
     #[arg(long, value_parser = PossibleValuesParser::new(["3", "5"]).try_map(|text| text.parse::<u8>()))]
     pub servers: Option<u8>,
+    /// Spread the machines of a new cluster with a topology over regions: their number, or their names
+    #[arg(long, value_name = "N|NAME,NAME,...", value_parser = regions::Names::parse)]
+    pub regions: Option<regions::Names>,
+    /// Round-trip time between two regions [default: 80ms]
+    #[arg(long, value_name = "DURATION", value_parser = regions::round_trip)]
+    pub region_rtt: Option<Duration>,
+    /// Give each store member of a new cluster with a topology its own disk, which faults can fill and slow down; such as 2Gi
+    #[arg(long, value_name = "SIZE", value_parser = disk::size)]
+    pub store_disk: Option<u32>,
     /// Create the cluster from a backup made by `trireme backup save`
     #[arg(long, value_name = "FILE", requires = "key_file", requires = "topology")]
     pub restore: Option<PathBuf>,
@@ -167,7 +183,7 @@ pub enum Node {
 
 #[derive(Debug, Subcommand)]
 pub enum Fault {
-    /// Power off one or two machines: all their processes end at once
+    /// Kill all processes of one or two machines at once
     Kill(Machines),
     /// Make all processes of one or two machines hang
     Pause(Machines),
@@ -175,6 +191,12 @@ pub enum Fault {
     Cut(Links),
     /// Slow down the network of a machine, or between two machines
     Slow(Slow),
+    /// Drop a share of the packets of a machine, or between two machines
+    Loss(Loss),
+    /// Slow down the disk of a store member; needs `up --store-disk`
+    SlowDisk(SlowDisk),
+    /// Fill the disk of a store member; needs `up --store-disk`
+    FullDisk(Machines),
     /// End the faults of the given machines, or all faults, and start what was killed
     Heal(Healed),
 }
@@ -195,7 +217,7 @@ pub struct Links {
     /// Names as in `trireme status`; the cluster's name may be omitted
     #[arg(value_name = "MACHINE", required = true, num_args = 1..=2)]
     pub machines: Vec<String>,
-    /// Drop only what the first machine sends; it still receives
+    /// Affect only what the first machine sends, not what it receives
     #[arg(long)]
     pub one_way: bool,
 }
@@ -207,9 +229,27 @@ pub struct Slow {
     /// Bandwidth, in the notation of tc(8)
     #[arg(long, default_value = "1mbit")]
     pub rate: String,
-    /// Delay of each packet, if the kernel has netem
+    /// Delay of each packet, in each direction
     #[arg(long, value_name = "MILLISECONDS", default_value_t = 100)]
     pub delay_ms: u32,
+}
+
+#[derive(Debug, Args)]
+pub struct Loss {
+    #[command(flatten)]
+    pub links: Links,
+    /// Share of the packets that are dropped, in each direction
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u8).range(1..100))]
+    pub percent: u8,
+}
+
+#[derive(Debug, Args)]
+pub struct SlowDisk {
+    #[command(flatten)]
+    pub machines: Machines,
+    /// Write operations per second
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(2..=1_000_000))]
+    pub iops: u32,
 }
 
 #[derive(Debug, Args)]

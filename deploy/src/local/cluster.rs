@@ -10,8 +10,11 @@ mod images;
 
 use crate::founding::join;
 use crate::local::cli::Up;
+use crate::local::disk::{self, Disk};
+use crate::local::forwarder::FORWARDER;
 use crate::local::process::{self, Processes};
 use crate::local::profile::{self, Machine, Profile, Role, Topology};
+use crate::local::regions::{self, Regions};
 use crate::local::{fault, leftovers, machine, network, preflight};
 use crate::minikube::{Network, pause};
 use crate::output::explain;
@@ -77,6 +80,10 @@ impl Cluster {
     /// Starts its processes from another program.
     pub fn with_program(self, program: PathBuf) -> Self {
         Self { program, ..self }
+    }
+
+    pub fn program(&self) -> &Path {
+        &self.program
     }
 
     /// Must be called before connecting to the cluster: while it is stopped, the host would send packets to its addresses to
@@ -174,8 +181,14 @@ impl Cluster {
         }
     }
 
-    fn make_machines(&self) -> anyhow::Result<()> {
+    async fn make_machines(&self) -> anyhow::Result<()> {
         network::make(&self.profile)?;
+        fault::restore_delays(self).await?;
+        let mut disks = self
+            .profile
+            .machines()
+            .filter_map(|machine| Disk::of(&self.profile, machine));
+        disks.try_for_each(|disk| disk.mount())?;
         let mut machines = self.profile.machines();
         machines.try_for_each(|machine| machine::make(&self.profile, machine))
     }
@@ -271,6 +284,9 @@ impl Cluster {
     async fn halt(&self) -> anyhow::Result<()> {
         pause::resume(self);
         let steps = Steps::begin(&format!("stopping cluster `{}`:", self.profile.name));
+        // A disk with a fault would keep its member from stopping in good order.
+        let mut machines = self.profile.machines();
+        machines.try_for_each(|machine| fault::heal_disk(&self.profile, &machine.name))?;
         // Nodes first, because they report to the control plane when they stop.
         let machines = [&self.profile.nodes, &self.profile.servers, &self.profile.stores];
         for machine in machines.into_iter().flatten() {
@@ -307,6 +323,7 @@ impl Cluster {
             .await?;
         steps
             .step("removing the network", async {
+                self.processes.stop(FORWARDER, STOP_PATIENCE).await?;
                 fault::forget(&self.profile)?;
                 network::remove(&self.profile)
             })
@@ -335,6 +352,7 @@ impl Cluster {
             files::remove_folder(&folder)?;
         }
         leftovers::remove_cgroups(&format!("trireme-{}", machine.name));
+        leftovers::remove_cgroups(&disk::control_group(machine));
         Ok(())
     }
 }
@@ -374,6 +392,7 @@ fn plan(mut profile: Profile, options: &Up) -> anyhow::Result<Cluster> {
         profile.dual_stack = true;
     }
     let network_plugin = plan_network(&mut profile, options.cni.as_ref())?;
+    plan_places(&mut profile, options)?;
     plan_machines(&mut profile, options)?;
     if !options.registry_mirrors.is_empty() {
         // Agents read it when they start; running ones keep what they have.
@@ -411,6 +430,43 @@ fn plan_network(profile: &mut Profile, asked: Option<&Network>) -> anyhow::Resul
         "--dual-stack needs the built-in pod network; omit --cni"
     );
     Ok(manifest)
+}
+
+/// Gives a new cluster its regions and disks. The distance between regions may change later.
+fn plan_places(profile: &mut Profile, options: &Up) -> anyhow::Result<()> {
+    let known_regions = profile.regions.as_ref().map(|regions| &regions.names);
+    let new_regions = options
+        .regions
+        .as_ref()
+        .filter(|names| known_regions != Some(*names));
+    let new_disks = options
+        .store_disk
+        .filter(|size| profile.store_disk_mib != Some(*size));
+    for (flag, is_new) in [
+        ("--regions", new_regions.is_some()),
+        ("--store-disk", new_disks.is_some()),
+    ] {
+        ensure!(
+            !is_new || profile.machines().next().is_none(),
+            "cluster `{}` exists, and {flag} can't change; {}",
+            profile.name,
+            profile.ways_out()
+        );
+        ensure!(!is_new || profile.topology.is_some(), "{flag} needs a --topology");
+    }
+    let milliseconds = |round_trip: Duration| u64::try_from(round_trip.as_millis());
+    profile.store_disk_mib = new_disks.or(profile.store_disk_mib);
+    if let Some(names) = new_regions {
+        profile.regions = Some(Regions {
+            names: names.clone(),
+            round_trip_ms: milliseconds(regions::ROUND_TRIP)?,
+        });
+    }
+    if let Some(round_trip) = options.region_rtt {
+        let regions = profile.regions.as_mut().context("--region-rtt needs --regions")?;
+        regions.round_trip_ms = milliseconds(round_trip)?;
+    }
+    Ok(())
 }
 
 /// The backup that a new cluster begins with.
@@ -470,7 +526,11 @@ fn plan_machines(profile: &mut Profile, options: &Up) -> anyhow::Result<()> {
             profile.grow(Role::Store, servers)?;
         }
     }
-    let nodes = u8::from(is_new && topology != Topology::AllInOne);
+    let regions = profile
+        .regions
+        .as_ref()
+        .map_or(1, |regions| regions.names.count());
+    let nodes = regions * u8::from(is_new && topology != Topology::AllInOne);
     profile.grow(Role::Node, options.nodes.unwrap_or(nodes))
 }
 

@@ -1,87 +1,93 @@
-//! `trireme fault`: powers machines off, makes them hang, or disconnects them from each other.
+//! The faults of a local cluster. `trireme fault` and `trireme chaos` both cause them through this module.
 //!
 //! - Network faults are kept in a list. After each change, the kernel's rules are generated again from the whole list.
 //!   Frames are dropped and delayed at the switch and at the machines' interfaces, so pods are affected too.
-//! - Whether a machine is killed or paused is read from its processes, not stored.
+//! - The delay between regions isn't a fault. It stays when everything is healed.
+//! - All other faults are read from the processes and the disks, not stored. So healing needs no record of them.
 //! - The host counts as a machine: one that is disconnected from all others doesn't answer the host either.
+//! - Nothing here prints, because healing must also work when the terminal is gone.
 
+pub mod command;
 mod links;
+mod queues;
+mod switch;
 
-use crate::command::{run, run_with_input};
+pub use links::{Delay, HOST, Link, Links};
+
 use crate::files;
-use crate::local::cli::{Fault, Links, Slow};
 use crate::local::cluster::{CONTROL_PLANE, Cluster};
-use crate::local::profile::{self, Profile};
-use crate::local::{preflight, process};
+use crate::local::disk::Disk;
+use crate::local::forwarder::{self, FORWARDER};
+use crate::local::process::{self, Identity};
+use crate::local::profile::Profile;
 use crate::minikube::pause;
-use anyhow::{Context as _, bail, ensure};
-use links::{Delay, Link, Links as AllLinks};
+use anyhow::Context as _;
 use rustix::process::Signal;
 use std::path::PathBuf;
 
-/// Does what the command says.
+pub const NO_DISKS: &str = "the store shares the host's disk; \
+                            `trireme up --topology TOPOLOGY --store-disk 2Gi` gives each member of a new cluster its own";
+
+/// Kills all processes of a machine. What they have written stays, also if it wasn't synced.
 ///
 /// # Errors
-/// When there is no such machine, or the system refuses.
-pub async fn run_command(command: Fault) -> anyhow::Result<()> {
-    preflight::root()?;
-    let selected = match &command {
-        Fault::Kill(which) | Fault::Pause(which) => &which.selected,
-        Fault::Cut(which) => &which.selected,
-        Fault::Slow(slow) => &slow.links.selected,
-        Fault::Heal(which) => &which.selected,
-    };
-    let _guard = profile::lock(&selected.profile)?;
-    let cluster = Cluster::open(&selected.profile)?;
-    match &command {
-        Fault::Kill(which) => {
-            for machine in resolve(&cluster, &which.machines)? {
-                process::kill(&process::inhabitants(&namespace(&cluster.profile, &machine))).await?;
-                println!("{machine} is powered off");
-            }
-        }
-        Fault::Pause(which) => {
-            for machine in resolve(&cluster, &which.machines)? {
-                signal(&cluster.profile, &machine, Signal::STOP);
-                println!("{machine} hangs");
-            }
-        }
-        Fault::Cut(which) => {
-            let (mut links, new) = (load(&cluster.profile)?, between(&cluster, which)?);
-            for link in new {
-                println!("packets {link} are dropped");
-                links.cut(link);
-            }
-            apply(&cluster.profile, &links)?;
-        }
-        Fault::Slow(slow) => {
-            let (mut links, new) = (load(&cluster.profile)?, between(&cluster, &slow.links)?);
-            let delay = delay(slow);
-            for link in new {
-                println!("slow {link}: {delay}");
-                links.slow(link, delay.clone());
-            }
-            apply(&cluster.profile, &links)?;
-        }
-        Fault::Heal(which) if which.machines.is_empty() => {
-            apply(&cluster.profile, &AllLinks::default())?;
-            for machine in names(&cluster.profile) {
-                signal(&cluster.profile, &machine, Signal::CONT);
-            }
-            cluster.launch().await?;
-        }
-        Fault::Heal(which) => {
-            let (machines, mut links) = (resolve(&cluster, &which.machines)?, load(&cluster.profile)?);
-            links.heal(&machines);
-            apply(&cluster.profile, &links)?;
-            for machine in machines {
-                signal(&cluster.profile, &machine, Signal::CONT);
-                cluster.start_again(&machine)?;
-                println!("{machine} works again");
-            }
-        }
+/// When they don't end.
+pub async fn kill(profile: &Profile, machine: &str) -> anyhow::Result<()> {
+    process::kill(&inhabitants(profile, machine)).await
+}
+
+/// Suspends all processes of a machine.
+pub fn pause(profile: &Profile, machine: &str) {
+    for process in inhabitants(profile, machine) {
+        process.signal(Signal::STOP);
     }
-    Ok(())
+}
+
+/// Resumes a machine's processes, and starts it if it doesn't run.
+///
+/// # Errors
+/// When it can't be started.
+pub fn revive(cluster: &Cluster, machine: &str) -> anyhow::Result<()> {
+    resume(&cluster.profile, machine);
+    cluster.start_again(machine)
+}
+
+fn resume(profile: &Profile, machine: &str) {
+    for process in inhabitants(profile, machine) {
+        process.signal(Signal::CONT);
+    }
+}
+
+/// # Errors
+/// When the machine has no disk of its own.
+pub fn disk<'a>(profile: &'a Profile, machine: &str) -> anyhow::Result<Disk<'a>> {
+    profile.store_disk_mib.context(NO_DISKS)?;
+    own_disk(profile, machine).with_context(|| format!("{machine} has no member of the store"))
+}
+
+fn own_disk<'a>(profile: &'a Profile, machine: &str) -> Option<Disk<'a>> {
+    Disk::of(profile, profile.machine(machine)?)
+}
+
+/// Ends the faults of a machine's disk.
+///
+/// # Errors
+/// When the system refuses.
+pub fn heal_disk(profile: &Profile, machine: &str) -> anyhow::Result<()> {
+    own_disk(profile, machine).map_or(Ok(()), |disk| disk.speed_up().and(disk.clear()))
+}
+
+/// Ends all faults, except that killed machines aren't started. One failure doesn't keep the rest from being healed.
+///
+/// # Errors
+/// The first failure.
+pub async fn end_all(cluster: &Cluster) -> anyhow::Result<()> {
+    let mut healed = set_links_and_rates(cluster, &Links::default()).await;
+    for machine in names(&cluster.profile) {
+        healed = healed.and(heal_disk(&cluster.profile, &machine));
+        resume(&cluster.profile, &machine);
+    }
+    healed
 }
 
 /// The current faults for `status`, one on each line.
@@ -90,76 +96,39 @@ pub async fn run_command(command: Fault) -> anyhow::Result<()> {
 /// When the list can't be read.
 pub fn list(profile: &Profile) -> anyhow::Result<Vec<String>> {
     let mut lines = load(profile)?.describe();
-    // `trireme pause` stops processes too; that isn't a fault.
-    if pause::is_paused(profile) {
-        return Ok(lines);
+    let processes = process::Processes::new(&profile.run_folder(), &profile.logs());
+    if forwarder::file(profile).exists() && processes.find(FORWARDER).is_none() {
+        lines.push("the process that delays packets has ended, so they are dropped".to_owned());
     }
     for machine in names(profile) {
-        let processes = process::inhabitants(&namespace(profile, &machine));
-        if !processes.is_empty() && processes.iter().all(|process| process.is_stopped()) {
+        if let Some(disk) = own_disk(profile, &machine) {
+            lines.extend(disk.is_full().then(|| format!("the disk of {machine} is full")));
+            lines.extend(disk.is_slow().then(|| format!("the disk of {machine} is slow")));
+        }
+        // `trireme pause` stops processes too; that isn't a fault.
+        let processes = inhabitants(profile, &machine);
+        if !pause::is_paused(profile)
+            && !processes.is_empty()
+            && processes.iter().all(|process| process.is_stopped())
+        {
             lines.push(format!("{machine} hangs"));
         }
     }
     Ok(lines)
 }
 
-fn between(cluster: &Cluster, which: &Links) -> anyhow::Result<Vec<Link>> {
-    let mut machines = resolve(cluster, &which.machines)?.into_iter();
-    let from = machines.next().context("a machine is required")?;
-    let to = machines.next();
-    ensure!(to.as_ref() != Some(&from), "{from} is given twice");
-    let there = Link {
-        from: Some(from.clone()),
-        to: to.clone(),
-    };
-    let back = Link {
-        from: to,
-        to: Some(from),
-    };
-    Ok(if which.one_way {
-        vec![there]
-    } else {
-        vec![there, back]
-    })
-}
-
-fn delay(slow: &Slow) -> Delay {
-    Delay {
-        rate: slow.rate.clone(),
-        milliseconds: Some(slow.delay_ms).filter(|_| links::kernel_delays()),
-    }
-}
-
-/// Completes names without the profile's prefix.
-fn resolve(cluster: &Cluster, machines: &[String]) -> anyhow::Result<Vec<String>> {
-    let known = names(&cluster.profile);
-    let find = |name: &String| {
-        let found = cluster.profile.machine(name).map(|machine| machine.name.clone());
-        found
-            .or_else(|| known.contains(name).then(|| name.clone()))
-            .with_context(|| format!("no machine `{name}`; machines: {}", known.join(", ")))
-    };
-    machines.iter().map(find).collect()
-}
-
 /// All machines that can have faults.
-fn names(profile: &Profile) -> Vec<String> {
+pub fn names(profile: &Profile) -> Vec<String> {
     let beside_switch = profile.topology.is_none().then(|| CONTROL_PLANE.to_owned());
     let machines = profile.machines().map(|machine| machine.name.clone());
     beside_switch.into_iter().chain(machines).collect()
 }
 
-fn namespace(profile: &Profile, name: &str) -> String {
-    match profile.machine(name) {
+fn inhabitants(profile: &Profile, name: &str) -> Vec<Identity> {
+    process::inhabitants(&match profile.machine(name) {
         Some(machine) => profile.namespace_of(machine),
         None => profile.lan_namespace(),
-    }
-}
-
-fn signal(profile: &Profile, machine: &str, signal: Signal) {
-    for process in process::inhabitants(&namespace(profile, machine)) {
-        process.signal(signal);
-    }
+    })
 }
 
 /// Cleared with the network: by `trireme stop`, and by a reboot.
@@ -167,11 +136,11 @@ fn file(profile: &Profile) -> PathBuf {
     profile.run_folder().join("faults.json")
 }
 
-fn load(profile: &Profile) -> anyhow::Result<AllLinks> {
+fn load(profile: &Profile) -> anyhow::Result<Links> {
     let path = file(profile);
     match std::fs::read(&path) {
         Ok(bytes) => serde_json::from_slice(&bytes).with_context(|| format!("reading {}", path.display())),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(AllLinks::default()),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Links::default()),
         Err(error) => Err(error).with_context(|| format!("reading {}", path.display())),
     }
 }
@@ -181,44 +150,44 @@ fn load(profile: &Profile) -> anyhow::Result<AllLinks> {
 /// # Errors
 /// When the list can't be removed.
 pub fn forget(profile: &Profile) -> anyhow::Result<()> {
-    match std::fs::remove_file(file(profile)) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error.into()),
-        _ => Ok(()),
+    for file in [file(profile), forwarder::file(profile)] {
+        match std::fs::remove_file(file) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error.into()),
+            _ => {}
+        }
     }
+    Ok(())
 }
 
-fn apply(profile: &Profile, links: &AllLinks) -> anyhow::Result<()> {
-    let lan = profile.lan_namespace();
-    if !crate::local::network::exists(profile) {
-        bail!(
-            "cluster `{0}` is stopped; `trireme start -p {0}` starts it",
-            profile.name
-        );
+/// Sets up the delays of regions and faults for a network that is new, or has new machines.
+///
+/// # Errors
+/// When the system refuses.
+pub async fn restore_delays(cluster: &Cluster) -> anyhow::Result<()> {
+    let profile = &cluster.profile;
+    if profile.regions.is_none() && !forwarder::file(profile).exists() {
+        return Ok(());
     }
-    let rules = links.rules(profile)?;
-    run_with_input(
-        "nsenter",
-        &[&format!("--net=/run/netns/{lan}"), "nft", "-f", "-"],
-        rules.as_bytes(),
-    )?;
-    for device in links::devices(profile) {
-        // Most interfaces have none.
-        let _none = run(
-            "tc",
-            &[
-                "-n",
-                &device.namespace,
-                "qdisc",
-                "del",
-                "dev",
-                &device.name,
-                "root",
-            ],
-        );
-    }
-    for line in links.queues(profile)? {
-        run("tc", &line.iter().map(String::as_str).collect::<Vec<_>>())?;
-    }
+    let mut links = load(profile)?;
+    links.keep_only(&names(profile));
+    set_links(cluster, &links).await
+}
+
+/// Replaces the dropped, lossy and delayed links.
+///
+/// # Errors
+/// When the cluster is stopped, or the system refuses.
+pub async fn set_links(cluster: &Cluster, links: &Links) -> anyhow::Result<()> {
+    cluster.ensure_started()?;
+    let profile = &cluster.profile;
     files::private_folder(&profile.run_folder())?;
+    switch::apply(cluster, links).await?;
     files::write(&file(profile), &serde_json::to_vec(links)?, files::PUBLIC)
+}
+
+/// Like [`set_links`], and also the limits of bandwidth, which take much longer to set.
+async fn set_links_and_rates(cluster: &Cluster, links: &Links) -> anyhow::Result<()> {
+    cluster.ensure_started()?;
+    queues::apply(&cluster.profile, links)?;
+    set_links(cluster, links).await
 }

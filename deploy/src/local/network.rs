@@ -14,8 +14,63 @@
 use crate::command::{run, run_with_input};
 use crate::local::profile::{Machine, Profile, Role};
 use crate::local::{firewall, machine};
+use anyhow::Context as _;
 use std::fmt::Write as _;
 use std::path::Path;
+
+/// The host's port at the switch.
+pub const HOST_PORT: &str = "host";
+
+/// A network interface.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Device {
+    /// `None` on the host.
+    namespace: Option<String>,
+    pub name: String,
+}
+
+impl Device {
+    /// The interface by which a machine's own traffic leaves it. Other names mean what runs beside the switch.
+    pub fn of_machine(profile: &Profile, name: &str) -> Self {
+        match profile.machine(name) {
+            Some(machine) => Self {
+                namespace: Some(profile.namespace_of(machine)),
+                name: "eth0".to_owned(),
+            },
+            None => Self::of_switch(profile, "br0".to_owned()),
+        }
+    }
+
+    pub fn of_switch(profile: &Profile, name: String) -> Self {
+        Self {
+            namespace: Some(profile.lan_namespace()),
+            name,
+        }
+    }
+
+    pub fn of_host(profile: &Profile) -> Self {
+        Self {
+            namespace: None,
+            name: host_interface(profile),
+        }
+    }
+
+    /// The arguments with which `ip` and `tc` find it.
+    pub fn namespace_flag(&self) -> impl Iterator<Item = &str> {
+        self.namespace.iter().flat_map(|namespace| ["-n", namespace])
+    }
+
+    /// # Errors
+    /// When the interface doesn't exist.
+    pub fn hardware_address(&self) -> anyhow::Result<String> {
+        let args = self
+            .namespace_flag()
+            .chain(["-json", "link", "show", "dev", &self.name]);
+        let shown: serde_json::Value = serde_json::from_str(&run("ip", &args.collect::<Vec<_>>())?)?;
+        let address = shown[0]["address"].as_str();
+        Ok(address.context("an interface has an address")?.to_owned())
+    }
+}
 
 /// Creates what is missing.
 ///
@@ -89,10 +144,10 @@ fn make_lan(profile: &Profile) -> anyhow::Result<()> {
         run(
             "ip",
             &[
-                "link", "add", &host, "type", "veth", "peer", "name", "host", "netns", &lan,
+                "link", "add", &host, "type", "veth", "peer", "name", HOST_PORT, "netns", &lan,
             ],
         )?;
-        batch(&lan, "link set host master br0 up\n")?;
+        batch(&lan, &format!("link set {HOST_PORT} master br0 up\n"))?;
         run(
             "ip",
             &[
@@ -203,7 +258,7 @@ fn namespace_exists(name: &str) -> bool {
     machine::is_namespace(&Path::new("/run/netns").join(name))
 }
 
-fn interface_exists(namespace: Option<&str>, interface: &str) -> bool {
+pub fn interface_exists(namespace: Option<&str>, interface: &str) -> bool {
     link(namespace, &["show", "dev", interface]).is_ok()
 }
 

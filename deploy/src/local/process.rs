@@ -246,7 +246,7 @@ pub async fn end(processes: &[Identity], patience: Duration) -> anyhow::Result<(
     kill(processes).await
 }
 
-/// Kills processes, as a power failure does.
+/// Kills processes, and waits until they are gone.
 ///
 /// # Errors
 /// When some are still there five seconds later (stuck in the kernel).

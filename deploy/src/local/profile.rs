@@ -8,6 +8,7 @@
 //! - `profile.json` carries a version; a newer one than known is refused, never rewritten.
 
 use crate::files;
+use crate::local::regions::Regions;
 use crate::roles::cli::Cni;
 use anyhow::{Context as _, bail, ensure};
 use clap::ValueEnum;
@@ -24,7 +25,9 @@ const RUN_ROOT: &str = "/run/trireme";
 /// The version of profiles whose control plane runs beside the switch: as the first release wrote them.
 const BESIDE_SWITCH: u32 = 1;
 /// The version of profiles with machines for servers and members of the store.
-const FORMAT: u32 = 2;
+const FOUNDED: u32 = 2;
+/// The version of profiles with regions or disks. An earlier release would start their members without their data.
+const FORMAT: u32 = 3;
 /// Each slot is a /24 of 10.200.0.0/16.
 const SLOTS: u8 = 255;
 /// Nodes have the addresses .11 to .240 of the subnet, or to .250 where no member of the store has a machine of its own;
@@ -60,6 +63,11 @@ pub struct Profile {
     /// What connects its pods.
     #[serde(default, skip_serializing_if = "Cni::is_built_in")]
     pub cni: Cni,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub regions: Option<Regions>,
+    /// The size of each store member's own disk. `None`: they share the host's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub store_disk_mib: Option<u32>,
 }
 
 /// Where API servers and members of the store are.
@@ -186,7 +194,7 @@ impl Profile {
             .find(|slot| !taken.contains(slot))
             .context("all 255 subnets are taken")?;
         let profile = Self {
-            version: topology.map_or(BESIDE_SWITCH, |_| FORMAT),
+            version: topology.map_or(BESIDE_SWITCH, |_| FOUNDED),
             name: name.to_owned(),
             slot,
             topology,
@@ -196,6 +204,8 @@ impl Profile {
             registry_mirrors: Vec::new(),
             dual_stack: false,
             cni: Cni::default(),
+            regions: None,
+            store_disk_mib: None,
         };
         files::private_folder(&profile.folder())?;
         profile.save()?;
@@ -256,7 +266,11 @@ impl Profile {
     /// # Errors
     /// When the folder can't be written.
     pub fn save(&self) -> anyhow::Result<()> {
-        let text = serde_json::to_string_pretty(self)?;
+        let mut stored = self.clone();
+        if self.regions.is_some() || self.store_disk_mib.is_some() {
+            stored.version = FORMAT;
+        }
+        let text = serde_json::to_string_pretty(&stored)?;
         files::write(
             &self.folder().join("profile.json"),
             text.as_bytes(),
@@ -289,6 +303,19 @@ impl Profile {
         let full = format!("{}-{name}", self.name);
         self.machines()
             .find(|machine| machine.name == name || machine.name == full)
+    }
+
+    pub fn region_of(&self, machine: &Machine) -> Option<&str> {
+        self.regions.as_ref()?.of(machine)
+    }
+
+    /// Whether the machine has a member of the store.
+    pub fn has_member(&self, machine: &Machine) -> bool {
+        match machine.role {
+            Role::Store => true,
+            Role::Server => !self.topology.is_some_and(Topology::has_external_store),
+            Role::Node => false,
+        }
     }
 
     /// Folder for persistent state.
@@ -518,6 +545,8 @@ mod tests {
             registry_mirrors: Vec::new(),
             dual_stack: false,
             cni: Cni::default(),
+            regions: None,
+            store_disk_mib: None,
         }
     }
 
@@ -573,8 +602,8 @@ mod tests {
 
     #[test]
     fn a_newer_format_is_refused() {
-        let error = Profile::parse(r#"{"version": 3, "shape": "unknown"}"#).expect_err("a newer format");
-        assert!(error.to_string().contains("format 3"), "{error}");
+        let error = Profile::parse(r#"{"version": 4, "shape": "unknown"}"#).expect_err("a newer format");
+        assert!(error.to_string().contains("format 4"), "{error}");
     }
 
     #[test]

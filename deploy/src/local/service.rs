@@ -94,20 +94,23 @@ fn open(url: &str) {
     let _started = browser.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
 }
 
-struct NodePort {
+pub struct NodePort {
     /// Or its number inside the cluster.
     name: String,
-    number: u16,
-    is_tcp: bool,
+    pub number: u16,
+    /// Its number inside the cluster.
+    pub of_service: u16,
+    pub is_tcp: bool,
 }
 
-fn node_ports(service: &Service) -> Vec<NodePort> {
+pub fn node_ports(service: &Service) -> Vec<NodePort> {
     let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
     ports
         .filter_map(|port| {
             Some(NodePort {
                 name: port.name.clone().unwrap_or_else(|| port.port.to_string()),
                 number: u16::try_from(port.node_port?).ok()?,
+                of_service: u16::try_from(port.port).ok()?,
                 is_tcp: port.protocol.as_deref().is_none_or(|protocol| protocol == "TCP"),
             })
         })

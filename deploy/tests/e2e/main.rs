@@ -5,6 +5,7 @@
 mod boundaries;
 mod browser;
 mod certificates;
+mod chaos;
 mod console;
 mod daily_work;
 mod database;

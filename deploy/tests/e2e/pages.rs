@@ -23,6 +23,17 @@ const THREE_SERVERS: (&str, &str) = ("docs/local-clusters.md", "High availabilit
 const ELSEWHERE: &[(&str, &str, &str)] = &[
     (README, "Install, run, test", "CI runs them"),
     (README, "Clusters on several machines", "tests/machines/pages.rs"),
+    ("docs/chaos.md", "A first run", "chaos.rs runs a shorter scenario"),
+    (
+        "docs/chaos.md",
+        "Comparing topologies",
+        "they take twenty minutes each",
+    ),
+    (
+        "docs/local-clusters.md",
+        "Regions",
+        "chaos.rs starts such a cluster",
+    ),
     ("docs/installation.md", "Packages", "packaging/fresh-debian.sh"),
     (
         "docs/installation.md",

@@ -92,6 +92,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "nodeagent-images",
         ],
     ),
+    ("chaos-engine", &["support", "yaml"]),
+    ("tap", &[]),
     ("xtask", &[]),
 ];
 /// The crates that put everything together, and may use anything.

@@ -22,9 +22,7 @@ impl Cluster {
         steps
             .step("creating keys and certificates", async { self.ensure_keys() })
             .await?;
-        steps
-            .step("creating the network", async { self.make_machines() })
-            .await?;
+        steps.step("creating the network", self.make_machines()).await?;
         let client = self.client()?;
         steps
             .step("waiting for the API server to be ready", async {

@@ -9,6 +9,7 @@ use super::{Cluster, START_PATIENCE};
 use crate::founding::cli::NO_TOKENS;
 use crate::founding::machine::server_of;
 use crate::founding::members::{Known, Members};
+use crate::founding::upkeep::PENDING;
 use crate::local::machine;
 use crate::local::process::Launch;
 use crate::local::profile::{Machine, Role};
@@ -18,12 +19,15 @@ use crate::roles::API_PORT;
 use crate::steps::Steps;
 use crate::{api, files};
 use anyhow::{Context as _, bail};
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 /// Name of the process at the API's address.
 pub const BALANCER: &str = "balancer";
+const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
 /// Includes the timeouts of the machine's server and agent.
 const MACHINE_PATIENCE: Duration = Duration::from_secs(60);
 
@@ -37,9 +41,7 @@ pub struct Source {
 
 impl Cluster {
     pub(super) async fn launch_founded(&self, steps: &Steps) -> anyhow::Result<()> {
-        steps
-            .step("creating the network", async { self.make_machines() })
-            .await?;
+        steps.step("creating the network", self.make_machines()).await?;
         let (there, new): (Vec<&Machine>, Vec<&Machine>) =
             self.profile.machines().partition(|machine| self.is_made(machine));
         for machine in &there {
@@ -54,6 +56,13 @@ impl Cluster {
             steps
                 .step(&format!("founding the cluster on {}", first.name), founding)
                 .await?;
+            if self.source.is_some() {
+                // What the restore left out.
+                let said = std::fs::read_to_string(self.processes.log(&first.name)).unwrap_or_default();
+                let is_remark =
+                    |line: &&str| line.starts_with("  NOT RESTORED") || line.starts_with("  WARNING");
+                said.lines().filter(is_remark).for_each(|line| println!("{line}"));
+            }
         }
         self.start_balancer()?;
         steps
@@ -101,7 +110,35 @@ impl Cluster {
                 .await?;
         }
         self.join(&joining(Role::Node))?;
-        self.wait_for_nodes(steps, &client).await
+        self.wait_for_nodes(steps, &client).await?;
+        // Until then, the user's first pods could be scheduled to servers.
+        if !new.is_empty() && self.profile.nodes.iter().any(|node| self.has_network(node)) {
+            let tainting = self.wait_for_taints(&client, &new);
+            steps
+                .step("reserving the servers for the control plane", tainting)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until each server has had its taint. An administrator may have removed it since, and the label too.
+    async fn wait_for_taints(&self, client: &kube::Client, new: &[&Machine]) -> anyhow::Result<()> {
+        let nodes: kube::Api<Node> = kube::Api::all(client.clone());
+        for server in &self.profile.servers {
+            let is_done = |node: &Node| {
+                let is_marked = node.labels().contains_key(CONTROL_PLANE_LABEL) || !new.contains(&server);
+                is_marked && !node.annotations().contains_key(PENDING)
+            };
+            api::wait_for(START_PATIENCE, || async {
+                Ok(match api::bounded(nodes.get(&server.name)).await {
+                    Ok(node) if is_done(&node) => Ok(()),
+                    Ok(_) => Err(format!("{} has no taint", server.name)),
+                    Err(error) => Err(explain(&error)),
+                })
+            })
+            .await?;
+        }
+        Ok(())
     }
 
     /// Starts new machines of one kind, with a token as an administrator makes it.
@@ -147,6 +184,10 @@ impl Cluster {
         }
         add(&["--name", &machine.name, "--foreground"]);
         add(&["--address", &profile.address_of(machine).to_string()]);
+        if let Some(region) = profile.region_of(machine) {
+            // A region is one zone, so that the scheduler spreads pods over regions by default.
+            add(&["--region", region, "--zone", region]);
+        }
         for mirror in &profile.registry_mirrors {
             add(&["--registry-mirror", mirror]);
         }
@@ -195,8 +236,16 @@ impl Cluster {
     /// # Errors
     /// When it doesn't end or start.
     pub async fn restart(&self, name: &str) -> anyhow::Result<()> {
-        self.processes.stop(name, MACHINE_PATIENCE).await?;
+        self.stop_machine(name).await?;
         self.start_again(name)
+    }
+
+    /// Ends a machine's process in good order. Its pods go on.
+    ///
+    /// # Errors
+    /// When it doesn't end.
+    pub async fn stop_machine(&self, name: &str) -> anyhow::Result<()> {
+        self.processes.stop(name, MACHINE_PATIENCE).await
     }
 
     fn api_of(&self, server: &Machine) -> String {

@@ -71,7 +71,9 @@ impl Cluster {
             // The node's folder is on another disk.
             Err(error) if error.kind() == ErrorKind::CrossesDevices => {
                 let partial = own.with_extension("partial");
-                std::fs::copy(&kept, &partial).and_then(|_| std::fs::rename(&partial, &own))
+                std::fs::copy(&kept, &partial)
+                    .and_then(|_| std::fs::File::open(&partial)?.sync_all())
+                    .and_then(|()| std::fs::rename(&partial, &own))
             }
             result => result,
         };

@@ -1,0 +1,293 @@
+//! Begins and ends the faults of a plan.
+
+use crate::fault::Effect;
+use crate::journal::{Incident, Journal};
+use crate::layout::{Duty, Layout, Leaders};
+use crate::plan::{Hit, Plan, Start, Step};
+use crate::time::shown;
+use futures::FutureExt as _;
+use std::collections::BTreeSet;
+use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// How often leaders and health are looked at.
+const POLL: Duration = Duration::from_millis(100);
+/// A cluster that has recovered has leaders, so they are known soon. An overlapping fault doesn't wait for them.
+const LEADER_PATIENCE: Duration = Duration::from_secs(10);
+/// After this time without a fault, the next one counts as coming alone.
+const QUIET: Duration = Duration::from_secs(2);
+
+/// The machines of a cluster, as far as faults are concerned.
+pub trait Machines {
+    type Error;
+
+    /// Ends the effects that are only in `before`, and begins those that are only in `after`.
+    fn change(
+        &self,
+        before: &BTreeSet<Effect>,
+        after: &BTreeSet<Effect>,
+    ) -> impl Future<Output = Result<(), Self::Error>>;
+
+    /// Ends every effect, also those of a [`Machines::change`] that failed or was dropped.
+    fn heal(&self) -> impl Future<Output = Result<(), Self::Error>>;
+
+    /// The leaders as they were last seen.
+    fn leaders(&self) -> Leaders;
+
+    /// Whether every part of the cluster works, or what doesn't.
+    fn health(&self) -> impl Future<Output = Result<(), String>>;
+}
+
+/// How a run ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ending {
+    Finished,
+    /// The cluster didn't recover from a fault, so the remaining ones were left out.
+    Unrecovered,
+    Interrupted,
+}
+
+/// Plays the plan until it is over or `interrupt` ends. The cluster has `patience` to recover from each fault.
+///
+/// The machines are healed before this returns, also after an error or a panic.
+///
+/// # Errors
+/// When the machines can't be healed, or else when a fault can't be begun or ended.
+pub async fn conduct<M: Machines>(
+    plan: &Plan,
+    (layout, machines): (&Layout, &M),
+    journal: &Journal,
+    patience: Duration,
+    interrupt: impl Future<Output = ()>,
+) -> Result<Ending, M::Error> {
+    let mut conductor = Conductor {
+        layout,
+        machines,
+        journal,
+        patience,
+        active: Vec::new(),
+        last_begin: journal.now(),
+        last_end: journal.now(),
+    };
+    let playing = async {
+        tokio::select! {
+            biased;
+            () = interrupt => Ok(Ending::Interrupted),
+            ending = follow_leaders(layout, machines, journal) => ending,
+            ending = conductor.play(plan) => ending,
+        }
+    };
+    let played = AssertUnwindSafe(playing).catch_unwind().await;
+    let healed = machines.heal().await;
+    journal.with(|record| {
+        for incident in &mut record.incidents {
+            incident.until.get_or_insert(journal.now());
+        }
+    });
+    healed.and(played.unwrap_or_else(|panic| resume_unwind(panic)))
+}
+
+/// Notes each change of leaders. Never ends.
+async fn follow_leaders<T>(layout: &Layout, machines: &impl Machines, journal: &Journal) -> T {
+    let mut known = Leaders::new();
+    loop {
+        let leaders = machines.leaders();
+        if leaders != known {
+            for (duty, leader) in leaders
+                .iter()
+                .filter(|(duty, leader)| known.get(*duty) != Some(*leader))
+            {
+                journal.tell(&format!("{} leads the {duty}", layout.name(*leader)));
+            }
+            journal.with(|record| record.leaders.push((journal.now(), leaders.clone())));
+            known = leaders;
+        }
+        sleep(POLL).await;
+    }
+}
+
+struct Conductor<'a, M> {
+    layout: &'a Layout,
+    machines: &'a M,
+    journal: &'a Journal,
+    patience: Duration,
+    active: Vec<Active>,
+    last_begin: Duration,
+    last_end: Duration,
+}
+
+struct Active {
+    /// Its place among the incidents.
+    index: usize,
+    effects: BTreeSet<Effect>,
+    due: Duration,
+}
+
+impl<M: Machines> Conductor<'_, M> {
+    async fn play(&mut self, plan: &Plan) -> Result<Ending, M::Error> {
+        let end = self.journal.now() + plan.duration;
+        for (number, step) in (1..).zip(&plan.steps) {
+            let (begin, patience) = match step.start {
+                Start::Overlap(offset) => (self.last_begin + offset, Duration::ZERO),
+                Start::Rest(rest) => {
+                    if !self.settle().await? {
+                        return Ok(Ending::Unrecovered);
+                    }
+                    (self.last_end + rest, LEADER_PATIENCE)
+                }
+            };
+            self.end_faults_until(begin).await?;
+            self.sleep_until(begin).await;
+            self.last_begin = self.journal.now();
+            match self.aim(step, patience).await {
+                Ok((hit, leaders)) => {
+                    self.begin((number, plan.steps.len()), step, hit, &leaders)
+                        .await?
+                }
+                Err(reason) => {
+                    self.journal
+                        .tell(&format!("fault {number}, {step}, is left out: {reason}"));
+                    self.journal.with(|record| record.skipped.push((number, reason)));
+                }
+            }
+        }
+        if !self.settle().await? {
+            return Ok(Ending::Unrecovered);
+        }
+        self.sleep_until(end).await;
+        Ok(Ending::Finished)
+    }
+
+    /// Resolves the step's targets. Machines that are down already aren't taken down again.
+    async fn aim(&self, step: &Step, patience: Duration) -> Result<(Hit, Leaders), String> {
+        let deadline = self.journal.now() + patience;
+        let (mut hit, leaders) = loop {
+            let leaders = self.machines.leaders();
+            match step.resolve(self.layout, &leaders) {
+                Ok(hit) => break (hit, leaders),
+                Err(reason) if self.journal.now() >= deadline => return Err(reason),
+                Err(_) => sleep(POLL).await,
+            }
+        };
+        let down: BTreeSet<usize> = self.effects().into_iter().filter_map(Effect::downs).collect();
+        hit.effects
+            .retain(|effect| effect.downs().is_none_or(|machine| !down.contains(&machine)));
+        if hit.effects.is_empty() {
+            return Err("its target is down already".to_owned());
+        }
+        Ok((hit, leaders))
+    }
+
+    async fn begin(
+        &mut self,
+        (number, count): (usize, usize),
+        step: &Step,
+        hit: Hit,
+        leaders: &Leaders,
+    ) -> Result<(), M::Error> {
+        let (at, victims) = (self.journal.now(), hit.groups.concat());
+        let is_hit = |duty: &Duty| leaders.get(duty).is_some_and(|leader| victims.contains(leader));
+        let names = |group: &Vec<usize>| {
+            group
+                .iter()
+                .map(|victim| self.layout.name(*victim).to_owned())
+                .collect()
+        };
+        let is_first = self.journal.with(|record| record.incidents.is_empty());
+        let incident = Incident {
+            number,
+            fault: step.fault,
+            target: step.target(),
+            victims: hit.groups.iter().map(names).collect(),
+            duties: Duty::ALL.into_iter().filter(is_hit).collect(),
+            effects: hit.effects.clone(),
+            alone: is_first || (self.active.is_empty() && at >= self.last_end + QUIET),
+            at,
+            until: None,
+            recovered: None,
+        };
+        let (title, lasts) = (incident.title(), shown(step.lasts));
+        self.journal
+            .tell(&format!("fault {number} of {count}: {title} for {lasts}"));
+        let index = self.journal.with(|record| {
+            record.incidents.push(incident);
+            record.incidents.len() - 1
+        });
+        let before = self.effects();
+        self.machines.change(&before, &(&before | &hit.effects)).await?;
+        self.active.push(Active {
+            index,
+            effects: hit.effects,
+            due: self.journal.now() + step.lasts,
+        });
+        self.active.sort_by_key(|active| active.due);
+        Ok(())
+    }
+
+    /// Ends the faults that are due by then, each at its time.
+    async fn end_faults_until(&mut self, limit: Duration) -> Result<(), M::Error> {
+        while let Some(due) = self
+            .active
+            .first()
+            .map(|next| next.due)
+            .filter(|due| *due <= limit)
+        {
+            self.sleep_until(due).await;
+            let before = self.effects();
+            let ended = self.active.remove(0);
+            self.machines.change(&before, &self.effects()).await?;
+            self.last_end = self.journal.now();
+            let number = self.journal.with(|record| {
+                let incident = &mut record.incidents[ended.index];
+                incident.until = Some(self.last_end);
+                incident.number
+            });
+            self.journal.tell(&format!("fault {number} has ended"));
+        }
+        Ok(())
+    }
+
+    /// Lets all faults end and waits for the cluster. Returns whether it has recovered.
+    async fn settle(&mut self) -> Result<bool, M::Error> {
+        self.end_faults_until(Duration::MAX).await?;
+        let is_waiting = |incident: &Incident| incident.recovered.is_none();
+        if !self
+            .journal
+            .with(|record| record.incidents.iter().any(is_waiting))
+        {
+            return Ok(true);
+        }
+        while let Err(trouble) = self.machines.health().await {
+            if self.journal.now() >= self.last_end + self.patience {
+                self.journal
+                    .tell(&format!("the cluster doesn't recover: {trouble}"));
+                self.journal.with(|record| record.unrecovered = Some(trouble));
+                return Ok(false);
+            }
+            sleep(POLL).await;
+        }
+        let now = self.journal.now();
+        self.journal.with(|record| {
+            for incident in &mut record.incidents {
+                incident.recovered.get_or_insert(now);
+            }
+        });
+        let took = shown(now.saturating_sub(self.last_end));
+        self.journal
+            .tell(&format!("the cluster is healthy again after {took}"));
+        Ok(true)
+    }
+
+    fn effects(&self) -> BTreeSet<Effect> {
+        let all = self.active.iter().flat_map(|active| &active.effects);
+        all.copied().collect()
+    }
+
+    async fn sleep_until(&self, moment: Duration) {
+        sleep(moment.saturating_sub(self.journal.now())).await;
+    }
+}
+
+#[cfg(test)]
+mod tests;

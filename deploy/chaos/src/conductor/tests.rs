@@ -1,0 +1,138 @@
+use crate::{Duty, Effect, Ending, Journal, Layout, Leaders, Machines, Plan, conduct};
+use futures::FutureExt as _;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::panic::AssertUnwindSafe;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const SCENARIO: &str = "
+rest: 5s
+faults:
+- {fault: kill, target: leader, for: 10s}
+- {fault: pause, target: leader, overlap: 2s, for: 3s}
+- {fault: pause, target: 'machine:server-1', overlap: 1s, for: 3s}
+- {fault: kill, target: node, for: 1s}
+";
+
+/// Three servers. The next one leads after a kill.
+struct Fake {
+    journal: Journal,
+    calls: RefCell<Vec<String>>,
+    leader: Cell<usize>,
+    /// The cluster is unhealthy until then.
+    recovers_at: Duration,
+    on_pause: fn() -> Result<(), &'static str>,
+}
+
+impl Fake {
+    fn new() -> Self {
+        Self {
+            journal: Journal::new(Instant::now(), |_| {}),
+            calls: RefCell::default(),
+            leader: Cell::new(0),
+            recovers_at: Duration::ZERO,
+            on_pause: || Ok(()),
+        }
+    }
+
+    fn note(&self, call: &str) {
+        let second = self.journal.now().as_secs();
+        self.calls.borrow_mut().push(format!("{second} {call}"));
+    }
+
+    async fn run(&self, interrupt_after: u64) -> Result<Ending, &'static str> {
+        let layout = Layout::stacked(3);
+        let plan = Plan::of_scenario(SCENARIO.as_bytes(), None, &layout).unwrap();
+        let interrupt = sleep(Duration::from_secs(interrupt_after));
+        conduct(
+            &plan,
+            (&layout, self),
+            &self.journal,
+            Duration::from_secs(60),
+            interrupt,
+        )
+        .await
+    }
+
+    fn last_call(&self) -> String {
+        self.calls.borrow().last().unwrap().clone()
+    }
+}
+
+impl Machines for Fake {
+    type Error = &'static str;
+
+    async fn change(&self, before: &BTreeSet<Effect>, after: &BTreeSet<Effect>) -> Result<(), Self::Error> {
+        for effect in before.difference(after) {
+            self.note(&format!("end {effect:?}"));
+        }
+        for effect in after.difference(before) {
+            self.note(&format!("begin {effect:?}"));
+            match effect {
+                Effect::Pause(_) => (self.on_pause)()?,
+                _ => self.leader.set(self.leader.get() + 1),
+            }
+        }
+        Ok(())
+    }
+
+    async fn heal(&self) -> Result<(), Self::Error> {
+        self.note("heal");
+        Ok(())
+    }
+
+    fn leaders(&self) -> Leaders {
+        [(Duty::Store, self.leader.get())].into()
+    }
+
+    async fn health(&self) -> Result<(), String> {
+        let is_well = self.journal.now() >= self.recovers_at;
+        is_well.then_some(()).ok_or_else(|| "a member lags".to_owned())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn faults_follow_the_leader_and_wait_for_recovery() {
+    let mut fake = Fake::new();
+    fake.recovers_at = Duration::from_secs(40);
+    assert_eq!(fake.run(1000).await, Ok(Ending::Finished));
+    let calls = "5 begin Kill(0), 7 begin Pause(1), 10 end Pause(1), 15 end Kill(0), \
+                 40 begin Kill(3), 41 end Kill(3), 41 heal";
+    assert_eq!(fake.calls.borrow().join(", "), calls);
+    let record = fake.journal.record();
+    assert_eq!(record.skipped, [(3, "its target is down already".to_owned())]);
+    let alone: Vec<bool> = record.incidents.iter().map(|incident| incident.alone).collect();
+    assert_eq!((alone, record.leaders.len()), (vec![true, false, true], 3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_that_does_not_recover_gets_no_further_fault() {
+    let mut fake = Fake::new();
+    fake.recovers_at = Duration::MAX;
+    assert_eq!(fake.run(1000).await, Ok(Ending::Unrecovered));
+    let record = fake.journal.record();
+    assert_eq!(record.unrecovered.as_deref(), Some("a member lags"));
+    assert_eq!(
+        (record.incidents.len(), fake.last_call()),
+        (2, "75 heal".to_owned())
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_way_out_heals() {
+    let fake = Fake::new();
+    assert_eq!(fake.run(6).await, Ok(Ending::Interrupted));
+    assert_eq!(fake.last_call(), "6 heal");
+    assert!(fake.journal.record().incidents[0].until.is_some());
+
+    let mut fake = Fake::new();
+    fake.on_pause = || Err("refused");
+    assert_eq!(fake.run(1000).await, Err("refused"));
+    assert_eq!(fake.last_call(), "7 heal");
+
+    let mut fake = Fake::new();
+    fake.on_pause = || panic!("a bug");
+    assert!(AssertUnwindSafe(fake.run(1000)).catch_unwind().await.is_err());
+    assert_eq!(fake.last_call(), "7 heal");
+}

@@ -1,0 +1,315 @@
+//! The faults, and what each of them does to machines and links.
+
+use crate::layout::Layout;
+use crate::target::in_turn;
+use crate::time::shown;
+use std::collections::BTreeSet;
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+/// A fault with its strength.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fault {
+    Kill,
+    Restart,
+    Pause,
+    Wipe,
+    /// The victims reach only each other. Clients don't reach them.
+    Cut,
+    /// Groups of machines don't reach each other. Clients reach all of them.
+    Partition,
+    /// What the victims send to other machines is dropped.
+    OneWay,
+    /// The victims reach only one other member of the store, which reaches everybody.
+    Bridge,
+    /// Added in each direction between the victims and everybody else.
+    Delay(Duration),
+    /// The percentage of packets that are dropped in each direction.
+    Loss(u8),
+    /// Write operations per second.
+    SlowDisk(u32),
+    FullDisk,
+}
+
+/// What a seed may draw: a kind of fault, or a pattern of them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    Kill,
+    Restart,
+    Pause,
+    Wipe,
+    Cut,
+    Partition,
+    OneWay,
+    Bridge,
+    Delay,
+    Loss,
+    SlowDisk,
+    FullDisk,
+    /// Kills the whole control plane at once.
+    KillAll,
+    /// Restarts the machines of the control plane, one after the other.
+    Roll,
+}
+
+/// What [`Machines`](crate::Machines) can do. Faults are made of these.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Effect {
+    /// All processes of the machine are killed. They start again at the end.
+    Kill(usize),
+    /// The machine's own processes are asked to stop. They start again at the end.
+    Stop(usize),
+    /// All processes of the machine are suspended.
+    Pause(usize),
+    /// Like [`Effect::Kill`], and the store's data is removed.
+    Wipe(usize),
+    FullDisk(usize),
+    /// With the write operations per second.
+    SlowDisk(usize, u32),
+    Drop(Link),
+    Delay(Link, Duration),
+    /// With the percentage of dropped packets.
+    Loss(Link, u8),
+}
+
+/// One direction between two ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Link {
+    pub from: End,
+    pub to: End,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum End {
+    Machine(usize),
+    /// Everything outside of the cluster.
+    Clients,
+}
+
+impl Fault {
+    pub fn kind(self) -> Kind {
+        match self {
+            Self::Kill => Kind::Kill,
+            Self::Restart => Kind::Restart,
+            Self::Pause => Kind::Pause,
+            Self::Wipe => Kind::Wipe,
+            Self::Cut => Kind::Cut,
+            Self::Partition => Kind::Partition,
+            Self::OneWay => Kind::OneWay,
+            Self::Bridge => Kind::Bridge,
+            Self::Delay(_) => Kind::Delay,
+            Self::Loss(_) => Kind::Loss,
+            Self::SlowDisk(_) => Kind::SlowDisk,
+            Self::FullDisk => Kind::FullDisk,
+        }
+    }
+
+    /// What the fault does to these groups of machines. Only a partition has more than one group.
+    ///
+    /// # Errors
+    /// The reason, when it would do nothing.
+    pub(crate) fn effects(
+        self,
+        groups: &[Vec<usize>],
+        layout: &Layout,
+        turn: usize,
+    ) -> Result<BTreeSet<Effect>, String> {
+        let victims = groups.concat();
+        let each = |effect: fn(usize) -> Effect| victims.iter().copied().map(effect).collect();
+        let on_disks = |effect: &dyn Fn(usize) -> Effect| {
+            let stores = victims
+                .iter()
+                .copied()
+                .filter(|victim| layout.machines[*victim].store);
+            stores.map(effect).collect()
+        };
+        let others: Vec<usize> = (0..layout.machines.len())
+            .filter(|machine| !victims.contains(machine))
+            .collect();
+        let (inside, outside) = (ends(&victims), ends(&others));
+        let world = [&outside[..], &[End::Clients]].concat();
+        let effects: BTreeSet<Effect> = match self {
+            Self::Kill => each(Effect::Kill),
+            Self::Restart => each(Effect::Stop),
+            Self::Pause => each(Effect::Pause),
+            Self::Wipe => on_disks(&Effect::Wipe),
+            Self::FullDisk => on_disks(&Effect::FullDisk),
+            Self::SlowDisk(iops) => on_disks(&|machine| Effect::SlowDisk(machine, iops)),
+            Self::Cut => both_ways(&inside, &world).map(Effect::Drop).collect(),
+            Self::Partition if groups.len() > 1 => between(groups).map(Effect::Drop).collect(),
+            Self::Partition => both_ways(&inside, &outside).map(Effect::Drop).collect(),
+            Self::OneWay => one_way(&inside, &outside).map(Effect::Drop).collect(),
+            Self::Bridge => {
+                let mut members = layout.stores();
+                members.retain(|member| others.contains(member));
+                let beyond: Vec<usize> = in_turn(&members, turn).skip(1).collect();
+                both_ways(&inside, &ends(&beyond)).map(Effect::Drop).collect()
+            }
+            Self::Delay(delay) => both_ways(&inside, &world)
+                .map(|link| Effect::Delay(link, delay))
+                .collect(),
+            Self::Loss(percent) => both_ways(&inside, &world)
+                .map(|link| Effect::Loss(link, percent))
+                .collect(),
+        };
+        if effects.is_empty() {
+            return Err(match self {
+                Self::Wipe | Self::FullDisk | Self::SlowDisk(_) => "the target has no member of the store",
+                Self::Bridge => "a bridge needs two members of the store beside the target",
+                _ => "no machine is left on the other side",
+            }
+            .to_owned());
+        }
+        Ok(effects)
+    }
+}
+
+fn ends(machines: &[usize]) -> Vec<End> {
+    machines.iter().copied().map(End::Machine).collect()
+}
+
+fn one_way(senders: &[End], receivers: &[End]) -> impl Iterator<Item = Link> {
+    let links_of = |&from: &End| receivers.iter().map(move |&to| Link { from, to });
+    senders.iter().flat_map(links_of)
+}
+
+fn both_ways(these: &[End], those: &[End]) -> impl Iterator<Item = Link> {
+    one_way(these, those).chain(one_way(those, these))
+}
+
+fn between(groups: &[Vec<usize>]) -> impl Iterator<Item = Link> {
+    groups.iter().enumerate().flat_map(|(index, group)| {
+        let (group, later) = (ends(group), ends(&groups[index + 1..].concat()));
+        both_ways(&group, &later).collect::<Vec<_>>()
+    })
+}
+
+impl Effect {
+    /// The machine that may stop working under this effect.
+    pub fn downs(self) -> Option<usize> {
+        match self {
+            Self::Kill(machine)
+            | Self::Stop(machine)
+            | Self::Pause(machine)
+            | Self::Wipe(machine)
+            | Self::FullDisk(machine) => Some(machine),
+            Self::SlowDisk(..) | Self::Drop(_) | Self::Delay(..) | Self::Loss(..) => None,
+        }
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.kind())?;
+        match self {
+            Self::Delay(delay) => write!(f, " {}", shown(*delay)),
+            Self::Loss(percent) => write!(f, " {percent}%"),
+            Self::SlowDisk(iops) => write!(f, " {iops} IOPS"),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Kind {
+    pub const ALL: [Self; 14] = [
+        Self::Kill,
+        Self::Restart,
+        Self::Pause,
+        Self::Wipe,
+        Self::Cut,
+        Self::Partition,
+        Self::OneWay,
+        Self::Bridge,
+        Self::Delay,
+        Self::Loss,
+        Self::SlowDisk,
+        Self::FullDisk,
+        Self::KillAll,
+        Self::Roll,
+    ];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Kill => "kill",
+            Self::Restart => "restart",
+            Self::Pause => "pause",
+            Self::Wipe => "wipe",
+            Self::Cut => "cut",
+            Self::Partition => "partition",
+            Self::OneWay => "one-way",
+            Self::Bridge => "bridge",
+            Self::Delay => "delay",
+            Self::Loss => "loss",
+            Self::SlowDisk => "slow-disk",
+            Self::FullDisk => "full-disk",
+            Self::KillAll => "kill-all",
+            Self::Roll => "roll",
+        }
+    }
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl FromStr for Kind {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let found = Self::ALL.into_iter().find(|kind| kind.name() == text);
+        found.ok_or_else(|| {
+            format!(
+                "unknown fault `{text}`; faults: {}",
+                Self::ALL.map(Self::name).join(", ")
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Effect, End, Fault};
+    use crate::layout::Layout;
+
+    /// The dropped links of three servers and a node, as `from>to`; `c` stands for the clients.
+    fn dropped(fault: Fault, groups: &[Vec<usize>]) -> String {
+        let mut layout = Layout::stacked(3);
+        layout.machines.truncate(4);
+        let end = |end| match end {
+            End::Machine(machine) => machine.to_string(),
+            End::Clients => "c".to_owned(),
+        };
+        let effects = fault.effects(groups, &layout, 0).unwrap();
+        let links = effects.into_iter().map(|effect| match effect {
+            Effect::Drop(link) => format!("{}>{}", end(link.from), end(link.to)),
+            other => panic!("{other:?}"),
+        });
+        links.collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn each_kind_of_partition_drops_its_own_links() {
+        assert_eq!(dropped(Fault::Cut, &[vec![0]]), "0>1 0>2 0>3 0>c 1>0 2>0 3>0 c>0");
+        assert_eq!(
+            dropped(Fault::Partition, &[vec![0, 3]]),
+            "0>1 0>2 1>0 1>3 2>0 2>3 3>1 3>2"
+        );
+        assert_eq!(
+            dropped(Fault::Partition, &[vec![0], vec![1], vec![3]]),
+            "0>1 0>3 1>0 1>3 3>0 3>1"
+        );
+        assert_eq!(dropped(Fault::OneWay, &[vec![0]]), "0>1 0>2 0>3");
+        assert_eq!(dropped(Fault::Bridge, &[vec![0]]), "0>2 2>0");
+    }
+
+    #[test]
+    fn a_fault_without_an_effect_is_an_error() {
+        let layout = Layout::stacked(1);
+        assert!(Fault::Bridge.effects(&[vec![0]], &layout, 0).is_err());
+        assert!(Fault::FullDisk.effects(&[vec![1]], &layout, 0).is_err());
+        assert!(Fault::Partition.effects(&[vec![0, 1, 2, 3]], &layout, 0).is_err());
+    }
+}

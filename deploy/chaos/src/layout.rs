@@ -1,0 +1,119 @@
+//! The machines of a cluster and their roles. Elsewhere, a machine is its index in the layout.
+
+use crate::fault::Kind;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::fmt;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub struct Machine {
+    pub name: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
+    /// It has a member of the store.
+    pub store: bool,
+    /// It has an API server.
+    pub api: bool,
+    /// It only runs pods.
+    pub node: bool,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Layout {
+    pub machines: Vec<Machine>,
+    /// Users may omit this beginning of the machines' names.
+    pub prefix: String,
+    /// The faults that these machines can't have, each with the reason.
+    pub impossible: BTreeMap<Kind, String>,
+}
+
+/// A task that one machine has for the whole cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Duty {
+    Store,
+    Scheduler,
+    Controllers,
+}
+
+/// The machine that leads each duty, as far as it is known.
+pub type Leaders = BTreeMap<Duty, usize>;
+
+impl Layout {
+    pub(crate) fn select(&self, wanted: impl Fn(&Machine) -> bool) -> Vec<usize> {
+        let all = 0..self.machines.len();
+        all.filter(|index| wanted(&self.machines[*index])).collect()
+    }
+
+    pub(crate) fn stores(&self) -> Vec<usize> {
+        self.select(|machine| machine.store)
+    }
+
+    pub(crate) fn apis(&self) -> Vec<usize> {
+        self.select(|machine| machine.api)
+    }
+
+    pub(crate) fn nodes(&self) -> Vec<usize> {
+        self.select(|machine| machine.node)
+    }
+
+    /// The names of the regions, sorted.
+    pub(crate) fn regions(&self) -> Vec<&str> {
+        let named = self
+            .machines
+            .iter()
+            .filter_map(|machine| machine.region.as_deref());
+        let mut regions: Vec<&str> = named.collect();
+        regions.sort_unstable();
+        regions.dedup();
+        regions
+    }
+
+    pub(crate) fn name(&self, machine: usize) -> &str {
+        &self.machines[machine].name
+    }
+}
+
+impl Duty {
+    pub const ALL: [Self; 3] = [Self::Store, Self::Scheduler, Self::Controllers];
+}
+
+impl fmt::Display for Duty {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Store => "store",
+            Self::Scheduler => "scheduler",
+            Self::Controllers => "controllers",
+        })
+    }
+}
+
+#[cfg(test)]
+impl Layout {
+    /// Servers with members of the store, and three nodes, in three regions.
+    pub(crate) fn stacked(servers: usize) -> Self {
+        Self::default()
+            .with("server", servers, [true, true, false])
+            .with("node", 3, [false, false, true])
+    }
+
+    /// Like [`Layout::stacked`], with the store on machines of its own.
+    pub(crate) fn external(servers: usize) -> Self {
+        Self::default()
+            .with("server", servers, [false, true, false])
+            .with("store", servers, [true, false, false])
+            .with("node", 3, [false, false, true])
+    }
+
+    fn with(mut self, name: &str, count: usize, [store, api, node]: [bool; 3]) -> Self {
+        self.prefix = "blue-".to_owned();
+        self.machines.extend((0..count).map(|number| Machine {
+            name: format!("blue-{name}-{}", number + 1),
+            region: Some(["a", "b", "c"][number % 3].to_owned()),
+            store,
+            api,
+            node,
+        }));
+        self
+    }
+}

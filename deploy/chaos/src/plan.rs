@@ -1,0 +1,141 @@
+//! What goes wrong in a run, in which order and for how long.
+
+mod scenario;
+mod seed;
+
+pub use seed::{Draw, Tempo};
+
+use crate::fault::{Effect, Fault, Kind};
+use crate::layout::{Duty, Layout, Leaders};
+use crate::target::Target;
+use crate::time::{clock, shown};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::time::Duration;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Plan {
+    pub steps: Vec<Step>,
+    /// The run takes at least this long. It takes longer if the cluster is slow to recover.
+    pub duration: Duration,
+}
+
+/// One fault of a plan.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Step {
+    pub start: Start,
+    pub fault: Fault,
+    /// Only a partition has more than one group.
+    pub groups: Vec<Vec<Target>>,
+    /// Decides where a target leaves a choice.
+    pub turn: usize,
+    pub lasts: Duration,
+}
+
+/// When a fault begins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Start {
+    /// This long after all earlier faults have ended, and not before the cluster has recovered from them.
+    Rest(Duration),
+    /// This long after the previous fault began, whether or not that has ended.
+    Overlap(Duration),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum PlanError {
+    #[error(transparent)]
+    Syntax(#[from] yaml::Error),
+    #[error("fault {number}: {reason}")]
+    Step { number: usize, reason: String },
+    #[error("`{kind}` isn't possible here: {reason}")]
+    Impossible { kind: Kind, reason: String },
+    #[error("rest: {0}")]
+    Rest(String),
+    #[error("the scenario has no faults")]
+    Empty,
+    #[error("the run would take longer than 24 hours")]
+    TooLong,
+    #[error("the run is too short for a fault; it needs at least {}", shown(*.0))]
+    TooShort(Duration),
+}
+
+/// A step with its targets resolved.
+pub(crate) struct Hit {
+    pub groups: Vec<Vec<usize>>,
+    pub effects: BTreeSet<Effect>,
+}
+
+impl Plan {
+    /// One line for each fault, with the time at which it begins if the cluster recovers at once.
+    pub fn lines(&self) -> Vec<String> {
+        let mut pace = Pace::default();
+        let line = |step: &Step| format!("{} {step}", clock(pace.add(step)));
+        self.steps.iter().map(line).collect()
+    }
+}
+
+impl Step {
+    pub(crate) fn resolve(&self, layout: &Layout, leaders: &Leaders) -> Result<Hit, String> {
+        let (mut groups, mut taken, mut turn) = (Vec::new(), BTreeSet::new(), self.turn);
+        for targets in &self.groups {
+            let mut group = Vec::new();
+            for target in targets {
+                // A machine belongs to the first group that names it.
+                let machines = target.resolve(layout, leaders, turn)?;
+                group.extend(machines.into_iter().filter(|machine| taken.insert(*machine)));
+                turn += 1;
+            }
+            groups.push(group);
+        }
+        let effects = self.fault.effects(&groups, layout, self.turn)?;
+        Ok(Hit { groups, effects })
+    }
+
+    /// Whether the step is possible in this cluster, with some leaders.
+    fn check(&self, layout: &Layout) -> Result<(), String> {
+        let kind = self.fault.kind();
+        if let Some(reason) = layout.impossible.get(&kind) {
+            return Err(format!("`{kind}` isn't possible here: {reason}"));
+        }
+        let mut leaders = Leaders::new();
+        leaders.extend(layout.stores().first().map(|store| (Duty::Store, *store)));
+        if let Some(&server) = layout.apis().first() {
+            leaders.extend([(Duty::Scheduler, server), (Duty::Controllers, server)]);
+        }
+        self.resolve(layout, &leaders).map(drop)
+    }
+
+    /// The targets as users write them.
+    pub(crate) fn target(&self) -> String {
+        let group = |targets: &Vec<Target>| {
+            let names: Vec<String> = targets.iter().map(Target::to_string).collect();
+            names.join(", ")
+        };
+        self.groups.iter().map(group).collect::<Vec<_>>().join(" | ")
+    }
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {} for {}", self.fault, self.target(), shown(self.lasts))
+    }
+}
+
+/// Follows the times of steps, for a cluster that recovers at once.
+#[derive(Debug, Clone, Copy, Default)]
+struct Pace {
+    last_begin: Duration,
+    last_end: Duration,
+}
+
+impl Pace {
+    /// Returns when the step begins.
+    fn add(&mut self, step: &Step) -> Duration {
+        self.last_begin = match step.start {
+            Start::Rest(rest) => self.last_end + rest,
+            Start::Overlap(offset) => self.last_begin + offset,
+        };
+        self.last_end = self.last_end.max(self.last_begin + step.lasts);
+        self.last_begin
+    }
+}

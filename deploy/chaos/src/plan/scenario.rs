@@ -1,0 +1,268 @@
+//! Plans that users write in YAML.
+
+use super::{Pace, Plan, PlanError, Start, Step};
+use crate::fault::{Fault, Kind};
+use crate::layout::Layout;
+use crate::target::Target;
+use crate::time::{LONGEST, parse_duration};
+use serde::Deserialize;
+use std::time::Duration;
+
+/// The quiet time before each fault and after the last one, unless the scenario has its own.
+const REST: Duration = Duration::from_secs(10);
+const DELAY: Duration = Duration::from_millis(100);
+/// Packets wait in memory.
+const LONGEST_DELAY: Duration = Duration::from_secs(10);
+const LOSS_PERCENT: u8 = 10;
+const IOPS: u32 = 20;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Scenario {
+    rest: Option<String>,
+    faults: Vec<Entry>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Entry {
+    fault: String,
+    target: Option<String>,
+    groups: Option<Vec<Vec<String>>>,
+    #[serde(rename = "for")]
+    lasts: String,
+    rest: Option<String>,
+    overlap: Option<String>,
+    delay: Option<String>,
+    percent: Option<u8>,
+    iops: Option<u32>,
+}
+
+impl Plan {
+    /// Reads a scenario. With `repeat_for`, it is repeated as often as it fits into that time.
+    ///
+    /// # Errors
+    /// When the text isn't a scenario, or a fault isn't possible in this cluster.
+    pub fn of_scenario(
+        text: &[u8],
+        repeat_for: Option<Duration>,
+        layout: &Layout,
+    ) -> Result<Self, PlanError> {
+        let scenario: Scenario = yaml::from_slice_strict(text)?;
+        let rest = optional(scenario.rest.as_deref()).map_err(PlanError::Rest)?;
+        let rest = rest.unwrap_or(REST);
+        let (mut round, mut pace) = (Vec::<Step>::new(), Pace::default());
+        for (number, entry) in (1..).zip(&scenario.faults) {
+            let step = entry.step(rest).and_then(|step| match step.start {
+                Start::Overlap(_) if number == 1 => Err("the first fault has nothing to overlap".to_owned()),
+                _ => step.check(layout).map(|()| step),
+            });
+            let step = step.map_err(|reason| PlanError::Step { number, reason })?;
+            pace.add(&step);
+            round.push(step);
+        }
+        if round.is_empty() {
+            return Err(PlanError::Empty);
+        }
+        let once = pace.last_end + rest;
+        let duration = repeat_for.unwrap_or(once);
+        if once > LONGEST {
+            return Err(PlanError::TooLong);
+        }
+        if duration < once {
+            return Err(PlanError::TooShort(once));
+        }
+        let rounds = (duration - rest).as_nanos() / pace.last_end.as_nanos();
+        let steps = (0..rounds).flat_map(|_| round.iter().cloned());
+        Ok(Self {
+            steps: in_turns(steps),
+            duration,
+        })
+    }
+}
+
+/// Steps with the same targets get consecutive turns: `node` three times means three nodes.
+fn in_turns(steps: impl Iterator<Item = Step>) -> Vec<Step> {
+    let mut turns = std::collections::BTreeMap::new();
+    let with_turn = |step: Step| {
+        let next = turns.entry(step.target()).or_insert(0);
+        let turn = std::mem::replace(next, *next + 1);
+        Step { turn, ..step }
+    };
+    steps.map(with_turn).collect()
+}
+
+impl Entry {
+    fn step(&self, usual_rest: Duration) -> Result<Step, String> {
+        let start = match (
+            optional(self.rest.as_deref())?,
+            optional(self.overlap.as_deref())?,
+        ) {
+            (Some(_), Some(_)) => return Err("`rest` and `overlap` exclude each other".to_owned()),
+            (None, Some(offset)) => Start::Overlap(offset),
+            (rest, None) => Start::Rest(rest.unwrap_or(usual_rest)),
+        };
+        let lasts = parse_duration(&self.lasts)?;
+        if lasts < Duration::from_millis(100) {
+            return Err("`for` must be at least 100ms".to_owned());
+        }
+        let fault = self.fault()?;
+        Ok(Step {
+            start,
+            fault,
+            groups: self.groups(fault)?,
+            turn: 0,
+            lasts,
+        })
+    }
+
+    fn fault(&self) -> Result<Fault, String> {
+        let kind: Kind = self.fault.parse()?;
+        for (key, is_given, owner) in [
+            ("delay", self.delay.is_some(), Kind::Delay),
+            ("percent", self.percent.is_some(), Kind::Loss),
+            ("iops", self.iops.is_some(), Kind::SlowDisk),
+            ("groups", self.groups.is_some(), Kind::Partition),
+        ] {
+            if is_given && kind != owner {
+                return Err(format!("`{key}` belongs to the fault `{owner}`, not to `{kind}`"));
+            }
+        }
+        let refuse = |reason: &str| Err(reason.to_owned());
+        match kind {
+            Kind::Kill => Ok(Fault::Kill),
+            Kind::Restart => Ok(Fault::Restart),
+            Kind::Pause => Ok(Fault::Pause),
+            Kind::Wipe => Ok(Fault::Wipe),
+            Kind::Cut => Ok(Fault::Cut),
+            Kind::Partition => Ok(Fault::Partition),
+            Kind::OneWay => Ok(Fault::OneWay),
+            Kind::Bridge => Ok(Fault::Bridge),
+            Kind::FullDisk => Ok(Fault::FullDisk),
+            Kind::Delay => match optional(self.delay.as_deref())?.unwrap_or(DELAY) {
+                delay if delay.as_millis() > 0 && delay <= LONGEST_DELAY => Ok(Fault::Delay(delay)),
+                _ => refuse("`delay` must be between 1ms and 10s"),
+            },
+            Kind::Loss => match self.percent.unwrap_or(LOSS_PERCENT) {
+                percent @ 1..=99 => Ok(Fault::Loss(percent)),
+                _ => refuse("`percent` must be between 1 and 99; `cut` drops everything"),
+            },
+            Kind::SlowDisk => match self.iops.unwrap_or(IOPS) {
+                // Linux refuses a limit of 1.
+                iops @ 2..=1_000_000 => Ok(Fault::SlowDisk(iops)),
+                _ => refuse("`iops` must be between 2 and 1000000"),
+            },
+            Kind::KillAll => refuse("in a scenario, write `kill` with the target `control-plane`"),
+            Kind::Roll => refuse("in a scenario, write `restart` once for each machine"),
+        }
+    }
+
+    fn groups(&self, fault: Fault) -> Result<Vec<Vec<Target>>, String> {
+        match (&self.target, &self.groups) {
+            (Some(target), None) => Ok(vec![vec![target.parse()?]]),
+            (None, Some(groups)) if groups.is_empty() || groups.iter().any(Vec::is_empty) => {
+                Err("each group needs a target".to_owned())
+            }
+            (None, Some(groups)) => groups
+                .iter()
+                .map(|group| group.iter().map(|target| target.parse()).collect())
+                .collect(),
+            _ if fault == Fault::Partition => Err("give either `target` or `groups`".to_owned()),
+            _ => Err("`target` is missing".to_owned()),
+        }
+    }
+}
+
+fn optional(text: Option<&str>) -> Result<Option<Duration>, String> {
+    text.map(parse_duration).transpose()
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Kind, Layout, Plan};
+    use std::time::Duration;
+
+    fn read(text: &str, repeat_for: Option<u64>) -> Result<Plan, String> {
+        let mut layout = Layout::stacked(3);
+        layout.impossible.insert(Kind::FullDisk, "no disks".to_owned());
+        let repeat_for = repeat_for.map(Duration::from_secs);
+        Plan::of_scenario(text.as_bytes(), repeat_for, &layout).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn faults_follow_or_overlap_each_other() {
+        let text = "
+rest: 5s
+faults:
+- {fault: delay, target: 'region:a', delay: 250ms, for: 1m}
+- {fault: kill, target: leader, overlap: 10s, for: 20s}
+- {fault: partition, groups: [[machine:server-1, node], [follower]], rest: 1s, for: 4s}
+";
+        let plan = read(text, None).unwrap();
+        assert_eq!(
+            plan.lines(),
+            [
+                "00:05.0 delay 250 ms of region:a for 60.0 s",
+                "00:15.0 kill of leader:store for 20.0 s",
+                "01:06.0 partition of machine:server-1, node | follower for 4.0 s",
+            ]
+        );
+        assert_eq!(plan.duration, Duration::from_secs(75));
+    }
+
+    #[test]
+    fn a_repeated_scenario_takes_its_targets_in_turn() {
+        let text = "faults: [{fault: kill, target: node, for: 20s}]";
+        let plan = read(text, Some(105)).unwrap();
+        assert_eq!(
+            plan.steps.iter().map(|step| step.turn).collect::<Vec<_>>(),
+            [0, 1, 2]
+        );
+        assert!(read(text, Some(39)).unwrap_err().contains("at least 40.0 s"));
+    }
+
+    #[test]
+    fn mistakes_are_found_before_the_first_fault() {
+        for (entry, message) in [
+            (
+                "fault: kil, target: node, for: 1s",
+                "fault 2: unknown fault `kil`",
+            ),
+            ("fault: kill, targt: node, for: 1s", "targt"),
+            ("fault: kill, target: node, target: node, for: 1s", "target"),
+            ("fault: kill, target: node", "for"),
+            ("fault: kill, for: 1s", "`target` is missing"),
+            ("fault: kill, target: node, for: 20", "`20` isn't a duration"),
+            ("fault: kill, target: node, for: 0s", "at least 100ms"),
+            ("fault: kill, target: node, for: -1s", "between 0s and 24h"),
+            ("fault: kill, target: node, for: 24h", "longer than 24 hours"),
+            (
+                "fault: kill, target: node, for: 1s, delay: 1s",
+                "belongs to the fault `delay`",
+            ),
+            (
+                "fault: kill, target: node, for: 1s, rest: 1s, overlap: 1s",
+                "exclude",
+            ),
+            ("fault: kill, target: 'machine:x', for: 1s", "no machine `x`"),
+            (
+                "fault: loss, target: node, for: 1s, percent: 100",
+                "between 1 and 99",
+            ),
+            ("fault: partition, groups: [[node], []], for: 1s", "each group"),
+            (
+                "fault: slow-disk, target: node, for: 1s",
+                "no member of the store",
+            ),
+            (
+                "fault: full-disk, target: leader, for: 1s",
+                "isn't possible here: no disks",
+            ),
+        ] {
+            let text = format!("faults: [{{fault: pause, target: node, for: 1s}}, {{{entry}}}]");
+            let error = read(&text, None).unwrap_err();
+            assert!(error.contains(message), "{entry}: {error}");
+        }
+        assert!(read("faults: []", None).unwrap_err().contains("no faults"));
+    }
+}

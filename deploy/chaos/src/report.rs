@@ -1,0 +1,273 @@
+//! The verdict on a run, and its figures. Serialized, this is the JSON report; times in it are seconds.
+
+mod html;
+mod junit;
+mod promises;
+#[cfg(test)]
+mod tests;
+mod text;
+mod timeline;
+
+use crate::journal::{Incident, Record};
+use crate::layout::{Duty, Layout, Machine};
+use crate::series::{Series, Source};
+use crate::time::{Period, as_optional_seconds, as_seconds};
+use promises::{Outcome, Promise};
+use serde::Serialize;
+use std::time::Duration;
+
+/// How much trouble is acceptable.
+#[derive(Debug, Clone, Copy, Serialize)]
+pub struct Rules {
+    /// For each probe and check.
+    #[serde(serialize_with = "as_seconds")]
+    pub max_outage: Duration,
+    /// For writes, while a majority is connected.
+    #[serde(serialize_with = "as_seconds")]
+    pub max_stall: Duration,
+    /// From the end of a fault until the whole cluster is healthy.
+    #[serde(serialize_with = "as_seconds")]
+    pub max_recovery: Duration,
+}
+
+/// What a reader needs to repeat the run.
+#[derive(Debug, Clone, Serialize)]
+pub struct Setting {
+    pub cluster: String,
+    pub topology: String,
+    /// The seed or the scenario.
+    pub plan: String,
+    pub started: String,
+    pub rules: Rules,
+}
+
+/// What became of the acknowledged writes.
+#[derive(Debug, Clone)]
+pub enum Durability {
+    Checked {
+        acknowledged: usize,
+        lost: Vec<LostWrite>,
+    },
+    /// With the reason.
+    Unchecked(String),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LostWrite {
+    pub name: String,
+    pub acknowledged_at: Duration,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Verdict {
+    Passed,
+    Failed,
+    /// No promise was broken, but not everything was done or checked.
+    Incomplete,
+}
+
+#[derive(Debug, Serialize)]
+pub struct Report {
+    pub verdict: Verdict,
+    #[serde(flatten)]
+    setting: Setting,
+    #[serde(serialize_with = "as_seconds")]
+    duration: Duration,
+    machines: Vec<Machine>,
+    promises: Vec<Promise>,
+    faults: Vec<FaultFigures>,
+    leaders: Vec<Term>,
+    observers: Vec<Observer>,
+    #[serde(skip)]
+    record: Record,
+}
+
+/// What one fault did, from its beginning until the next one.
+#[derive(Debug, Serialize)]
+struct FaultFigures {
+    number: usize,
+    fault: String,
+    target: String,
+    machines: Vec<String>,
+    #[serde(flatten)]
+    period: Period,
+    /// The longest time without an acknowledged write, with or without a majority.
+    #[serde(serialize_with = "as_seconds")]
+    write_gap: Duration,
+    /// The longest outage of a probe or check; none without them.
+    #[serde(serialize_with = "as_optional_seconds")]
+    outage: Option<Duration>,
+    #[serde(serialize_with = "as_optional_seconds")]
+    recovery: Option<Duration>,
+    /// Whether it caused a broken promise.
+    blamed: bool,
+}
+
+/// The time in which one machine led.
+#[derive(Debug, Serialize)]
+struct Term {
+    duty: Duty,
+    machine: String,
+    #[serde(flatten)]
+    period: Period,
+}
+
+#[derive(Debug, Serialize)]
+struct Observer {
+    name: String,
+    source: Source,
+    attempts: usize,
+    failures: usize,
+    #[serde(serialize_with = "as_optional_seconds")]
+    latency_median: Option<Duration>,
+    #[serde(serialize_with = "as_optional_seconds")]
+    latency_p99: Option<Duration>,
+    outages: Vec<Period>,
+}
+
+impl Report {
+    /// Judges a run. `cut_short` is the reason if it ended early, by an interruption or an error.
+    pub fn new(
+        setting: Setting,
+        layout: &Layout,
+        record: Record,
+        durability: &Durability,
+        cut_short: Option<&str>,
+    ) -> Self {
+        let promises = promises::judge(&setting.rules, layout, &record, durability, cut_short);
+        let any = |outcome| promises.iter().any(|promise| promise.outcome == outcome);
+        let verdict = match (any(Outcome::Broken), any(Outcome::Unchecked)) {
+            (true, _) => Verdict::Failed,
+            (false, true) => Verdict::Incomplete,
+            (false, false) => Verdict::Passed,
+        };
+        let observers: Vec<Observer> = record
+            .series
+            .iter()
+            .map(|series| observer(series, record.end))
+            .collect();
+        Self {
+            verdict,
+            setting,
+            duration: record.end,
+            machines: layout.machines.clone(),
+            faults: fault_figures(&record, &observers, &promises),
+            leaders: terms(layout, &record),
+            promises,
+            observers,
+            record,
+        }
+    }
+
+    /// The report for programs.
+    pub fn json(&self) -> String {
+        serde_json::to_string_pretty(self).expect("a report has only texts, numbers and lists") + "\n"
+    }
+}
+
+fn observer(series: &Series, end: Duration) -> Observer {
+    let mut latencies: Vec<Duration> = series.successes().map(|sample| sample.period.length()).collect();
+    latencies.sort_unstable();
+    let percentile = |percent: usize| latencies.get(latencies.len() * percent / 100).copied();
+    Observer {
+        name: series.name.clone(),
+        source: series.source,
+        attempts: series.samples.len(),
+        failures: series.samples.len() - latencies.len(),
+        latency_median: percentile(50),
+        latency_p99: percentile(99),
+        outages: series.outages(end),
+    }
+}
+
+fn fault_figures(record: &Record, observers: &[Observer], promises: &[Promise]) -> Vec<FaultFigures> {
+    // The first series of writes has all of them.
+    let writes = record
+        .series
+        .iter()
+        .find(|series| series.source == Source::Writes);
+    let gaps = writes.map(|series| series.gaps(record.end)).unwrap_or_default();
+    let of_application = || {
+        observers
+            .iter()
+            .filter(|observer| observer.source == Source::Application)
+    };
+    let outages: Vec<Period> = of_application()
+        .flat_map(|observer| observer.outages.clone())
+        .collect();
+    let figures = |incident: &Incident| {
+        let until = incident.until.unwrap_or(record.end);
+        let next = record
+            .incidents
+            .iter()
+            .map(|next| next.at)
+            .find(|at| *at >= until);
+        let span = Period {
+            from: incident.at,
+            to: next.unwrap_or(record.end),
+        };
+        let longest = |periods: &[Period]| {
+            let parts = periods.iter().filter_map(|period| period.within(span));
+            parts.map(Period::length).max().unwrap_or_default()
+        };
+        let mut violations = promises.iter().flat_map(|promise| &promise.violations);
+        FaultFigures {
+            number: incident.number,
+            fault: incident.fault.to_string(),
+            target: incident.target.clone(),
+            machines: incident.victims.concat(),
+            period: Period {
+                from: incident.at,
+                to: until,
+            },
+            write_gap: longest(&gaps),
+            outage: of_application().next().map(|_| longest(&outages)),
+            recovery: incident
+                .recovered
+                .map(|recovered| recovered.saturating_sub(until)),
+            blamed: violations.any(|violation| violation.faults.contains(&incident.number)),
+        }
+    };
+    record.incidents.iter().map(figures).collect()
+}
+
+fn terms(layout: &Layout, record: &Record) -> Vec<Term> {
+    let mut terms = Vec::new();
+    for duty in Duty::ALL {
+        let mut changes: Vec<(Duration, Option<usize>)> = record
+            .leaders
+            .iter()
+            .map(|(at, leaders)| (*at, leaders.get(&duty).copied()))
+            .collect();
+        changes.dedup_by_key(|(_, leader)| *leader);
+        let ends = changes.iter().skip(1).map(|(at, _)| *at).chain([record.end]);
+        for (&(from, leader), to) in changes.iter().zip(ends) {
+            terms.extend(leader.map(|leader| Term {
+                duty,
+                machine: layout.name(leader).to_owned(),
+                period: Period { from, to },
+            }));
+        }
+    }
+    terms
+}
+
+/// Text as it must be written in XML and HTML, also in attributes.
+fn escaped(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character {
+            '&' => escaped.push_str("&amp;"),
+            '<' => escaped.push_str("&lt;"),
+            '>' => escaped.push_str("&gt;"),
+            '"' => escaped.push_str("&quot;"),
+            '\'' => escaped.push_str("&#39;"),
+            '\n' => escaped.push_str("&#10;"),
+            // XML 1.0 has no way to write these.
+            '\0'..='\u{8}' | '\u{b}'..='\u{1f}' | '\u{fffe}' | '\u{ffff}' => escaped.push('\u{fffd}'),
+            other => escaped.push(other),
+        }
+    }
+    escaped
+}

@@ -1,0 +1,116 @@
+//! The report for people: one page without scripts and without references to anything else.
+
+use super::text::COLUMNS;
+use super::{Report, escaped, timeline};
+use crate::time::shown;
+
+const STYLE: &str = include_str!("page.css");
+
+impl Report {
+    /// The report as an HTML page.
+    pub fn html(&self) -> String {
+        let setting = &self.setting;
+        let (verdict, cluster) = (self.verdict.word(), escaped(&setting.cluster));
+        let about = escaped(&format!(
+            "{}, {} machines, {}; started {}, took {}",
+            setting.topology,
+            self.machines.len(),
+            setting.plan,
+            setting.started,
+            shown(self.duration)
+        ));
+        let (promises, timeline) = (self.promise_table(), timeline::svg(self));
+        let (faults, observers) = (self.fault_table(), self.observer_table());
+        format!(
+            r#"<!DOCTYPE html>
+<html lang="en">
+<head>
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'">
+<title>{verdict}: chaos test of {cluster}</title>
+<style>
+{STYLE}</style>
+</head>
+<body>
+<h1><span class="verdict {verdict}">{verdict}</span> Chaos test of {cluster}</h1>
+<p class="note">{about}</p>
+<h2>Promises</h2>
+{promises}
+<h2>Timeline</h2>
+<p class="note">Blue bars show the slowest success at that time, on a logarithmic scale. Red ticks are failed attempts, and red
+areas are outages. Point at a fault, a leader or an outage for its details.</p>
+{timeline}
+<h2>Faults</h2>
+<p class="note">The write gap is the longest time without an acknowledged write. The outage is the longest one of a probe or
+check. Both are measured until the next fault begins.</p>
+{faults}
+<h2>Observers</h2>
+{observers}
+</body>
+</html>
+"#
+        )
+    }
+
+    fn promise_table(&self) -> String {
+        let rows = self.promises.iter().map(|promise| {
+            let mut detail = promise.detail.clone();
+            detail.extend(
+                promise
+                    .violations
+                    .iter()
+                    .map(|violation| format!("\n{}", violation.message)),
+            );
+            let outcome = promise.outcome.word();
+            row(outcome, &[outcome.to_owned(), promise.name.clone(), detail])
+        });
+        table(&["outcome", "promise", "detail"], rows)
+    }
+
+    fn fault_table(&self) -> String {
+        let class = |is_blamed| if is_blamed { "BROKEN" } else { "" };
+        let rows = self
+            .faults
+            .iter()
+            .map(|fault| row(class(fault.blamed), &fault.cells()));
+        table(&COLUMNS, rows)
+    }
+
+    fn observer_table(&self) -> String {
+        let rows = self.observers.iter().map(|observer| {
+            let optional = |figure: Option<_>| figure.map_or_else(|| "-".to_owned(), shown);
+            let cells = [
+                observer.name.clone(),
+                observer.attempts.to_string(),
+                observer.failures.to_string(),
+                optional(observer.latency_median),
+                optional(observer.latency_p99),
+                optional(observer.outages.iter().map(|outage| outage.length()).max()),
+            ];
+            row("", &cells)
+        });
+        let columns = [
+            "observer",
+            "attempts",
+            "failed",
+            "median",
+            "99th percentile",
+            "longest outage",
+        ];
+        table(&columns, rows)
+    }
+}
+
+fn table(columns: &[&str], rows: impl Iterator<Item = String>) -> String {
+    let (head, rows) = (columns.join("</th><th>"), rows.collect::<String>());
+    format!("<table>\n<tr><th>{head}</th></tr>\n{rows}</table>")
+}
+
+fn row(class: &str, cells: &[String]) -> String {
+    let cells: Vec<String> = cells.iter().map(|cell| escaped(cell)).collect();
+    format!(
+        "<tr class=\"{class}\"><td>{}</td></tr>\n",
+        cells.join("</td><td>")
+    )
+}

@@ -1,0 +1,215 @@
+//! The promises that a run checks, and the faults that are to blame for broken ones.
+
+use super::{Durability, Rules};
+use crate::journal::{Incident, Record};
+use crate::layout::Layout;
+use crate::quorum;
+use crate::series::{Series, Source};
+use crate::time::{Period, clock, shown};
+use serde::Serialize;
+use std::time::Duration;
+
+/// An attempt that is under way when a fault begins may be the first to fail.
+const UNDER_WAY: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Serialize)]
+pub struct Promise {
+    pub name: String,
+    pub outcome: Outcome,
+    /// The figure that was judged, or why nothing was.
+    pub detail: String,
+    pub violations: Vec<Violation>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Outcome {
+    Kept,
+    Broken,
+    Unchecked,
+}
+
+#[derive(Debug, Serialize)]
+pub struct Violation {
+    /// Says what happened, and names the faults.
+    pub message: String,
+    /// The numbers of the faults that are to blame.
+    pub faults: Vec<usize>,
+}
+
+pub fn judge(
+    rules: &Rules,
+    layout: &Layout,
+    record: &Record,
+    durability: &Durability,
+    cut_short: Option<&str>,
+) -> Vec<Promise> {
+    let mut promises = vec![writes_are_kept(record, durability)];
+    let of_series = |series| is_available(rules, layout, record, series);
+    promises.extend(record.series.iter().map(of_series));
+    promises.extend([recovers(rules, record), is_complete(record, cut_short)]);
+    promises
+}
+
+impl Promise {
+    fn checked(name: &str, detail: String, violations: Vec<Violation>) -> Self {
+        Self {
+            name: name.to_owned(),
+            outcome: if violations.is_empty() {
+                Outcome::Kept
+            } else {
+                Outcome::Broken
+            },
+            detail,
+            violations,
+        }
+    }
+
+    fn unchecked(name: &str, reason: &str) -> Self {
+        Self {
+            outcome: Outcome::Unchecked,
+            ..Self::checked(name, reason.to_owned(), Vec::new())
+        }
+    }
+}
+
+impl Violation {
+    fn new(what: &str, relation: &str, faults: &[&Incident]) -> Self {
+        let names: Vec<String> = faults.iter().map(ToString::to_string).collect();
+        Self {
+            message: match &names[..] {
+                [] => format!("{what}, before any fault"),
+                names => format!("{what}, {relation} {}", names.join(" and ")),
+            },
+            faults: faults.iter().map(|fault| fault.number).collect(),
+        }
+    }
+
+    /// Blames the faults that were active when the trouble began, or else the one that ended last.
+    fn at(what: &str, moment: Duration, incidents: &[Incident]) -> Self {
+        let begun = || {
+            incidents
+                .iter()
+                .filter(|incident| incident.at <= moment + UNDER_WAY)
+        };
+        let is_active = |incident: &&Incident| incident.until.is_none_or(|until| moment < until);
+        match &begun().filter(is_active).collect::<Vec<_>>()[..] {
+            [] => Self::new(
+                what,
+                "after",
+                begun().max_by_key(|incident| incident.until).as_slice(),
+            ),
+            active => Self::new(what, "caused by", active),
+        }
+    }
+}
+
+fn writes_are_kept(record: &Record, durability: &Durability) -> Promise {
+    const NAME: &str = "no acknowledged write is lost";
+    let (acknowledged, lost) = match durability {
+        Durability::Unchecked(reason) => return Promise::unchecked(NAME, reason),
+        Durability::Checked { acknowledged: 0, .. } => {
+            return Promise::unchecked(NAME, "no write was acknowledged");
+        }
+        Durability::Checked { acknowledged, lost } => (acknowledged, lost),
+    };
+    let violation = lost
+        .iter()
+        .min_by_key(|write| write.acknowledged_at)
+        .map(|first| {
+            let at = first.acknowledged_at;
+            let what = format!("{} was acknowledged at {} and is lost", first.name, clock(at));
+            let next = record
+                .incidents
+                .iter()
+                .find(|incident| incident.until.is_none_or(|until| at < until));
+            match next {
+                Some(next) => Violation::new(&what, "in or after", &[next]),
+                None => Violation::at(&what, at, &record.incidents),
+            }
+        });
+    let detail = format!("{} of {acknowledged} are lost", lost.len());
+    Promise::checked(NAME, detail, violation.into_iter().collect())
+}
+
+fn is_available(rules: &Rules, layout: &Layout, record: &Record, series: &Series) -> Promise {
+    let (name, limit, outages) = match series.source {
+        Source::Writes => {
+            let whole = Period {
+                from: Duration::ZERO,
+                to: record.end,
+            };
+            let stalls = quorum::stalls(layout, &record.incidents, &series.gaps(record.end), whole);
+            let name = format!("{} go on while a majority is connected", series.name);
+            (name, rules.max_stall, stalls)
+        }
+        Source::Application => {
+            let name = format!("{} stays available", series.name);
+            (name, rules.max_outage, series.outages(record.end))
+        }
+    };
+    let violation = |outage: &Period| {
+        let error = series.error_in(*outage).map(|error| format!(" ({error})"));
+        let (length, from) = (shown(outage.length()), clock(outage.from));
+        let what = format!("no success for {length} from {from}{}", error.unwrap_or_default());
+        Violation::at(&what, outage.from, &record.incidents)
+    };
+    let too_long = outages.iter().filter(|outage| outage.length() > limit);
+    let violations: Vec<Violation> = too_long.map(violation).collect();
+    if series.samples.is_empty() && violations.is_empty() {
+        return Promise::unchecked(&name, "no attempt has ended");
+    }
+    let longest = outages.iter().map(|outage| outage.length()).max();
+    let detail = format!(
+        "longest outage {}, limit {}",
+        shown(longest.unwrap_or_default()),
+        shown(limit)
+    );
+    Promise::checked(&name, detail, violations)
+}
+
+fn recovers(rules: &Rules, record: &Record) -> Promise {
+    const NAME: &str = "the cluster recovers from every fault";
+    let open: Vec<&Incident> = record
+        .incidents
+        .iter()
+        .filter(|incident| incident.recovered.is_none())
+        .collect();
+    let limit = shown(rules.max_recovery);
+    if let Some(trouble) = &record.unrecovered {
+        let violation = Violation::new(trouble, "after", &open);
+        return Promise::checked(NAME, format!("not within {limit}"), vec![violation]);
+    }
+    if let Some(incident) = open.first() {
+        return Promise::unchecked(NAME, &format!("the run ended during fault {}", incident.number));
+    }
+    // Overlapping faults recover together, counted from the end of the last one.
+    let took = |incident: &Incident| {
+        let together = record
+            .incidents
+            .iter()
+            .filter(|other| other.recovered == incident.recovered);
+        Some(
+            incident
+                .recovered?
+                .saturating_sub(together.filter_map(|other| other.until).max()?),
+        )
+    };
+    let longest = record.incidents.iter().filter_map(took).max().unwrap_or_default();
+    Promise::checked(
+        NAME,
+        format!("longest recovery {}, limit {limit}", shown(longest)),
+        Vec::new(),
+    )
+}
+
+fn is_complete(record: &Record, cut_short: Option<&str>) -> Promise {
+    const NAME: &str = "every planned fault is injected";
+    match (cut_short, record.skipped.first()) {
+        (Some(reason), _) => Promise::unchecked(NAME, reason),
+        (None, Some((number, reason))) => {
+            Promise::unchecked(NAME, &format!("fault {number} was left out: {reason}"))
+        }
+        (None, None) => Promise::checked(NAME, format!("{} in all", record.incidents.len()), Vec::new()),
+    }
+}

@@ -1,0 +1,150 @@
+use crate::{
+    Durability, Incident, Layout, LostWrite, Record, Report, Rules, Series, Setting, Source, Verdict,
+};
+use std::time::Duration;
+
+const WELL: &str = "..............................";
+const KEPT: Durability = Durability::Checked {
+    acknowledged: 30,
+    lost: Vec::new(),
+};
+
+/// Thirty seconds. A server is dead from second 2 to 10, and a node from 15 to 25.
+fn record(writes: &str, probes: &str) -> Record {
+    let layout = Layout::stacked(3);
+    Record {
+        incidents: vec![
+            Incident::kill(&layout, 1, 0, 2..10),
+            Incident::kill(&layout, 2, 4, 15..25),
+        ],
+        series: vec![
+            Series::sketch(Source::Writes, writes),
+            Series::sketch(Source::Application, probes),
+        ],
+        end: Duration::from_secs(30),
+        ..Record::default()
+    }
+}
+
+fn judge(record: Record, durability: &Durability, cut_short: Option<&str>) -> Report {
+    let limit = Duration::from_secs(5);
+    let setting = Setting {
+        cluster: "blue".to_owned(),
+        topology: "ha-stacked".to_owned(),
+        plan: "seed 7".to_owned(),
+        started: "2026-01-01T00:00:00Z".to_owned(),
+        rules: Rules {
+            max_outage: limit,
+            max_stall: limit,
+            max_recovery: limit,
+        },
+    };
+    Report::new(setting, &Layout::stacked(3), record, durability, cut_short)
+}
+
+fn violations(report: &Report) -> Vec<&str> {
+    assert_eq!(report.verdict, Verdict::Failed);
+    let all = report.promises.iter().flat_map(|promise| &promise.violations);
+    all.map(|violation| &*violation.message).collect()
+}
+
+#[test]
+fn short_outages_pass() {
+    let report = judge(
+        record("..xxx.........................", "...............xx.xxxx.x.x...."),
+        &KEPT,
+        None,
+    );
+    assert_eq!(report.verdict, Verdict::Passed, "{report}");
+    let json: serde_json::Value = serde_json::from_str(&report.json()).unwrap();
+    assert_eq!(json["verdict"], "passed");
+    assert_eq!(json["faults"][0]["write_gap"], 3.01);
+    assert_eq!(json["faults"][1]["outage"], 4.01);
+}
+
+#[test]
+fn a_long_outage_names_its_fault() {
+    let report = judge(record(WELL, "...............xxxxxxxxxxx...."), &KEPT, None);
+    assert_eq!(
+        violations(&report),
+        ["no success for 11.0 s from 00:15.0 (connection refused), \
+          caused by fault 2, kill of blue-node-2 (server) at 00:15.0 for 10.0 s"]
+    );
+    assert_eq!(
+        report.faults.iter().map(|fault| fault.blamed).collect::<Vec<_>>(),
+        [false, true]
+    );
+    assert!(report.junit().contains(r#"tests="5" failures="1" errors="0""#));
+}
+
+#[test]
+fn an_outage_that_began_earlier_is_not_blamed_on_the_next_fault() {
+    let report = judge(record(WELL, "...........xxxxxxxxx.........."), &KEPT, None);
+    assert!(violations(&report)[0].contains("after fault 1,"), "{report}");
+}
+
+#[test]
+fn writes_may_stop_only_without_a_majority() {
+    let mut record = record("..xxxxxxxx....................", WELL);
+    assert!(violations(&judge(record.clone(), &KEPT, None))[0].contains("caused by fault 1,"));
+    record
+        .incidents
+        .insert(1, Incident::kill(&Layout::stacked(3), 3, 1, 2..10));
+    assert_eq!(judge(record, &KEPT, None).verdict, Verdict::Passed);
+}
+
+#[test]
+fn a_lost_write_and_a_cluster_that_stays_ill_fail() {
+    let lost = vec![LostWrite {
+        name: "write 12".to_owned(),
+        acknowledged_at: Duration::from_secs(12),
+    }];
+    let mut record = record(WELL, WELL);
+    record.incidents[1].recovered = None;
+    record.unrecovered = Some("a node isn't ready".to_owned());
+    let report = judge(
+        record,
+        &Durability::Checked {
+            acknowledged: 30,
+            lost,
+        },
+        None,
+    );
+    let [lost, ill] = violations(&report)[..] else {
+        panic!("{report}")
+    };
+    assert!(lost.starts_with("write 12 was acknowledged at 00:12.0 and is lost, in or after fault 2,"));
+    assert!(ill.starts_with("a node isn't ready, after fault 2,"));
+}
+
+#[test]
+fn what_was_not_checked_does_not_pass() {
+    let mut skipped = record(WELL, WELL);
+    skipped.skipped.push((3, "no leader".to_owned()));
+    for report in [
+        judge(
+            record(WELL, WELL),
+            &Durability::Unchecked("no answer".to_owned()),
+            None,
+        ),
+        judge(record(WELL, WELL), &KEPT, Some("interrupted")),
+        judge(record(WELL, ""), &KEPT, None),
+        judge(skipped, &KEPT, None),
+    ] {
+        assert_eq!(report.verdict, Verdict::Incomplete, "{report}");
+        assert!(report.junit().contains(r#"errors="1""#));
+    }
+}
+
+#[test]
+fn the_text_of_users_stays_text() {
+    let mut record = record(WELL, "...............xxxxxxxxxxx....");
+    let text = "<b>\"a\" & 'b'\u{1b}</b>";
+    record.series[1].name = text.to_owned();
+    record.series[1].samples[15].error = Some(text.to_owned());
+    let report = judge(record, &KEPT, None);
+    for output in [report.html(), report.junit()] {
+        assert!(!output.contains("<b>") && !output.contains('\u{1b}'), "{output}");
+        assert!(output.contains("&lt;b&gt;&quot;a&quot; &amp; &#39;b&#39;"));
+    }
+}

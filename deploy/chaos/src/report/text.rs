@@ -1,0 +1,86 @@
+//! The report for the terminal.
+
+use super::promises::Outcome;
+use super::{FaultFigures, Report, Verdict};
+use crate::time::{clock, shown};
+use std::fmt;
+
+pub const COLUMNS: [&str; 9] = [
+    "#",
+    "at",
+    "fault",
+    "target",
+    "lasted",
+    "write gap",
+    "outage",
+    "recovery",
+    "machines",
+];
+
+impl FaultFigures {
+    /// Its line in a table with [`COLUMNS`].
+    pub(super) fn cells(&self) -> [String; 9] {
+        let optional = |figure: Option<_>| figure.map_or_else(|| "-".to_owned(), shown);
+        [
+            self.number.to_string(),
+            clock(self.period.from),
+            self.fault.clone(),
+            self.target.clone(),
+            shown(self.period.length()),
+            shown(self.write_gap),
+            optional(self.outage),
+            optional(self.recovery),
+            self.machines.join(", "),
+        ]
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut rows = vec![COLUMNS.map(str::to_owned)];
+        rows.extend(self.faults.iter().map(FaultFigures::cells));
+        let widths: [usize; 9] =
+            std::array::from_fn(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
+        for row in &rows {
+            let cells = row
+                .iter()
+                .zip(widths)
+                .map(|(cell, width)| format!("{cell:<width$}  "));
+            writeln!(f, "{}", cells.collect::<String>().trim_end())?;
+        }
+        writeln!(f)?;
+        for promise in &self.promises {
+            writeln!(
+                f,
+                "{:<10} {}: {}",
+                promise.outcome.word(),
+                promise.name,
+                promise.detail
+            )?;
+            for violation in &promise.violations {
+                writeln!(f, "{:<10} {}", "", violation.message)?;
+            }
+        }
+        write!(f, "\n{} after {}", self.verdict.word(), shown(self.duration))
+    }
+}
+
+impl Outcome {
+    pub(super) fn word(self) -> &'static str {
+        match self {
+            Self::Kept => "kept",
+            Self::Broken => "BROKEN",
+            Self::Unchecked => "unchecked",
+        }
+    }
+}
+
+impl Verdict {
+    pub(super) fn word(self) -> &'static str {
+        match self {
+            Self::Passed => "PASSED",
+            Self::Failed => "FAILED",
+            Self::Incomplete => "INCOMPLETE",
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! The attempts of one observer, and the outages among them.
+
+use crate::time::Period;
+use serde::Serialize;
+use std::time::Duration;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Source {
+    /// Writes through the API. They must succeed while a majority is connected.
+    Writes,
+    /// Probes and checks of the user's application. They must always succeed.
+    Application,
+}
+
+/// One attempt.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Sample {
+    pub period: Period,
+    pub error: Option<String>,
+}
+
+#[derive(Debug, Clone)]
+pub struct Series {
+    pub name: String,
+    pub source: Source,
+    /// In the order in which they ended.
+    pub samples: Vec<Sample>,
+}
+
+/// Writes are attempted several times a second, so a longer silence is an outage even if nothing failed.
+const SILENCE: Duration = Duration::from_secs(1);
+
+impl Series {
+    /// The periods in which the service was down, in a run that ended at `end`.
+    pub(crate) fn outages(&self, end: Duration) -> Vec<Period> {
+        match self.source {
+            Source::Writes => {
+                let mut gaps = self.gaps(end);
+                gaps.retain(|gap| gap.length() >= SILENCE);
+                gaps
+            }
+            Source::Application => self.failures(end),
+        }
+    }
+
+    /// The periods between two successes.
+    pub(crate) fn gaps(&self, end: Duration) -> Vec<Period> {
+        let successes = self.successes().map(|sample| sample.period.to);
+        gaps(
+            successes,
+            Period {
+                from: Duration::ZERO,
+                to: end,
+            },
+        )
+    }
+
+    /// From the first of consecutive failed attempts until the next answer.
+    fn failures(&self, end: Duration) -> Vec<Period> {
+        let mut samples: Vec<&Sample> = self.samples.iter().collect();
+        samples.sort_by_key(|sample| sample.period.from);
+        let (mut outages, mut next_answer) = (Vec::<Period>::new(), end);
+        let mut goes_on = false;
+        for sample in samples.into_iter().rev() {
+            match (&sample.error, outages.last_mut()) {
+                (None, _) => next_answer = next_answer.min(sample.period.to),
+                (Some(_), Some(outage)) if goes_on => outage.from = sample.period.from,
+                (Some(_), _) => outages.push(Period {
+                    from: sample.period.from,
+                    to: next_answer,
+                }),
+            }
+            goes_on = sample.error.is_some();
+        }
+        outages.reverse();
+        outages
+    }
+
+    pub(crate) fn successes(&self) -> impl Iterator<Item = &Sample> {
+        self.samples.iter().filter(|sample| sample.error.is_none())
+    }
+
+    /// The first error of an attempt that overlaps the period.
+    pub(crate) fn error_in(&self, period: Period) -> Option<&str> {
+        let mut inside = self
+            .samples
+            .iter()
+            .filter(|sample| sample.period.to >= period.from && sample.period.from <= period.to);
+        inside.find_map(|sample| sample.error.as_deref())
+    }
+}
+
+/// The parts into which these moments cut the whole.
+pub(crate) fn gaps(moments: impl Iterator<Item = Duration>, whole: Period) -> Vec<Period> {
+    let inside = moments.filter(|moment| (whole.from..=whole.to).contains(moment));
+    let mut moments: Vec<Duration> = inside.chain([whole.from, whole.to]).collect();
+    moments.sort_unstable();
+    moments.dedup();
+    let gap = |pair: &[Duration]| Period {
+        from: pair[0],
+        to: pair[1],
+    };
+    moments.windows(2).map(gap).collect()
+}
+
+#[cfg(test)]
+impl Series {
+    /// One attempt each second, which takes 10 ms: `.` succeeds, `x` fails.
+    pub(crate) fn sketch(source: Source, attempts: &str) -> Self {
+        let sample = |(second, outcome)| Sample {
+            period: Period {
+                from: Duration::from_secs(second),
+                to: Duration::from_millis(second * 1000 + 10),
+            },
+            error: (outcome == 'x').then(|| "connection refused".to_owned()),
+        };
+        Self {
+            name: "web".to_owned(),
+            source,
+            samples: (0..).zip(attempts.chars()).map(sample).collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Series, Source};
+    use std::time::Duration;
+
+    fn outages(series: &Series) -> Vec<(u128, u128)> {
+        let outages = series.outages(Duration::from_secs(10)).into_iter();
+        outages
+            .map(|outage| (outage.from.as_millis(), outage.to.as_millis()))
+            .collect()
+    }
+
+    #[test]
+    fn an_outage_lasts_from_the_first_failure_to_the_next_answer_or_the_end() {
+        let mut series = Series::sketch(Source::Application, ".xx.x...xx");
+        assert_eq!(outages(&series), [(1000, 3010), (4000, 5010), (8000, 10_000)]);
+        // Attempts that time out end after later ones.
+        series.samples.reverse();
+        assert_eq!(outages(&series).len(), 3);
+    }
+
+    #[test]
+    fn a_write_that_hangs_is_an_outage_although_nothing_fails() {
+        let mut series = Series::sketch(Source::Writes, ".");
+        series.samples[0].period.to = Duration::from_millis(9500);
+        assert_eq!(outages(&series), [(0, 9500)]);
+    }
+}

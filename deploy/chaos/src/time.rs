@@ -1,0 +1,70 @@
+//! Times of a run. A moment is the time since the run began.
+
+use serde::{Serialize, Serializer};
+use std::time::Duration;
+
+/// A run keeps every attempt in memory.
+pub(crate) const LONGEST: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The time between two moments.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub struct Period {
+    #[serde(serialize_with = "as_seconds")]
+    pub from: Duration,
+    #[serde(serialize_with = "as_seconds")]
+    pub to: Duration,
+}
+
+impl Period {
+    pub fn length(self) -> Duration {
+        self.to.saturating_sub(self.from)
+    }
+
+    /// The part that lies in both periods.
+    pub(crate) fn within(self, other: Self) -> Option<Self> {
+        let (from, to) = (self.from.max(other.from), self.to.min(other.to));
+        (from < to).then_some(Self { from, to })
+    }
+}
+
+/// Parses `500ms`, `20s` or `1m30s`.
+///
+/// # Errors
+/// When the text is no duration, or one that is negative or longer than a day.
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
+    let parsed: jiff::SignedDuration = text
+        .parse()
+        .map_err(|_| format!("`{text}` isn't a duration such as 500ms, 20s or 1m30s"))?;
+    let duration = Duration::try_from(parsed).ok();
+    duration
+        .filter(|duration| *duration <= LONGEST)
+        .ok_or_else(|| format!("`{text}` isn't between 0s and 24h"))
+}
+
+/// A moment as minutes and seconds: `01:07.3`.
+pub fn clock(at: Duration) -> String {
+    let tenths = at.as_millis() / 100;
+    format!("{:02}:{:02}.{}", tenths / 600, tenths / 10 % 60, tenths % 10)
+}
+
+/// A duration for people: `80 ms`, `12.5 s`.
+pub(crate) fn shown(duration: Duration) -> String {
+    match duration.as_millis() {
+        short @ 0..1000 => format!("{short} ms"),
+        _ => format!("{:.1} s", duration.as_secs_f64()),
+    }
+}
+
+pub(crate) fn as_seconds<S: Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_f64((duration.as_secs_f64() * 1e3).round() / 1e3)
+}
+
+pub(crate) fn as_optional_seconds<S: Serializer>(
+    duration: &Option<Duration>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    match duration {
+        Some(duration) => as_seconds(duration, serializer),
+        None => serializer.serialize_none(),
+    }
+}
