@@ -5,7 +5,7 @@
 //! can't repeat a run: a seed determines what is done and when, but not the outcome.
 //!
 //! The modules in order: [`Plan`] → [`run`] (starts, steps, heals) → [`places`] (namespaces, links, disks) and
-//! [`processes`] → [`faults`] → the oracles of `chaos-store` → [`Report`] with [`figures`]. [`planes`] has all of this
+//! [`processes`] → [`faults`] (planned and conducted by `chaos-engine`) → the oracles of `chaos-store` → [`Report`] with [`figures`]. [`planes`] has all of this
 //! for control planes.
 
 pub mod faults;

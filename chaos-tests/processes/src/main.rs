@@ -5,7 +5,7 @@
 //! and 4 if the run wasn't possible.
 
 use anyhow::Context as _;
-use chaos_processes::faults::Kind;
+use chaos_processes::faults::Trouble;
 use chaos_processes::members::Program;
 use chaos_processes::{Plan, places, planes, run};
 use chaos_store::{Options, Violation, runner};
@@ -109,15 +109,13 @@ fn store(arguments: &Arguments) -> anyhow::Result<u8> {
         seed: arguments.seed,
         program: program(arguments.program.as_deref())?,
         members: usize::from(arguments.members),
-        trouble: Duration::from_secs(arguments.seconds),
-        pace: Duration::from_millis(arguments.fault_pace_ms.unwrap_or(2_500)),
-        kinds: kinds(arguments.faults.as_deref())?,
+        trouble: trouble(arguments, 2_500)?,
         workload,
         base: folder.path().to_owned(),
     };
     println!(
         "seed {}, {} members, {:?} of trouble, workload [{}]",
-        plan.seed, plan.members, plan.trouble, plan.workload
+        plan.seed, plan.members, plan.trouble.duration, plan.workload
     );
     let violation = |report: &chaos_processes::Report| report.violation.clone();
     conclude(arguments, folder.path(), run(plan), violation)
@@ -135,9 +133,7 @@ fn plane(arguments: &Arguments, topology: Topology) -> anyhow::Result<u8> {
         program: arguments.program.as_ref().map_or(beside, PathBuf::from),
         topology,
         nodes: arguments.nodes,
-        trouble: Duration::from_secs(arguments.seconds),
-        pace: Duration::from_millis(arguments.fault_pace_ms.unwrap_or(5_000)),
-        kinds: kinds(arguments.faults.as_deref())?,
+        trouble: trouble(arguments, 5_000)?,
         workload,
         writers: WRITERS,
         kubectl: !arguments.no_kubectl,
@@ -145,7 +141,7 @@ fn plane(arguments: &Arguments, topology: Topology) -> anyhow::Result<u8> {
     };
     println!(
         "seed {}, {topology} with {} nodes, {:?} of trouble, workload [{}]",
-        plan.seed, plan.nodes, plan.trouble, plan.workload
+        plan.seed, plan.nodes, plan.trouble.duration, plan.workload
     );
     let violation = |report: &planes::Report| report.violation.clone();
     conclude(arguments, folder.path(), planes::run(plan), violation)
@@ -188,8 +184,16 @@ fn program(text: Option<&str>) -> anyhow::Result<Program> {
     })
 }
 
-fn kinds(text: Option<&str>) -> anyhow::Result<Vec<Kind>> {
-    text.map_or_else(|| Ok(Kind::ALL.to_vec()), Kind::parse_list)
+fn trouble(arguments: &Arguments, usual_pace_ms: u64) -> anyhow::Result<Trouble> {
+    let kinds = arguments.faults.as_deref().map(|text| {
+        let names = text.split(',').filter(|name| !name.is_empty() && *name != "none");
+        names.map(str::parse).collect::<Result<_, String>>()
+    });
+    Ok(Trouble {
+        duration: Duration::from_secs(arguments.seconds),
+        pace: Duration::from_millis(arguments.fault_pace_ms.unwrap_or(usual_pace_ms)),
+        kinds: kinds.transpose().map_err(anyhow::Error::msg)?,
+    })
 }
 
 fn keep_logs(from: &std::path::Path, to: &std::path::Path) -> anyhow::Result<()> {

@@ -9,6 +9,8 @@
 
 use crate::shell::run;
 use anyhow::{Context as _, bail};
+use chaos_engine::{Effect, End};
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
@@ -65,6 +67,12 @@ impl Places {
         run("ip link add stores type bridge")?;
         run("ip addr add 10.213.0.254/24 dev stores")?;
         run("ip link set stores up")?;
+        run("nft add table bridge chaos")?;
+        for hook in ["forward", "input", "output"] {
+            run(&format!(
+                "nft add chain bridge chaos {hook} {{ type filter hook {hook} priority 0 ; }}"
+            ))?;
+        }
         for (place, name) in names.iter().enumerate() {
             let address = address(place);
             let port = port(place);
@@ -76,11 +84,6 @@ impl Places {
             run(&format!("ip -n {name} link set lo up"))?;
             run(&format!("ip -n {name} addr add {address}/24 dev eth0"))?;
             run(&format!("ip -n {name} link set eth0 up"))?;
-            run(&format!("ip netns exec {name} nft add table inet chaos"))?;
-            let hook = "{ type filter hook input priority 0 ; }";
-            run(&format!(
-                "ip netns exec {name} nft add chain inet chaos in {hook}"
-            ))?;
             let disk = base.join(name);
             fs::create_dir_all(&disk)?;
             run(&format!(
@@ -112,38 +115,33 @@ impl Places {
         self.base.join(format!("{process}.log"))
     }
 
-    /// Disconnects a machine from everybody, including clients.
+    /// Drops the packets that these effects name, and no others.
     ///
     /// # Errors
     /// When a command of the system fails.
-    pub fn unplug(&self, place: usize) -> anyhow::Result<()> {
-        run(&format!("ip link set {} down", port(place)))
-    }
-
-    /// # Errors
-    /// When a command of the system fails.
-    pub fn plug(&self, place: usize) -> anyhow::Result<()> {
-        run(&format!("ip link set {} up", port(place)))
-    }
-
-    /// Drops all packets from `from` to `to`. The other direction continues to work.
-    ///
-    /// # Errors
-    /// When a command of the system fails.
-    pub fn deafen(&self, to: usize, from: usize) -> anyhow::Result<()> {
-        let (name, from) = (self.names[to], address(from));
-        run(&format!(
-            "ip netns exec {name} nft add rule inet chaos in ip saddr {from} drop"
-        ))
-    }
-
-    /// Reverts all calls of [`Places::deafen`] for `to`.
-    ///
-    /// # Errors
-    /// When a command of the system fails.
-    pub fn hear(&self, to: usize) -> anyhow::Result<()> {
-        let name = self.names[to];
-        run(&format!("ip netns exec {name} nft flush chain inet chaos in"))
+    pub fn drop_packets(&self, effects: &BTreeSet<Effect>) -> anyhow::Result<()> {
+        let mut rules = String::from("nft flush table bridge chaos");
+        for effect in effects {
+            let (link, percent) = match *effect {
+                Effect::Drop(link) => (link, 100),
+                Effect::Loss(link, percent) => (link, percent),
+                _ => continue,
+            };
+            // The clients are at the bridge itself.
+            let passage = match (link.from, link.to) {
+                (End::Machine(from), End::Machine(to)) => {
+                    format!("forward iifname {} oifname {}", port(from), port(to))
+                }
+                (End::Machine(from), End::Clients) => format!("input iifname {}", port(from)),
+                (End::Clients, End::Machine(to)) => format!("output oifname {}", port(to)),
+                (End::Clients, End::Clients) => continue,
+            };
+            rules += &format!(
+                " ; add rule bridge chaos {passage} numgen random mod 100 <= {} drop",
+                percent - 1
+            );
+        }
+        run(&rules)
     }
 
     /// Fills the disk of a machine.
@@ -185,19 +183,6 @@ impl Places {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error.into()),
             _ => Ok(()),
         }
-    }
-
-    /// Reverts everything that was done to the machines.
-    ///
-    /// # Errors
-    /// When a command of the system fails.
-    pub fn heal(&self) -> anyhow::Result<()> {
-        for place in 0..self.names.len() {
-            self.plug(place)?;
-            self.hear(place)?;
-            self.clear(place)?;
-        }
-        Ok(())
     }
 }
 

@@ -25,8 +25,6 @@ pub struct Launch {
 pub struct Ended {
     pub place: usize,
     pub what: String,
-    /// Whether nothing runs on its machine any more.
-    pub last: bool,
 }
 
 /// All processes. They are killed when this is dropped or when this program dies.
@@ -102,11 +100,6 @@ impl<'p> Processes<'p> {
         self.children[place].iter().any(Option::is_some)
     }
 
-    /// Whether all processes of the machine run.
-    pub fn runs(&self, place: usize) -> bool {
-        self.children[place].iter().all(Option::is_some)
-    }
-
     /// Sends a signal to all processes of a machine.
     ///
     /// # Errors
@@ -155,14 +148,7 @@ impl<'p> Processes<'p> {
                 ended.push(Ended {
                     place,
                     what: format!("{} ended {how}", launch.name),
-                    last: false,
                 });
-            }
-            let gone = children.iter().all(Option::is_none);
-            if let Some(newest) = ended.last_mut()
-                && newest.place == place
-            {
-                newest.last = gone;
             }
         }
         Ok(ended)

@@ -1,11 +1,12 @@
 //! A run of a store: members start, clients work, faults begin and end, and the history is checked.
 
-use crate::faults::{Acting, Duty, Faults, Kind, PastFault};
+use crate::faults::{self, Faults, Trouble};
 use crate::figures::Figures;
 use crate::members::{self, Program};
 use crate::network::Named;
 use crate::places::Places;
 use crate::processes::Processes;
+use chaos_engine::{Duty, Incident, Leaders, Period};
 use chaos_store::client::Client;
 use chaos_store::history::{self, History, now};
 use chaos_store::observer::{self, Report as ObserverReport};
@@ -26,11 +27,7 @@ pub struct Plan {
     pub program: Program,
     /// Number of members: 1, 3 or 5.
     pub members: usize,
-    /// Faults happen for this long.
-    pub trouble: Duration,
-    /// The mean time between two faults.
-    pub pace: Duration,
-    pub kinds: Vec<Kind>,
+    pub trouble: Trouble,
     pub workload: Workload,
     /// The folder for data and logs of the members.
     pub base: PathBuf,
@@ -44,7 +41,7 @@ pub struct Report {
     pub sessions: usize,
     /// The store's last revision.
     pub revision: i64,
-    pub past: Vec<PastFault>,
+    pub past: Vec<Incident>,
     pub healed_in: Duration,
     pub took: Duration,
     pub figures: Figures,
@@ -53,7 +50,7 @@ pub struct Report {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for fault in &self.past {
-            writeln!(f, "fault {fault}")?;
+            writeln!(f, "{fault}")?;
         }
         write!(f, "{}", self.figures)?;
         if let Some(violation) = &self.violation {
@@ -75,7 +72,7 @@ impl fmt::Display for Report {
 
 /// Clients continue for this long after the last fault.
 const AFTERMATH: Duration = Duration::from_secs(2);
-/// How often to check whether a fault begins or ends.
+/// How often the processes are looked at.
 const STEP: Duration = Duration::from_millis(20);
 /// A healthy majority that accepts no write for this long is stuck. Much longer than elections and reconnections.
 const BOUND: Duration = Duration::from_secs(15);
@@ -98,8 +95,10 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
         random: random.fork(),
         ..Env::production()
     };
+    let layout = faults::layout(names, &(0..plan.members).collect::<Vec<_>>(), &[]);
+    let steps = plan.trouble.plan(plan.seed, &layout)?;
     let places = Places::make(&plan.base, names)?;
-    let mut processes = Processes::start(&places, members::launches(&plan.program, &places))?;
+    let processes = Processes::start(&places, members::launches(&plan.program, &places))?;
     let (history, board, findings) = (History::default(), Board::default(), ObserverReport::default());
     let mut observing = std::pin::pin!(observer::observe(
         env(),
@@ -116,28 +115,30 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
         }
     }
     let clients = clients(&plan.workload, names, &env, (&history, &board));
-    let stores = (0..plan.members).collect();
-    let mut faults = Faults::new(random.fork(), plan.kinds.clone(), plan.pace, stores);
-    let trouble_ends = now() + plan.trouble;
+    let leaders = || acting(&board);
+    let faults = Faults::new(&places, processes, &leaders);
+    let mut causing = std::pin::pin!(faults.cause(&steps, &layout));
+    let mut trouble = Period {
+        from: now(),
+        to: now(),
+    };
     let mut violation = None;
     let mut done = false;
     while violation.is_none() && !done {
         match board.stage() {
-            Stage::Trouble if now() >= trouble_ends => {
-                faults.heal(&mut processes, &places)?;
-                board.enter(Stage::Healed);
-            }
-            Stage::Trouble => faults.step(&mut processes, &places, &acting(&board))?,
-            Stage::Healed if now() >= trouble_ends + AFTERMATH => board.enter(Stage::Quiet),
+            Stage::Trouble => trouble.to = now(),
+            Stage::Healed if now() >= trouble.to + AFTERMATH => board.enter(Stage::Quiet),
             _ => {}
-        }
-        for ended in processes.ended()? {
-            violation = violation.or(faults.ended(&ended).err());
         }
         tokio::select! {
             () = &mut observing => done = true,
+            caused = &mut causing, if board.stage() == Stage::Trouble => {
+                caused?;
+                board.enter(Stage::Healed);
+            }
             () = tokio::time::sleep(STEP) => {}
         }
+        violation = faults.crash()?;
     }
     let took = now();
     if violation.is_none() {
@@ -153,7 +154,8 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
             Err(found) => violation = Some(found),
         }
     }
-    let figures = Figures::of(&operations, faults.past(), plan.members, trouble_ends);
+    let past = faults.past();
+    let figures = Figures::of(&operations, &past, &layout, trouble);
     let (refusal, from) = figures.longest_refusal;
     if violation.is_none() && refusal > BOUND {
         violation = Some(Violation::liveness(
@@ -167,17 +169,17 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
         operations: operations.len(),
         sessions: sessions.len(),
         revision,
-        past: faults.past().to_vec(),
+        past,
         healed_in,
         took,
     })
 }
 
 /// The leader according to the observer.
-fn acting(board: &Board) -> Acting {
+fn acting(board: &Board) -> Leaders {
     let leader = board.leader();
     let place = leader.and_then(|leader| MEMBER_NAMES.iter().position(|member| *member == leader));
-    place.map(|place| (Duty::LeadStore, place)).into_iter().collect()
+    place.map(|place| (Duty::Store, place)).into_iter().collect()
 }
 
 fn clients(

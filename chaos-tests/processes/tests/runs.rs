@@ -31,7 +31,7 @@ fn a_single_member_without_faults_is_always_available() {
 #[test]
 fn three_stacked_control_planes_keep_their_promises() {
     let (kept, text) = run(concat!(
-        "--topology ha-stacked-3 --seed 1 --seconds 8 --fault-pace-ms 2000 --faults kill,restart,pause,unplug",
+        "--topology ha-stacked-3 --seed 1 --seconds 8 --fault-pace-ms 2000 --faults kill,restart,pause,cut",
         " --nodes 1 --workload deployments=1,stateful-sets=0,counters=2"
     ));
     assert!(kept && text.contains("KEPT"), "{text}");

@@ -1,6 +1,6 @@
 //! The acting scheduler and controllers, according to their leases.
 
-use crate::faults::{Acting, Duty};
+use chaos_engine::{Duty, Leaders};
 use chaos_store::stage::{Board, Stage};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Client;
@@ -13,21 +13,21 @@ use tokio::time::{sleep, timeout};
 const LOOK: Duration = Duration::from_millis(150);
 const CALL: Duration = Duration::from_secs(1);
 const LEASES: [(&str, Duty); 2] = [
-    ("kube-scheduler", Duty::Schedule),
-    ("kube-controller-manager", Duty::Control),
+    ("kube-scheduler", Duty::Scheduler),
+    ("kube-controller-manager", Duty::Controllers),
 ];
 
 /// The current leaders. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct Seen(Arc<Mutex<Acting>>);
+pub struct Seen(Arc<Mutex<Leaders>>);
 
 impl Seen {
     /// Adds the leader of the store, which the board knows.
-    pub fn with(&self, board: &Board, names: &[&'static str]) -> Acting {
+    pub fn with(&self, board: &Board, names: &[&'static str]) -> Leaders {
         let mut acting = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let leader = board.leader();
         let place = leader.and_then(|leader| names.iter().position(|name| *name == leader));
-        acting.extend(place.map(|place| (Duty::LeadStore, place)));
+        acting.extend(place.map(|place| (Duty::Store, place)));
         acting
     }
 

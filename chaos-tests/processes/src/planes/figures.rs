@@ -3,7 +3,7 @@
 use super::beats::{Asked, Beat};
 use super::kubectl::Call;
 use super::writers::Written;
-use crate::faults::{Duty, PastFault, healthy_periods};
+use chaos_engine::{Duty, Incident, Layout, Period, longest_stall};
 use chaos_store::median_and_most;
 use chaos_tests::invariants::{Change, text};
 use std::collections::BTreeMap;
@@ -56,12 +56,10 @@ pub struct Material<'a> {
     pub writes: &'a [Written],
     pub asked: &'a Asked,
     pub kubectl: &'a [Call],
-    pub past: &'a [PastFault],
-    /// The machines with store members and API servers.
-    pub stores: &'a [usize],
-    pub apis: &'a [usize],
+    pub past: &'a [Incident],
+    pub layout: &'a Layout,
     /// When faults began and ended.
-    pub trouble: (Duration, Duration),
+    pub trouble: Period,
 }
 
 impl Figures {
@@ -84,14 +82,14 @@ impl Figures {
             );
         }
         for call in material.kubectl.iter().filter(|call| call.error.is_some()) {
-            let overlaps = |fault: &&PastFault| {
+            let overlaps = |fault: &&Incident| {
                 fault.at <= call.returned && fault.until.is_none_or(|until| call.called <= until)
             };
             let kinds: Vec<String> = material
                 .past
                 .iter()
                 .filter(overlaps)
-                .map(|fault| fault.kind.to_string())
+                .map(|fault| fault.fault.kind().to_string())
                 .collect();
             let during = if kinds.is_empty() {
                 "nothing".to_owned()
@@ -103,31 +101,29 @@ impl Figures {
         figures
     }
 
-    fn time(&mut self, fault: &PastFault, figure: Figure, at: Option<Duration>) {
+    fn time(&mut self, fault: &Incident, figure: Figure, at: Option<Duration>) {
         let Some(at) = at else { return };
         let whose = match figure {
-            Figure::Write | Figure::AllWrite if fault.duties.contains(&Duty::LeadStore) => {
-                "the store's leader"
-            }
+            Figure::Write | Figure::AllWrite if fault.duties.contains(&Duty::Store) => "the store's leader",
             Figure::Write | Figure::AllWrite => "another",
-            Figure::Bound if fault.duties.contains(&Duty::Schedule) => "the scheduler",
-            Figure::Controlled if fault.duties.contains(&Duty::Control) => "the controllers",
+            Figure::Bound if fault.duties.contains(&Duty::Scheduler) => "the scheduler",
+            Figure::Controlled if fault.duties.contains(&Duty::Controllers) => "the controllers",
             Figure::Bound | Figure::Controlled => return,
         };
         let times = self
             .times
-            .entry((fault.kind.to_string(), whose, figure))
+            .entry((fault.fault.kind().to_string(), whose, figure))
             .or_default();
         times.push(at.saturating_sub(fault.at));
     }
 }
 
-fn first_write(writes: &[Written], fault: &PastFault) -> Option<Duration> {
+fn first_write(writes: &[Written], fault: &Incident) -> Option<Duration> {
     let later = writes.iter().filter(|write| write.called >= fault.at);
     later.map(|write| write.returned).min()
 }
 
-fn all_write(writes: &[Written], fault: &PastFault) -> Option<Duration> {
+fn all_write(writes: &[Written], fault: &Incident) -> Option<Duration> {
     let mut first: BTreeMap<usize, Duration> = BTreeMap::new();
     let writers: std::collections::BTreeSet<usize> = writes.iter().map(|write| write.writer).collect();
     for write in writes.iter().filter(|write| write.called >= fault.at) {
@@ -139,7 +135,7 @@ fn all_write(writes: &[Written], fault: &PastFault) -> Option<Duration> {
         .flatten()
 }
 
-fn done(asked: &[Beat], done: &BTreeMap<String, Duration>, fault: &PastFault) -> Option<Duration> {
+fn done(asked: &[Beat], done: &BTreeMap<String, Duration>, fault: &Incident) -> Option<Duration> {
     let later = asked.iter().filter(|beat| beat.called >= fault.at);
     later.filter_map(|beat| done.get(&beat.name).copied()).min()
 }
@@ -179,25 +175,9 @@ fn made_at(changes: &[Change]) -> BTreeMap<String, Duration> {
 
 /// Writes must succeed while a majority of the store and an API server are healthy.
 fn longest_refusal(material: &Material<'_>) -> (Duration, Duration) {
-    let (from, to) = material.trouble;
-    let mut times: Vec<Duration> = material.writes.iter().map(|write| write.returned).collect();
-    times.retain(|time| (from..=to).contains(time));
-    times.extend([from, to]);
-    times.sort_unstable();
-    let well = |is_affected: &dyn Fn(usize) -> bool| {
-        let stores = material
-            .stores
-            .iter()
-            .filter(|place| !is_affected(**place))
-            .count();
-        stores * 2 > material.stores.len() && material.apis.iter().any(|place| !is_affected(*place))
-    };
-    let gaps = times.windows(2);
-    let stretches = gaps.flat_map(|pair| healthy_periods(material.past, (pair[0], pair[1]), &well));
-    stretches
-        .map(|(from, to)| (to.saturating_sub(from), from))
-        .max()
-        .unwrap_or_default()
+    let times = material.writes.iter().map(|write| write.returned);
+    let stall = longest_stall(material.layout, material.past, times, material.trouble);
+    (stall.length(), stall.from)
 }
 
 impl fmt::Display for Figures {
@@ -250,21 +230,24 @@ impl fmt::Display for Figures {
 
 #[cfg(test)]
 mod tests {
-    use super::{Figure, Figures, PastFault, Written, all_write, first_write};
-    use crate::faults::{Duty, Kind};
+    use super::{Figure, Figures, Incident, Written, all_write, first_write};
+    use chaos_engine::{Duty, Effect, Fault};
     use std::time::Duration;
 
     const fn at(seconds: u64) -> Duration {
         Duration::from_secs(seconds)
     }
 
-    fn fault(duties: &[Duty]) -> PastFault {
-        PastFault {
+    fn fault(duties: &[Duty]) -> Incident {
+        Incident {
             at: at(10),
             until: Some(at(11)),
-            kind: Kind::Kill,
-            place: 0,
-            name: "plane-1",
+            recovered: None,
+            number: 1,
+            fault: Fault::Kill,
+            target: "leader:store".to_owned(),
+            victims: vec![vec!["plane-1".to_owned()]],
+            effects: [Effect::Kill(0)].into(),
             duties: duties.to_vec(),
             alone: true,
         }
@@ -297,9 +280,9 @@ mod tests {
     #[test]
     fn scheduling_times_are_listed_for_faults_of_the_scheduler() {
         let mut figures = Figures::default();
-        figures.time(&fault(&[Duty::LeadStore]), Figure::Bound, Some(at(12)));
+        figures.time(&fault(&[Duty::Store]), Figure::Bound, Some(at(12)));
         assert!(figures.times.is_empty());
-        figures.time(&fault(&[Duty::Schedule]), Figure::Bound, Some(at(12)));
+        figures.time(&fault(&[Duty::Scheduler]), Figure::Bound, Some(at(12)));
         let times: Vec<_> = figures.times.into_values().collect();
         assert_eq!(times, [vec![at(2)]]);
     }

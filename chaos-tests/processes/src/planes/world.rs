@@ -11,10 +11,11 @@ use super::machines::Machines;
 use super::nodes::Nodes;
 use super::writers::{self, Records};
 use super::{checks, founding, prepare};
-use crate::faults::{Faults, Kind, PastFault};
+use crate::faults::{self, Faults, Trouble};
 use crate::network::Named;
 use crate::places::{Places, address};
 use crate::processes::Processes;
+use chaos_engine::{Incident, Period};
 use chaos_store::chronicle::Chronicle;
 use chaos_store::history::{self, History, now};
 use chaos_store::observer::Report as Findings;
@@ -43,11 +44,7 @@ pub struct Plan {
     pub topology: Topology,
     /// Number of nodes beside the control plane.
     pub nodes: usize,
-    /// Faults happen for this long.
-    pub trouble: Duration,
-    /// The mean time between two faults.
-    pub pace: Duration,
-    pub kinds: Vec<Kind>,
+    pub trouble: Trouble,
     pub workload: Workload,
     pub writers: usize,
     /// Whether a user works with `kubectl`.
@@ -63,7 +60,7 @@ pub struct Report {
     pub watches: usize,
     /// The store's last revision.
     pub revision: i64,
-    pub past: Vec<PastFault>,
+    pub past: Vec<Incident>,
     pub up_after: Duration,
     pub healed_in: Duration,
     pub took: Duration,
@@ -73,7 +70,7 @@ pub struct Report {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for fault in &self.past {
-            writeln!(f, "fault {fault}")?;
+            writeln!(f, "{fault}")?;
         }
         write!(f, "{}", self.figures)?;
         if let Some(violation) = &self.violation {
@@ -95,7 +92,7 @@ impl fmt::Display for Report {
 
 /// Users continue for this long after the last fault.
 const AFTERMATH: Duration = Duration::from_secs(3);
-/// How often to check whether a fault begins or ends.
+/// How often the processes are looked at.
 const STEP: Duration = Duration::from_millis(20);
 /// How often to compare the pods of all nodes.
 const COMPARE: Duration = Duration::from_millis(500);
@@ -113,6 +110,12 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
     history::count_real_time();
     let machines = Machines::of(plan.topology, plan.nodes);
     let (names, apis) = (machines.names(), machines.apis());
+    let layout = faults::layout(
+        &names,
+        &machines.places_of(Role::Store),
+        &machines.places_of(Role::Api),
+    );
+    let steps = plan.trouble.plan(plan.seed, &layout)?;
     let places = Places::make(&plan.base, &names)?;
     let (keys, launches) = if plan.topology == Topology::Apart {
         let addresses: Vec<String> = (0..names.len()).map(address).collect();
@@ -133,7 +136,7 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
         random: random.fork(),
         ..Env::production()
     };
-    let mut processes = Processes::start(&places, launches)?;
+    let processes = Processes::start(&places, launches)?;
     let admin = kubeclient::client(&env(), &keys.admin(&apis)?)?;
     prepare::prepare(&admin).await?;
     let mut nodes = Nodes::start(&machines.nodes, &apis, (&keys, &plan.base), &env)?;
@@ -170,30 +173,34 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
         (&endpoints, &records),
     )?;
 
-    let stores = machines.places_of(Role::Store);
-    let mut faults = Faults::new(random.fork(), plan.kinds.clone(), plan.pace, stores.clone());
-    let trouble = (now(), now() + plan.trouble);
+    let leaders = || seen.with(&board, &names);
+    let faults = Faults::new(&places, processes, &leaders);
+    let mut causing = std::pin::pin!(faults.cause(&steps, &layout));
+    let mut trouble = Period {
+        from: now(),
+        to: now(),
+    };
     let (mut violation, mut compare_at) = (None, now());
     while violation.is_none() && board.stage() < Stage::Done {
         match board.stage() {
-            Stage::Trouble if now() >= trouble.1 => {
-                faults.heal(&mut processes, &places)?;
-                board.enter(Stage::Healed);
-            }
-            Stage::Trouble => faults.step(&mut processes, &places, &seen.with(&board, &names))?,
-            Stage::Healed if now() >= trouble.1 + AFTERMATH => board.enter(Stage::Quiet),
+            Stage::Trouble => trouble.to = now(),
+            Stage::Healed if now() >= trouble.to + AFTERMATH => board.enter(Stage::Quiet),
             _ => {}
         }
-        for ended in processes.ended()? {
-            violation = violation.or(faults.ended(&ended).err());
+        tokio::select! {
+            caused = &mut causing, if board.stage() == Stage::Trouble => {
+                caused?;
+                board.enter(Stage::Healed);
+            }
+            () = tokio::time::sleep(STEP) => {}
         }
+        violation = faults.crash()?;
         if now() >= compare_at {
             compare_at = now() + COMPARE;
             violation = violation.or(nodes.look().err());
         }
-        tokio::time::sleep(STEP).await;
     }
-    let took = now();
+    let (took, past) = (now(), faults.past());
     // Watchers and recorders end with the board. Later requests fail.
     board.enter(Stage::Done);
     users.abort_all();
@@ -225,9 +232,8 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
         writes: &writes,
         asked: &asked,
         kubectl: &calls,
-        past: faults.past(),
-        stores: &stores,
-        apis: &machines.places_of(Role::Api),
+        past: &past,
+        layout: &layout,
         trouble,
     });
     let (refusal, from) = figures.longest_refusal;
@@ -244,7 +250,7 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
         violation,
         watches: sessions.len(),
         revision,
-        past: faults.past().to_vec(),
+        past,
         up_after,
         healed_in,
         took,
