@@ -95,7 +95,7 @@ struct FaultFigures {
     /// The longest time without an acknowledged write, with or without a majority.
     #[serde(serialize_with = "as_seconds")]
     write_gap: Duration,
-    /// The longest outage of a probe or check; none without them.
+    /// The longest outage of a probe or check that began in this time; none without them.
     #[serde(serialize_with = "as_optional_seconds")]
     outage: Option<Duration>,
     #[serde(serialize_with = "as_optional_seconds")]
@@ -207,9 +207,10 @@ fn fault_figures(record: &Record, observers: &[Observer], promises: &[Promise]) 
             from: incident.at,
             to: next.unwrap_or(record.end),
         };
-        let longest = |periods: &[Period]| {
-            let parts = periods.iter().filter_map(|period| period.within(span));
-            parts.map(Period::length).max().unwrap_or_default()
+        let gaps = gaps.iter().filter_map(|gap| gap.within(span));
+        let begins_here = |outage: &Period| {
+            let begin = outage.from + promises::UNDER_WAY;
+            span.from <= begin && next.is_none_or(|next| begin < next)
         };
         let mut violations = promises.iter().flat_map(|promise| &promise.violations);
         FaultFigures {
@@ -221,8 +222,10 @@ fn fault_figures(record: &Record, observers: &[Observer], promises: &[Promise]) 
                 from: incident.at,
                 to: until,
             },
-            write_gap: longest(&gaps),
-            outage: of_application().next().map(|_| longest(&outages)),
+            write_gap: longest(gaps),
+            outage: of_application()
+                .next()
+                .map(|_| longest(outages.iter().copied().filter(begins_here))),
             recovery: incident
                 .recovered
                 .map(|recovered| recovered.saturating_sub(until)),
@@ -230,6 +233,10 @@ fn fault_figures(record: &Record, observers: &[Observer], promises: &[Promise]) 
         }
     };
     record.incidents.iter().map(figures).collect()
+}
+
+fn longest(periods: impl Iterator<Item = Period>) -> Duration {
+    periods.map(Period::length).max().unwrap_or_default()
 }
 
 fn terms(layout: &Layout, record: &Record) -> Vec<Term> {

@@ -43,7 +43,7 @@ areas are outages. Point at a fault, a leader or an outage for its details.</p>
 {timeline}
 <h2>Faults</h2>
 <p class="note">The write gap is the longest time without an acknowledged write. The outage is the longest one of a probe or
-check. Both are measured until the next fault begins.</p>
+check, in its full length. Both count for a fault until the next one begins.</p>
 {faults}
 <h2>Observers</h2>
 {observers}

@@ -10,7 +10,7 @@ use serde::Serialize;
 use std::time::Duration;
 
 /// An attempt that is under way when a fault begins may be the first to fail.
-const UNDER_WAY: Duration = Duration::from_secs(1);
+pub const UNDER_WAY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Serialize)]
 pub struct Promise {

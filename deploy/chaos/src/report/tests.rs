@@ -81,6 +81,11 @@ fn a_long_outage_names_its_fault() {
 fn an_outage_that_began_earlier_is_not_blamed_on_the_next_fault() {
     let report = judge(record(WELL, "...........xxxxxxxxx.........."), &KEPT, None);
     assert!(violations(&report)[0].contains("after fault 1,"), "{report}");
+    let outages = report
+        .faults
+        .iter()
+        .map(|fault| fault.outage.unwrap().as_millis());
+    assert_eq!(outages.collect::<Vec<_>>(), [9010, 0]);
 }
 
 #[test]

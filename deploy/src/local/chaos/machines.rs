@@ -10,13 +10,14 @@ use crate::operations::access::Access;
 use crate::operations::overview::Overview;
 use crate::output::explain;
 use crate::roles::API_PORT;
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use chaos_engine::{Duty, Effect, End, Kind, Layout, Leaders};
 use futures::future::{join_all, try_join_all};
+use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -71,6 +72,8 @@ pub struct Machines<'a> {
     sightings: Sightings,
     /// The machines that were asked to stop and haven't yet.
     stopping: RefCell<BTreeSet<usize>>,
+    /// When each machine was last started or resumed.
+    revived: RefCell<BTreeMap<String, Timestamp>>,
 }
 
 impl<'a> Machines<'a> {
@@ -81,6 +84,7 @@ impl<'a> Machines<'a> {
             layout,
             sightings: Sightings::default(),
             stopping: RefCell::default(),
+            revived: RefCell::default(),
         })
     }
 
@@ -191,7 +195,13 @@ impl<'a> Machines<'a> {
             Effect::Kill(machine)
             | Effect::Stop(machine)
             | Effect::Pause(machine)
-            | Effect::Wipe(machine) => fault::revive(self.cluster, self.name(machine)),
+            | Effect::Wipe(machine) => {
+                let name = self.name(machine);
+                self.revived
+                    .borrow_mut()
+                    .insert(name.to_owned(), Timestamp::now());
+                fault::revive(self.cluster, name)
+            }
             Effect::FullDisk(machine) => disk(machine)?.clear(),
             Effect::SlowDisk(machine, _) => disk(machine)?.speed_up(),
             Effect::Drop(_) | Effect::Delay(..) | Effect::Loss(..) => Ok(()),
@@ -226,6 +236,17 @@ impl<'a> Machines<'a> {
                     .await
                     .with_context(|| format!("{name} isn't ready"))?;
             }
+        }
+        // After a short fault, a node is still marked as ready although its agent isn't back yet.
+        for node in self.cluster.profile.with_runtime() {
+            let Some(revived) = self.revived.borrow().get(&node.name).copied() else {
+                continue;
+            };
+            let leases: Api<Lease> = Api::namespaced(self.access.client.clone(), "kube-node-lease");
+            let lease = api::bounded(leases.get(&node.name)).await?;
+            let renewed = lease.spec.and_then(|spec| spec.renew_time);
+            let is_back = renewed.is_some_and(|renewed| renewed.0 >= revived);
+            ensure!(is_back, "node {} hasn't renewed its lease", node.name);
         }
         let overview = Overview::of(&self.access, &[]).await;
         if !overview.is_healthy() {
