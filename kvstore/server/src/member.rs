@@ -481,6 +481,7 @@ impl Member {
                 id: identity.member,
                 peers: peers.clone(),
                 contact: Arc::clone(contact),
+                log: self.log.clone(),
                 metrics: Arc::clone(metrics),
             },
             log.with_sabotage(self.env.sabotage),

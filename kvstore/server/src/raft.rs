@@ -3,6 +3,7 @@
 
 mod append_stream;
 mod convert;
+mod first_append;
 mod gate;
 mod heartbeats;
 mod log_cache;

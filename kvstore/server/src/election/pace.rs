@@ -67,13 +67,13 @@ impl Pace {
     /// The election timeout: how long a leader may be silent. Heartbeats don't wait for responses or disks, so distance
     /// only matters when TCP has to send one again.
     pub fn timeout(&self, now: Instant) -> Duration {
-        let distant = self.slack() + self.round_trip() * 2;
+        let distant = self.slack() + self.round_trip();
         let busy = (self.gaps.get(now) * 2).min(WHEN_BUSY);
         self.floor.max(distant).max(busy)
     }
 
     /// How long an election may take from the end of the pre-vote until the winner's first heartbeat arrives. That is a
-    /// round trip and a half, and three syncs, each of which may have to wait for another.
+    /// round trip and a half, and two syncs, each of which may have to wait for another.
     pub fn round(&self) -> Duration {
         self.slack() + self.round_trip() * 2 + self.syncs.median() * 4
     }
@@ -105,7 +105,7 @@ mod tests {
         pace.record_round_trip(1, ms(900));
         assert_eq!(pace.timeout(now), ms(250));
         pace.record_round_trip(2, ms(300));
-        assert_eq!(pace.timeout(now), ms(850));
+        assert_eq!(pace.timeout(now), ms(550));
         pace.retain(|id| id == 1);
         assert_eq!(pace.timeout(now), ms(250));
     }

@@ -132,18 +132,12 @@ where
     }
 
     async fn send(&mut self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), CallError> {
-        let open = match &mut self.open {
-            Some(open) => open,
-            None => self
-                .open
-                .insert(connect(self.route, self.patience.for_request()).await?),
-        };
         let message = self.route.append_out(request);
         let bytes = message.encoded_len();
-        // The channel has room for all appends in transit, so this fails only if the stream is gone.
-        open.requests
-            .try_send(message)
-            .map_err(|_| Status::unavailable("the stream of appends has ended"))?;
+        match &self.open {
+            Some(open) => enqueue(&open.requests, message)?,
+            None => self.open = Some(connect(self.route, self.patience.for_request(), message).await?),
+        }
         self.sent.push_back(Sent {
             previous: request.prev_log_id,
             last: request
@@ -174,8 +168,20 @@ where
     }
 }
 
-async fn connect(route: &Route, patience: Duration) -> Result<Open, CallError> {
+/// The channel has room for all appends in transit, so this fails only if the stream is gone.
+fn enqueue(
+    requests: &mpsc::Sender<raftpb::AppendRequest>,
+    message: raftpb::AppendRequest,
+) -> Result<(), Status> {
+    requests
+        .try_send(message)
+        .map_err(|_| Status::unavailable("the stream of appends has ended"))
+}
+
+/// Opens the stream. Its `first` message doesn't wait for that.
+async fn connect(route: &Route, patience: Duration, first: raftpb::AppendRequest) -> Result<Open, CallError> {
     let (requests, receiver) = mpsc::channel(IN_FLIGHT);
+    enqueue(&requests, first)?;
     let link = route.link(Lane::Data);
     let answers = link
         .call(patience, link.raft().append_stream(ReceiverStream::new(receiver)))

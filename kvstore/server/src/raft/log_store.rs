@@ -18,7 +18,7 @@ use support::{Bug, Sabotage};
 
 /// The size of the entries in a replication message. A single entry may exceed it. Each response is a sign of progress,
 /// so messages are small.
-const MAX_READ_BYTES: usize = 256 << 10;
+pub(super) const MAX_READ_BYTES: usize = 256 << 10;
 
 /// The log as openraft uses it.
 #[derive(Clone)]
@@ -122,7 +122,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if self.sabotage.is(Bug::VoteNotPersisted) {
             return Ok(());
         }
-        self.log.set_vote(vote_out(vote))?;
+        let vote = vote_out(vote);
+        // The vote for this leader is durable already. That it has won needn't be, and is stored with its first entry.
+        let has_won = self.log.vote().is_some_and(|before| before.leader == vote.leader);
+        self.log.set_vote(vote)?;
+        if has_won {
+            return Ok(());
+        }
         self.syncs.wait().await
     }
 

@@ -2,6 +2,7 @@
 
 use super::append_stream::{self, Opened};
 use super::convert::{entry_out, log_id_in, log_id_out, vote_in, vote_out};
+use super::first_append::try_from_committed;
 use super::heartbeats::Heartbeats;
 use super::patience::Patience;
 use super::snapshot_sender::send_snapshot;
@@ -11,7 +12,8 @@ use crate::election::Contact;
 use crate::metrics::Metrics;
 use crate::peers::{CallError, Lane, Link, Peers};
 use futures::future::BoxFuture;
-use futures::{FutureExt as _, Stream};
+use futures::{FutureExt as _, Stream, StreamExt as _};
+use kvstore_storage::RaftLog;
 use openraft::alias::{SnapshotOf, VoteOf};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
@@ -24,7 +26,7 @@ use prost::Message as _;
 use proto::raftpb;
 use std::sync::Arc;
 use std::time::Duration;
-use tonic::{Code, Status};
+use tonic::Status;
 
 /// How often an unreachable member is tried again, so that a restarted one is back within a heartbeat or two.
 const RETRY: Duration = Duration::from_millis(100);
@@ -38,6 +40,7 @@ pub struct RaftNetwork {
     pub id: u64,
     pub peers: Peers,
     pub contact: Arc<Contact>,
+    pub log: RaftLog,
     pub metrics: Arc<Metrics>,
 }
 
@@ -59,6 +62,7 @@ impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
                 target,
             },
             heartbeats: None,
+            has_appended: false,
             patience: Patience::new(Arc::clone(&self.contact)),
         }
     }
@@ -85,10 +89,21 @@ impl Route {
 
     /// The message for an append that is about to be sent.
     pub fn append_out(&self, request: &AppendEntriesRequest<TypeConfig>) -> raftpb::AppendRequest {
+        let entries = request.entries.iter().map(entry_out).collect();
+        self.append_of(request, request.prev_log_id.as_ref().map(log_id_out), entries)
+    }
+
+    /// Like [`Route::append_out`], with other entries.
+    pub fn append_of(
+        &self,
+        request: &AppendEntriesRequest<TypeConfig>,
+        previous: Option<raftpb::LogId>,
+        entries: Vec<raftpb::Entry>,
+    ) -> raftpb::AppendRequest {
         let message = raftpb::AppendRequest {
             vote: Some(vote_out(&request.vote)),
-            previous: request.prev_log_id.as_ref().map(log_id_out),
-            entries: request.entries.iter().map(entry_out).collect(),
+            previous,
+            entries,
             committed: request.leader_commit.as_ref().map(log_id_out),
             to: self.receiver(),
             without_quorum: self.network.contact.has_given_up(request.vote.leader_id.term),
@@ -106,10 +121,8 @@ impl Route {
     /// The failure of a call in openraft's terms.
     pub fn error(&self, action: RPCTypes, error: CallError) -> RPCError<TypeConfig> {
         match error {
-            CallError::Failed(status) if status.code() == Code::Unavailable => {
-                Unreachable::new(&status).into()
-            }
-            CallError::Failed(status) => NetworkError::new(&status).into(),
+            // Whatever the reason, openraft pauses before the next attempt.
+            CallError::Failed(status) => Unreachable::new(&status).into(),
             CallError::Timeout(timeout) => Timeout {
                 action,
                 id: self.network.id,
@@ -126,6 +139,7 @@ pub struct Connection {
     route: Route,
     /// Only for the task that sends heartbeats.
     heartbeats: Option<Heartbeats>,
+    has_appended: bool,
     patience: Patience,
 }
 
@@ -158,15 +172,28 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         append_in(response.map_err(|error| self.route.error(RPCTypes::AppendEntries, error))?)
     }
 
-    fn stream_append<'s, S>(&'s mut self, input: S, option: RPCOption) -> BoxFuture<'s, Opened<'s>>
+    fn stream_append<'s, S>(&'s mut self, mut input: S, option: RPCOption) -> BoxFuture<'s, Opened<'s>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         if self.heartbeats.is_some() {
             return stream_append_sequential(self, input, option);
         }
-        let answers = append_stream::open(&self.route, &mut self.patience, input);
-        futures::future::ready(Ok(answers)).boxed()
+        async move {
+            let mut first = None;
+            if !std::mem::replace(&mut self.has_appended, true) {
+                first = input.next().await;
+                let Some(probe) = &first else {
+                    return Ok(futures::stream::empty().boxed());
+                };
+                if let Some(result) = try_from_committed(&self.route, &self.patience, probe).await? {
+                    return Ok(futures::stream::iter([Ok(result)]).boxed());
+                }
+            }
+            let input = futures::stream::iter(first).chain(input);
+            Ok(append_stream::open(&self.route, &mut self.patience, input))
+        }
+        .boxed()
     }
 
     async fn vote(

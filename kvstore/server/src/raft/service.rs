@@ -163,7 +163,7 @@ impl raft_server::Raft for RaftService {
             .take_while(|message| std::future::ready(message.is_ok()))
             .filter_map(|message| std::future::ready(message.ok()))
             .boxed();
-        // The first message names the receiver. The leader sends it once the stream is accepted.
+        // The first message names the receiver. A leader may wait with it until the stream is accepted.
         let answers = async move {
             let Some(first) = messages.next().await else {
                 return Ok(futures::stream::empty().boxed());

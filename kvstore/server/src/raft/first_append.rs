@@ -1,0 +1,63 @@
+//! The first append of a new leader to a follower.
+//!
+//! openraft finds the end of a follower's log by a binary search from the middle, which takes up to ten round trips. But
+//! nearly always the follower has all committed entries. So the first probe starts there instead, and the search is needed
+//! only if that fails.
+
+use super::convert::log_id_in;
+use super::log_store::MAX_READ_BYTES;
+use super::network::{Route, append_in};
+use super::patience::Patience;
+use super::types::TypeConfig;
+use crate::peers::Lane;
+use kvstore_storage::RaftLog;
+use openraft::RPCTypes;
+use openraft::errors::RPCError;
+use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use prost::Message as _;
+use proto::raftpb::{Entry, LogId};
+
+/// Sends the entries after the committed one in place of `probe`. Returns the result for openraft, or `None` if `probe`
+/// itself has to be sent.
+///
+/// # Errors
+/// When the follower doesn't respond.
+pub async fn try_from_committed(
+    route: &Route,
+    patience: &Patience,
+    probe: &AppendEntriesRequest<TypeConfig>,
+) -> Result<Option<StreamAppendResult<TypeConfig>>, RPCError<TypeConfig>> {
+    let Some((committed, entries)) = uncommitted(&route.network.log, probe) else {
+        return Ok(None);
+    };
+    let last = entries.last().and_then(|entry| entry.id).unwrap_or(committed);
+    let message = route.append_of(probe, Some(committed), entries);
+    let link = route.link(Lane::Data);
+    let response = link
+        .call(
+            patience.for_data(message.encoded_len()),
+            link.raft().append(message),
+        )
+        .await;
+    let response = append_in(response.map_err(|error| route.error(RPCTypes::AppendEntries, error))?)?;
+    let result = response.into_stream_result(Some(log_id_in(committed)), Some(log_id_in(last)));
+    Ok(Some(result).filter(|result| !matches!(result, Err(StreamAppendError::Conflict(_)))))
+}
+
+/// The committed entry, if it is beyond the start of `probe` and of an earlier term, and those that follow it.
+fn uncommitted(log: &RaftLog, probe: &AppendEntriesRequest<TypeConfig>) -> Option<(LogId, Vec<Entry>)> {
+    let term = probe.vote.leader_id.term;
+    let is_further = |id: &LogId| Some(id.index) > probe.prev_log_id.map(|id| id.index);
+    let committed = log.committed().filter(|id| id.term < term && is_further(id))?;
+    // A disk that fails here also fails for openraft, which reports it.
+    let mut entries = log.read(committed.index + 1, u64::MAX, MAX_READ_BYTES).ok()?;
+    // openraft expects no acknowledgement beyond what the log had when it began, and that is the first entry of its term.
+    let own = entries
+        .iter()
+        .position(|entry| entry.id.is_some_and(|id| id.term >= term));
+    entries.truncate(own.map_or(entries.len(), |at| at + 1));
+    // The log may have been purged, or may belong to a later leader by now.
+    let continues = entries.first()?.id?.index == committed.index + 1;
+    let is_own = entries.last()?.id?.term == term;
+    (continues && is_own).then_some((committed, entries))
+}
