@@ -6,6 +6,8 @@ mod plan;
 mod tests;
 mod update;
 
+pub(crate) use placement::place;
+
 pub use plan::{Observed, plan};
 
 use crate::action::Plan;

@@ -81,6 +81,7 @@ fn plan(kind: &str, scene: &Value) -> Option<Plan> {
             pod: Arc::clone(&pods[0]),
             taints: vec![Default::default()],
             tainted_since: now,
+            extended: Vec::new(),
             now,
         }),
     })

@@ -64,4 +64,4 @@ pub use action::{Action, Actions, Plan};
 pub use config::{Config, NodeConfig, SigningConfig};
 pub use csr::API_SERVER_LABEL;
 pub use manager::ControllerManager;
-pub use node_lifecycle::RESTORED as NODE_RESTORED;
+pub use node_lifecycle::{RESTORED as NODE_RESTORED, takes_pods as node_takes_pods};

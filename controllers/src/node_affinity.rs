@@ -22,7 +22,7 @@ fn required(spec: &PodSpec) -> Option<&NodeSelector> {
 }
 
 /// One of the terms must match, with all its requirements. A term without requirements matches nothing.
-fn selector_matches(selector: &NodeSelector, node: &Node) -> bool {
+pub fn selector_matches(selector: &NodeSelector, node: &Node) -> bool {
     selector.node_selector_terms.iter().any(|term| {
         let expressions = term.match_expressions.as_deref().unwrap_or_default();
         let fields = term.match_fields.as_deref().unwrap_or_default();

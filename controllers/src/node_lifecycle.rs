@@ -7,7 +7,8 @@ mod taints;
 mod tests;
 mod zones;
 
-pub use plan::{Eviction, Observed, RESTORED, plan};
+pub use plan::{Eviction, Observed, RESTORED, is_ready, plan};
+pub use zones::takes_pods;
 
 use crate::action::{Action, Note, Plan, reference};
 use crate::config::NodeConfig;
@@ -111,14 +112,17 @@ impl Controller for NodeLifecycleController {
         watches.once(Key::cluster("all"));
         let (signs, started) = (Arc::clone(&self.signs), self.started);
         watches.on(&self.leases, move |change| {
-            let lease = change
-                .new
-                .as_ref()
-                .filter(|lease| lease.metadata.namespace() == LEASE_NAMESPACE);
-            if let Some(lease) = lease {
-                let renewed = lease.spec.as_ref().and_then(|spec| spec.renew_time.as_ref());
-                let sign = Sign::Lease(renewed.map(|time| time.0));
-                lock(&signs).hear(lease.metadata.name(), sign, started.elapsed());
+            let Some(lease) = &change.new else {
+                return Vec::new();
+            };
+            let spec = lease.spec.as_ref();
+            let renewed = spec.and_then(|spec| spec.renew_time.as_ref()).map(|time| time.0);
+            let (mut signs, at) = (lock(&signs), started.elapsed());
+            if lease.metadata.namespace() == LEASE_NAMESPACE {
+                signs.expect_within(lease.metadata.name(), duration(lease));
+                signs.hear(lease.metadata.name(), Sign::Lease(renewed), at);
+            } else if change.old.is_some() {
+                signs.witness(at);
             }
             Vec::new()
         });
@@ -145,6 +149,9 @@ impl Controller for NodeLifecycleController {
             nodes: nodes.clone(),
             pods: context.in_turns(self.pods.list()),
             heard: lock(&self.signs).look(at),
+            leased: (self.leases.list_namespace(LEASE_NAMESPACE).iter())
+                .map(|lease| (lease.metadata.name().to_owned(), duration(lease)))
+                .collect(),
             evicted: memory.evicted.clone(),
             was_dark: memory.was_dark,
             config: self.config,
@@ -162,6 +169,12 @@ impl Controller for NodeLifecycleController {
         plan.actions.prepend(news);
         plan
     }
+}
+
+/// The time within which the holder promises to renew the lease.
+fn duration(lease: &Lease) -> Duration {
+    let seconds = lease.spec.as_ref().and_then(|spec| spec.lease_duration_seconds);
+    Duration::from_secs(seconds.and_then(|seconds| seconds.try_into().ok()).unwrap_or(0))
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

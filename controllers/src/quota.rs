@@ -9,6 +9,8 @@ mod plan;
 mod tests;
 mod usage;
 
+pub(crate) use usage::{Usage, requests};
+
 use crate::action::Plan;
 use crate::garbage_collector::Monitor;
 use crate::object::{Key, MetaView};

@@ -1,17 +1,33 @@
 //! Taint eviction: deletes pods on nodes with `NoExecute` taints that they don't tolerate, or not any longer. Source:
 //! `pkg/controller/tainteviction/taint_eviction.go` (1.36).
+//!
+//! Unlike upstream's, the default tolerations are short. They only count for a pod that can be replaced on another node.
+//! Any other pod gains nothing from its deletion, and stays for upstream's time.
+
+mod defaults;
+mod replacement;
+#[cfg(test)]
+mod tests;
 
 use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView};
 use crate::pod_state;
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{Node, Pod, PodCondition, Taint, Toleration};
+use k8s_openapi::api::apps::v1::ReplicaSet;
+use k8s_openapi::api::core::v1::{
+    Node, PersistentVolume, PersistentVolumeClaim, Pod, PodCondition, Taint, Toleration,
+};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use replacement::{Loads, Surroundings};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use tokio::time::Instant;
+
+/// How often a pod that stays for lack of a replacement is judged again.
+const RECHECK: Duration = Duration::from_secs(5);
 
 pub struct Observed {
     pub pod: Arc<Pod>,
@@ -19,6 +35,8 @@ pub struct Observed {
     pub taints: Vec<Taint>,
     /// Since when the pod has been seen on a tainted node. Used for taints without a timestamp.
     pub tainted_since: Timestamp,
+    /// The short default tolerations that last for upstream's time, because the pod can't be replaced.
+    pub extended: Vec<Toleration>,
     pub now: Timestamp,
 }
 
@@ -33,7 +51,11 @@ pub fn plan(observed: &Observed) -> Plan {
     let left = deadline.duration_since(observed.now);
     match Duration::try_from(left) {
         Ok(left) if !left.is_zero() => Plan {
-            again_after: Some(left),
+            again_after: Some(if observed.extended.is_empty() {
+                left
+            } else {
+                left.min(RECHECK)
+            }),
             ..Plan::default()
         },
         _ => evict(pod, observed.now, &EVICTION).into(),
@@ -61,10 +83,11 @@ fn deadline(observed: &Observed) -> Option<Timestamp> {
             .map_or(observed.tainted_since, |time| time.0);
         // A pod that was bound after the taint was set has its whole toleration time.
         let since = since.max(scheduled_at(&observed.pod).unwrap_or(since));
-        for seconds in matching
-            .iter()
-            .filter_map(|toleration| toleration.toleration_seconds)
-        {
+        let seconds = |toleration: &&Toleration| match observed.extended.contains(toleration) {
+            true => Some(defaults::UPSTREAM_SECONDS),
+            false => toleration.toleration_seconds,
+        };
+        for seconds in matching.iter().filter_map(seconds) {
             let until = since
                 .saturating_add(SignedDuration::from_secs(seconds.max(0)))
                 .ok()?;
@@ -149,6 +172,11 @@ pub(crate) fn evict(pod: &Pod, now: Timestamp, eviction: &Eviction) -> Vec<Actio
 pub struct TaintEvictionController {
     pods: Cache<Pod>,
     nodes: Cache<Node>,
+    replica_sets: Cache<ReplicaSet>,
+    claims: Cache<PersistentVolumeClaim>,
+    volumes: Cache<PersistentVolume>,
+    /// Summing up all pods is expensive, so the pods of a lost node share one result.
+    loads: Mutex<Option<(Instant, Arc<Loads>)>>,
     /// By uid of the pod.
     tainted_since: Mutex<BTreeMap<String, Timestamp>>,
 }
@@ -158,8 +186,45 @@ impl TaintEvictionController {
         Self {
             pods: informers.of(),
             nodes: informers.of(),
+            replica_sets: informers.of(),
+            claims: informers.of(),
+            volumes: informers.of(),
+            loads: Mutex::default(),
             tainted_since: Mutex::default(),
         }
+    }
+
+    /// See [`Observed::extended`].
+    fn extended(&self, pod: &Pod) -> Vec<Toleration> {
+        let key = |name: &str| Key::new(pod.metadata.namespace(), name);
+        let owner = pod.metadata.controller();
+        let owner = owner.and_then(|owner| self.replica_sets.get(&key(&owner.name)));
+        let owner = owner.filter(|owner| pod.metadata.is_controlled_by(owner.metadata.uid()));
+        let short = defaults::short(pod, owner.as_deref());
+        let Some(owner) = owner.filter(|_| !short.is_empty()) else {
+            return short;
+        };
+        let around = Surroundings {
+            nodes: &self.nodes.list(),
+            loads: &self.loads(),
+            volume_of: &|claim| {
+                let claim = self.claims.get(&key(claim))?;
+                self.volumes
+                    .get(&Key::cluster(claim.spec.as_ref()?.volume_name.as_ref()?))
+            },
+            pods_in: &|namespace| self.pods.list_namespace(namespace),
+        };
+        if replacement::is_possible(pod, &owner, &around) {
+            return Vec::new();
+        }
+        short
+    }
+
+    fn loads(&self) -> Arc<Loads> {
+        let mut kept = self.loads.lock().unwrap_or_else(PoisonError::into_inner);
+        kept.take_if(|(since, _)| since.elapsed() >= RECHECK);
+        let (_, loads) = kept.get_or_insert_with(|| (Instant::now(), Arc::new(Loads::of(&self.pods.list()))));
+        Arc::clone(loads)
     }
 }
 
@@ -217,47 +282,11 @@ impl Controller for TaintEvictionController {
         let tainted_since = *since.entry(uid.to_owned()).or_insert(context.now);
         drop(since);
         plan(&Observed {
+            extended: self.extended(&pod),
             pod,
             taints,
             tainted_since,
             now: context.now,
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Observed, plan};
-    use crate::testing::{ago, now, pod, story};
-    use k8s_openapi::api::core::v1::Taint;
-    use serde_json::{Value, json};
-    use std::time::Duration;
-
-    fn observed(tolerations: Value) -> Observed {
-        let taint =
-            json!({"key": "node.kubernetes.io/unreachable", "effect": "NoExecute", "timeAdded": ago(20)});
-        Observed {
-            pod: pod("a", None, json!({"spec": {"tolerations": tolerations}})),
-            taints: vec![serde_json::from_value::<Taint>(taint).unwrap()],
-            tainted_since: now(),
-            now: now(),
-        }
-    }
-
-    #[test]
-    fn a_pod_stays_as_long_as_it_tolerates() {
-        let gone = [
-            "event TaintManagerEviction: Marking for deletion Pod default/a",
-            "patch Pod default/a",
-            "delete Pod default/a",
-        ];
-        assert_eq!(story(&plan(&observed(json!([])))), gone);
-        let timed = |seconds: i64| json!([{"key": "node.kubernetes.io/unreachable", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": seconds}]);
-        assert_eq!(
-            plan(&observed(timed(30))).again_after,
-            Some(Duration::from_secs(10))
-        );
-        assert_eq!(story(&plan(&observed(timed(20)))), gone);
-        assert_eq!(plan(&observed(json!([{"operator": "Exists"}]))).again_after, None);
     }
 }

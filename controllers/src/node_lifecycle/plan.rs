@@ -38,6 +38,8 @@ pub struct Observed {
     pub pods: Vec<Arc<Pod>>,
     /// When each node last reported, in time since the start of the process.
     pub heard: BTreeMap<String, Duration>,
+    /// The duration of each node's lease. No node has a shorter grace period.
+    pub leased: BTreeMap<String, Duration>,
     /// The last eviction of each zone.
     pub evicted: BTreeMap<String, Eviction>,
     /// Whether all zones were down at the last plan.
@@ -137,6 +139,10 @@ pub fn ready(node: &Node) -> Option<&NodeCondition> {
     conditions.iter().find(|condition| condition.type_ == "Ready")
 }
 
+pub fn is_ready(node: &Node) -> bool {
+    ready(node).is_some_and(|ready| ready.status == "True")
+}
+
 fn is_restored(condition: &NodeCondition) -> bool {
     condition.reason.as_deref() == Some(RESTORED)
 }
@@ -153,11 +159,13 @@ fn is_overdue(observed: &Observed, node: &Node) -> bool {
 }
 
 fn grace(observed: &Observed, node: &Node) -> SignedDuration {
-    if ready(node).is_some() {
+    let configured = if ready(node).is_some() {
         observed.config.monitor_grace_period
     } else {
         observed.config.startup_grace_period
-    }
+    };
+    let leased = observed.leased.get(node.metadata.name()).copied();
+    configured.max(SignedDuration::try_from(leased.unwrap_or_default()).unwrap_or(SignedDuration::MAX))
 }
 
 fn silence(observed: &Observed, node: &Node) -> SignedDuration {

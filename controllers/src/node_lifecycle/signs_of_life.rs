@@ -7,10 +7,14 @@
 //!   from any node, the first report of one node counts for all. Upstream applies this rule at the end of a full
 //!   disruption (`handleDisruption`, 1.36). Here it also covers a paused process and watches that were interrupted.
 //! - Leases have a watch of their own. While it shows no lease of any node, the status of one node counts for all.
+//! - Leaders renew their leases too. While no lease at all changes, the store may take no writes, and no node is silent.
 
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+/// Leaders renew their leases at least twice in this time.
+const STANDSTILL: Duration = Duration::from_secs(6);
 
 /// A report of a node's agent, with the agent's timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +26,8 @@ pub enum Sign {
 #[derive(Default)]
 struct Heard {
     at: Duration,
+    /// The duration of the node's lease.
+    within: Duration,
     lease: Option<Sign>,
     status: Option<Sign>,
 }
@@ -33,6 +39,8 @@ pub struct SignsOfLife {
     /// When any node last renewed its lease, and when any last wrote its status.
     lease: Option<Duration>,
     status: Duration,
+    /// When a lease that isn't a node's was last renewed.
+    witnessed: Option<Duration>,
     /// When the nodes were last checked.
     looked: Option<Duration>,
     /// The longest time without any report in a healthy cluster.
@@ -47,6 +55,7 @@ impl SignsOfLife {
             last: Duration::ZERO,
             lease: None,
             status: Duration::ZERO,
+            witnessed: None,
             looked: None,
             gap,
         }
@@ -67,10 +76,29 @@ impl SignsOfLife {
             Sign::Lease(_) => self.lease = Some(at),
             Sign::Status(_) => self.status = at,
         }
-        if at.saturating_sub(self.last) > self.gap {
+        // A node with a long lease reports rarely, so its pauses say nothing about this process.
+        if at.saturating_sub(self.last) > self.gap.max(heard.within / 2) {
             self.hear_all(at);
         }
         self.last = at;
+    }
+
+    /// Records the duration of a node's lease.
+    pub fn expect_within(&mut self, node: &str, duration: Duration) {
+        self.heard.entry(node.to_owned()).or_default().within = duration;
+    }
+
+    /// Records the renewal of a lease that isn't a node's. It shows that nodes could have renewed theirs.
+    pub fn witness(&mut self, at: Duration) {
+        self.excuse_standstill(at);
+        self.witnessed = Some(at);
+    }
+
+    fn excuse_standstill(&mut self, at: Duration) {
+        let written = self.witnessed.map(|witnessed| witnessed.max(self.last));
+        if written.is_some_and(|written| at.saturating_sub(written) > self.gap.max(STANDSTILL)) {
+            self.hear_all(at);
+        }
     }
 
     /// Gives every known node a new grace period.
@@ -94,6 +122,7 @@ impl SignsOfLife {
             self.hear_all(at);
         }
         self.looked = Some(at);
+        self.excuse_standstill(at);
         if self
             .lease
             .is_some_and(|lease| at.saturating_sub(lease) > self.gap)
@@ -168,6 +197,33 @@ mod tests {
         // From here on, silence counts again.
         signs.hear("a", renewed(43), at(43));
         assert_eq!(signs.look(at(43))["b"], at(40));
+    }
+
+    #[test]
+    fn nobody_is_silent_while_the_store_takes_no_writes() {
+        let silence = |store_works: bool| {
+            let mut signs = SignsOfLife::new(GAP);
+            signs.hear("a", renewed(0), at(0));
+            let silences = (0..30).map(|second| {
+                if second % 3 == 0 && (store_works || second <= 3) {
+                    signs.witness(at(second));
+                }
+                at(second) - signs.look(at(second))["a"]
+            });
+            silences.max()
+        };
+        assert_eq!((silence(true), silence(false)), (Some(at(29)), Some(at(9))));
+    }
+
+    #[test]
+    fn the_pauses_of_a_kubelet_do_not_hide_the_silence_of_another_node() {
+        let mut signs = SignsOfLife::new(GAP);
+        signs.hear("lost", renewed(0), at(0));
+        signs.expect_within("kubelet", at(40));
+        for second in [10, 20, 30] {
+            signs.hear("kubelet", renewed(second.try_into().unwrap()), at(second));
+        }
+        assert_eq!(signs.look(at(30))["lost"], at(0));
     }
 
     #[test]

@@ -41,6 +41,7 @@ fn observed(nodes: Vec<Arc<Node>>, silence: &[(&str, u64)]) -> Observed {
             .collect(),
         nodes,
         pods: Vec::new(),
+        leased: BTreeMap::new(),
         evicted: BTreeMap::new(),
         was_dark: false,
         config: NodeConfig::default(),
@@ -303,6 +304,32 @@ fn nodes_that_fall_silent_together_are_a_disruption_before_the_first_is_given_up
         taints(&world),
         ["a: unreachable NoSchedule, unreachable NoExecute"]
     );
+}
+
+#[test]
+fn a_node_may_be_silent_for_as_long_as_its_lease_lasts() {
+    let is_marked = |lease: u64, silence: u64| {
+        let nodes = vec![node("a", "True", json!({})), node("b", "True", json!({}))];
+        let mut world = observed(nodes, &[("a", silence)]);
+        world.leased.insert("a".to_owned(), Duration::from_secs(lease));
+        !plan(&world).plan.actions.is_empty()
+    };
+    assert!(!is_marked(40, 40) && is_marked(40, 41));
+    assert!(!is_marked(4, 12) && is_marked(4, 13));
+}
+
+#[test]
+fn nodes_that_take_no_pods_do_not_release_the_brakes() {
+    let server = json!({"spec": {"taints": [{"key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule"}]}});
+    let is_dark = |lost_one: Value, ready_one: Value| {
+        let nodes = vec![node("a", "Unknown", lost_one), node("b", "True", ready_one)];
+        plan(&observed(nodes, &lost(&["a"]))).dark
+    };
+    assert!(is_dark(json!({}), server.clone()));
+    assert!(is_dark(json!({}), json!({"spec": {"unschedulable": true}})));
+    assert!(!is_dark(json!({}), json!({})));
+    assert!(!is_dark(server.clone(), json!({})));
+    assert!(!is_dark(server.clone(), server));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The share of lost nodes in each zone. If all are lost, a network failure is more likely than that many dead nodes.
 //! Source: `ComputeZoneState`, `handleDisruption` (1.36).
 
-use super::plan::ready;
+use super::plan::is_ready;
 use crate::config::NodeConfig;
 use crate::object::MetaView;
 use k8s_openapi::api::core::v1::Node;
@@ -12,6 +12,8 @@ const REGION: &str = "topology.kubernetes.io/region";
 const ZONE: &str = "topology.kubernetes.io/zone";
 /// Nodes with this label are lost for other reasons, so they say nothing about their zone.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-disruption";
+/// The taint that keeps ordinary pods off servers.
+const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ZoneState {
@@ -30,24 +32,39 @@ pub fn zone_of(node: &Node) -> String {
 }
 
 /// Nodes that aren't ready count as lost, and so do those that `overdue` expects to be lost soon.
+///
+/// Unlike upstream, nodes that take no pods don't count unless there are no others. Servers stay ready when all workers are
+/// cut off from them, and would make that look like the loss of a few nodes.
 pub fn zones(
     nodes: &[Arc<Node>],
     config: &NodeConfig,
     overdue: impl Fn(&Node) -> bool,
 ) -> BTreeMap<String, ZoneState> {
     let mut counts: BTreeMap<String, (usize, usize)> = BTreeMap::new();
-    for node in nodes
-        .iter()
-        .filter(|node| node.metadata.label(EXCLUDED).is_none())
-    {
+    let included = || {
+        nodes
+            .iter()
+            .filter(|node| node.metadata.label(EXCLUDED).is_none())
+    };
+    let has_workers = included().any(|node| takes_pods(node));
+    for node in included().filter(|node| !has_workers || takes_pods(node)) {
         let (all, lost) = counts.entry(zone_of(node)).or_default();
         *all += 1;
-        *lost += usize::from(ready(node).is_none_or(|ready| ready.status != "True") || overdue(node));
+        *lost += usize::from(!is_ready(node) || overdue(node));
     }
     counts
         .into_iter()
         .map(|(zone, (all, lost))| (zone, state(all, lost, config)))
         .collect()
+}
+
+/// False for a cordoned node, and for a server with the taint of the control plane.
+pub fn takes_pods(node: &Node) -> bool {
+    node.spec.as_ref().is_none_or(|spec| {
+        let mut taints = spec.taints.iter().flatten();
+        spec.unschedulable != Some(true)
+            && !taints.any(|taint| taint.key == CONTROL_PLANE && taint.effect != "PreferNoSchedule")
+    })
 }
 
 fn state(all: usize, lost: usize, config: &NodeConfig) -> ZoneState {

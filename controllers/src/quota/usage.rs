@@ -105,7 +105,8 @@ fn total(spec: &PodSpec, of: impl Fn(&Container) -> Usage) -> Usage {
     sum
 }
 
-fn requests(pod: &Pod, spec: &PodSpec) -> Usage {
+/// What a pod requests from its node.
+pub fn requests(pod: &Pod, spec: &PodSpec) -> Usage {
     let of = |resources: Option<&ResourceRequirements>| {
         amounts(resources.and_then(|resources| resources.requests.as_ref()))
     };

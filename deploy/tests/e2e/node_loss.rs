@@ -1,5 +1,5 @@
-//! Lost nodes: their pods are replaced once on other nodes, and a node that returns late does no harm. The duration
-//! is printed, and only the result is checked.
+//! Lost nodes: the pods of ReplicaSets are replaced once on other nodes, all others stay, and a node that returns late does
+//! no harm. The duration is printed, and only the result is checked.
 
 use crate::world::{Callers, World, text, wait};
 use serde_json::{Value, json};
@@ -24,11 +24,26 @@ fn the_pods_of_a_lost_node_are_replaced_elsewhere_and_its_return_does_no_harm() 
     world.kubectl(&["rollout", "status", "statefulset/db", "--timeout=180s"]);
 
     let killed = format!("{}-2", world.profile);
+    let on_killed = json!({"spec": {"nodeName": killed}}).to_string();
+    world.kubectl(&[
+        "run",
+        "alone",
+        "--image=trireme/hello:1",
+        "--overrides",
+        &on_killed,
+    ]);
+    settled(&world);
+    let irreplaceable = |world: &World| -> Vec<(String, bool)> {
+        let pods = pods(world).into_iter().filter(|pod| !pod.name.starts_with("hw-"));
+        pods.map(|pod| (pod.uid, pod.ending)).collect()
+    };
+    let kept = irreplaceable(&world);
     let start = Instant::now();
     world.trireme(&["fault", "kill", "2"]);
     replaced(&world, &killed, "killed", start);
     world.trireme(&["fault", "heal"]);
     settled(&world);
+    assert_eq!(irreplaceable(&world), kept, "after a reboot");
 
     // The node is cut off: its pods keep running, and can't be stopped.
     let cut = format!("{}-3", world.profile);
@@ -44,20 +59,13 @@ fn the_pods_of_a_lost_node_are_replaced_elsewhere_and_its_return_does_no_harm() 
     let status = world.trireme_command(&["status"]).output().expect("trireme");
     assert!(text(&status.stdout).contains("are dropped"));
     replaced(&world, &cut, "cut off", start);
-    let now = by_name(&world);
-    for pod in there.iter().filter(|pod| pod.name.starts_with("db-")) {
-        let same = now.get(&pod.name).expect("nobody may remove it but its node");
-        assert!(
-            same.uid == pod.uid && same.ending,
-            "a second {} beside the one that may still run: {same:?}",
-            pod.name
-        );
-    }
+    assert_eq!(irreplaceable(&world), kept, "while the node is cut off");
 
     world.trireme(&["fault", "heal", "3"]);
     settled(&world);
     let now = by_name(&world);
-    for pod in there {
+    assert_eq!(irreplaceable(&world), kept, "after the node's return");
+    for pod in there.iter().filter(|pod| pod.name.starts_with("hw-")) {
         let same = now.get(&pod.name).is_some_and(|new| new.uid == pod.uid);
         assert!(!same, "{} was given up and came back", pod.name);
     }
@@ -141,7 +149,7 @@ fn replaced(world: &World, lost: &str, how: &str, start: Instant) {
 fn settled(world: &World) {
     let done = wait(|| {
         let pods = pods(world);
-        pods.len() == REPLICAS + 3 && pods.iter().all(|pod| pod.running && !pod.ending)
+        pods.len() == REPLICAS + 4 && pods.iter().all(|pod| pod.running && !pod.ending)
     });
     assert!(done, "{:?}", pods(world));
     let reachable = wait(|| {

@@ -128,10 +128,27 @@ fn a_pod_gets_its_account_token_priority_and_tolerations() {
     assert_eq!(
         tolerated,
         [
-            (&json!("node.kubernetes.io/not-ready"), &json!(30)),
+            (&json!("node.kubernetes.io/not-ready"), &json!(300)),
             (&json!("node.kubernetes.io/unreachable"), &json!(5)),
         ]
     );
+}
+
+#[test]
+fn only_the_pods_of_replica_sets_get_a_short_default_toleration() {
+    for (kind, controller, seconds) in [
+        ("ReplicaSet", true, 30),
+        ("ReplicaSet", false, 300),
+        ("StatefulSet", true, 300),
+    ] {
+        let mut object = pod();
+        object["metadata"]["ownerReferences"] = json!([{"apiVersion": "apps/v1", "kind": kind, "name": "o", "uid": "u", "controller": controller}]);
+        run(&CREATE_POD, &mut object, &Cluster::usual()).expect("admitted");
+        assert_eq!(
+            object["spec"]["tolerations"][0]["tolerationSeconds"], seconds,
+            "{kind}"
+        );
+    }
 }
 
 #[test]
@@ -146,7 +163,7 @@ fn what_a_pod_says_of_failing_nodes_stays_as_it_is() {
         .flatten()
         .map(|toleration| &toleration["tolerationSeconds"])
         .collect();
-    assert_eq!(seconds, [&json!(600), &json!(30)]);
+    assert_eq!(seconds, [&json!(600), &json!(300)]);
 
     let all = json!([{"operator": "Exists"}]);
     object["spec"]["tolerations"] = all.clone();

@@ -10,7 +10,13 @@ use serde_json::{Value, json};
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 
-/// Default tolerations of failing nodes in seconds. Upstream's default is 300 for both.
+/// Upstream's default for both tolerations.
+const UPSTREAM_SECONDS: i64 = 300;
+
+/// Default tolerations of failing nodes in seconds.
+///
+/// The values of [`Default`] are for the pods of ReplicaSets; other pods then get upstream's 300 s. Any other value is an
+/// administrator's choice, and applies to all pods. The taint eviction controller knows the default values too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DefaultTolerations {
     /// `--default-not-ready-toleration-seconds`. Such a node still reports, but isn't ready. The restart of a
@@ -38,14 +44,24 @@ pub(super) fn mutate(
     if !request.is("", "pods") || !matches!(request.operation, Operation::Create | Operation::Update) {
         return Ok(());
     }
+    let is_replica = tree::list(pod, &["metadata", "ownerReferences"])
+        .iter()
+        .any(|owner| {
+            owner["controller"] == true && owner["kind"] == "ReplicaSet" && owner["apiVersion"] == "apps/v1"
+        });
     let Some(spec) = tree::at_mut(pod, &["spec"]) else {
         return Ok(());
     };
-    let DefaultTolerations {
-        not_ready_seconds,
-        unreachable_seconds,
-    } = context.tolerations;
-    for (key, seconds) in [(NOT_READY, not_ready_seconds), (UNREACHABLE, unreachable_seconds)] {
+    let (chosen, short) = (context.tolerations, DefaultTolerations::default());
+    for (key, chosen, short) in [
+        (NOT_READY, chosen.not_ready_seconds, short.not_ready_seconds),
+        (UNREACHABLE, chosen.unreachable_seconds, short.unreachable_seconds),
+    ] {
+        let seconds = if is_replica || chosen != short {
+            chosen
+        } else {
+            UPSTREAM_SECONDS
+        };
         let tolerated = tree::list(spec, &["tolerations"]).iter().any(|toleration| {
             let (over, effect) = (
                 tree::text(toleration, &["key"]),

@@ -6,27 +6,39 @@ use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta, OwnerReference};
 use kube::api::{Api, PostParams};
 use std::sync::Arc;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use std::time::Duration;
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 const NAMESPACE: &str = "kube-node-lease";
 /// Renewals that fit into a lease's duration, as upstream has it (`nodeLeaseRenewIntervalFraction`).
 const RENEWALS: u32 = 4;
+/// The longest limit of a renewal, in intervals. By default that is more than the 30 s that a webhook may take.
+const LONGEST: u32 = 12;
 
 /// Renews the lease until dropped.
 pub(crate) async fn renew_lease(context: Arc<Context>) {
-    let mut ticks = interval(context.config.lease_renewal);
+    let every = context.config.lease_renewal;
+    let mut ticks = interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut held: Option<Lease> = None;
+    let (mut held, mut limit) = (None, every);
     loop {
         ticks.tick().await;
-        // A renewal that hangs must not eat the time of the next one, which may reach another server.
-        let limit = context.config.lease_renewal;
+        let began = Instant::now();
         match timeout(limit, renew(&context, held.take())).await {
             Ok(Ok(lease)) => held = Some(lease),
-            Ok(Err(error)) => tracing::warn!(%error, "the node's lease cannot be renewed"),
-            Err(_) => tracing::warn!("renewing the node's lease takes too long"),
+            Ok(Err(error)) => tracing::warn!(%error, "failed to renew the node's lease"),
+            Err(_) => tracing::warn!(?limit, "failed to renew the node's lease in time"),
         }
+        limit = next_limit(every, began.elapsed());
     }
+}
+
+/// How long a renewal may take after one that took `last`.
+///
+/// A renewal that hangs must not use up the time of the next one, which may reach another server. But that one must connect
+/// and read the lease first, and a distant or slow server isn't a dead one: a fixed limit could fail for ever.
+fn next_limit(every: Duration, last: Duration) -> Duration {
+    (last * 2).clamp(every, every * LONGEST)
 }
 
 async fn renew(context: &Context, held: Option<Lease>) -> kube::Result<Lease> {
@@ -75,5 +87,20 @@ fn spec(context: &Context) -> LeaseSpec {
         lease_duration_seconds: i32::try_from(seconds).ok(),
         renew_time: Some(MicroTime(context.env.clock.now())),
         ..LeaseSpec::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::next_limit;
+    use std::time::Duration;
+
+    #[test]
+    fn the_limit_of_a_renewal_follows_the_last_one() {
+        let after = |ms| next_limit(Duration::from_secs(3), Duration::from_millis(ms)).as_millis();
+        assert_eq!(
+            [5, 2000, 3000, 6000, 24_000].map(after),
+            [3000, 4000, 6000, 12_000, 36_000]
+        );
     }
 }

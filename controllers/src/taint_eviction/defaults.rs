@@ -1,0 +1,60 @@
+//! Tells the short default tolerations of failing nodes from those that a user wrote.
+//!
+//! Admission gives them to the pods of ReplicaSets, and earlier releases gave them to all pods. They carry no mark. A
+//! ReplicaSet's template shows what its author wrote. For other pods, only the exact pair that admission appended counts.
+
+use super::tolerates;
+use k8s_openapi::api::apps::v1::ReplicaSet;
+use k8s_openapi::api::core::v1::{Pod, Taint, Toleration};
+
+/// `--default-not-ready-toleration-seconds` and `--default-unreachable-toleration-seconds` of upstream.
+pub const UPSTREAM_SECONDS: i64 = 300;
+
+/// The keys and times of the API server's `DefaultTolerations`, in the order in which it appends them.
+const SHORT: [(&str, i64); 2] = [
+    ("node.kubernetes.io/not-ready", 30),
+    ("node.kubernetes.io/unreachable", 4),
+];
+
+/// The pod's short default tolerations. `owner` is its ReplicaSet.
+pub fn short(pod: &Pod, owner: Option<&ReplicaSet>) -> Vec<Toleration> {
+    let own = pod.spec.as_ref().and_then(|spec| spec.tolerations.as_deref());
+    let own = own.unwrap_or_default();
+    let defaults = SHORT.map(|(key, seconds)| Toleration {
+        key: Some(key.to_owned()),
+        operator: Some("Exists".to_owned()),
+        effect: Some("NoExecute".to_owned()),
+        toleration_seconds: Some(seconds),
+        value: None,
+    });
+    let is_default = |toleration: &Toleration| match owner {
+        Some(owner) => own.contains(toleration) && !is_in_template(toleration, owner),
+        None => own.windows(defaults.len()).any(|pair| pair == defaults),
+    };
+    defaults
+        .iter()
+        .filter(|toleration| is_default(toleration))
+        .cloned()
+        .collect()
+}
+
+/// Whether the template has a toleration of its own for the same taint.
+fn is_in_template(default: &Toleration, owner: &ReplicaSet) -> bool {
+    let taint = Taint {
+        key: default.key.clone().unwrap_or_default(),
+        effect: "NoExecute".to_owned(),
+        ..Taint::default()
+    };
+    let written = || {
+        owner
+            .spec
+            .as_ref()?
+            .template
+            .as_ref()?
+            .spec
+            .as_ref()?
+            .tolerations
+            .as_ref()
+    };
+    written().is_some_and(|written| written.iter().any(|toleration| tolerates(toleration, &taint)))
+}

@@ -1,0 +1,203 @@
+//! Whether a ReplicaSet could run a pod's replacement on another node.
+//!
+//! This is an estimate of the scheduler's decision. It knows taints, node affinity, volumes, requests, host ports and the
+//! pod's own anti-affinity. It judges each pod alone, and ignores spread constraints and devices that are claimed. What
+//! isn't known counts against a replacement, because the pod then only stays as long as upstream would let it.
+
+use crate::object::MetaView;
+use crate::quota::{Usage, requests};
+use crate::{daemonset, node_affinity, node_lifecycle, pod_state, selector};
+use k8s_openapi::api::apps::v1::ReplicaSet;
+use k8s_openapi::api::core::v1::{Container, Node, PersistentVolume, Pod, PodAffinityTerm, PodSpec};
+use quantity::Quantity;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// What is known about the rest of the cluster.
+pub struct Surroundings<'a> {
+    pub nodes: &'a [Arc<Node>],
+    pub loads: &'a Loads,
+    /// The volume that is bound to a claim in the pod's namespace.
+    pub volume_of: &'a dyn Fn(&str) -> Option<Arc<PersistentVolume>>,
+    /// The pods of a namespace.
+    pub pods_in: &'a dyn Fn(&str) -> Vec<Arc<Pod>>,
+}
+
+/// What the pods on each node have taken, by their priority.
+#[derive(Default)]
+pub struct Loads(BTreeMap<String, BTreeMap<i32, Load>>);
+
+#[derive(Default)]
+struct Load {
+    requests: Usage,
+    host_ports: BTreeSet<(String, i32)>,
+}
+
+/// Whether `owner` would replace the pod, and some other ready node could take the replacement.
+pub fn is_possible(pod: &Pod, owner: &ReplicaSet, around: &Surroundings<'_>) -> bool {
+    let template = || owner.spec.as_ref()?.template.as_ref()?.spec.as_ref();
+    let Some(spec) = pod.spec.as_ref().filter(|_| !owner.metadata.is_terminating()) else {
+        return false;
+    };
+    let Some(volumes) = movable_volumes(spec, around) else {
+        return false;
+    };
+    let unbound = PodSpec {
+        node_name: template().and_then(|spec| spec.node_name.clone()),
+        ..spec.clone()
+    };
+    let (taken, load) = (taken_domains(pod, spec, around), Load::of(pod, spec));
+    around.nodes.iter().any(|node| {
+        let is_taken = |(key, value): &(String, String)| node.metadata.label(key) == Some(value);
+        node.metadata.name() != pod_state::node(pod)
+            && is_open(node)
+            && daemonset::place(&unbound, node).starts
+            && volumes.iter().all(|volume| reaches(node, volume))
+            && !taken.iter().any(is_taken)
+            && around.loads.has_room(node, spec, &load)
+    })
+}
+
+fn is_open(node: &Node) -> bool {
+    node_lifecycle::is_ready(node)
+        && !node.metadata.is_terminating()
+        && node.spec.as_ref().and_then(|spec| spec.unschedulable) != Some(true)
+}
+
+/// The pod's persistent volumes. `None` if it writes to a folder of its node, or a volume isn't known.
+fn movable_volumes(spec: &PodSpec, around: &Surroundings<'_>) -> Option<Vec<Arc<PersistentVolume>>> {
+    let is_written = |volume: &str| {
+        let mut mounts = containers(spec).flat_map(|container| container.volume_mounts.iter().flatten());
+        mounts.any(|mount| mount.name == volume && mount.read_only != Some(true))
+    };
+    let volumes = || spec.volumes.iter().flatten();
+    if volumes().any(|volume| volume.host_path.is_some() && is_written(&volume.name)) {
+        return None;
+    }
+    volumes()
+        .filter_map(|volume| volume.persistent_volume_claim.as_ref())
+        .map(|claim| (around.volume_of)(&claim.claim_name))
+        .collect()
+}
+
+/// Whether the node would see the data that the volume has now.
+fn reaches(node: &Node, volume: &PersistentVolume) -> bool {
+    volume.spec.as_ref().is_some_and(|spec| {
+        match spec
+            .node_affinity
+            .as_ref()
+            .and_then(|affinity| affinity.required.as_ref())
+        {
+            Some(required) => node_affinity::selector_matches(required, node),
+            None => spec.host_path.is_none(),
+        }
+    })
+}
+
+/// The labels of nodes that the pod's anti-affinity rules out. The pod itself counts too: it stays until its node returns.
+fn taken_domains(pod: &Pod, spec: &PodSpec, around: &Surroundings<'_>) -> BTreeSet<(String, String)> {
+    let terms = || {
+        let rules = spec.affinity.as_ref()?.pod_anti_affinity.as_ref()?;
+        rules.required_during_scheduling_ignored_during_execution.as_ref()
+    };
+    let mut taken = BTreeSet::new();
+    for term in terms().into_iter().flatten() {
+        let hosts = hosts_of(term, pod.metadata.namespace(), around);
+        let nodes = around
+            .nodes
+            .iter()
+            .filter(|node| hosts.contains(node.metadata.name()));
+        let values = nodes.filter_map(|node| node.metadata.label(&term.topology_key));
+        taken.extend(values.map(|value| (term.topology_key.clone(), value.to_owned())));
+    }
+    taken
+}
+
+/// The nodes with a pod that the term selects.
+fn hosts_of(term: &PodAffinityTerm, own: &str, around: &Surroundings<'_>) -> BTreeSet<String> {
+    let namespaces = term.namespaces.clone().filter(|named| !named.is_empty());
+    let is_selected = |pod: &Arc<Pod>| {
+        let wanted = term.label_selector.as_ref();
+        !pod_state::is_finished(pod)
+            && wanted.is_some_and(|wanted| selector::selects(wanted, pod.metadata.labels.as_ref()))
+    };
+    namespaces
+        .unwrap_or_else(|| vec![own.to_owned()])
+        .iter()
+        .flat_map(|namespace| (around.pods_in)(namespace))
+        .filter(is_selected)
+        .map(|pod| pod_state::node(&pod).to_owned())
+        .collect()
+}
+
+fn containers(spec: &PodSpec) -> impl Iterator<Item = &Container> {
+    spec.containers
+        .iter()
+        .chain(spec.init_containers.iter().flatten())
+}
+
+impl Loads {
+    pub fn of(pods: &[Arc<Pod>]) -> Self {
+        let mut loads = Self::default();
+        for pod in pods.iter().filter(|pod| !pod_state::is_finished(pod)) {
+            if let Some(spec) = &pod.spec {
+                let of_node = loads.0.entry(pod_state::node(pod).to_owned()).or_default();
+                let sum = of_node.entry(spec.priority.unwrap_or(0)).or_default();
+                sum.add(&Load::of(pod, spec));
+            }
+        }
+        loads
+    }
+
+    /// Pods that the replacement could preempt don't count.
+    fn has_room(&self, node: &Node, spec: &PodSpec, wanted: &Load) -> bool {
+        let lowest = match spec.preemption_policy.as_deref() {
+            Some("Never") => i32::MIN,
+            _ => spec.priority.unwrap_or(0),
+        };
+        let mut load = Load::default();
+        let present = self.0.get(node.metadata.name()).into_iter();
+        for (_, of_priority) in present.flat_map(|by_priority| by_priority.range(lowest..)) {
+            load.add(of_priority);
+        }
+        let has_ports = load.host_ports.is_disjoint(&wanted.host_ports);
+        load.add(wanted);
+        let zero = Quantity::from_int(0);
+        let allocatable = |name: &str| {
+            node.status
+                .as_ref()?
+                .allocatable
+                .as_ref()?
+                .get(name)?
+                .0
+                .parse()
+                .ok()
+        };
+        let mut asked = wanted.requests.iter().filter(|(_, amount)| **amount > zero);
+        has_ports && asked.all(|(name, _)| load.requests[name] <= allocatable(name).unwrap_or(zero))
+    }
+}
+
+impl Load {
+    fn of(pod: &Pod, spec: &PodSpec) -> Self {
+        let mut requests = requests(pod, spec);
+        requests.insert("pods".to_owned(), Quantity::from_int(1));
+        let ports = containers(spec).flat_map(|container| container.ports.iter().flatten());
+        let host_ports = ports.filter_map(|port| {
+            let protocol = port.protocol.as_deref().unwrap_or("TCP");
+            Some((protocol.to_owned(), port.host_port.filter(|port| *port > 0)?))
+        });
+        Self {
+            requests,
+            host_ports: host_ports.collect(),
+        }
+    }
+
+    fn add(&mut self, more: &Self) {
+        for (name, amount) in &more.requests {
+            let sum = self.requests.entry(name.clone()).or_insert(Quantity::from_int(0));
+            *sum = *sum + *amount;
+        }
+        self.host_ports.extend(more.host_ports.iter().cloned());
+    }
+}
