@@ -48,6 +48,8 @@ mod user;
 mod verbs;
 mod webhook;
 
+pub mod store_health;
+
 pub use aggregation::FrontProxyCa;
 pub use apiserver_core::admission::DefaultTolerations;
 pub use audit::AuditLog;

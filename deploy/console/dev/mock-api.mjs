@@ -282,7 +282,7 @@ function discovery(core) {
 function members() {
   return [0, 1, 2].map((index) => ({
     id: String(index), name: `cp-${index + 1}`, endpoint: `10.0.0.${index + 1}:2379`, learner: false,
-    leader: index === 1, term: 7, applied: revision - (index === 2 ? 12 : 0), bytes: 48 << 20, version: "3.6.0",
+    leader: index === 1, term: 7, healthy: true, error: null, lag: 0, bytes: 48 << 20, version: "3.6.0",
   }));
 }
 
@@ -313,7 +313,7 @@ function answer(request, response) {
     response.writeHead(code, { "content-type": "application/json" });
     response.end(JSON.stringify(body));
   };
-  if (url.pathname === "/console/api/store") return json(200, { members: members() });
+  if (url.pathname === "/console/api/store") return json(200, { members: members(), quorum: { state: "kept", spare: 1 } });
   if (url.pathname.startsWith("/console")) {
     const name = url.pathname.split("/")[2] || "index.html";
     const file = new URL(`../dist/${name}`, import.meta.url);

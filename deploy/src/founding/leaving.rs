@@ -9,6 +9,7 @@ use super::members;
 use super::processes::{self, STOP};
 use super::servers;
 use super::systemd;
+use super::upkeep::records;
 use crate::api;
 use crate::files;
 use crate::local::leftovers;
@@ -60,6 +61,9 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
             end(folders, &parts, node.as_deref()),
         )
         .await?;
+    if !options.force && parts.contains(&Part::Server) {
+        records::withdraw(&env, &folders.server()?).await;
+    }
     let volumes = folders.agent_data.join(VOLUMES);
     let kept = options.keep_volumes.then_some(volumes.as_path());
     let removing = async {

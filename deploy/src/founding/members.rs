@@ -4,6 +4,7 @@
 use crate::files;
 use crate::pki::{Holder, Pki};
 use anyhow::{Context as _, bail};
+use apiserver_server::store_health::{StoreHealth, judge, observe};
 use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::{
@@ -64,6 +65,15 @@ impl Members {
             ClusterClient::new(channel).member_list(request).await
         });
         Ok(answer.await.context("asking for the store's members")?.members)
+    }
+
+    /// Asks all members whether they make progress. This works without a quorum too.
+    pub async fn health(&self) -> StoreHealth {
+        let known = self
+            .endpoints
+            .iter()
+            .map(|endpoint| (endpoint.clone(), self.channel(endpoint)));
+        judge(&observe(known.collect(), |endpoint| Some(self.channel(endpoint))).await)
     }
 
     /// The status of a member.

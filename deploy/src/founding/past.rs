@@ -2,6 +2,7 @@
 //! more, and nodes that look ready although they haven't reported.
 
 use crate::store::Notes;
+use apiserver_server::store_health::MACHINES;
 use controllers::NODE_RESTORED;
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -14,13 +15,14 @@ const REPORTED: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPres
 /// Taint of nodes whose condition `Ready` is unknown.
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 
-/// Removes the API servers and marks the nodes as unreachable, so that no pod is bound to a node before it has reported
+/// Removes the servers and marks the nodes as unreachable, so that no pod is bound to a node before it has reported
 /// again. The store must have no other clients. An empty store isn't changed.
 ///
 /// # Errors
 /// When the store accepts no change.
 pub async fn forget(store: &Notes, now: Timestamp) -> anyhow::Result<()> {
     store.remove(API_SERVERS, true).await?;
+    store.remove(MACHINES.trim_end_matches('/'), true).await?;
     for node in store.below::<Value>(NODES).await? {
         let key = format!("{NODES}{}", node.key);
         store.write(&key, &unreachable(node.content, now)).await?;

@@ -1,19 +1,25 @@
 //! `trireme server list | remove | reset-quorum`: manages the members of the store.
 
-use super::cli::ServerAction;
+use super::cli::{ServerAction, Target};
 use super::machine::Folders;
-use super::members::{DEDICATED, Known, Members};
+use super::members::{DEDICATED, Members};
+use super::upkeep::records;
 use crate::api;
+use crate::operations::access::Access;
+use crate::operations::overview::{self, Overview};
 use crate::operations::reset_quorum::reset_quorum;
-use crate::output::explain;
 use crate::pki::Pki;
 use crate::roles::cli::Server;
-use anyhow::{Context as _, bail};
-use k8s_openapi::api::discovery::v1::EndpointSlice;
-use kube::api::Api;
-use proto::etcdserverpb::{Member, StatusResponse};
-use std::path::Path;
+use crate::store::Notes;
+use anyhow::{Context as _, bail, ensure};
+use apiserver_server::store_health::{Quorum, host};
+use proto::etcdserverpb::Member;
+use std::time::Duration;
 use support::Env;
+use tokio::time::timeout;
+
+/// How long to wait for a server that is said to be lost.
+const CONNECTING: Duration = Duration::from_secs(2);
 
 /// Does what the command says.
 ///
@@ -43,117 +49,155 @@ pub fn store(env: &Env, server: &Server) -> anyhow::Result<Members> {
 }
 
 async fn list(folders: &Folders) -> anyhow::Result<()> {
-    let env = Env::production();
     let server = folders.server()?;
-    let serving = api_servers(&env, &folders.admin()).await.unwrap_or_default();
-    if !server.external.is_ours() {
-        println!("API SERVER");
-        serving.iter().for_each(|address| println!("{address}"));
-        println!(
-            "the cluster has an external store: {}",
-            server.external.urls.join(", ")
+    let overview = if server.store_only {
+        // It has no access to the API.
+        let known = super::members::known(&folders.pki)?;
+        Overview {
+            store: overview::store(&store(&Env::production(), &server)?, known).await,
+            ..Overview::default()
+        }
+    } else {
+        let target = Target {
+            profile: None,
+            kubeconfig: Some(folders.admin()),
+            pki: folders.pki.clone(),
+        };
+        Overview::of_control_plane(&Access::open(&target)?).await.0
+    };
+    if server.external.is_ours() {
+        table(&overview).iter().for_each(|line| println!("{line}"));
+        ensure!(
+            overview.quorum != Quorum::Lost && overview.store.iter().any(|member| member.healthy),
+            "the store has no quorum, or can't be reached; `trireme status` shows more"
         );
         return Ok(());
     }
-    let store = store(&env, &server)?;
-    let mut rows = Vec::new();
-    for member in store.list().await? {
-        let status = match Known::from(&member).endpoint() {
-            Some(endpoint) => store.status(&endpoint).await.map_err(|error| explain(&error)),
-            None => Err("not started yet".to_owned()),
-        };
-        rows.push((member, status));
-    }
-    let newest = rows
-        .iter()
-        .filter_map(|(_, status)| status.as_ref().ok())
-        .map(|status| status.raft_applied_index);
-    let newest = newest.max().unwrap_or_default();
-    println!(
-        "{:<24} {:<16} {:<10} {:<10} {:>8} VERSION",
-        "NAME", "ADDRESS", "STORE", "API", "LAG"
-    );
-    for (member, status) in &rows {
-        let address = address(member);
-        let api = match serving.contains(&address) {
-            true => "serving",
-            false if member.name.starts_with(DEDICATED) => "-",
-            false => "down",
-        };
-        let name = if member.name.is_empty() { "-" } else { &member.name };
-        match status {
-            Ok(status) => println!(
-                "{name:<24} {address:<16} {:<10} {api:<10} {:>8} {}",
-                part(member, status),
-                newest.saturating_sub(status.raft_applied_index),
-                status.version
-            ),
-            Err(reason) => println!(
-                "{name:<24} {address:<16} {:<10} {api:<10} {:>8} {reason}",
-                "down", "-"
-            ),
-        }
-    }
-    // Servers whose store is on machines of its own.
-    for address in serving
-        .iter()
-        .filter(|serving| !rows.iter().any(|(member, _)| address(member) == **serving))
-    {
+    println!("API SERVER");
+    for api in &overview.servers {
+        let state = if api.healthy { "serving" } else { "down" };
         println!(
-            "{:<24} {address:<16} {:<10} {:<10} {:>8}",
-            "-", "-", "serving", "-"
+            "{:<16} {:<24} {state}",
+            host(&api.name),
+            api.machine.as_deref().unwrap_or("-")
         );
     }
+    println!(
+        "the cluster has an external store: {}",
+        server.external.urls.join(", ")
+    );
     Ok(())
 }
 
-/// The role of a member.
-fn part(member: &Member, status: &StatusResponse) -> &'static str {
-    if status.leader == member.id {
-        "leader"
-    } else if member.is_learner {
-        "learner"
-    } else {
-        "voter"
+/// One line for each member, then one for each server without a member.
+fn table(overview: &Overview) -> Vec<String> {
+    let line = |[name, address, store, api, lag, rest]: [&str; 6]| {
+        let name = if name.is_empty() { "-" } else { name };
+        format!("{name:<24} {address:<16} {store:<10} {api:<10} {lag:>8} {rest}")
+    };
+    let state = |api: &overview::Part| if api.healthy { "serving" } else { "down" };
+    let mut lines = vec![line(["NAME", "ADDRESS", "STORE", "API", "LAG", "VERSION"])];
+    for member in &overview.store {
+        let address = host(&member.endpoint);
+        let role = match (member.healthy, member.leads, member.learner) {
+            (false, ..) => "down",
+            (_, true, _) => "leader",
+            (.., true) => "learner",
+            _ => "voter",
+        };
+        let api = match overview.servers.iter().find(|api| host(&api.name) == address) {
+            Some(api) => state(api),
+            None if member.name.starts_with(DEDICATED) => "-",
+            None => "unknown",
+        };
+        let lag = member
+            .lag
+            .map_or_else(|| "unknown".to_owned(), |lag| lag.to_string());
+        let rest = member.message.as_ref().or(member.release.as_ref());
+        lines.push(line([
+            &member.name,
+            address,
+            role,
+            api,
+            &lag,
+            rest.map_or("unknown", |rest| rest),
+        ]));
     }
+    for api in &overview.servers {
+        let address = host(&api.name);
+        if overview
+            .store
+            .iter()
+            .all(|member| host(&member.endpoint) != address)
+        {
+            let name = api.machine.as_deref().unwrap_or_default();
+            let rest = api.message.as_ref().or(api.release.as_ref());
+            lines.push(line([
+                name,
+                address,
+                "-",
+                state(api),
+                "-",
+                rest.map_or("unknown", |rest| rest),
+            ]));
+        }
+    }
+    lines
 }
 
 /// The host of a member's first peer URL.
-pub fn address(member: &Member) -> String {
-    let url = member.peer_ur_ls.first().map_or("", String::as_str);
-    let host = url.split_once("://").map_or(url, |(_, rest)| rest);
-    host.rsplit_once(':').map_or(host, |(host, _)| host).to_owned()
-}
-
-/// Addresses of the API servers that serve.
-async fn api_servers(env: &Env, admin: &Path) -> anyhow::Result<Vec<String>> {
-    let client = super::client_of(env, admin)?;
-    let slices: Api<EndpointSlice> = Api::namespaced(client, "default");
-    let slice = api::bounded(slices.get("kubernetes")).await?;
-    Ok(slice
-        .endpoints
-        .into_iter()
-        .flatten()
-        .flat_map(|endpoint| endpoint.addresses)
-        .collect())
+pub fn address(member: &Member) -> &str {
+    member.peer_ur_ls.first().map_or("", |url| host(url))
 }
 
 async fn remove(name: &str, folders: &Folders) -> anyhow::Result<()> {
     let env = Env::production();
     let server = folders.server()?;
-    let store = store(&env, &server)?;
-    let members = store.list().await?;
+    let notes = Notes::new(&env, &server)?;
     let dedicated = format!("{DEDICATED}{name}");
-    let found = members
+    let is_meant = |own: &str, address: &str| own == name || own == dedicated || address == name;
+    let store = server
+        .external
+        .is_ours()
+        .then(|| store(&env, &server))
+        .transpose()?;
+    let members = match &store {
+        Some(store) => store.list().await?,
+        None => Vec::new(),
+    };
+    let member = members
         .iter()
-        .find(|member| member.name == name || member.name == dedicated || address(member) == name);
-    let member = found.with_context(|| format!("no server `{name}`; `trireme server list` lists them"))?;
-    if members.len() == 1 {
-        bail!("{name} has the only copy of the data");
+        .find(|member| is_meant(&member.name, address(member)));
+    let mut machines = records::all(&notes).await?;
+    machines.retain(|machine| match member {
+        Some(member) => machine.address == address(member),
+        None => is_meant(&machine.name, &machine.address),
+    });
+    let name = match (member, &machines[..]) {
+        (Some(member), _) if !member.name.is_empty() => &member.name,
+        (_, [machine]) => &machine.name,
+        (Some(_), _) => name,
+        (None, []) => bail!("no server `{name}`; `trireme server list` lists them"),
+        (None, _) => bail!("several servers are called `{name}`; name one by its address"),
+    };
+    if let (Some(store), Some(member)) = (&store, member) {
+        ensure!(members.len() > 1, "{name} has the only copy of the data");
+        store.remove(member.id).await?;
+        println!("{name} has left the store");
+    } else if let Some(api) = machines.iter().find_map(|machine| machine.api.as_ref()) {
+        // Unlike a member, an API server doesn't learn that it was removed.
+        ensure!(
+            !matches!(timeout(CONNECTING, env.net.connect(api)).await, Ok(Ok(_))),
+            "{name} is still running; run `trireme leave` on it"
+        );
     }
-    store.remove(member.id).await?;
-    println!("{name} has left the store");
-    if !member.name.starts_with(DEDICATED) {
+    for machine in &machines {
+        records::remove(&notes, &machine.address).await?;
+    }
+    if member.is_none() {
+        println!("{name} is no longer a server of the cluster");
+    }
+    if !name.starts_with(DEDICATED) {
         let client = super::client_of(&env, &folders.admin())?;
         api::forget_node(&client, name)
             .await

@@ -2,6 +2,7 @@
 
 mod certificates;
 mod images;
+pub mod records;
 mod store;
 mod taints;
 
@@ -40,6 +41,7 @@ pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()
         tokio::join!(
             supervise(UNIT, || certificates::renew(&env, &server)),
             supervise(UNIT, || store::follow(&env, &server, client.as_ref())),
+            supervise(UNIT, || records::keep(&env, &server)),
             of_control_plane,
         );
         Ok(())

@@ -1,15 +1,13 @@
 //! The state of a local cluster, as text and JSON.
 
-use crate::api;
 use crate::founding::cli::Cluster as Which;
 use crate::local::cli::{Output, Status};
 use crate::local::cluster::Cluster;
 use crate::local::fault;
-use crate::local::profile::{self, Profile, Role};
+use crate::local::profile::{self, Machine, Profile, Role};
 use crate::minikube::pause;
 use crate::operations::access::Access;
-use crate::operations::leaders;
-use crate::operations::overview::Overview;
+use crate::operations::overview::{self, Overview, Section};
 use crate::output::explain;
 use serde::Serialize;
 use std::path::PathBuf;
@@ -26,6 +24,17 @@ enum State {
     Unhealthy,
     Stopped,
     Absent,
+}
+
+impl From<State> for ExitCode {
+    fn from(state: State) -> Self {
+        Self::from(match state {
+            State::Healthy => 0,
+            State::Stopped => STOPPED,
+            State::Unhealthy => UNHEALTHY,
+            State::Absent => ABSENT,
+        })
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -77,52 +86,38 @@ pub async fn status(options: &Status) -> anyhow::Result<ExitCode> {
             faults: Vec::new(),
             cluster: None,
         },
-        Some(_) => {
-            let cluster = Cluster::open(name)?;
-            let mut report = examine(name, &cluster).await;
-            if report.state != State::Stopped && !pause::is_paused(&cluster.profile) {
-                report.cluster = overview(&cluster).await;
-                if !report.cluster.as_ref().is_some_and(Overview::has_working_leaders) {
-                    report.state = State::Unhealthy;
-                }
-            }
-            report
-        }
+        Some(_) => examine(name, &Cluster::open(name)?).await,
     };
     match options.output {
         Output::Json => println!("{}", serde_json::to_string_pretty(&report)?),
         Output::Text => print(&report),
     }
-    Ok(ExitCode::from(match report.state {
-        State::Healthy => 0,
-        State::Stopped => STOPPED,
-        State::Unhealthy => UNHEALTHY,
-        State::Absent => ABSENT,
-    }))
+    Ok(report.state.into())
 }
 
 /// The same for a cluster that isn't a local one.
 async fn elsewhere(options: &Status) -> anyhow::Result<ExitCode> {
-    let overview = Overview::of(&Access::open(&options.target)?, &[]).await;
+    let overview = Overview::for_status(&Access::open(&options.target)?, &[]).await;
+    let state = if overview.is_healthy() {
+        State::Healthy
+    } else {
+        State::Unhealthy
+    };
     match options.output {
         Output::Json => println!("{}", serde_json::to_string_pretty(&overview)?),
-        Output::Text => overview.lines().iter().for_each(|line| println!("{line}")),
+        Output::Text => println!("cluster: {state:?}\n{}", overview.lines().join("\n")),
     }
-    Ok(ExitCode::from(if overview.is_healthy() { 0 } else { UNHEALTHY }))
+    Ok(state.into())
 }
 
 /// In one word, for lists of clusters.
 pub async fn word(cluster: &Cluster) -> &'static str {
     match examine(&cluster.profile.name, cluster).await.state {
-        State::Healthy if leaders_work(cluster).await.is_ok() => "healthy",
-        State::Healthy | State::Unhealthy => "unhealthy",
+        State::Healthy => "healthy",
+        State::Unhealthy => "unhealthy",
         State::Stopped => "stopped",
         State::Absent => "absent",
     }
-}
-
-async fn leaders_work(cluster: &Cluster) -> anyhow::Result<()> {
-    leaders::wait(&cluster.client()?, leaders::HANDOVER).await
 }
 
 async fn overview(cluster: &Cluster) -> Option<Overview> {
@@ -133,48 +128,63 @@ async fn overview(cluster: &Cluster) -> Option<Overview> {
         .chain(&profile.stores)
         .map(|machine| profile.folder_of(machine).join("root/etc/trireme"))
         .collect();
-    Some(Overview::of(&Access::local(cluster).ok()?, &keys).await)
+    Some(Overview::for_status(&Access::local(cluster).ok()?, &keys).await)
+}
+
+/// Whether a machine's store member, API server and node are healthy.
+fn is_well(machine: &Machine, address: &str, overview: Option<&Overview>) -> Result<(), String> {
+    let overview = overview.ok_or("unknown: the cluster's API isn't running")?;
+    if machine.role != Role::Node {
+        overview.is_well(address)?;
+    }
+    if machine.role == Role::Store {
+        return Ok(());
+    }
+    if let Some(reason) = overview.unknown.get(&Section::Nodes) {
+        return Err(format!("unknown: {reason}"));
+    }
+    let node = overview.nodes.iter().find(|node| node.name == machine.name);
+    node.ok_or("it has not joined")?
+        .message
+        .clone()
+        .map_or(Ok(()), Err)
 }
 
 async fn examine<'a>(name: &'a str, cluster: &Cluster) -> Report<'a> {
-    let (profile, client) = (&cluster.profile, cluster.client());
+    let (profile, paused) = (&cluster.profile, pause::is_paused(&cluster.profile));
     let runs = |name: &str| cluster.processes.find(name);
-    let (mut answers, paused) = (false, pause::is_paused(profile));
-    let mut components = Vec::new();
-    for (name, address) in cluster.components() {
-        let machine = profile.machine(&name);
-        let said = match (&client, machine) {
-            _ if runs(&name).is_none() => Err("not running".to_owned()),
+    let is_stopped = cluster.components().iter().all(|(name, _)| runs(name).is_none());
+    let own_address = async { overview::answers(&cluster.client().map_err(|error| explain(&error))?).await };
+    let (overview, api) = match (is_stopped, paused) {
+        (false, false) => tokio::join!(overview(cluster), own_address),
+        _ => (None, Ok(())),
+    };
+    let component = |(name, address): (String, std::net::Ipv4Addr)| {
+        let (process, address) = (runs(&name), address.to_string());
+        let said = match profile.machine(&name) {
+            _ if process.is_none() => Err("not running".to_owned()),
             _ if paused => Err(format!(
                 "paused; `trireme unpause -p {}` resumes it",
                 profile.name
             )),
-            (Err(error), _) => Err(explain(error)),
-            // The first of all: the API's own address.
-            (Ok(client), None) => {
-                let asked = api::healthy(client).await;
-                answers = asked.is_ok();
-                asked.map_err(|error| explain(&error))
-            }
-            // It isn't a node. The store's report contains its state.
-            (_, Some(machine)) if machine.role == Role::Store => Ok(()),
-            (Ok(client), _) if answers => api::node_ready(client, &name)
-                .await
-                .unwrap_or_else(|error| Err(explain(&error))),
-            _ => Err("unknown: the API server does not answer".to_owned()),
+            Some(machine) => is_well(machine, &address, overview.as_ref()),
+            None => api.clone(),
         };
-        components.push(Component {
-            address: address.to_string(),
-            pid: runs(&name).map(|identity| identity.pid),
+        Component {
             name,
+            address,
+            pid: process.map(|identity| identity.pid),
             healthy: said.is_ok(),
             message: said.err(),
-        });
-    }
-    let state = if components.iter().all(|component| component.healthy) {
-        State::Healthy
-    } else if components.iter().all(|component| component.pid.is_none()) {
+        }
+    };
+    let components: Vec<Component> = cluster.components().into_iter().map(component).collect();
+    let state = if is_stopped {
         State::Stopped
+    } else if components.iter().all(|component| component.healthy)
+        && overview.as_ref().is_some_and(Overview::is_healthy)
+    {
+        State::Healthy
     } else {
         State::Unhealthy
     };
@@ -185,7 +195,7 @@ async fn examine<'a>(name: &'a str, cluster: &Cluster) -> Report<'a> {
         context: Some(profile.context()),
         components,
         faults: fault::list(profile).unwrap_or_else(|error| vec![explain(&error)]),
-        cluster: None,
+        cluster: overview,
     }
 }
 

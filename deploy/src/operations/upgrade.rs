@@ -172,8 +172,7 @@ async fn ready(access: &Access, machine: &Machine, address: &str) -> anyhow::Res
             let endpoint = format!("{address}:{CLIENT_PORT}");
             api::wait_for(PATIENCE, || async {
                 Ok(match members.status(&endpoint).await {
-                    Ok(status) if status.leader != 0 => Ok(()),
-                    Ok(_) => Err("it has no leader".to_owned()),
+                    Ok(_) => Overview::of_control_plane(access).await.0.is_well(address),
                     Err(error) => Err(explain(&error)),
                 })
             })
@@ -210,36 +209,7 @@ async fn wait(access: &Access, server: &str) -> anyhow::Result<()> {
 /// Waits until the store and the API can do without the machine with this address, if that is possible at all.
 async fn spare(access: &Access, address: &str) -> anyhow::Result<()> {
     api::wait_for(TURN, || async {
-        Ok(can_spare(&Overview::of(access, &[]).await, address))
+        Ok(Overview::of_control_plane(access).await.0.can_spare(address))
     })
     .await
-}
-
-/// Whether the cluster can do without the machine. The error is the reason.
-pub fn can_spare(overview: &Overview, address: &str) -> Result<(), String> {
-    let is_here = |part: &str| part.rsplit_once(':').map_or(part, |(host, _)| host) == address;
-    let (all, own) = (
-        overview.store.len(),
-        overview.store.iter().any(|member| is_here(&member.endpoint)),
-    );
-    let others = overview
-        .store
-        .iter()
-        .filter(|member| member.healthy && !is_here(&member.endpoint));
-    let others = others.count();
-    // A store with one or two members can't do without any of them. It pauses for a moment.
-    if own && all > 2 && others < all / 2 + 1 {
-        return Err(format!(
-            "only {others} of the other {} members of the store are healthy",
-            all - 1
-        ));
-    }
-    let servers = &overview.servers;
-    let serving = servers
-        .iter()
-        .filter(|server| server.healthy && !is_here(&server.name));
-    if servers.len() > 1 && serving.count() == 0 {
-        return Err("no other API server is ready".to_owned());
-    }
-    Ok(())
 }

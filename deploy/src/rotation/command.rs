@@ -10,16 +10,17 @@ use super::{front_proxy, secrets};
 use crate::api::bounded;
 use crate::founding::cli::Target;
 use crate::founding::machine::{Part, admin_conf, config, server_of};
+use crate::founding::upkeep::records;
 use crate::founding::{rights, servers, tokens};
 use crate::local::preflight;
 use crate::operations::access::Access;
 use crate::operations::cli::Rotate;
-use crate::operations::overview::{self, Overview};
-use crate::operations::upgrade::can_spare;
+use crate::operations::overview::Overview;
 use crate::roles::cli::Server;
 use crate::steps::{Steps, Waiting};
 use crate::{commands, files};
 use anyhow::{Context as _, ensure};
+use apiserver_server::store_health::host;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use k8s_openapi::api::core::v1::{ConfigMap, Node, Secret};
@@ -130,13 +131,6 @@ struct Rotation {
     keys: Keys,
 }
 
-/// What a machine runs.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Serves {
-    api: bool,
-    store: bool,
-}
-
 impl Rotation {
     async fn run(&self, steps: &Steps, grace: Duration) -> anyhow::Result<()> {
         let first = self.record.lock().await.step;
@@ -156,9 +150,9 @@ impl Rotation {
                 steps.step("revoking join tokens", revoking).await?;
             }
             until(|| self.tell_aggregated(step)).await?;
-            for (address, serves) in until(|| self.machines()).await? {
+            for (address, has_api) in until(|| self.machines()).await? {
                 let began = Instant::now();
-                let turn = until(|| self.advance(&address, serves, began));
+                let turn = until(|| self.advance(&address, has_api, began));
                 steps.step(&format!("{address} {machine}"), turn).await?;
             }
             let following = async {
@@ -186,30 +180,32 @@ impl Rotation {
         self.board.clear().await
     }
 
-    /// Servers and store members, by their addresses.
-    async fn machines(&self) -> anyhow::Result<BTreeMap<String, Serves>> {
-        let mut machines = BTreeMap::<String, Serves>::new();
+    /// The addresses of servers and store members, and whether each runs an API server.
+    async fn machines(&self) -> anyhow::Result<BTreeMap<String, bool>> {
+        let mut machines = BTreeMap::new();
         if self.server.external.is_ours() {
             for member in servers::store(&self.env, &self.server)?.list().await? {
-                machines
-                    .entry(host(&servers::address(&member)))
-                    .or_default()
-                    .store = true;
+                machines.insert(servers::address(&member).to_owned(), false);
             }
         }
         for server in access(&self.pki)?.api_servers().await? {
-            let address = server.rsplit_once(':').map_or(&*server, |(host, _)| host);
-            machines.entry(host(address)).or_default().api = true;
+            machines.insert(host(&server).to_owned(), true);
+        }
+        // A server that is down isn't listed. It would return with keys that nobody accepts.
+        for machine in records::all(self.board.store()).await? {
+            if machine.api.is_some() && (!machine.member || machines.contains_key(&machine.address)) {
+                machines.insert(machine.address, true);
+            }
         }
         Ok(machines)
     }
 
     /// Succeeds once the machine has finished its step and is ready again; otherwise starts what can be started and fails with
     /// what it waits for. `began` is when the machine's turn came.
-    async fn advance(&self, address: &str, serves: Serves, began: Instant) -> anyhow::Result<()> {
+    async fn advance(&self, address: &str, has_api: bool, began: Instant) -> anyhow::Result<()> {
         let mut record = self.record.lock().await;
         if !self.machines().await?.contains_key(address) {
-            // An API server without a store member isn't listed while it restarts, nor when it is gone.
+            // An API server of an earlier release has no record, and isn't listed while it restarts.
             ensure!(began.elapsed() >= RETURN, "it isn't ready again");
             return Ok(());
         }
@@ -218,16 +214,20 @@ impl Rotation {
             .get(address)
             .filter(|done| done.id == record.id && done.step == record.step);
         ensure!(
-            done.is_none_or(|done| done.encryption) || !serves.api || !self.keys.replace_encryption(),
+            done.is_none_or(|done| done.encryption) || !has_api || !self.keys.replace_encryption(),
             "it runs an earlier release: upgrade it"
         );
-        let overview = Overview::of(&access(&self.pki)?, &[]).await;
+        let (overview, _) = Overview::of_control_plane(&access(&self.pki)?).await;
         if done.is_some() {
-            return is_well(&overview, address, serves);
+            let is_listed = overview
+                .servers
+                .iter()
+                .any(|server| host(&server.name) == address);
+            ensure!(is_listed || !has_api, "it isn't ready again");
+            return overview.is_well(address).map_err(anyhow::Error::msg);
         }
         if record.turn.as_deref() != Some(address) {
-            ensure!(!overview.servers.is_empty(), "no API server answers");
-            can_spare(&overview, address).map_err(anyhow::Error::msg)?;
+            overview.can_spare(address).map_err(anyhow::Error::msg)?;
             record.turn = Some(address.to_owned());
             self.board.write(&record).await?;
         }
@@ -341,26 +341,6 @@ fn signer_of(token: &[u8]) -> Option<String> {
     let header = token.split(|byte| *byte == b'.').next()?;
     let header: Value = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(header).ok()?).ok()?;
     header["kid"].as_str().map(str::to_owned)
-}
-
-/// Without the brackets of an IPv6 address.
-fn host(address: &str) -> String {
-    address.trim_matches(['[', ']']).to_owned()
-}
-
-fn is_well(overview: &Overview, address: &str, serves: Serves) -> anyhow::Result<()> {
-    let is_here = |part: &str| {
-        part.rsplit_once(':')
-            .is_some_and(|(name, _)| host(name) == address)
-    };
-    let api = |server: &overview::Part| server.healthy && is_here(&server.name);
-    let store = |member: &overview::StoreMember| member.healthy && is_here(&member.endpoint);
-    ensure!(
-        (!serves.api || overview.servers.iter().any(api))
-            && (!serves.store || overview.store.iter().any(store)),
-        "it isn't ready again"
-    );
-    Ok(())
 }
 
 /// Repeats `attempt` until it succeeds: servers restart meanwhile, so any request may fail.

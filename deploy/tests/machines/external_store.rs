@@ -1,6 +1,6 @@
 //! Servers whose store is elsewhere: a stock etcd, or members of our own on their own machines.
 
-use crate::founding::{first_answer, five_machines, init, lan, tell};
+use crate::founding::{first_answer, five_machines, init, lan, status_says, tell};
 use std::time::Instant;
 use test_machines::wait;
 
@@ -85,10 +85,10 @@ fn the_store_moves_to_machines_of_its_own() {
     tell("the store has moved after", began);
     server.kubectl("create configmap after");
     let members = server.trireme("server list");
-    assert!(
-        !members.contains(server.name()) && members.contains("leader"),
-        "{members}"
-    );
+    let of_server = |line: &&str| line.starts_with(server.name());
+    let mut of_store = members.lines().filter(|line| !of_server(line));
+    assert!(of_store.any(|line| line.contains("leader")), "{members}");
+    assert_eq!(members.matches("voter").count(), 0, "{members}");
     let found = server.kubectl("get configmaps -o name");
     assert_eq!(found.matches("/during-").count(), written, "{found}");
 
@@ -106,4 +106,20 @@ fn the_store_moves_to_machines_of_its_own() {
         1,
         "{members}"
     );
+
+    // A server without a member keeps its name after its death.
+    let name = second.name().to_owned();
+    status_says(&server, &[], 0, &["API servers: 2 of 2 ready", &name]);
+    let refused = server.output(env!("CARGO_BIN_EXE_trireme"), &["server", "remove", &name]);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("is still running"));
+    second.kill();
+    let members = server.trireme("server list");
+    assert!(
+        members
+            .lines()
+            .any(|line| line.starts_with(&name) && line.contains(" down ")),
+        "{members}"
+    );
+    server.trireme(&format!("server remove {name}"));
+    status_says(&server, &[], 0, &["API servers: 1 of 1 ready"]);
 }

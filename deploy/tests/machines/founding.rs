@@ -67,3 +67,16 @@ pub fn first_answer(server: &Machine, name: &str) {
 pub fn tell(what: &str, since: Instant) {
     println!("{what}: {:.1} s", since.elapsed().as_secs_f64());
 }
+
+/// Waits until `trireme status` with these flags exits with `code` and prints all `texts`. Gives what it printed.
+pub fn status_says(server: &Machine, flags: &[&str], code: i32, texts: &[&str]) -> String {
+    let mut said = String::new();
+    wait(&format!("status {code} with {texts:?}"), || {
+        let output = server.output(env!("CARGO_BIN_EXE_trireme"), &[&["status"], flags].concat());
+        said = String::from_utf8_lossy(&output.stdout).into_owned();
+        let is_as_wanted = output.status.code() == Some(code) && texts.iter().all(|text| said.contains(text));
+        is_as_wanted.then_some(()).ok_or_else(|| said.clone())
+    });
+    println!("{said}");
+    said
+}

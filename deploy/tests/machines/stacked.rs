@@ -1,6 +1,6 @@
 //! Three servers, each with a member of the store, and two workers.
 
-use crate::founding::{first_answer, five_machines, init, lan, tell};
+use crate::founding::{first_answer, five_machines, init, lan, status_says, tell};
 use std::time::{Duration, Instant};
 use test_machines::{Machine, wait};
 
@@ -57,6 +57,64 @@ fn five_commands_make_a_cluster_that_survives_its_machines() {
     let removed = machines[1].trireme(&format!("server remove {name}"));
     assert!(removed.contains("has left the store"), "{removed}");
     machines[1].kubectl("create configmap after-removal");
+}
+
+#[test]
+fn status_knows_regions_and_counts_what_is_dead() {
+    let lan = lan();
+    let mut machines: Vec<Machine> = (1..=4).map(|number| lan.machine(number)).collect();
+    let tokens = init(&mut machines[0], "--no-node --region east --zone east-1");
+    let first = machines[0].address.clone();
+    let as_server = format!("--server --no-node --token {}", tokens.server);
+    machines[1].start(&format!("join {first} {as_server} --region west"));
+    machines[2].start(&format!("join {first} {as_server} --region south"));
+    machines[3].start(&format!(
+        "join {first} --token {} --region west --zone west-2",
+        tokens.node
+    ));
+    for machine in &mut machines[1..] {
+        machine.says("ready", 1);
+    }
+    let place = "topology.kubernetes.io/region=west,topology.kubernetes.io/zone=west-2";
+    assert!(
+        machines[0]
+            .kubectl(&format!("get nodes -l {place}"))
+            .contains(machines[3].name())
+    );
+    let regions = [
+        "3 of 3 members are healthy; 1 more may fail",
+        " ms\n",
+        "region east (east-1): the cluster survives its loss",
+        "region south: the cluster survives its loss",
+        // It has the only node.
+        "region west (west-2): the cluster DOESN'T survive its loss",
+    ];
+    status_says(&machines[0], &[], 0, &regions);
+    // Away from the store's keys, an API server gives the same verdict.
+    machines[0].run("cp", &["/etc/trireme/admin.conf", "/var/log/admin.conf"]);
+    let remotely = ["--kubeconfig", "/var/log/admin.conf"];
+    status_says(&machines[0], &remotely, 0, &[regions[0], regions[2]]);
+
+    machines[2].kill();
+    machines[0].kubectl_until("get endpointslice kubernetes -o yaml", |slice| {
+        !slice.contains(&machines[2].address)
+    });
+    let one_is_dead = [
+        "2 of 3 members are healthy; no other may fail",
+        "API servers: 2 of 3 ready",
+        "region east (east-1): the cluster DOESN'T survive its loss",
+    ];
+    status_says(&machines[0], &[], 4, &one_is_dead);
+
+    machines[1].kill();
+    let stopped = [
+        "NO QUORUM",
+        "API servers: 0 of 3 ready",
+        "nodes: unknown",
+        "last backup: unknown",
+    ];
+    let said = status_says(&machines[0], &[], 4, &stopped);
+    assert!(!said.contains("[+]"), "{said}");
 }
 
 #[test]

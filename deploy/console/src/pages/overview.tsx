@@ -2,7 +2,7 @@
 // Parts that the user may not see are left out.
 
 import { useMemo, useState, useLayoutEffect, useRef } from "preact/hooks";
-import { useFeed, type Item } from "../api/feeds";
+import { connected, useFeed, type Item } from "../api/feeds";
 import { API_SERVERS, LEASES, NODES, PODS } from "../api/paths";
 import { leadership, shortHolder, useActivity, type Leadership } from "../activity";
 import { fraction } from "../health";
@@ -10,9 +10,10 @@ import { ActivityList } from "../parts/activity-list";
 import { PodMarks } from "../parts/pod-marks";
 import { Placement, RANK, type Place } from "../placement";
 import { Share } from "../parts/resource-table";
-import { Store } from "../parts/store";
+import { Store, useStore } from "../parts/store";
 import { objectLink } from "../route";
 import { namespace } from "../settings";
+import { standsStill, withDeadServers, type StoreHealth } from "../store-health";
 import { at, duration, shownTime } from "../time";
 import { bytes, useNodeUsage } from "../usage";
 import { count } from "../words";
@@ -20,12 +21,21 @@ import { count } from "../words";
 const RECENT = 60;
 
 export function Overview() {
+  const view = useStore();
+  const store = at.value === null ? view.store : undefined;
+  // Without writes or without a connection, the objects still say what was true before.
+  const outdated = at.value === null && (!connected.value || (!!store && (!view.current || standsStill(store))));
   return (
     <div class="with-activity">
       <h1 class="hidden">Overview</h1>
-      <div class="panels">
-        <Store />
-        <ControlPlane />
+      <div class={`panels ${outdated ? "outdated" : ""}`}>
+        <Store view={view} />
+        {outdated && (
+          <p class="panel problem" role="status">
+            The present state of the cluster is unknown. What follows is the last known one.
+          </p>
+        )}
+        <ControlPlane store={store} />
         <Workloads />
         <Nodes />
       </div>
@@ -34,11 +44,11 @@ export function Overview() {
   );
 }
 
-function ControlPlane() {
+function ControlPlane({ store }: { store?: StoreHealth }) {
   const leases = useFeed(LEASES, "object");
   const slices = useFeed(API_SERVERS, "object");
   const leaders = leases.sorted.flatMap((item) => leadership(item.object) ?? []);
-  const servers = slices.sorted.flatMap(({ object }) => {
+  const listed = slices.sorted.flatMap(({ object }) => {
     const port = object.ports?.[0]?.port ?? 6443;
     return (object.endpoints ?? []).flatMap((endpoint: any) =>
       endpoint.addresses.map((address: string) => ({
@@ -47,6 +57,7 @@ function ControlPlane() {
       })),
     );
   });
+  const servers = withDeadServers(listed, slices.complete ? store : undefined);
   if (slices.error?.code === 403) return null;
   return (
     <section class="panel" aria-labelledby="control-plane">

@@ -1,33 +1,29 @@
 // The store: its members, their leader, how far each has applied the log, and how many failures it tolerates.
 
 import { useEffect, useState } from "preact/hooks";
-import { ApiError, getJson } from "../api/client";
-import { connected } from "../api/feeds";
+import { ApiError, request } from "../api/client";
 import { STORE } from "../api/paths";
+import { summary, type StoreHealth } from "../store-health";
 import { at } from "../time";
 import { bytes } from "../usage";
-import { count } from "../words";
-
-interface Member {
-  id: string;
-  name: string;
-  endpoint: string;
-  learner: boolean;
-  leader: boolean;
-  term: number;
-  applied: number;
-  bytes: number;
-  version: string;
-  error?: string;
-}
 
 const EVERY_MS = 1000;
-/** Members are asked one after the other while writes go on: such a lag is none. */
+/** The API server waits for silent members for up to 12 s. */
+const ANSWER_MS = 15_000;
+/** The lag at which the drawn log begins to shrink. */
 const NO_LAG = 10;
 
-export function Store() {
-  const [members, setMembers] = useState<Member[]>([]);
-  const [failed, fail] = useState<ApiError>();
+export interface StoreView {
+  /** The last verdict. */
+  store?: StoreHealth;
+  /** Whether the last request got it. */
+  current: boolean;
+  failed?: ApiError;
+}
+
+/** Follows the API server's verdict on the store while the present is shown. */
+export function useStore(): StoreView {
+  const [view, setView] = useState<StoreView>({ current: false });
   const past = at.value !== null;
   useEffect(() => {
     if (past) return;
@@ -35,11 +31,12 @@ export function Store() {
     let ended = false;
     const look = async () => {
       try {
-        if (!document.hidden) setMembers((await getJson<{ members: Member[] }>(STORE)).members);
-        fail(undefined);
+        if (!document.hidden) {
+          const response = await request(STORE, { signal: AbortSignal.timeout(ANSWER_MS) });
+          setView({ store: (await response.json()) as StoreHealth, current: true });
+        }
       } catch (error) {
-        // Without an answer, the last known state stays.
-        if (error instanceof ApiError) fail(error);
+        setView(({ store }) => ({ store, current: false, failed: error instanceof ApiError ? error : undefined }));
       }
       if (!ended) next = setTimeout(look, EVERY_MS);
     };
@@ -49,27 +46,33 @@ export function Store() {
       clearTimeout(next);
     };
   }, [past]);
+  return view;
+}
 
+export function Store({ view: { store, current, failed } }: { view: StoreView }) {
   if (failed?.code === 403) return null;
-  const voters = members.filter((member) => !member.learner);
-  const up = voters.filter((member) => !member.error).length;
-  const quorum = Math.floor(voters.length / 2) + 1;
-  const spare = up - quorum;
-  const newest = Math.max(0, ...members.map((member) => member.applied));
-  const term = Math.max(0, ...members.map((member) => member.term));
+  const past = at.value !== null;
+  const members = store?.members ?? [];
+  const said = store && summary(store, current);
+  const term = Math.max(0, ...members.map((member) => member.term ?? 0));
   return (
-    <section class={`panel store ${past || !connected.value ? "stale" : ""}`} aria-labelledby="store">
+    <section class={`panel store ${past || !current ? "stale" : ""}`} aria-labelledby="store">
       <header>
         <h2 id="store">Store</h2>
-        {members.length > 0 && (
+        {said && (
           <p class="counts">
-            <span class={`state ${spare < 0 ? "failing" : up < voters.length ? "pending" : "ok"}`}>
-              {up} of {count(voters.length, "member")}
-            </span>
-            <span>{spare < 0 ? "no quorum" : `tolerates ${spare ? count(spare, "failure") : "no failures"}`}</span>
-            <span>
-              term <b>{term}</b>
-            </span>
+            <span class={`state ${said.health}`}>{said.members}</span>
+            <span>{said.quorum}</span>
+            {store.alarms?.map((alarm) => (
+              <span key={alarm} class="state failing">
+                alarm {alarm}
+              </span>
+            ))}
+            {term > 0 && (
+              <span>
+                term <b>{term}</b>
+              </span>
+            )}
           </p>
         )}
       </header>
@@ -77,14 +80,15 @@ export function Store() {
       {failed && <p class="quiet">{failed.message}</p>}
       <ul class="members">
         {members.map((member) => (
-          <li key={member.id} class={member.error ? "failing" : member.leader ? "leader" : ""}>
+          <li
+            key={`${member.id} ${member.endpoint}`}
+            class={member.healthy === null ? "unknown" : member.error ? "failing" : member.leader ? "leader" : ""}
+          >
             <b>{member.name || member.endpoint}</b>
             <span class="role">{member.error ? "" : member.leader ? "leader" : member.learner ? "learner" : "follower"}</span>
-            <Log behind={newest - member.applied} />
-            <span class="quiet figure">
-              {member.error ?? (newest - member.applied < NO_LAG ? "up to date" : `${newest - member.applied} behind`)}
-            </span>
-            <span class="quiet figure size">{member.error ? "" : bytes(member.bytes)}</span>
+            <Log behind={member.lag ?? 0} />
+            <span class="quiet figure">{member.error ?? "up to date"}</span>
+            <span class="quiet figure size">{member.error || member.bytes === null ? "" : bytes(member.bytes)}</span>
           </li>
         ))}
       </ul>

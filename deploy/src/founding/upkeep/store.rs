@@ -10,6 +10,7 @@ use crate::files;
 use crate::founding::machine::{Part, config, moving};
 use crate::founding::members::{self, Known, Members};
 use crate::founding::rights;
+use crate::operations::overview;
 use crate::pki::Pki;
 use crate::roles::cli::{ExternalStore, Server};
 use proto::etcdserverpb::Member;
@@ -21,8 +22,6 @@ use tokio::time::sleep;
 /// Interval between updates.
 const LOOK: Duration = Duration::from_secs(5);
 const FIRST: Duration = Duration::from_secs(1);
-/// A member that is further behind has not caught up.
-const LAG: u64 = 1000;
 
 /// Runs until dropped. Without `client`, nothing is published.
 pub async fn follow(env: &Env, server: &Server, client: Option<&kube::Client>) {
@@ -48,7 +47,7 @@ async fn once(env: &Env, server: &Server, client: Option<&kube::Client>) -> anyh
     let Some(client) = client else { return Ok(()) };
     rights::publish_store(client, &clients(&known)).await?;
     if let Some(own) = leaves_next(server, &members)
-        && others_have_caught_up(&store, &members).await
+        && all_are_healthy(&store).await
         && api_server_uses(client, &known).await?
     {
         tracing::info!("the store has members on separate machines: this server's member leaves");
@@ -74,23 +73,9 @@ fn leaves_next(server: &Server, members: &[Member]) -> Option<u64> {
     (voters > 0 && voters >= of_servers.len() && is_own && server.external.urls.is_empty()).then_some(last.id)
 }
 
-async fn others_have_caught_up(store: &Members, members: &[Member]) -> bool {
-    let (mut newest, mut dedicated) = (0, Vec::new());
-    for known in members.iter().map(Known::from) {
-        let Some(endpoint) = known.endpoint() else {
-            return false;
-        };
-        let Ok(status) = store.status(&endpoint).await else {
-            return false;
-        };
-        newest = newest.max(status.raft_applied_index);
-        if known.is_dedicated() {
-            dedicated.push(status.raft_applied_index);
-        }
-    }
-    dedicated
-        .iter()
-        .all(|applied| newest.saturating_sub(*applied) < LAG)
+async fn all_are_healthy(store: &Members) -> bool {
+    let members = overview::store(store, Vec::new()).await;
+    members.iter().all(|member| member.healthy)
 }
 
 /// Whether the API server also uses the members on separate machines.

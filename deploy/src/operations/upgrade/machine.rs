@@ -10,7 +10,7 @@
 use super::release::{Installed, Release};
 use super::service::{Config, Goal, Service};
 use super::turns::{Attempt, Board, Outcome, Permission, offer_to_nodes};
-use super::{TURN, can_spare, until};
+use super::{TURN, until};
 use crate::api;
 use crate::founding::as_node;
 use crate::founding::cli::Target;
@@ -181,7 +181,9 @@ impl Machine {
         let permission = boards[0].take(&self.attempt).await?;
         if let (Permission::Go, Config::Server(server)) = (&permission, &self.services[0].config) {
             let overview = overview(&self.env, server).await?;
-            can_spare(&overview, &server.address.to_string()).map_err(anyhow::Error::msg)?;
+            overview
+                .can_spare(&server.address.to_string())
+                .map_err(anyhow::Error::msg)?;
             if let Some(Board::Nodes(admin)) = boards.get(1) {
                 offer_to_nodes(admin).await?;
             }
@@ -239,9 +241,7 @@ async fn overview(env: &Env, server: &Server) -> anyhow::Result<Overview> {
             kubeconfig: Some(admin_conf(pki)),
             pki: pki.clone(),
         };
-        let overview = Overview::of(&Access::open(&target)?, &[]).await;
-        ensure!(!overview.servers.is_empty(), "no API server answers");
-        return Ok(overview);
+        return Ok(Overview::of_control_plane(&Access::open(&target)?).await.0);
     }
     let known = members::known(pki)?;
     let members = Members::new(env, &Pki::new(pki), server.store_endpoints(&known))?;

@@ -1,5 +1,6 @@
 //! The region and the zone of a machine.
 
+use apiserver_server::store_health::Machine;
 use clap::Args;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -22,7 +23,34 @@ pub struct Place {
     pub zone: Option<String>,
 }
 
+impl From<&Machine> for Place {
+    fn from(machine: &Machine) -> Self {
+        Self {
+            region: machine.region.clone(),
+            zone: machine.zone.clone(),
+        }
+    }
+}
+
 impl Place {
+    /// The place of a node with these labels.
+    pub fn of_labels(labels: &BTreeMap<String, String>) -> Self {
+        let value = |key| labels.get(key).filter(|value| !value.is_empty()).cloned();
+        Self {
+            region: value(REGION_LABEL),
+            zone: value(ZONE_LABEL),
+        }
+    }
+
+    /// `[region/zone] `, or nothing if neither is known.
+    pub fn prefix(&self) -> String {
+        match (&self.region, &self.zone) {
+            (Some(region), Some(zone)) => format!("[{region}/{zone}] "),
+            (Some(one), None) | (None, Some(one)) => format!("[{one}] "),
+            (None, None) => String::new(),
+        }
+    }
+
     /// The labels of a node in this place.
     pub fn labels(&self) -> BTreeMap<String, String> {
         [(REGION_LABEL, &self.region), (ZONE_LABEL, &self.zone)]

@@ -1,0 +1,18 @@
+//! The health of the store's members. The console, `trireme status`, upgrades and key rotations all use this one verdict.
+//!
+//! [`observe`] asks the members, and [`judge`] is a pure function of their answers.
+//!
+//! Invariants:
+//! - A member is healthy only if it makes progress: it passes a linearizable read, and applies what the leader had committed
+//!   when the observation began. That it knows a leader isn't enough.
+//! - What a member didn't tell is `None`, never zero.
+
+mod machine;
+mod probe;
+#[cfg(test)]
+mod tests;
+mod verdict;
+
+pub use machine::{MACHINES, Machine, host};
+pub use probe::{Observation, observe};
+pub use verdict::{MemberHealth, Quorum, StoreHealth, judge, majority};

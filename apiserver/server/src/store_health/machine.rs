@@ -1,0 +1,28 @@
+//! The record that each server and store machine keeps of itself. It outlasts the machine, so that a dead one is still counted.
+
+use serde::{Deserialize, Serialize};
+
+/// Prefix of the records in the store. The rest of a key is the machine's address.
+pub const MACHINES: &str = "/registry/trireme/machines/";
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Machine {
+    pub name: String,
+    pub address: String,
+    /// `host:port` of its API server, if it has one.
+    pub api: Option<String>,
+    /// Whether it has a store member. Such a machine has left the cluster once its member is removed.
+    pub member: bool,
+    pub region: Option<String>,
+    pub zone: Option<String>,
+    /// The version of Trireme.
+    pub release: String,
+}
+
+/// The host of a URL or of `host:port`, without the brackets of an IPv6 address.
+pub fn host(address: &str) -> &str {
+    let address = address.split_once("://").map_or(address, |(_, rest)| rest);
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    host.trim_matches(['[', ']'])
+}

@@ -1,0 +1,163 @@
+use super::probe::{Answer, Endpoint, Observation};
+use super::{Machine, Quorum, judge};
+use proto::etcdserverpb::{Member, ResponseHeader, StatusResponse};
+
+const COMMITTED: u64 = 100;
+
+/// A healthy store that member 1 leads. Its endpoints are in descending order.
+fn store(size: u64) -> Observation {
+    let listed = |id| Member {
+        id,
+        name: format!("m{id}"),
+        peer_ur_ls: vec![format!("https://10.0.0.{id}:2380")],
+        client_ur_ls: vec![format!("https://10.0.0.{id}:2379")],
+        is_learner: false,
+    };
+    let endpoint = |id| Endpoint {
+        address: format!("10.0.0.{id}:2379"),
+        answer: Ok(Answer {
+            status: StatusResponse {
+                header: Some(ResponseHeader {
+                    member_id: id,
+                    ..ResponseHeader::default()
+                }),
+                leader: 1,
+                raft_term: 5,
+                raft_applied_index: COMMITTED,
+                ..StatusResponse::default()
+            },
+            has_read: true,
+            members: (1..=size).map(listed).collect(),
+            machines: Vec::new(),
+        }),
+    };
+    Observation {
+        endpoints: (1..=size).rev().map(endpoint).collect(),
+        committed: COMMITTED,
+        written: false,
+    }
+}
+
+fn answers(observation: &mut Observation) -> impl Iterator<Item = &mut Answer> {
+    observation
+        .endpoints
+        .iter_mut()
+        .filter_map(|endpoint| endpoint.answer.as_mut().ok())
+}
+
+fn silence(observation: &mut Observation, count: usize) {
+    for endpoint in &mut observation.endpoints[..count] {
+        endpoint.answer = Err("doesn't answer".to_owned());
+    }
+}
+
+#[test]
+fn a_quorum_is_more_than_half_of_the_voters() {
+    let quorum = |size, silent| {
+        let mut observation = store(size);
+        silence(&mut observation, silent);
+        judge(&observation).quorum
+    };
+    let kept = |spare| Quorum::Kept { spare };
+    assert_eq!(
+        [0, 1, 2, 3].map(|silent| quorum(3, silent)),
+        [kept(1), kept(0), Quorum::Lost, Quorum::Unknown]
+    );
+    assert_eq!(
+        [quorum(5, 0), quorum(4, 2), quorum(1, 0)],
+        [kept(2), Quorum::Lost, kept(0)]
+    );
+    let mut with_learner = store(3);
+    answers(&mut with_learner).for_each(|answer| answer.members[2].is_learner = true);
+    assert_eq!(judge(&with_learner).quorum, kept(0));
+}
+
+#[test]
+fn a_member_that_knows_its_leader_but_makes_no_progress_is_not_healthy() {
+    let error = |change: fn(&mut Answer)| {
+        let mut observation = store(3);
+        change(answers(&mut observation).next().expect("m3"));
+        let health = judge(&observation);
+        assert_eq!(health.quorum, Quorum::Kept { spare: 0 });
+        health.members[2].error.clone().expect("a reason")
+    };
+    assert_eq!(
+        error(|stuck| stuck.status.raft_applied_index = 40),
+        "doesn't catch up: 60 entries behind"
+    );
+    assert_eq!(
+        error(|mute| mute.has_read = false),
+        "doesn't complete a linearizable read"
+    );
+    assert_eq!(
+        error(|frozen| frozen.status.errors = vec!["no sync".to_owned()]),
+        "no sync"
+    );
+    assert_eq!(error(|alone| alone.status.leader = 0), "has no leader");
+    let of_another_store = error(|stranger| {
+        stranger.has_read = false;
+        stranger.status.header.as_mut().expect("a header").cluster_id = 7;
+    });
+    assert_eq!(of_another_store, "what answers here isn't a member of this store");
+}
+
+#[test]
+fn a_silent_member_keeps_its_name_and_its_figures_are_unknown() {
+    let mut observation = store(3);
+    silence(&mut observation, 1);
+    let members = judge(&observation).members;
+    let names: Vec<_> = members
+        .iter()
+        .map(|member| (&*member.name, member.leader))
+        .collect();
+    assert_eq!(names, [("m1", true), ("m2", false), ("m3", false)]);
+    let silent = &members[2];
+    assert_eq!(
+        (silent.healthy, silent.lag, silent.bytes),
+        (Some(false), None, None)
+    );
+}
+
+#[test]
+fn members_that_cannot_be_seen_from_here_are_no_proof_of_a_lost_quorum() {
+    let mut one_endpoint = store(3);
+    one_endpoint.endpoints.truncate(1);
+    let health = judge(&one_endpoint);
+    assert_eq!(health.quorum, Quorum::Unknown);
+    // A store moves only once its new members are among the endpoints.
+    assert_eq!(
+        (health.members[0].healthy, &health.members[0].endpoint),
+        (None, &None)
+    );
+    let mut cut_off = store(3);
+    silence(&mut cut_off, 2);
+    cut_off.written = true;
+    assert_eq!(judge(&cut_off).quorum, Quorum::Kept { spare: 0 });
+}
+
+#[test]
+fn an_alarm_belongs_to_the_store() {
+    let mut observation = store(3);
+    answers(&mut observation)
+        .for_each(|answer| answer.status.errors = vec!["memberID:2 alarm:NOSPACE ".to_owned()]);
+    let health = judge(&observation);
+    assert_eq!(health.alarms, ["NOSPACE"]);
+    assert_eq!(health.quorum, Quorum::Kept { spare: 1 });
+}
+
+#[test]
+fn a_machine_leaves_with_its_member() {
+    let machine = |address: &str, member| Machine {
+        address: address.to_owned(),
+        member,
+        ..Machine::default()
+    };
+    let records = [
+        machine("10.0.0.1", true),
+        machine("10.0.0.8", false),
+        machine("10.0.0.9", true),
+    ];
+    let mut observation = store(1);
+    answers(&mut observation).for_each(|answer| answer.machines = records.to_vec());
+    assert_eq!(judge(&observation).machines, records[..2]);
+}

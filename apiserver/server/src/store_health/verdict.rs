@@ -1,0 +1,196 @@
+//! Judges what the members have answered.
+
+use super::machine::{Machine, host};
+use super::probe::{Answer, Endpoint, Observation, addresses};
+use proto::etcdserverpb::Member;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// How etcd's status begins the line of an alarm. Every member lists the alarms of all.
+const ALARM: &str = "memberID:";
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreHealth {
+    /// One for each endpoint that was asked and for each member that wasn't, sorted by name.
+    pub members: Vec<MemberHealth>,
+    pub quorum: Quorum,
+    /// Such as `NOSPACE`.
+    pub alarms: Vec<String>,
+    /// The servers and store machines of the cluster, dead ones too.
+    pub machines: Vec<Machine>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase", tag = "state")]
+pub enum Quorum {
+    /// The store takes writes, and `spare` more members may fail.
+    Kept {
+        spare: usize,
+    },
+    Lost,
+    /// No member answers, or it depends on members that weren't asked.
+    #[default]
+    Unknown,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberHealth {
+    /// In hexadecimal; the address for an endpoint at which no member is known.
+    pub id: String,
+    pub name: String,
+    /// `host:port`, if it was asked.
+    pub endpoint: Option<String>,
+    /// The host at which the other members reach it. `None` for an endpoint at which no member is known.
+    pub peer: Option<String>,
+    /// `None` if it wasn't asked.
+    pub healthy: Option<bool>,
+    pub learner: bool,
+    pub leader: bool,
+    pub term: Option<u64>,
+    pub applied: Option<u64>,
+    /// The number of committed entries that it has yet to apply.
+    pub lag: Option<u64>,
+    pub bytes: Option<i64>,
+    /// The version of etcd that it speaks.
+    pub version: Option<String>,
+    /// Why it isn't known to be healthy.
+    pub error: Option<String>,
+}
+
+/// The quorum of a store with this many voters.
+pub fn majority(voters: usize) -> usize {
+    voters / 2 + 1
+}
+
+pub fn judge(observation: &Observation) -> StoreHealth {
+    let newest = observation.newest();
+    let listed = newest.map_or(&[][..], |answer| &answer.members);
+    let mut members: Vec<MemberHealth> = (observation.endpoints.iter())
+        .map(|endpoint| asked(endpoint, listed, observation))
+        .collect();
+    for member in listed {
+        let other = not_asked(member);
+        if members.iter().all(|asked| asked.id != other.id) {
+            members.push(other);
+        }
+    }
+    members.sort_by(|a, b| (&a.name, &a.endpoint).cmp(&(&b.name, &b.endpoint)));
+    let is_listed = |machine: &Machine| {
+        members
+            .iter()
+            .any(|member| member.peer.as_ref() == Some(&machine.address))
+    };
+    let mut machines = newest.map(|answer| answer.machines.clone()).unwrap_or_default();
+    machines.retain(|machine| !machine.member || is_listed(machine));
+    let errors = newest.into_iter().flat_map(|answer| &answer.status.errors);
+    let alarms = errors.filter_map(|error| Some(error.split_once("alarm:")?.1.trim().to_owned()));
+    StoreHealth {
+        quorum: quorum(&members, observation),
+        alarms: alarms.collect::<BTreeSet<_>>().into_iter().collect(),
+        members,
+        machines,
+    }
+}
+
+fn quorum(members: &[MemberHealth], observation: &Observation) -> Quorum {
+    // A member may have several endpoints.
+    let voters = |wanted: fn(Option<bool>) -> bool| {
+        let voters = members
+            .iter()
+            .filter(|member| member.peer.is_some() && !member.learner);
+        let ids = voters
+            .filter(|member| wanted(member.healthy))
+            .map(|member| &member.id);
+        ids.collect::<BTreeSet<_>>().len()
+    };
+    let (all, healthy) = (voters(|_| true), voters(|healthy| healthy == Some(true)));
+    let possibly_healthy = voters(|healthy| healthy != Some(false));
+    match healthy.checked_sub(majority(all)) {
+        Some(spare) => Quorum::Kept { spare },
+        None if observation.written => Quorum::Kept { spare: 0 },
+        None if all == 0 || possibly_healthy >= majority(all) => Quorum::Unknown,
+        None => Quorum::Lost,
+    }
+}
+
+fn asked(endpoint: &Endpoint, listed: &[Member], observation: &Observation) -> MemberHealth {
+    let cluster = |answer: &Answer| answer.status.header.as_ref().map(|header| header.cluster_id);
+    let is_ours = |answer: &Answer| cluster(answer) == observation.newest().and_then(cluster);
+    let found = endpoint
+        .answer
+        .as_ref()
+        .map_err(String::clone)
+        .and_then(|answer| {
+            let member = listed
+                .iter()
+                .find(|member| member.id == answer.id() && is_ours(answer));
+            Ok((
+                answer,
+                member.ok_or("what answers here isn't a member of this store")?,
+            ))
+        });
+    let (answer, member) = match found {
+        Ok(found) => found,
+        Err(error) => {
+            let is_here = |member: &&Member| addresses(member).any(|address| address == endpoint.address);
+            let stranger = MemberHealth {
+                id: endpoint.address.clone(),
+                ..MemberHealth::default()
+            };
+            return MemberHealth {
+                endpoint: Some(endpoint.address.clone()),
+                healthy: Some(false),
+                error: Some(error),
+                ..listed.iter().find(is_here).map_or(stranger, not_asked)
+            };
+        }
+    };
+    let status = &answer.status;
+    let leader = observation.leader();
+    let lag = leader.map(|_| observation.committed.saturating_sub(status.raft_applied_index));
+    let error = trouble(answer, lag.unwrap_or(0));
+    MemberHealth {
+        endpoint: Some(endpoint.address.clone()),
+        healthy: Some(error.is_none()),
+        leader: leader.is_some_and(|leader| leader.id() == member.id),
+        term: Some(status.raft_term),
+        applied: Some(status.raft_applied_index),
+        lag,
+        bytes: Some(status.db_size),
+        version: Some(status.version.clone()),
+        error,
+        ..not_asked(member)
+    }
+}
+
+/// Why a member that answers isn't healthy.
+fn trouble(answer: &Answer, lag: u64) -> Option<String> {
+    let status = &answer.status;
+    if status.leader == 0 {
+        return Some("has no leader".to_owned());
+    }
+    if let Some(error) = status.errors.iter().find(|error| !error.starts_with(ALARM)) {
+        return Some(error.clone());
+    }
+    if lag > 0 {
+        return Some(format!("doesn't catch up: {lag} entries behind"));
+    }
+    (!answer.has_read && !status.is_learner).then(|| "doesn't complete a linearizable read".to_owned())
+}
+
+/// What the list says about a member.
+fn not_asked(member: &Member) -> MemberHealth {
+    let (healthy, error) = match addresses(member).next() {
+        Some(_) => (None, "unknown: it isn't among the endpoints"),
+        None => (Some(false), "hasn't been started"),
+    };
+    MemberHealth {
+        id: format!("{:x}", member.id),
+        name: member.name.clone(),
+        peer: Some(member.peer_ur_ls.first().map_or("", |url| host(url)).to_owned()),
+        healthy,
+        learner: member.is_learner,
+        error: Some(error.to_owned()),
+        ..MemberHealth::default()
+    }
+}

@@ -1,0 +1,148 @@
+//! An overview as text.
+
+use super::regions::{Left, Region};
+use super::{Overview, Part, Section, StoreMember};
+use apiserver_server::store_health::Quorum;
+
+const WITHOUT_QUORUM: [&str; 2] = [
+    "  Pods keep running. Start or reconnect the missing members, and the store continues by itself.",
+    "  Only if they are lost for good, run `trireme server reset-quorum` on the machine of a remaining member.",
+];
+
+impl Overview {
+    /// As text, one line for each component.
+    pub fn lines(&self) -> Vec<String> {
+        let section = |section, title: &str, lines: Vec<String>| match self.unknown.get(&section) {
+            Some(reason) => vec![format!("{title}: unknown; {reason}")],
+            None => lines,
+        };
+        let leaders = self.leaders.iter().map(ToString::to_string).collect();
+        let certificate = (self.certificates.first()).map(|first| {
+            format!(
+                "certificates: the first one expires {} ({})",
+                first.ends, first.name
+            )
+        });
+        let backup = match &self.last_backup {
+            Some(record) => format!("last backup: {}, {}", record.time, record.file),
+            None => "last backup: none; `trireme backup save FILE` creates one".to_owned(),
+        };
+        [
+            section(Section::Store, "store", self.store_lines()),
+            section(Section::Servers, "API servers", self.server_lines()),
+            section(Section::Leaders, "scheduler and controllers", leaders),
+            section(Section::Nodes, "nodes", self.node_lines()),
+            self.regions.iter().map(region_line).collect(),
+            Vec::from_iter(certificate),
+            section(Section::LastBackup, "last backup", vec![backup]),
+        ]
+        .concat()
+    }
+
+    fn store_lines(&self) -> Vec<String> {
+        let rest = match self.quorum {
+            Quorum::Kept { spare: 0 } => "no other may fail".to_owned(),
+            Quorum::Kept { spare } => format!("{spare} more may fail"),
+            Quorum::Lost => "NO QUORUM: nothing can be written".to_owned(),
+            Quorum::Unknown => "whether it has a quorum is unknown".to_owned(),
+        };
+        let healthy = self.store.iter().filter(|member| member.healthy).count();
+        let mut lines = vec![format!(
+            "store: {healthy} of {} members are healthy; {rest}",
+            self.store.len()
+        )];
+        lines.extend(self.store.iter().map(member_line));
+        lines.extend(self.round_trips.iter().map(|trip| {
+            let time = trip
+                .ms
+                .map_or_else(|| "unknown".to_owned(), |ms| format!("{ms:.1} ms"));
+            format!("  round trip between {}: {time}", trip.between.join(" and "))
+        }));
+        lines.extend(self.alarms.iter().map(|alarm| format!("  ALARM: {alarm}")));
+        if self.quorum == Quorum::Lost {
+            lines.extend(WITHOUT_QUORUM.map(str::to_owned));
+        }
+        lines
+    }
+
+    fn server_lines(&self) -> Vec<String> {
+        let line = |server: &Part| {
+            let ready = || {
+                format!(
+                    "ready, version {}",
+                    server.release.as_deref().unwrap_or("unknown")
+                )
+            };
+            let said = server.message.clone().unwrap_or_else(ready);
+            let name = server.machine.as_deref().unwrap_or("-");
+            format!("  {name:<30} {:<22} {}{said}", server.name, server.place.prefix())
+        };
+        let head = ready_of("API servers", &self.servers);
+        [head].into_iter().chain(self.servers.iter().map(line)).collect()
+    }
+
+    /// Nodes may be many, so only those with a problem are listed.
+    fn node_lines(&self) -> Vec<String> {
+        let failing = self.nodes.iter().filter_map(|node| {
+            let reason = node.message.as_ref()?;
+            Some(format!("  {}: {}{reason}", node.name, node.place.prefix()))
+        });
+        [ready_of("nodes", &self.nodes)]
+            .into_iter()
+            .chain(failing)
+            .collect()
+    }
+}
+
+fn ready_of(what: &str, parts: &[Part]) -> String {
+    let ready = parts.iter().filter(|part| part.healthy).count();
+    format!("{what}: {ready} of {} ready", parts.len())
+}
+
+fn member_line(member: &StoreMember) -> String {
+    let figures = || {
+        let role = match (member.leads, member.learner) {
+            (true, _) => "leads",
+            (_, true) => "learns",
+            _ => "follows",
+        };
+        let size = (member.bytes).map_or_else(
+            || "size unknown".to_owned(),
+            |bytes| format!("{} MB", bytes >> 20),
+        );
+        let release = member.release.as_deref().unwrap_or("unknown");
+        format!("{role}, {size}, version {release}")
+    };
+    let said = member.message.clone().unwrap_or_else(figures);
+    let name = if member.name.is_empty() { "-" } else { &member.name };
+    format!(
+        "  {name:<30} {:<22} {}{said}",
+        member.endpoint,
+        member.place.prefix()
+    )
+}
+
+fn region_line(region: &Region) -> String {
+    let count = |left: Left| match left.at_most {
+        Some(most) if most == left.at_least => most.to_string(),
+        Some(most) => format!("{} to {most}", left.at_least),
+        None => "unknown".to_owned(),
+    };
+    let verdict = match region.survives_loss {
+        Some(true) => "the cluster survives its loss",
+        Some(false) => "the cluster DOESN'T survive its loss",
+        None => "unknown whether the cluster survives its loss",
+    };
+    let zones = match Vec::from_iter(region.zones.iter().cloned()).join(", ") {
+        none if none.is_empty() => none,
+        zones => format!(" ({zones})"),
+    };
+    format!(
+        "region {}{zones}: {verdict}\n  left without it: store members {} (needs {}), API servers {}, nodes {}",
+        region.name,
+        count(region.members_left),
+        region.members_left.needed,
+        count(region.servers_left),
+        count(region.nodes_left),
+    )
+}
