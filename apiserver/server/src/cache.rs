@@ -5,6 +5,7 @@
 //! - Everything up to [`WatchCache::revision`] has been applied and handed to every watcher's queue.
 //! - Events are handed on in revision order, each once; a watcher that can't keep up is dropped, and its client
 //!   resumes from its last resourceVersion.
+//! - A cache that has lost its source ends the watches of clients, and serves none until it follows the store again.
 //! - An unreadable value is never absent: clients' lists and watches that could contain it fail. The server's own
 //!   look-ups keep its last readable state.
 //!
@@ -15,6 +16,7 @@ mod event;
 mod filter;
 mod reflector;
 mod registry;
+mod source;
 mod watch_cache;
 
 pub(crate) use entry::{Entry, Reading, stored_bytes, with_resource_version};

@@ -9,9 +9,6 @@ use crate::leaders;
 use crate::state::State;
 use apiserver_core::{ApiError, Resource, tree};
 use serde_json::{Value, json};
-use std::time::Duration;
-
-const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) async fn answer(state: &State, resource: &Resource, call: &Call) -> Result<Response, ApiError> {
     let mut items = Vec::new();
@@ -19,12 +16,7 @@ pub(crate) async fn answer(state: &State, resource: &Resource, call: &Call) -> R
         let works = leaders::check(state, component).await;
         items.push(status(component, works.map_err(|why| why.to_string())));
     }
-    let store = tokio::time::timeout(STORE_TIMEOUT, state.store.current_revision()).await;
-    let store = match store {
-        Ok(Ok(_)) => Ok(()),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err("the store doesn't answer".to_owned()),
-    };
+    let store = crate::health::check_store(state).await;
     items.push(status("etcd-0", store));
     if call.info.verb == "get" {
         let name = &call.info.name;

@@ -71,7 +71,7 @@ pub(crate) async fn resource_of(state: &State, info: &RequestInfo) -> Result<Arc
 
 /// As [`catch_up`], for answers that are better a little old than late.
 pub(crate) async fn try_catch_up(state: &State) {
-    let caught_up = tokio::time::timeout(CATCH_UP, catch_up(state)).await;
+    let caught_up = tokio::time::timeout(state.store.contact().patience(CATCH_UP), catch_up(state)).await;
     if !matches!(caught_up, Ok(Ok(()))) {
         tracing::debug!("discovery may lack the newest custom resources");
     }

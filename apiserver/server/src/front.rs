@@ -5,6 +5,7 @@
 //! (upstream: server/config.go DefaultBuildHandlerChain, the same order with fewer steps).
 
 mod call;
+mod conditions;
 mod decode;
 mod dispatch;
 mod handler;
@@ -14,6 +15,7 @@ mod render;
 mod warnings;
 
 pub(crate) use call::Call;
+pub(crate) use conditions::Term;
 pub(crate) use decode::decode_body;
 pub(crate) use dispatch::not_allowed;
 pub(crate) use handler::Front;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// Upstream's --etcd-healthcheck-timeout and --etcd-readycheck-timeout.
+/// Upstream's --etcd-healthcheck-timeout and --etcd-readycheck-timeout. A slow store gets longer.
 const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Health {
@@ -124,11 +124,7 @@ impl Health {
 
     async fn check(&self, name: &str) -> Result<(), String> {
         match name {
-            "etcd" => match tokio::time::timeout(STORE_TIMEOUT, self.state.store.current_revision()).await {
-                Ok(Ok(_)) => Ok(()),
-                Ok(Err(error)) => Err(error.to_string()),
-                Err(_) => Err("the store doesn't answer".to_owned()),
-            },
+            "etcd" => check_store(&self.state).await,
             "stored-objects" if self.state.caches.unreadable_count() > 0 => {
                 Err("a stored value is unreadable; the log names its key".to_owned())
             }
@@ -142,4 +138,15 @@ impl Health {
             _ => Ok(()),
         }
     }
+}
+
+/// Whether the store's quorum answers, and the caches follow it.
+pub(crate) async fn check_store(state: &State) -> Result<(), String> {
+    let check = async {
+        let revision = state.store.current_revision().await;
+        revision.map_err(|error| error.to_string())?;
+        state.caches.recovered().await.map_err(|error| error.to_string())
+    };
+    let checked = tokio::time::timeout(state.store.contact().patience(STORE_TIMEOUT), check).await;
+    checked.unwrap_or_else(|_| Err("the store doesn't answer".to_owned()))
 }

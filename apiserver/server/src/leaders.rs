@@ -7,14 +7,15 @@ use crate::state::State;
 use apiserver_core::tree;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// The Lease of each is `kube-system/kube-NAME`.
 pub(crate) const COMPONENTS: [&str; 2] = ["scheduler", "controller-manager"];
 /// Written by `kubeclient` as `REASON HOLDER`. A later holder of another release may leave it behind.
 const TROUBLE: &str = "trireme/holder-trouble";
-/// Leaders renew their leases much more often, and are replaced before that.
-const RENEWED_WITHIN: SignedDuration = SignedDuration::from_secs(15);
+/// A lease counts as renewed for its own duration, within these bounds. A leader with slow writes announces a longer one.
+const RENEWED_WITHIN: RangeInclusive<i64> = 15..=180;
 /// Health checks and metrics have to respond without a store too.
 const CACHE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -35,6 +36,9 @@ pub(crate) async fn check(state: &State, component: &str) -> Result<(), NotWorki
     let Ok(Ok(leases)) = tokio::time::timeout(CACHE_TIMEOUT, leases).await else {
         return Err(NotWorking::Unknown);
     };
+    if leases.is_stale() {
+        return Err(NotWorking::Unknown);
+    }
     let lease = leases.get(&format!("kube-system/kube-{component}"));
     judge(&lease.ok_or(NotWorking::NoLeader)?.value(), state.now())
 }
@@ -57,7 +61,9 @@ fn judge(lease: &Value, now: Timestamp) -> Result<(), NotWorking> {
         return Err(NotWorking::NoLeader);
     }
     let renewed = tree::text(lease, &["spec", "renewTime"]).parse::<Timestamp>();
-    if !renewed.is_ok_and(|at| now.duration_since(at).abs() <= RENEWED_WITHIN) {
+    let seconds = tree::int(lease, &["spec", "leaseDurationSeconds"]).unwrap_or(0);
+    let within = SignedDuration::from_secs(seconds.clamp(*RENEWED_WITHIN.start(), *RENEWED_WITHIN.end()));
+    if !renewed.is_ok_and(|at| now.duration_since(at).abs() <= within) {
         return Err(NotWorking::NotRenewed);
     }
     let trouble = tree::text(lease, &["metadata", "annotations", TROUBLE]);

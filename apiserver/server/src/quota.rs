@@ -80,7 +80,7 @@ pub(crate) async fn charge(
         return Ok(());
     };
     let line = state.quotas.of(namespace);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + state.store.contact().patience(PATIENCE);
     let too_long = || ApiError::internal("resource quota evaluation timed out");
     loop {
         let (outcome, mut answer) = oneshot::channel();
@@ -97,10 +97,15 @@ pub(crate) async fn charge(
             Err(oneshot::error::TryRecvError::Closed) => continue,
             Err(oneshot::error::TryRecvError::Empty) => {}
         }
-        let served = Box::pin(serve(state, namespace, line.take()));
-        tokio::time::timeout_at(deadline, served)
-            .await
-            .map_err(|_| too_long())??;
+        let batch = line.take();
+        let served = tokio::time::timeout_at(deadline, Box::pin(serve(state, namespace, &batch))).await;
+        // After a failure, a quota may have been charged. So all writes fail, and none is charged again.
+        let refusals = served.unwrap_or_else(|_| Err(too_long()));
+        let refusals = refusals.unwrap_or_else(|error| vec![Some(error); batch.len()]);
+        for (waiting, refusal) in batch.into_iter().zip(refusals) {
+            // The request may have ended meanwhile.
+            let _ = waiting.outcome.send(refusal.map_or(Ok(()), Err));
+        }
         drop(serving);
         if let Ok(answer) = answer.try_recv() {
             return answer;
@@ -140,29 +145,25 @@ async fn quotas_of(state: &State, namespace: &str) -> Result<Vec<Arc<Value>>, Ap
     Ok(entries.iter().map(|entry| entry.shared()).collect())
 }
 
-/// Charges all quotas of the namespace for all writes in `line` that fit into every one of them.
-async fn serve(state: &State, namespace: &str, line: Vec<Waiting>) -> Result<(), ApiError> {
-    let mut refusals = judge(&quotas_of(state, namespace).await?, &line);
+/// Charges all quotas of the namespace for all writes in `line` that fit into every one of them. Returns the refusals.
+async fn serve(state: &State, namespace: &str, line: &[Waiting]) -> Result<Vec<Option<ApiError>>, ApiError> {
+    let mut refusals = judge(&quotas_of(state, namespace).await?, line);
     if refusals.iter().any(Option::is_some) {
         // Usage that was released a moment ago may not be visible here yet.
         let cache = state.filled("", "v1", "resourcequotas").await?;
         let fresh = state.caches.fresh(&cache).await;
         fresh.map_err(|error| read_error(&error))?;
-        refusals = judge(&quotas_of(state, namespace).await?, &line);
+        refusals = judge(&quotas_of(state, namespace).await?, line);
     }
     for quota in quotas_of(state, namespace).await? {
         let counts = line.iter().zip(&refusals).any(|(waiting, refusal)| {
             refusal.is_none() && !waiting.dry_run && !matches!(waiting.charge.add_to(&quota), Ok(None))
         });
         if counts {
-            write(state, namespace, tree::name(&quota), &line, &mut refusals).await?;
+            write(state, namespace, tree::name(&quota), line, &mut refusals).await?;
         }
     }
-    for (waiting, refusal) in line.into_iter().zip(refusals) {
-        // The request may have ended meanwhile.
-        let _ = waiting.outcome.send(refusal.map_or(Ok(()), Err));
-    }
-    Ok(())
+    Ok(refusals)
 }
 
 /// For each write, why it doesn't fit after those before it, if it doesn't.

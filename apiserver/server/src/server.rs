@@ -312,6 +312,9 @@ impl BoundApiServer {
                 stop.clone(),
             ));
         }
+        background.run("store contact loop", &state.store, |store, _| async move {
+            crate::store::keep_contact(&store).await
+        });
         background.run("compaction loop", &state.store, |store, cancel| async move {
             run_compaction(&store, cancel).await
         });

@@ -11,7 +11,7 @@ pub(crate) use repair::repair;
 
 use crate::cache::Filter;
 use crate::state::{State, store_error};
-use crate::store::Put;
+use crate::store::{Put, StoreError};
 use crate::verbs::Writer;
 use apiserver_core::service_ip::{Allocated, ServiceAllocator, Taken, released};
 use apiserver_core::{ApiError, Resource, tree};
@@ -34,6 +34,15 @@ impl Reserved {
         for key in self.0 {
             forget(state, &key).await;
         }
+    }
+
+    /// The error for a failed write of the object. If the object may have been stored, its reservations stay. The repair
+    /// loop releases them if it wasn't.
+    pub(crate) async fn fail(self, state: &State, error: &StoreError) -> ApiError {
+        if !matches!(error, StoreError::Unknown(_)) {
+            self.release(state).await;
+        }
+        store_error(error)
     }
 }
 
@@ -144,7 +153,8 @@ async fn write_down(
         .ips
         .iter()
         .map(|ip| (address_key(*ip), address(state, *ip, service), Lost::Ip(*ip)));
-    let owner = json!({"service": format!("{}/{}", tree::namespace(service), tree::name(service))});
+    let owner = json!({"service": format!("{}/{}", tree::namespace(service), tree::name(service)),
+        "uid": state.env.random.uuid()});
     let ports = allocated
         .ports
         .iter()

@@ -58,23 +58,25 @@ pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, cancel: Cancella
         health.started.store(true, Ordering::Relaxed);
         let (mut objects_at, mut repair_at) = (Instant::now() + OBJECTS_EVERY, Instant::now() + REPAIR_EVERY);
         let mut suspects = BTreeMap::new();
-        loop {
-            log("endpoints of default/kubernetes", endpoints::renew(&state).await);
-            log("identity lease", identity::renew(&state).await);
-            log("local APIServices", local_services::mark_available(&state).await);
-            if Instant::now() >= objects_at {
-                objects_at = Instant::now() + OBJECTS_EVERY;
-                log("start-up objects", objects(&state).await);
+        let upkeep = async {
+            loop {
+                log("identity lease", identity::renew(&state).await);
+                log("local APIServices", local_services::mark_available(&state).await);
+                if Instant::now() >= objects_at {
+                    objects_at = Instant::now() + OBJECTS_EVERY;
+                    log("start-up objects", objects(&state).await);
+                }
+                if Instant::now() >= repair_at {
+                    repair_at = Instant::now() + REPAIR_EVERY;
+                    log(
+                        "repair of Service reservations",
+                        repair(&state, &mut suspects).await,
+                    );
+                }
+                tokio::time::sleep(ROUND).await;
             }
-            if Instant::now() >= repair_at {
-                repair_at = Instant::now() + REPAIR_EVERY;
-                log(
-                    "repair of Service reservations",
-                    repair(&state, &mut suspects).await,
-                );
-            }
-            tokio::time::sleep(ROUND).await;
-        }
+        };
+        tokio::join!(biased; stay_listed(&state), upkeep);
     };
     tokio::select! {
         biased;
@@ -83,9 +85,28 @@ pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, cancel: Cancella
     }
 }
 
+/// Keeps this replica in the endpoints. Its key expires, so the rounds keep their pace however slow other work is.
+async fn stay_listed(state: &State) {
+    loop {
+        let next = Instant::now() + ROUND;
+        let renewed = endpoints::renew(state).await;
+        let next = if renewed.is_ok() {
+            next
+        } else {
+            Instant::now() + RETRY_MAX
+        };
+        log("endpoints of default/kubernetes", renewed);
+        tokio::time::sleep_until(next).await;
+    }
+}
+
 /// Takes this replica out of the endpoints, at a clean stop.
 pub(crate) async fn leave(state: &State) {
-    let left = tokio::time::timeout(Duration::from_secs(3), endpoints::leave(state)).await;
+    let left = tokio::time::timeout(
+        state.store.contact().patience(Duration::from_secs(3)),
+        endpoints::leave(state),
+    )
+    .await;
     match left {
         Ok(left) => log("leaving the endpoints", left),
         Err(_) => tracing::warn!("leaving the endpoints: the store doesn't answer"),

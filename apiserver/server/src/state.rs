@@ -12,7 +12,7 @@ use apiserver_core::admission::DefaultTolerations;
 use apiserver_core::custom::Definition;
 use apiserver_core::discovery::Catalog;
 use apiserver_core::openapi::OpenApi;
-use apiserver_core::{ApiError, Registry, Resource};
+use apiserver_core::{ApiError, Reason, Registry, Resource};
 use jiff::Timestamp;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -228,7 +228,11 @@ pub(crate) fn store_error(error: &StoreError) -> ApiError {
         StoreError::ForeignData(_) => {
             ApiError::service_unavailable("the store holds another API server's data")
         }
-        StoreError::Refused(_) | StoreError::Corrupt { .. } => ApiError::internal(error),
+        StoreError::Deposed => ApiError::new(409, Reason::Conflict, error.to_string()),
+        // Without `Retry-After`, which would make clients repeat the write.
+        StoreError::Unknown(_) | StoreError::Refused(_) | StoreError::Corrupt { .. } => {
+            ApiError::internal(error)
+        }
     }
 }
 
@@ -251,6 +255,8 @@ pub(crate) fn read_error(error: &ReadError) -> ApiError {
             ApiError::resource_version_too_large(unsigned(*wanted), unsigned(*current))
         }
         ReadError::Cache(CacheError::Unreadable(value)) => value.clone().into(),
+        // As upstream's cacher. After 429, client-go resumes its watch; after other errors, it lists again.
+        ReadError::Cache(error @ CacheError::Stale) => ApiError::too_many_requests(error.to_string(), 1),
         ReadError::Cache(CacheError::NotReady) => {
             ApiError::service_unavailable("storage is (re)initializing")
         }

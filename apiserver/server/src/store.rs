@@ -3,6 +3,7 @@
 //! Invariants:
 //! - Every write is one `Txn` guarded by the key's `mod_revision`; nothing is written unguarded.
 //! - Every write is guarded by the store's own record, too: it never lands in another cluster's store ([`home`]).
+//! - A write of unknown outcome is reported as such ([`write`]). A leader's write depends on its Lease ([`fence`]).
 //! - A value never contains `metadata.resourceVersion`: readers add the key's `mod_revision`.
 //! - Only calls that stock kube-apiserver makes are used: Range, Txn, Compact, Watch, LeaseGrant, Status; and
 //!   MemberList, where the members are followed and for the console.
@@ -12,22 +13,29 @@
 mod client;
 mod codec;
 mod compaction;
+mod contact;
 mod endpoints;
 mod error;
 mod event_lease;
+mod fence;
 mod foreign;
 mod format;
 mod home;
 mod membership;
+mod outcome;
 mod watch;
+mod write;
 
-pub(crate) use client::{Put, StoreClient, Stored};
+pub(crate) use client::{StoreClient, Stored};
 pub(crate) use codec::Codec;
 pub use codec::{SEALED_FOLDERS, reseal};
 pub(crate) use compaction::run_compaction;
+pub(crate) use contact::{Contact, keep_contact};
 pub(crate) use error::StoreError;
 pub(crate) use event_lease::EventLeases;
+pub(crate) use fence::{Fence, term_first};
 pub(crate) use format::{Defect, Unreadable, check_object, read_object};
 pub use home::store_record;
 pub(crate) use membership::follow_members;
 pub(crate) use watch::{StoreEvent, StoreWatch, WatchMessage};
+pub(crate) use write::{Guard, Put};

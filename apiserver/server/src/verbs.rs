@@ -30,4 +30,4 @@ pub(crate) use tables::{table, table_of_one, table_options};
 pub(crate) use unreadable::check_admission_rules;
 pub(crate) use update::update;
 pub(crate) use watch::watch;
-pub(crate) use write::{Next, Ownership, Writer, change_object};
+pub(crate) use write::{Next, Ownership, Writer, change_object, check_right};

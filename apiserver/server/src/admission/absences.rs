@@ -13,8 +13,6 @@ use tokio::time::Instant;
 const VALID_FOR: Duration = Duration::from_secs(30);
 /// Two resources in 10,000 namespaces. With more, all confirmations are forgotten.
 const MAX_CONFIRMATIONS: usize = 20_000;
-/// A write fails if the cache takes longer to get the objects.
-const CATCH_UP_WITHIN: Duration = Duration::from_secs(3);
 
 /// When the store had no keys below a prefix.
 #[derive(Default)]
@@ -44,7 +42,7 @@ impl Absences {
         let found = state.store.newest(start.as_bytes(), end.as_bytes()).await;
         let (newest, count, _) = found.map_err(|error| store_error(&error))?;
         if count > 0 {
-            let caught_up = cache.wait_until(newest, CATCH_UP_WITHIN).await;
+            let caught_up = cache.wait_until(newest, state.caches.patience()).await;
             caught_up.map_err(|error| read_error(&error.into()))?;
             return Ok(true);
         }

@@ -145,7 +145,7 @@ impl Parameters<'_> {
             let resource = self.state.registry().by_kind(kind).cloned();
             if let Some(resource) = resource {
                 let cache = self.state.cache_of(&resource);
-                if let Err(error) = self.state.caches.ready(&cache).await {
+                if let Err(error) = self.state.caches.serving(&cache).await {
                     tracing::warn!(%error, kind = %kind.kind, "parameters of admission policies");
                 }
             }

@@ -1,5 +1,6 @@
 //! The one writer of a watch cache: lists once, then follows the store.
 
+use super::source::Source;
 use super::watch_cache::Update;
 use super::{Entry, Reading, WatchCache};
 use crate::store::{Defect, StoreClient, StoreError, StoreEvent, StoreWatch, Stored, WatchMessage};
@@ -10,22 +11,26 @@ use support::{Backoff, Env, panics};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Objects a page of the first fill.
+/// Objects a page of a fill. Pages that don't arrive in time get smaller, so that a narrow link makes progress.
 const PAGE: i64 = 2000;
+const MIN_PAGE: i64 = 20;
 /// An idle cache asks this often how far its watch is, so that bookmarks move and clients never fall behind
 /// the compaction.
 const IDLE_PROGRESS: Duration = Duration::from_secs(30);
+const ASK_AGAIN: Duration = Duration::from_secs(1);
 /// If a store member doesn't answer a progress request for this long, another member is watched.
 const SILENCE: Duration = Duration::from_secs(4);
 
-/// Keeps `cache` filled until cancelled.
+/// Keeps `cache` filled until cancelled. `staleness` is told when it becomes stale, and when that ends.
 pub(super) async fn reflect(
     cache: Arc<WatchCache>,
     store: Arc<StoreClient>,
     reading: Reading,
     env: Env,
     cancel: CancellationToken,
+    staleness: impl Fn(bool),
 ) {
+    let source = Source::new();
     let work = || async {
         let mut backoff = Backoff::new(
             Duration::from_millis(50),
@@ -33,13 +38,14 @@ pub(super) async fn reflect(
             env.random.clone(),
         );
         loop {
-            let error = match fill(&cache, &store, &reading).await {
+            let error = match fill(&cache, &store, &reading, &source).await {
                 Ok(()) => {
                     backoff.reset();
-                    follow(&cache, &store, &reading, &env).await
+                    follow(&cache, &store, &reading, &env, &source).await
                 }
                 Err(error) => error,
             };
+            source.failed();
             tracing::warn!(prefix = %cache.prefix, %error, "watch cache starts over");
             tokio::time::sleep(backoff.delay()).await;
         }
@@ -47,6 +53,7 @@ pub(super) async fn reflect(
     tokio::select! {
         biased;
         () = cancel.cancelled() => {}
+        () = source.judge(&cache, store.contact(), staleness), if !env.sabotage.is(support::Bug::SilentWatches) => {}
         () = panics::supervise("watch cache", work) => {}
     }
     cache.close();
@@ -62,13 +69,25 @@ pub(crate) fn prefix_end(prefix: &str) -> Vec<u8> {
     end
 }
 
-async fn fill(cache: &WatchCache, store: &StoreClient, reading: &Reading) -> Result<(), StoreError> {
+async fn fill(
+    cache: &WatchCache,
+    store: &StoreClient,
+    reading: &Reading,
+    source: &Source,
+) -> Result<(), StoreError> {
     let end = prefix_end(&cache.prefix);
     let mut start = cache.prefix.as_bytes().to_vec();
-    let mut pinned = 0;
+    let (mut pinned, mut limit) = (0, PAGE);
     let (mut objects, mut unreadable) = (BTreeMap::new(), BTreeMap::new());
     loop {
-        let page = store.list(&start, &end, PAGE, pinned).await?;
+        let page = match store.list(&start, &end, limit, pinned).await {
+            Err(StoreError::Unavailable(_)) if limit > MIN_PAGE && !store.contact().is_lost() => {
+                limit = (limit / 10).max(MIN_PAGE);
+                continue;
+            }
+            page => page?,
+        };
+        source.refills();
         if pinned == 0 {
             pinned = page.revision;
         }
@@ -98,7 +117,13 @@ async fn fill(cache: &WatchCache, store: &StoreClient, reading: &Reading) -> Res
 }
 
 /// Follows the store until the history after the cache's revision is lost.
-async fn follow(cache: &WatchCache, store: &StoreClient, reading: &Reading, env: &Env) -> StoreError {
+async fn follow(
+    cache: &WatchCache,
+    store: &StoreClient,
+    reading: &Reading,
+    env: &Env,
+    source: &Source,
+) -> StoreError {
     let end = prefix_end(&cache.prefix);
     let mut backoff = Backoff::new(
         Duration::from_millis(50),
@@ -106,43 +131,53 @@ async fn follow(cache: &WatchCache, store: &StoreClient, reading: &Reading, env:
         env.random.clone(),
     );
     let cluster = store.cluster();
+    // Whether the last watch was accepted, but stayed silent.
+    let mut was_silent = false;
     loop {
         if store.cluster() != cluster {
             // A restored store has another history.
             return StoreError::Compacted;
         }
-        let resumed_at = cache.revision();
+        let (resumed_at, began) = (cache.revision(), Instant::now());
         let skipped = i64::from(env.sabotage.is(support::Bug::CacheSkipsAtResumption));
         let next = resumed_at + 1 + skipped;
         let failure = match StoreWatch::open(store, cache.prefix.as_bytes(), &end, next).await {
             Ok(watch) => {
                 // Known for good once it has been answered; until then asked at every watch.
                 let exact_progress = store.supports_progress().await;
-                run(cache, store, watch, reading, exact_progress).await
+                let progress = exact_progress.then_some(&mut was_silent);
+                run(cache, store, watch, (reading, source), progress).await
             }
             Err(error) => error,
         };
         if matches!(failure, StoreError::Compacted) {
             return failure;
         }
-        if cache.revision() > resumed_at {
+        source.failed();
+        if cache.revision() > resumed_at || began.elapsed() >= SILENCE {
             backoff.reset();
         }
         tracing::debug!(prefix = %cache.prefix, error = %failure, "store watch broke, resuming");
-        tokio::time::sleep(backoff.delay()).await;
+        let mut losses = store.contact().losses();
+        // The pause ends early when the store is back.
+        let _ = tokio::time::timeout(backoff.delay(), losses.changed()).await;
     }
 }
 
+/// `was_silent` is given if the store answers progress requests. After a silent watch, only an answer counts as progress.
 async fn run(
     cache: &WatchCache,
     store: &StoreClient,
     mut watch: StoreWatch,
-    reading: &Reading,
-    exact_progress: bool,
+    (reading, source): (&Reading, &Source),
+    was_silent: Option<&mut bool>,
 ) -> StoreError {
+    let (exact_progress, mut never) = (was_silent.is_some(), false);
+    let was_silent = was_silent.unwrap_or(&mut never);
     // When it was asked for progress that it hasn't answered.
     let mut asked: Option<Instant> = None;
     loop {
+        let silent_at = asked.map(|at| at + store.contact().patience(SILENCE));
         let message = tokio::select! {
             biased;
             message = watch.next(store) => message,
@@ -151,19 +186,25 @@ async fn run(
                 asked.get_or_insert_with(Instant::now);
                 continue;
             }
-            () = tokio::time::sleep(IDLE_PROGRESS), if exact_progress => {
+            // etcd drops the requests of a watch that is catching up or is ahead of it, so they are repeated.
+            () = tokio::time::sleep(if asked.is_some() { ASK_AGAIN } else { IDLE_PROGRESS }), if exact_progress => {
                 watch.request_progress();
                 asked.get_or_insert_with(Instant::now);
                 continue;
             }
-            () = tokio::time::sleep_until(asked.unwrap_or_else(Instant::now) + SILENCE), if asked.is_some() => {
+            () = tokio::time::sleep_until(silent_at.unwrap_or_else(Instant::now)), if asked.is_some() => {
+                *was_silent = true;
                 watch.abandon(store).await;
                 return StoreError::Unavailable("the store doesn't say how far its watch is".to_owned());
             }
         };
-        asked = None;
         match message {
             Err(error) => return error,
+            Ok(WatchMessage::Created) if *was_silent => {
+                cache.progress_wanted.notify_one();
+                continue;
+            }
+            Ok(WatchMessage::Created) => {}
             Ok(WatchMessage::Progress { revision }) => cache.progress(revision),
             Ok(WatchMessage::Events { events, revision }) => {
                 let changes = events
@@ -173,6 +214,8 @@ async fn run(
                 cache.apply(changes, revision);
             }
         }
+        (asked, *was_silent) = (None, false);
+        source.follows();
     }
 }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use support::Env;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -20,6 +21,8 @@ pub(crate) struct Caches {
     cancel: CancellationToken,
     tasks: TaskTracker,
     by_prefix: Mutex<BTreeMap<String, Running>>,
+    /// The number of stale caches of built-in resources.
+    stale: watch::Sender<usize>,
 }
 
 struct Running {
@@ -47,6 +50,7 @@ impl Caches {
             cancel,
             tasks: TaskTracker::new(),
             by_prefix: Mutex::default(),
+            stale: watch::Sender::new(0),
         }
     }
 
@@ -66,12 +70,20 @@ impl Caches {
         }
         let cancel = self.cancel.child_token();
         let cache = Arc::new(WatchCache::new(prefix.to_owned()));
+        let reading = reading();
+        let counter = reading.definition.is_none().then(|| self.stale.clone());
+        let count = move |is_stale: bool| {
+            if let Some(counter) = &counter {
+                counter.send_modify(|count| *count = if is_stale { *count + 1 } else { *count - 1 });
+            }
+        };
         self.tasks.spawn(reflect(
             Arc::clone(&cache),
             Arc::clone(&self.store),
-            reading(),
+            reading,
             self.env.clone(),
             cancel.clone(),
+            count,
         ));
         let running = Running {
             reading: reading_id.to_owned(),
@@ -119,12 +131,48 @@ impl Caches {
         }
     }
 
+    /// As [`Caches::ready`], for clients that accept an old state: it must not be arbitrarily old.
+    pub(crate) async fn serving(&self, cache: &WatchCache) -> Result<(), CacheError> {
+        self.ready(cache).await?;
+        match cache.is_stale() {
+            true => self.await_recovery(cache.recovered()).await,
+            false => Ok(()),
+        }
+    }
+
+    /// Whether a cache of a built-in resource is stale. Authentication, authorization and admission read these.
+    pub(crate) fn are_stale(&self) -> bool {
+        *self.stale.borrow() > 0
+    }
+
+    /// Waits until [`Caches::are_stale`] is false.
+    pub(crate) async fn recovered(&self) -> Result<(), CacheError> {
+        let mut stale = self.stale.subscribe();
+        // The sender is a field of `self`.
+        let none = async { drop(stale.wait_for(|count| *count == 0).await) };
+        self.await_recovery(none).await
+    }
+
+    /// Caches follow the store again a moment after it is back. Without the store, waiting is of no use.
+    async fn await_recovery(&self, recovery: impl Future<Output = ()>) -> Result<(), CacheError> {
+        if self.store.contact().is_lost() {
+            return Err(CacheError::Stale);
+        }
+        let recovery = tokio::time::timeout(self.patience(), recovery);
+        recovery.await.map_err(|_| CacheError::Stale)
+    }
+
+    /// How long a reader waits for a cache that is behind.
+    pub(crate) fn patience(&self) -> Duration {
+        self.store.contact().patience(FRESH_WITHIN)
+    }
+
     /// Waits until `cache` holds all that the store had acknowledged when this was called.
     pub(crate) async fn fresh(&self, cache: &WatchCache) -> Result<(), ReadError> {
         self.ready(cache).await?;
         if self.store.supports_progress().await {
             let revision = self.store.current_revision().await?;
-            return Ok(cache.wait_until(revision, FRESH_WITHIN).await?);
+            return Ok(cache.wait_until(revision, self.patience()).await?);
         }
         // No exact progress (etcd before 3.5.13): the cache is complete when it holds the newest write of the
         // prefix and as many keys as the store, because every later change moves one of the two.
@@ -132,7 +180,7 @@ impl Caches {
         let mut waited = Duration::ZERO;
         loop {
             let (newest, count, _) = self.store.newest(cache.prefix.as_bytes(), &end).await?;
-            cache.wait_until(newest, FRESH_WITHIN).await?;
+            cache.wait_until(newest, self.patience()).await?;
             if i64::try_from(cache.len()).is_ok_and(|cached| cached == count) {
                 return Ok(());
             }

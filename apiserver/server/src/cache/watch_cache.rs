@@ -32,6 +32,8 @@ pub(crate) enum CacheError {
     Behind { wanted: i64, current: i64 },
     #[error("the cache isn't filled yet")]
     NotReady,
+    #[error("this API server has lost contact with the store")]
+    Stale,
     #[error(transparent)]
     Unreadable(#[from] Unreadable),
 }
@@ -75,6 +77,8 @@ pub(crate) struct WatchCache {
     pub(crate) prefix: String,
     state: RwLock<State>,
     revision: watch::Sender<i64>,
+    /// Changed only while `state` is locked for writing.
+    is_stale: watch::Sender<bool>,
     pub(super) progress_wanted: Notify,
 }
 
@@ -92,6 +96,8 @@ struct State {
 }
 
 struct Watcher {
+    /// The server's own watchers outlast a loss of the source.
+    is_client: bool,
     filter: Arc<Filter>,
     queue: mpsc::Sender<(Change, Arc<Event>)>,
 }
@@ -102,6 +108,7 @@ impl WatchCache {
             prefix,
             state: RwLock::default(),
             revision: watch::Sender::new(0),
+            is_stale: watch::Sender::new(false),
             progress_wanted: Notify::new(),
         }
     }
@@ -196,17 +203,25 @@ impl WatchCache {
     /// Begins a watch; nothing is missed between `initial` and the queue.
     pub(crate) fn subscribe(&self, start: Start, filter: Filter) -> Result<Subscription, CacheError> {
         let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
-        Self::add_watcher(&mut state, start, filter)
+        Self::add_watcher(&mut state, start, filter, false)
     }
 
-    /// As [`Self::subscribe`], but fails if an unreadable value could match.
+    /// As [`Self::subscribe`], but fails if the cache is stale or an unreadable value could match.
     pub(crate) fn subscribe_client(&self, start: Start, filter: Filter) -> Result<Subscription, CacheError> {
         let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        if self.is_stale() {
+            return Err(CacheError::Stale);
+        }
         state.check_readable(&self.prefix, &filter)?;
-        Self::add_watcher(&mut state, start, filter)
+        Self::add_watcher(&mut state, start, filter, true)
     }
 
-    fn add_watcher(state: &mut State, start: Start, filter: Filter) -> Result<Subscription, CacheError> {
+    fn add_watcher(
+        state: &mut State,
+        start: Start,
+        filter: Filter,
+        is_client: bool,
+    ) -> Result<Subscription, CacheError> {
         let filter = Arc::new(filter);
         let initial = match start {
             Start::Snapshot => state
@@ -237,6 +252,7 @@ impl WatchCache {
             state.watchers.retain(|watcher| !watcher.queue.is_closed());
         }
         state.watchers.push(Watcher {
+            is_client,
             filter,
             queue: sender,
         });
@@ -339,6 +355,23 @@ impl WatchCache {
 
     pub(super) fn progress(&self, revision: i64) {
         self.apply(Vec::new(), revision);
+    }
+
+    /// Whether it has lost its source, so that changes may be missing for any length of time.
+    pub(crate) fn is_stale(&self) -> bool {
+        *self.is_stale.borrow()
+    }
+
+    /// Waits until it isn't stale.
+    pub(super) async fn recovered(&self) {
+        // The sender lives as long as the cache.
+        let _ = self.is_stale.subscribe().wait_for(|is_stale| !is_stale).await;
+    }
+
+    pub(super) fn set_stale(&self, is_stale: bool) {
+        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        self.is_stale.send_replace(is_stale);
+        state.watchers.retain(|watcher| !(is_stale && watcher.is_client));
     }
 
     /// Ends all watches, at shutdown.

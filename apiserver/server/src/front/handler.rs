@@ -1,6 +1,7 @@
 //! The order in which every request is treated.
 
 use super::call::Call;
+use super::conditions::{FENCE, require_store, term_of};
 use super::dispatch::{dispatch, find_route};
 use super::in_flight::{InFlight, Kind, Transfer};
 use super::lanes::{Lanes, Place};
@@ -25,6 +26,9 @@ use std::time::Duration;
 use support::panics;
 use support::traces::Span;
 use tokio::time::Instant;
+
+/// A server without its store closes connections of this age. If no server works, clients don't reconnect more often.
+const MIN_CONNECTION_AGE: Duration = Duration::from_secs(5);
 
 /// Properties of a request that are needed after its response.
 #[derive(Default)]
@@ -198,6 +202,7 @@ impl Front {
                 .begin(&user, transfer_kind(&parts.method, &info), peer.hang_up.clone())?;
         parts.extensions.insert(Arc::clone(&transfer));
         seen.transfer = Some(transfer);
+        within(timeout, Box::pin(require_store(state, &info, query))).await?;
         let authorized = authorize(state, &user, &info, selectors(&info, query)).await;
         if let Some(record) = &mut seen.record {
             record.decided(authorized.as_ref().err().map(|error| error.message.as_str()));
@@ -208,6 +213,9 @@ impl Front {
         }
         if crate::aggregation::is_aggregated(state, &info.path) {
             return crate::aggregation::proxy(state, parts, body, &user).await;
+        }
+        if let Some(term) = Box::pin(term_of(state, &user, &parts)).await? {
+            parts.extensions.insert(term);
         }
         let routed = within(timeout, find_route(state, &parts.method, &info)).await?;
         let target = match routed {
@@ -319,7 +327,17 @@ impl Front {
 impl Handler for Front {
     async fn handle(self: Arc<Self>, peer: Peer, request: Request<Incoming>) -> Response {
         let front = Arc::clone(&self);
+        let (connected_at, retire) = (peer.connected_at, peer.retire.clone());
         let mut response = self.answer(peer, request).await;
+        if front.state.store.can_fence() {
+            response
+                .headers_mut()
+                .insert(FENCE, HeaderValue::from_static("v1"));
+        }
+        // A new connection through a load balancer or a Service reaches a server that works.
+        if front.state.caches.are_stale() && connected_at.elapsed() >= MIN_CONNECTION_AGE {
+            retire.cancel();
+        }
         response
             .headers_mut()
             .entry(http::header::DATE)

@@ -33,6 +33,9 @@ pub(crate) struct Peer {
     pub identity: Option<Arc<PeerIdentity>>,
     /// Closes the connection at once, and frees what it hasn't sent.
     pub hang_up: CancellationToken,
+    /// Closes the connection once the requests in progress are answered.
+    pub retire: CancellationToken,
+    pub connected_at: tokio::time::Instant,
 }
 
 /// Answers requests. Never fails: errors are responses.
@@ -89,10 +92,12 @@ pub(crate) async fn serve<H: Handler>(
         let hang_up = CancellationToken::new();
         let peer = Peer {
             hang_up: hang_up.clone(),
+            retire: cancel.child_token(),
+            connected_at: tokio::time::Instant::now(),
             remote: connection.info().remote,
             identity: connection.info().identity.clone(),
         };
-        let ends = last_request(&*clock, peer.identity.as_deref(), cancel.clone());
+        let ends = last_request(&*clock, peer.identity.as_deref(), peer.retire.clone());
         let handler = Arc::clone(&handler);
         let service = service_fn(move |request| {
             let (handler, peer) = (Arc::clone(&handler), peer.clone());

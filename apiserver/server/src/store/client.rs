@@ -1,8 +1,7 @@
-//! Unary calls to the store.
+//! Unary calls to the store. Writes are in [`super::write`].
 
-use super::endpoints::{Endpoint, Endpoints, Home};
-use super::home;
-use super::{Codec, StoreError};
+use super::endpoints::{Endpoint, Endpoints};
+use super::{Codec, Contact, StoreError};
 use crate::config::StoreConfig;
 use bytes::Bytes;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -11,10 +10,9 @@ use proto::etcdserverpb::lease_client::LeaseClient;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request as Op;
-use proto::etcdserverpb::response_op::Response as OpResponse;
 use proto::etcdserverpb::{
-    CompactionRequest, Compare, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest,
-    RangeResponse, RequestOp, ResponseHeader, StatusRequest, TxnRequest, TxnResponse,
+    CompactionRequest, Compare, LeaseGrantRequest, RangeRequest, RangeResponse, RequestOp, ResponseHeader,
+    StatusRequest, TxnRequest,
 };
 use std::pin::Pin;
 use std::sync::Arc;
@@ -23,6 +21,7 @@ use std::time::Duration;
 use support::traces::{self, Span};
 use support::{Env, Sabotage};
 use tokio::sync::OnceCell;
+use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 
 /// Range responses hold whole pages of objects of up to 1.5 MiB.
@@ -48,16 +47,6 @@ pub(crate) struct Page {
     pub count: i64,
 }
 
-/// A guarded write's outcome.
-#[derive(Debug, Clone)]
-pub(crate) enum Put {
-    Done {
-        revision: i64,
-    },
-    /// The guard failed; what is there instead, if anything.
-    Conflict(Option<Stored>),
-}
-
 /// The store's calls, over whichever member answers.
 pub(crate) struct StoreClient {
     pub(super) endpoints: Endpoints,
@@ -65,7 +54,7 @@ pub(crate) struct StoreClient {
     progress: OnceCell<bool>,
     /// The known compaction revision. The history before it is gone.
     compacted: AtomicI64,
-    sabotage: Sabotage,
+    pub(super) sabotage: Sabotage,
 }
 
 impl StoreClient {
@@ -90,6 +79,10 @@ impl StoreClient {
     /// The id of the store in use; see [`Endpoints::cluster`].
     pub(crate) fn cluster(&self) -> Option<u64> {
         self.endpoints.cluster()
+    }
+
+    pub(crate) fn contact(&self) -> &Contact {
+        &self.endpoints.contact
     }
 
     /// Completes only if the store turns out to hold another API server's data.
@@ -117,35 +110,12 @@ impl StoreClient {
 
     async fn range(&self, request: RangeRequest) -> Result<RangeResponse, StoreError> {
         let ask = self.endpoints.attempt(|channel, _| {
-            let request = traces::request(request.clone());
+            let request = requiring_leader(request.clone());
             async move { kv(channel).range(request).await }
         });
-        let (response, _) = traced("etcdserverpb.KV/Range", Box::pin(ask)).await?;
+        let response = traced("etcdserverpb.KV/Range", Box::pin(ask)).await?;
+        self.contact().confirmed();
         Ok(response)
-    }
-
-    /// A guarded write that fails on another cluster's store. A connection can be replaced at any time, and another store
-    /// may answer at the same address.
-    async fn txn(&self, request: TxnRequest, expected: i64) -> Result<(TxnResponse, bool), StoreError> {
-        let mut retried_before = false;
-        loop {
-            let seen = self.endpoints.home().await.ok();
-            let write = self.endpoints.attempt(|channel, home| {
-                let mut request = request.clone();
-                request.compare.extend(belongs_to(&home));
-                let request = traces::request(request);
-                async move { kv(channel).txn(request).await }
-            });
-            let (response, retried) = traced("etcdserverpb.KV/Txn", Box::pin(write)).await?;
-            let retried = retried || retried_before;
-            let found = found_in(&response).map_or(0, |kv| kv.mod_revision);
-            if response.succeeded || found != expected || retried_before {
-                return Ok((response, retried));
-            }
-            // The key is as expected, so the store's own record has changed: the store was emptied.
-            self.endpoints.look_again(seen.as_ref()).await?;
-            retried_before = true;
-        }
     }
 
     /// The value of one key, linearizable.
@@ -214,66 +184,10 @@ impl StoreClient {
         Ok((newest, response.count, revision_of(response.header.as_ref())))
     }
 
-    /// Writes `value` if the key's `mod_revision` is `expected` (0: absent).
-    ///
-    /// When an attempt's fate is unknown it is repeated; finding exactly our bytes behind the failed guard
-    /// then means that the first attempt was applied.
-    pub(crate) async fn put(
-        &self,
-        key: &str,
-        value: &[u8],
-        expected: i64,
-        lease: i64,
-    ) -> Result<Put, StoreError> {
-        let sealed = self.codec.seal(key, value);
-        let put = PutRequest {
-            key: bytes_of(key),
-            value: sealed.clone(),
-            lease,
-            ..Default::default()
-        };
-        let mut request = guarded(key, expected, Op::RequestPut(put));
-        if self.sabotage.is(support::Bug::UnguardedWrite) {
-            request.compare.clear();
-        }
-        let (response, retried) = self.txn(request, expected).await?;
-        let revision = revision_of(response.header.as_ref());
-        if response.succeeded {
-            return Ok(Put::Done { revision });
-        }
-        let found = found_instead(&response);
-        match found {
-            Some(kv) if retried && kv.value == sealed => Ok(Put::Done {
-                revision: kv.mod_revision,
-            }),
-            found => Ok(Put::Conflict(found.map(|kv| self.codec.read(kv)))),
-        }
-    }
-
-    /// Deletes the key if its `mod_revision` is `expected`.
-    pub(crate) async fn delete(&self, key: &str, expected: i64) -> Result<Put, StoreError> {
-        let delete = DeleteRangeRequest {
-            key: bytes_of(key),
-            ..Default::default()
-        };
-        let (response, retried) = self
-            .txn(guarded(key, expected, Op::RequestDeleteRange(delete)), expected)
-            .await?;
-        let revision = revision_of(response.header.as_ref());
-        if response.succeeded {
-            return Ok(Put::Done { revision });
-        }
-        match found_instead(&response) {
-            // Gone after an attempt of unknown fate: what was asked for has happened.
-            None if retried => Ok(Put::Done { revision }),
-            found => Ok(Put::Conflict(found.map(|kv| self.codec.read(kv)))),
-        }
-    }
-
     pub(crate) async fn grant_lease(&self, ttl: Duration) -> Result<i64, StoreError> {
         let seconds = i64::try_from(ttl.as_secs()).unwrap_or(i64::MAX);
         let request = LeaseGrantRequest { ttl: seconds, id: 0 };
-        let (response, _) = self
+        let response = self
             .endpoints
             .attempt(|channel, _| async move { LeaseClient::new(channel).lease_grant(request).await })
             .await?;
@@ -305,13 +219,18 @@ impl StoreClient {
         }
     }
 
+    /// Whether the store has said that [`StoreClient::supports_progress`].
+    pub(super) fn knows_progress(&self) -> bool {
+        self.progress.get() == Some(&true)
+    }
+
     /// Whether progress requests are exact on this store. Upstream's gate: >=3.4.31 <3.5.0 or >=3.5.13
     /// (storage/feature/feature_support_checker.go).
     pub(crate) async fn supports_progress(&self) -> bool {
         let asked = self
             .progress
             .get_or_try_init(|| async {
-                let (status, _) = self
+                let status = self
                     .endpoints
                     .attempt(|channel, _| async move {
                         MaintenanceClient::new(channel).status(StatusRequest {}).await
@@ -326,7 +245,7 @@ impl StoreClient {
 
 /// A call to the store as a span, repeated attempts included. The call is boxed, because it is awaited deep inside the
 /// handling of a request, where the stack is scarce.
-async fn traced<T, F: Future<Output = Result<T, StoreError>>>(
+pub(super) async fn traced<T, F: Future<Output = Result<T, StoreError>>>(
     method: &'static str,
     call: Pin<Box<F>>,
 ) -> Result<T, StoreError> {
@@ -356,15 +275,12 @@ pub(super) fn kv(channel: Channel) -> KvClient<Channel> {
         .max_encoding_message_size(MAX_MESSAGE_BYTES)
 }
 
-/// Holds in the store that `home` is the record of. Stores that have no ids, and know few forms of a `Txn`, have none.
-fn belongs_to(home: &Home) -> Option<Compare> {
-    (home.cluster != 0).then(|| Compare {
-        result: CompareResult::Equal.into(),
-        target: CompareTarget::Value.into(),
-        key: Bytes::from_static(home::KEY.as_bytes()),
-        range_end: Bytes::new(),
-        target_union: Some(TargetUnion::Value(home.record.clone())),
-    })
+/// A member without a leader refuses such a request at once, and doesn't execute it.
+pub(super) fn requiring_leader<T>(message: T) -> tonic::Request<T> {
+    let mut request = traces::request(message);
+    let yes = MetadataValue::from_static("true");
+    request.metadata_mut().insert("hasleader", yes);
+    request
 }
 
 pub(super) fn guarded(key: &str, expected: i64, success: Op) -> TxnRequest {
@@ -390,22 +306,11 @@ pub(super) fn guarded(key: &str, expected: i64, success: Op) -> TxnRequest {
     }
 }
 
-fn found_in(response: &TxnResponse) -> Option<&proto::mvccpb::KeyValue> {
-    response.responses.iter().find_map(|op| match &op.response {
-        Some(OpResponse::ResponseRange(range)) => range.kvs.first(),
-        _ => None,
-    })
-}
-
-pub(super) fn found_instead(response: &TxnResponse) -> Option<proto::mvccpb::KeyValue> {
-    found_in(response).cloned()
-}
-
-fn bytes_of(key: &str) -> Bytes {
+pub(super) fn bytes_of(key: &str) -> Bytes {
     Bytes::copy_from_slice(key.as_bytes())
 }
 
-fn revision_of(header: Option<&ResponseHeader>) -> i64 {
+pub(super) fn revision_of(header: Option<&ResponseHeader>) -> i64 {
     header.map_or(0, |header| header.revision)
 }
 

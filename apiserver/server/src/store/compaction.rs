@@ -3,8 +3,7 @@
 //! The replicas coordinate through one key. The one that increases its version compacts to the revision of the previous
 //! round (upstream: storage/etcd3/compact.go).
 
-use super::client::Put;
-use super::{StoreClient, StoreError};
+use super::{Put, StoreClient, StoreError};
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

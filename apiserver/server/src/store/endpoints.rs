@@ -4,11 +4,12 @@
 //! - After a failure, the first member that reports a leader is used. During an election, all members refuse, so the next
 //!   one in the list isn't better than the one that failed; it could be the dead one.
 //! - An endpoint whose answers bear the id of another store than ours ([`super::home`]) is refused, until it changes.
+//! - The time limits below are those for a fast store. They grow with its measured answers ([`super::contact`]).
 //! - The members may change while calls are under way ([`super::membership`]).
 
-use super::error::is_transient;
+use super::error::{is_not_executed, is_transient};
 use super::home::{self, Seen, Undecided};
-use super::{StoreError, client, foreign};
+use super::{Contact, StoreError, client, foreign, write};
 use crate::config::StoreConfig;
 use bytes::Bytes;
 use futures::StreamExt as _;
@@ -22,17 +23,18 @@ use proto::etcdserverpb::{
 };
 use std::fmt::Write as _;
 use std::future::Future;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 use support::tls::ClientTls;
 use support::{Backoff, Env};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-/// One attempt at one member; an election takes about a second.
+/// The first attempt at one member. It doubles after each attempt without an answer.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// After this time without an answer, a member is asked whether it is alive.
 const SUSPICION: Duration = Duration::from_secs(1);
@@ -41,8 +43,9 @@ const SIGN_OF_LIFE: Duration = Duration::from_secs(1);
 /// The time limit for finding a member with a leader, and for each question: about the duration of an election.
 const CHOICE: Duration = Duration::from_secs(1);
 const CHOICE_PAUSE: Duration = Duration::from_millis(50);
-/// How long an endpoint may take to identify its store.
+/// How long an endpoint may take to identify its store. It doubles each time that this wasn't enough.
 const LOOK: Duration = Duration::from_secs(1);
+const MAX_DOUBLINGS: u32 = 3;
 /// All attempts of one call together.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// A call fails after this time if no member has a leader. An election would be over by then.
@@ -93,6 +96,30 @@ pub(super) struct Home {
 /// A response that contains the id of its store.
 pub(super) trait Answer {
     fn header(&self) -> Option<&ResponseHeader>;
+
+    /// Whether the request has changed an object.
+    fn has_written(&self) -> bool {
+        false
+    }
+}
+
+impl Answer for TxnResponse {
+    fn header(&self) -> Option<&ResponseHeader> {
+        self.header.as_ref()
+    }
+
+    fn has_written(&self) -> bool {
+        self.succeeded
+    }
+}
+
+/// Whether a call is sent again after an attempt that may have been executed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Repeat {
+    Always,
+    Never,
+    /// As `Never`, but a silent member is waited for as long as the connection lasts, because only it can tell the outcome.
+    NeverButWait,
 }
 
 macro_rules! answers {
@@ -110,8 +137,7 @@ answers!(
     LeaseGrantResponse,
     MemberListResponse,
     RangeResponse,
-    StatusResponse,
-    TxnResponse
+    StatusResponse
 );
 
 pub(super) fn cluster_of(header: Option<&ResponseHeader>) -> u64 {
@@ -129,10 +155,11 @@ struct Table {
 
 impl Table {
     fn choose(&mut self, endpoint: &Arc<Endpoint>) {
-        self.chosen = Chosen {
-            endpoint: Arc::clone(endpoint),
-            choice: self.chosen.choice + 1,
-        };
+        if !Arc::ptr_eq(endpoint, &self.chosen.endpoint) {
+            std::mem::take(&mut self.chosen.left).cancel();
+            self.chosen.endpoint = Arc::clone(endpoint);
+        }
+        self.chosen.choice += 1;
     }
 }
 
@@ -147,6 +174,11 @@ pub(crate) struct Endpoints {
     looks: AtomicU64,
     /// The id of our store, if it is known before the first answer.
     pub(super) expected: Option<u64>,
+    /// How often in a row the store wasn't identified while an endpoint was late.
+    late_looks: AtomicU32,
+    /// The highest revision in an answer of the store in use.
+    newest_revision: AtomicI64,
+    pub(super) contact: Contact,
     tls: Option<ClientTls>,
     env: Env,
 }
@@ -156,6 +188,8 @@ pub(crate) struct Endpoints {
 pub(super) struct Chosen {
     endpoint: Arc<Endpoint>,
     choice: u64,
+    /// Cancelled when calls go to another member.
+    pub left: CancellationToken,
 }
 
 /// The result of choosing among the members.
@@ -180,6 +214,7 @@ impl Endpoints {
         let chosen = Chosen {
             endpoint: Arc::clone(&members[0]),
             choice: 0,
+            left: CancellationToken::new(),
         };
         Self {
             table: RwLock::new(Table { members, chosen }),
@@ -188,6 +223,9 @@ impl Endpoints {
             looking: Mutex::new(None),
             looks: AtomicU64::new(0),
             expected: None,
+            late_looks: AtomicU32::new(0),
+            newest_revision: AtomicI64::new(0),
+            contact: Contact::new(),
             tls: config.tls.clone(),
             env: env.clone(),
         }
@@ -243,6 +281,11 @@ impl Endpoints {
         self.known().map(|home| home.cluster)
     }
 
+    /// A revision that the store has reached.
+    pub(super) fn newest_revision(&self) -> i64 {
+        self.newest_revision.load(Ordering::Relaxed)
+    }
+
     /// The store in use. Identifies it first if it isn't known.
     pub(super) async fn home(&self) -> Result<Arc<Home>, StoreError> {
         match self.known() {
@@ -268,8 +311,11 @@ impl Endpoints {
         }
         let members = self.members();
         let asked = members.iter().enumerate();
-        let stores = join_all(asked.map(|(index, member)| look(index, member))).await;
-        let stores: Vec<(Seen, Option<(Bytes, i64)>)> = stores.into_iter().flatten().collect();
+        let late_looks = self.late_looks.load(Ordering::Relaxed);
+        let patience = doubled(LOOK, late_looks);
+        let stores = join_all(asked.map(|(index, member)| timeout(patience, look(index, member)))).await;
+        let is_late = stores.iter().any(Result::is_err);
+        let stores: Vec<(Seen, Option<(Bytes, i64)>)> = stores.into_iter().flatten().flatten().collect();
         let seen: Vec<Seen> = stores.iter().map(|(seen, _)| seen.clone()).collect();
         let cluster = known.as_ref().map(|known| known.cluster);
         let decided = home::decide(&seen, members.len(), cluster.or(self.expected));
@@ -278,6 +324,9 @@ impl Endpoints {
             members[seen.endpoint].judge(seen.cluster, ours);
         }
         *failure = decided.err();
+        let is_late = is_late && failure.is_some();
+        let late_looks = if is_late { late_looks.saturating_add(1) } else { 0 };
+        self.late_looks.store(late_looks, Ordering::Relaxed);
         self.looks.fetch_add(1, Ordering::Release);
         let ours = decided.map_err(|why| StoreError::Unavailable(why.to_string()))?;
         let (_, record) = stores
@@ -300,6 +349,7 @@ impl Endpoints {
             record,
         });
         *self.home.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&home));
+        self.newest_revision.store(0, Ordering::Relaxed);
         self.choose_now(endpoint);
         Ok(home)
     }
@@ -370,14 +420,17 @@ impl Endpoints {
         let place = members.iter().position(|member| Arc::ptr_eq(member, failed));
         let (before, after) = members.split_at(place.map_or(0, |place| place + 1));
         let others = after.iter().chain(before);
+        let alive = OnceLock::new();
         let asked: FuturesUnordered<_> = others
             .clone()
             .filter(|member| again || !Arc::ptr_eq(member, failed))
-            .map(|member| self.until_it_has_a_leader(member))
+            .map(|member| self.until_it_has_a_leader(member, &alive))
             .collect();
-        let found = timeout(CHOICE, asked.into_future()).await;
+        let found = timeout(self.contact.patience(CHOICE), asked.into_future()).await;
         let found = found.ok().and_then(|(first, _)| first);
+        // A write to a silent member would have an unknown outcome, so one that answers is better even without a leader.
         let next = found
+            .or_else(|| alive.get().copied())
             .or_else(|| others.clone().find(|member| !member.is_foreign()))
             .or_else(|| others.clone().next())
             .unwrap_or(failed);
@@ -395,32 +448,64 @@ impl Endpoints {
         *last
     }
 
-    /// Returns the member.
-    async fn until_it_has_a_leader<'a>(&self, member: &'a Arc<Endpoint>) -> &'a Arc<Endpoint> {
+    /// Returns the member. `alive` gets the first member of our store that answers at all.
+    async fn until_it_has_a_leader<'a>(
+        &self,
+        member: &'a Arc<Endpoint>,
+        alive: &OnceLock<&'a Arc<Endpoint>>,
+    ) -> &'a Arc<Endpoint> {
         let mut client = MaintenanceClient::new(member.channel.clone());
         loop {
             if let Ok(status) = client.status(StatusRequest {}).await {
                 let status = status.into_inner();
                 let (cluster, ours) = (cluster_of(status.header.as_ref()), self.cluster());
                 member.judge(cluster, ours);
-                if status.leader != 0 && ours.is_none_or(|ours| ours == cluster) {
-                    return member;
+                if ours.is_none_or(|ours| ours == cluster) {
+                    if status.leader != 0 {
+                        return member;
+                    }
+                    alive.get_or_init(|| member);
                 }
             }
             sleep(CHOICE_PAUSE).await;
         }
     }
 
-    /// Runs `call` until it succeeds, fails permanently, or the time is up. The flag says that an earlier attempt may
-    /// have been applied.
-    pub(super) async fn attempt<T, F, Fut>(&self, call: F) -> Result<(T, bool), StoreError>
+    /// Runs a call that does no harm if it is repeated, until it succeeds, fails permanently, or the time is up.
+    pub(super) async fn attempt<T, F, Fut>(&self, call: F) -> Result<T, StoreError>
+    where
+        T: Answer,
+        F: Fn(Channel, Arc<Home>) -> Fut,
+        Fut: Future<Output = Result<Response<T>, Status>>,
+    {
+        self.repeat(Repeat::Always, call, &mut false).await
+    }
+
+    /// As [`Endpoints::attempt`], for a write. The flag says that an earlier attempt may have been applied. In that case,
+    /// every error is [`StoreError::Unknown`].
+    pub(super) async fn attempt_write<T, F, Fut>(
+        &self,
+        repeat: Repeat,
+        call: F,
+    ) -> Result<(T, bool), StoreError>
+    where
+        T: Answer,
+        F: Fn(Channel, Arc<Home>) -> Fut,
+        Fut: Future<Output = Result<Response<T>, Status>>,
+    {
+        let mut in_doubt = false;
+        let answer = self.repeat(repeat, call, &mut in_doubt).await;
+        Ok((answer.map_err(|error| error.after_doubt(in_doubt))?, in_doubt))
+    }
+
+    async fn repeat<T, F, Fut>(&self, repeat: Repeat, call: F, in_doubt: &mut bool) -> Result<T, StoreError>
     where
         T: Answer,
         F: Fn(Channel, Arc<Home>) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
         let began = Instant::now();
-        let deadline = began + CALL_TIMEOUT;
+        let deadline = began + self.contact.patience(CALL_TIMEOUT);
         let mut backoff = Backoff::new(
             Duration::from_millis(20),
             Duration::from_millis(500),
@@ -428,7 +513,7 @@ impl Endpoints {
         );
         // The member that has refused this call already.
         let mut refused: Option<Arc<Endpoint>> = None;
-        let mut retried = false;
+        let mut unanswered = 0;
         loop {
             let failure = match timeout_at(deadline, self.home()).await {
                 Err(_) => None,
@@ -436,27 +521,44 @@ impl Endpoints {
                 Ok(Err(error)) => return Err(error),
                 Ok(Ok(home)) => {
                     let (chosen, channel) = self.channel();
-                    let answer = await_answer(call(channel.clone(), Arc::clone(&home)), channel).await;
-                    let failure = match answer {
+                    let (sent_at, sent) = (Instant::now(), call(channel.clone(), Arc::clone(&home)));
+                    let patience = |time| doubled(self.contact.patience(time), unanswered);
+                    let answer = timeout_at(deadline.max(sent_at + patience(ATTEMPT_TIMEOUT)), async {
+                        match repeat {
+                            Repeat::Always | Repeat::Never => await_answer(sent, channel, patience).await,
+                            Repeat::NeverButWait => Some(sent.await),
+                        }
+                    });
+                    let failure = match answer.await.ok().flatten() {
                         Some(Ok(response)) => {
                             let cluster = cluster_of(response.get_ref().header());
                             if cluster == home.cluster {
-                                return Ok((response.into_inner(), retried));
+                                self.contact.answered(sent_at.elapsed());
+                                let revision = client::revision_of(response.get_ref().header());
+                                self.newest_revision.fetch_max(revision, Ordering::Relaxed);
+                                return Ok(response.into_inner());
                             }
+                            // A restored copy has the record of the original, so it accepts writes.
+                            *in_doubt |= response.get_ref().has_written();
                             chosen.endpoint.judge(cluster, Some(home.cluster));
                             Some(Undecided::Foreign(cluster).to_string())
                         }
-                        Some(Err(status)) if is_transient(&status) => Some(status.message().to_owned()),
+                        Some(Err(status)) if is_transient(&status) => {
+                            *in_doubt |= !is_not_executed(&status);
+                            Some(status.message().to_owned())
+                        }
                         Some(Err(status)) => return Err(status.into()),
-                        None => None,
+                        None => {
+                            (*in_doubt, unanswered) = (true, unanswered + 1);
+                            None
+                        }
                     };
-                    retried = true;
                     let again = failure.is_some()
                         && refused
                             .replace(Arc::clone(&chosen.endpoint))
                             .is_none_or(|before| !Arc::ptr_eq(&before, &chosen.endpoint));
                     match self.choose(&chosen, again).await {
-                        Found::NoLeader if began.elapsed() >= LEADERLESS => {
+                        Found::NoLeader if began.elapsed() >= self.contact.patience(LEADERLESS) => {
                             return Err(self.unavailable("the store has no leader".to_owned()));
                         }
                         Found::Member | Found::NoLeader => failure,
@@ -469,7 +571,7 @@ impl Endpoints {
                 }
             };
             let delay = backoff.delay();
-            if Instant::now() + delay >= deadline {
+            if Instant::now() + delay >= deadline || (*in_doubt && repeat != Repeat::Always) {
                 let failure = failure.unwrap_or_else(|| "no answer in time".to_owned());
                 return Err(self.unavailable(failure));
             }
@@ -488,33 +590,30 @@ fn endpoint(env: &Env, address: &str, tls: Option<ClientTls>) -> Arc<Endpoint> {
 
 /// The state of the endpoint's store, with the record and its revision. `None` if it doesn't answer.
 async fn look(index: usize, member: &Endpoint) -> Option<(Seen, Option<(Bytes, i64)>)> {
-    let looking = async {
-        let mut store = client::kv(member.channel.clone());
+    let mut store = client::kv(member.channel.clone());
+    let request = RangeRequest {
+        key: Bytes::from_static(home::KEY.as_bytes()),
+        ..RangeRequest::default()
+    };
+    let answer = store.range(request).await.ok()?.into_inner();
+    let record = answer.kvs.into_iter().next();
+    let used = record.is_some() || {
         let request = RangeRequest {
-            key: Bytes::from_static(home::KEY.as_bytes()),
+            key: Bytes::from_static(b"/registry/"),
+            range_end: Bytes::from_static(b"/registry0"),
+            limit: 1,
+            keys_only: true,
             ..RangeRequest::default()
         };
-        let answer = store.range(request).await.ok()?.into_inner();
-        let record = answer.kvs.into_iter().next();
-        let used = record.is_some() || {
-            let request = RangeRequest {
-                key: Bytes::from_static(b"/registry/"),
-                range_end: Bytes::from_static(b"/registry0"),
-                limit: 1,
-                keys_only: true,
-                ..RangeRequest::default()
-            };
-            !store.range(request).await.ok()?.into_inner().kvs.is_empty()
-        };
-        let seen = Seen {
-            endpoint: index,
-            cluster: cluster_of(answer.header.as_ref()),
-            lineage: record.as_ref().map(|kv| home::ids(&kv.value)).unwrap_or_default(),
-            used,
-        };
-        Some((seen, record.map(|kv| (kv.value, kv.mod_revision))))
+        !store.range(request).await.ok()?.into_inner().kvs.is_empty()
     };
-    timeout(LOOK, looking).await.ok().flatten()
+    let seen = Seen {
+        endpoint: index,
+        cluster: cluster_of(answer.header.as_ref()),
+        lineage: record.as_ref().map(|kv| home::ids(&kv.value)).unwrap_or_default(),
+        used,
+    };
+    Some((seen, record.map(|kv| (kv.value, kv.mod_revision))))
 }
 
 /// Writes the store's id to the store, unless it is there. Returns the record.
@@ -538,19 +637,24 @@ async fn settle(member: &Endpoint, ours: &Seen, record: Option<&(Bytes, i64)>) -
         .map_err(|_| StoreError::Unavailable("no answer in time".to_owned()))??
         .into_inner();
     // Usually, another replica wrote the same. Otherwise, read it again.
-    if answer.succeeded || client::found_instead(&answer).is_some_and(|kv| kv.value == text) {
+    if answer.succeeded || write::found_by(&answer, 0).is_some_and(|kv| kv.value == text) {
         Ok(text)
     } else {
         Err(StoreError::Unavailable("the store's record changes".to_owned()))
     }
 }
 
-/// `None` if the time is up or the member is dead.
+fn doubled(time: Duration, times: u32) -> Duration {
+    time * (1 << times.min(MAX_DOUBLINGS))
+}
+
+/// `None` if the time is up or the member is dead. `patience` stretches the time limits.
 async fn await_answer<T>(
     call: impl Future<Output = Result<Response<T>, Status>>,
     channel: Channel,
+    patience: impl Fn(Duration) -> Duration,
 ) -> Option<Result<Response<T>, Status>> {
-    let deadline = Instant::now() + ATTEMPT_TIMEOUT;
+    let deadline = Instant::now() + patience(ATTEMPT_TIMEOUT);
     let mut call = std::pin::pin!(call);
     loop {
         tokio::select! {
@@ -562,16 +666,16 @@ async fn await_answer<T>(
             biased;
             answer = &mut call => return Some(answer),
             () = sleep_until(deadline) => return None,
-            lives = gives_sign_of_life(channel.clone()) => if !lives {
+            lives = gives_sign_of_life(channel.clone(), patience(SIGN_OF_LIFE)) => if !lives {
                 return None;
             }
         }
     }
 }
 
-async fn gives_sign_of_life(channel: Channel) -> bool {
+async fn gives_sign_of_life(channel: Channel, within: Duration) -> bool {
     let mut member = MaintenanceClient::new(channel);
-    match timeout(SIGN_OF_LIFE, member.status(StatusRequest {})).await {
+    match timeout(within, member.status(StatusRequest {})).await {
         Ok(Ok(_)) => true,
         // A refusal is a sign, too; a broken connection is not.
         Ok(Err(status)) => !is_transient(&status),
@@ -594,7 +698,12 @@ mod tests {
             ..Env::production()
         };
         let (began, channel) = (Instant::now(), support::grpc_channel(&env, "store:2379", None));
-        let answer = await_answer(std::future::pending::<Result<tonic::Response<()>, _>>(), channel).await;
+        let answer = await_answer(
+            std::future::pending::<Result<tonic::Response<()>, _>>(),
+            channel,
+            |time| time,
+        )
+        .await;
         assert!(answer.is_none());
         assert!(began.elapsed() < ATTEMPT_TIMEOUT / 2, "{:?}", began.elapsed());
     }

@@ -50,7 +50,7 @@ async fn look(
         let request = MemberListRequest { linearizable: true };
         ClusterClient::new(channel).member_list(request).await
     });
-    let mut members = listed.await?.0.members;
+    let mut members = listed.await?.members;
     members.retain(|member| !member.is_learner);
     let cluster = store.endpoints.cluster();
     let scheme = if store.endpoints.has_tls() {

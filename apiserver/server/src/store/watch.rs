@@ -23,6 +23,8 @@ pub(crate) enum StoreEvent {
 
 #[derive(Debug)]
 pub(crate) enum WatchMessage {
+    /// The member has accepted the watch.
+    Created,
     /// All events of one or more whole revisions; afterwards everything up to `revision` has been seen.
     Events { events: Vec<StoreEvent>, revision: i64 },
     /// Nothing new up to `revision`.
@@ -67,7 +69,8 @@ impl StoreWatch {
             .metadata_mut()
             .insert("hasleader", MetadataValue::from_static("true"));
         let mut client = WatchClient::new(channel).max_decoding_message_size(1 << 30);
-        match client.watch(request).await {
+        let opened = endpoint.left.run_until_cancelled(client.watch(request)).await;
+        match opened.ok_or_else(left)? {
             Ok(response) => Ok(Self {
                 requests,
                 responses: response.into_inner(),
@@ -97,60 +100,68 @@ impl StoreWatch {
 
     /// The next message. Safe to cancel.
     pub(crate) async fn next(&mut self, store: &StoreClient) -> Result<WatchMessage, StoreError> {
-        loop {
-            let response = match self.responses.message().await {
-                Ok(Some(response)) => response,
-                Ok(None) => {
-                    store.endpoints.reconsider(&self.endpoint).await;
-                    return Err(StoreError::Unavailable("the watch stream ended".to_owned()));
-                }
-                Err(status) => {
-                    store.endpoints.reconsider(&self.endpoint).await;
-                    return Err(status.into());
-                }
-            };
-            let cluster = cluster_of(response.header.as_ref());
-            if self.cluster.is_some_and(|ours| ours != cluster) {
-                store.endpoints.leave(&self.endpoint).await;
-                return Err(StoreError::Unavailable(
-                    "another cluster's store answered".to_owned(),
-                ));
+        let message = self
+            .endpoint
+            .left
+            .run_until_cancelled(self.responses.message())
+            .await;
+        let response = match message.ok_or_else(left)? {
+            Ok(Some(response)) => response,
+            Ok(None) => {
+                store.endpoints.reconsider(&self.endpoint).await;
+                return Err(StoreError::Unavailable("the watch stream ended".to_owned()));
             }
-            if response.canceled {
-                return Err(match response.compact_revision {
-                    0 => StoreError::Unavailable(format!("watch cancelled: {}", response.cancel_reason)),
-                    _ => StoreError::Compacted,
-                });
+            Err(status) => {
+                store.endpoints.reconsider(&self.endpoint).await;
+                return Err(status.into());
             }
-            let revision = response.header.map_or(0, |header| header.revision);
-            if response.events.is_empty() {
-                if response.created {
-                    continue;
-                }
-                return Ok(WatchMessage::Progress { revision });
-            }
-            let mut events = Vec::with_capacity(response.events.len());
-            let mut newest = 0;
-            for event in response.events {
-                let Some(kv) = event.kv else { continue };
-                newest = newest.max(kv.mod_revision);
-                events.push(if event.r#type == EventType::Delete as i32 {
-                    StoreEvent::Delete {
-                        revision: kv.mod_revision,
-                        key: kv.key,
-                    }
-                } else {
-                    StoreEvent::Put {
-                        stored: store.codec.read(kv),
-                    }
-                });
-            }
-            // Not the revision in the header, because a watch that is catching up has yet to receive the events
-            // between the two.
-            return Ok(WatchMessage::Events {
-                events,
-                revision: newest,
+        };
+        let cluster = cluster_of(response.header.as_ref());
+        if self.cluster.is_some_and(|ours| ours != cluster) {
+            store.endpoints.leave(&self.endpoint).await;
+            return Err(StoreError::Unavailable(
+                "another cluster's store answered".to_owned(),
+            ));
+        }
+        if response.canceled {
+            return Err(match response.compact_revision {
+                0 => StoreError::Unavailable(format!("watch cancelled: {}", response.cancel_reason)),
+                _ => StoreError::Compacted,
             });
         }
+        let revision = response.header.map_or(0, |header| header.revision);
+        if response.events.is_empty() {
+            if response.created {
+                return Ok(WatchMessage::Created);
+            }
+            return Ok(WatchMessage::Progress { revision });
+        }
+        let mut events = Vec::with_capacity(response.events.len());
+        let mut newest = 0;
+        for event in response.events {
+            let Some(kv) = event.kv else { continue };
+            newest = newest.max(kv.mod_revision);
+            events.push(if event.r#type == EventType::Delete as i32 {
+                StoreEvent::Delete {
+                    revision: kv.mod_revision,
+                    key: kv.key,
+                }
+            } else {
+                StoreEvent::Put {
+                    stored: store.codec.read(kv),
+                }
+            });
+        }
+        // Not the revision in the header, because a watch that is catching up has yet to receive the events
+        // between the two.
+        Ok(WatchMessage::Events {
+            events,
+            revision: newest,
+        })
     }
+}
+
+/// A member that has stopped applying entries keeps its watches open. Only calls notice that, so watches follow them.
+fn left() -> StoreError {
+    StoreError::Unavailable("calls go to another member".to_owned())
 }

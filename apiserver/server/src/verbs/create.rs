@@ -7,7 +7,7 @@ use crate::front::{Call, object_response};
 use crate::http::Response;
 use crate::services;
 use crate::state::{State, store_error};
-use crate::store::{Put, Stored};
+use crate::store::{Put, StoreError, Stored};
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::{ApiError, Resource, limits, metadata, tree};
 use serde_json::Value;
@@ -49,7 +49,6 @@ pub(crate) async fn create_object(
     let generated = tree::name(&object).is_empty();
     let now = writer.now_text();
     for _ in 0..NAME_ATTEMPTS {
-        // A new one for each attempt, because one that seemed to have failed may have created an object.
         let uid = state.env.random.uuid();
         let mut random = [0_u8; 5];
         state.env.random.fill(&mut random);
@@ -95,30 +94,29 @@ pub(crate) async fn create_object(
             _ => 0,
         };
         let bytes = to_storage(state, &new, resource).await?;
-        let written = state
-            .store
-            .put(&key, &bytes, 0, lease)
-            .await
-            .map_err(|error| store_error(&error));
+        let written = state.store.put(&key, &bytes, writer.guard(0), lease).await;
         match written {
             Ok(Put::Done { revision }) => {
                 set_resource_version(&mut new, revision);
                 writer.warnings.extend(warnings);
                 return Ok(new);
             }
-            Ok(Put::Conflict(found)) => {
-                if let Some(ours) = found.and_then(|stored| ours(&stored, &uid)) {
-                    writer.warnings.extend(warnings);
-                    return shown(state, ours, resource).await;
-                }
+            Ok(Put::Conflict(_)) => {
                 reserved.release(state).await;
                 if !generated {
                     return Err(ApiError::already_exists(&resource.group_resource(), &name));
                 }
             }
             Err(error) => {
-                reserved.release(state).await;
-                return Err(error);
+                // A store that can't show the history of a key may still show the object.
+                if matches!(error, StoreError::Unknown(_))
+                    && let Ok((Some(found), _)) = state.store.get(&key).await
+                    && let Some(ours) = ours(&found, &uid)
+                {
+                    writer.warnings.extend(warnings);
+                    return shown(state, ours, resource).await;
+                }
+                return Err(reserved.fail(state, &error).await);
             }
         }
     }
@@ -128,8 +126,8 @@ pub(crate) async fn create_object(
     ))
 }
 
-/// The existing object, if an earlier attempt of this create has made it: the answer was lost, and another client changed
-/// the object before the retry. The UID proves it, because it is random.
+/// The existing object, if a write whose answer was lost has made it. Another client may have changed it since. The UID
+/// proves it, because it is random.
 fn ours(found: &Stored, uid: &str) -> Option<Value> {
     parse(found)
         .ok()

@@ -160,25 +160,30 @@ async fn delete_from(
         DeletionOutcome::Remove(last) if writer.dry_run => Attempt::Nothing(Ok(Deleted::Removed(last))),
         DeletionOutcome::Update(new) if writer.dry_run => Attempt::Nothing(Ok(Deleted::Waiting(new))),
         DeletionOutcome::Remove(mut last) => {
-            let deleted = state.store.delete(key, revision).await;
-            match deleted.map_err(|error| store_error(&error))? {
-                Put::Done { revision } => {
+            let deleted = state.store.delete(key, writer.guard(revision)).await;
+            match deleted {
+                Ok(Put::Done { revision }) => {
                     set_resource_version(&mut last, revision);
                     crate::services::give_back(state, resource, None, old).await;
                     Attempt::Written(Deleted::Removed(last))
                 }
-                Put::Conflict(found) => Attempt::Conflict(found),
+                Ok(Put::Conflict(found)) => Attempt::Conflict(found),
+                Err(error) => Attempt::Failed(store_error(&error)),
             }
         }
         DeletionOutcome::Update(mut new) => {
             let bytes = to_storage(state, &new, resource).await?;
-            let put = state.store.put(key, &bytes, revision, present.lease).await;
-            match put.map_err(|error| store_error(&error))? {
-                Put::Done { revision } => {
+            let put = state
+                .store
+                .put(key, &bytes, writer.guard(revision), present.lease)
+                .await;
+            match put {
+                Ok(Put::Done { revision }) => {
                     set_resource_version(&mut new, revision);
                     Attempt::Written(Deleted::Waiting(new))
                 }
-                Put::Conflict(found) => Attempt::Conflict(found),
+                Ok(Put::Conflict(found)) => Attempt::Conflict(found),
+                Err(error) => Attempt::Failed(store_error(&error)),
             }
         }
     })

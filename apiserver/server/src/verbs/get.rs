@@ -9,10 +9,6 @@ use crate::store::check_object;
 use apiserver_core::resource_version::{ReadAt, of_get};
 use apiserver_core::{ApiError, Resource};
 use http::StatusCode;
-use std::time::Duration;
-
-/// How long a read waits for the revision it names; upstream's cacher.blockTimeout.
-pub(super) const WAIT_FOR_REVISION: Duration = Duration::from_secs(3);
 
 pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Result<Response, ApiError> {
     let wanted =
@@ -49,11 +45,11 @@ pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Resu
             let cache = state.cache_of(resource);
             state
                 .caches
-                .ready(&cache)
+                .serving(&cache)
                 .await
                 .map_err(|error| read_error(&error.into()))?;
             cache
-                .wait_until(revision, WAIT_FOR_REVISION)
+                .wait_until(revision, state.caches.patience())
                 .await
                 .map_err(|error| read_error(&error.into()))?;
             let key = resource.key(namespace, name);

@@ -1,6 +1,5 @@
 //! LIST: from the watch cache; from the store only at revisions whose history the cache has lost.
 
-use super::get::WAIT_FOR_REVISION;
 use super::object::all_shown;
 use super::selection::{after_conversion, filter};
 use crate::cache::{Entry, Filter, Page, WatchCache};
@@ -107,7 +106,7 @@ async fn select_entries(
         ReadAt::Any => {
             state
                 .caches
-                .ready(&cache)
+                .serving(&cache)
                 .await
                 .map_err(|error| read_error(&error.into()))?;
             // Any state will do, so all of it comes at once, from here.
@@ -117,11 +116,11 @@ async fn select_entries(
             let revision = i64::try_from(revision).unwrap_or(i64::MAX);
             state
                 .caches
-                .ready(&cache)
+                .serving(&cache)
                 .await
                 .map_err(|error| read_error(&error.into()))?;
             cache
-                .wait_until(revision, WAIT_FOR_REVISION)
+                .wait_until(revision, state.caches.patience())
                 .await
                 .map_err(|error| read_error(&error.into()))?;
         }
@@ -171,7 +170,7 @@ async fn at_revision(
         let cache = state.cache_of(resource);
         // Another replica, whose cache was further, may have answered the page before.
         let there = state.caches.ready(&cache).await.is_ok()
-            && cache.wait_until(revision, WAIT_FOR_REVISION).await.is_ok();
+            && cache.wait_until(revision, state.caches.patience()).await.is_ok();
         let first = format!("{prefix}{start}");
         let first = first.strip_prefix(&cache.prefix).unwrap_or_default();
         if there && let Ok(page) = cache.page(filter, first, limit, revision) {

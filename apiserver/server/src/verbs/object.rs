@@ -62,7 +62,7 @@ pub(crate) async fn to_storage(
     resource: &Resource,
 ) -> Result<Vec<u8>, ApiError> {
     if !resource.needs_conversion() {
-        return Ok(stored_bytes(value));
+        return Ok(crate::store::term_first(value).unwrap_or_else(|| stored_bytes(value)));
     }
     let mut stored = value.clone();
     if resource.has_conversion_webhook() {

@@ -35,6 +35,8 @@ pub(super) enum Attempt<T> {
     Written(T),
     /// Another write came first; what is there instead, if anything.
     Conflict(Option<Stored>),
+    /// The store gave an error. It is final, because the write may have happened.
+    Failed(ApiError),
     /// No write was necessary or possible.
     Nothing(Result<T, ApiError>),
 }
@@ -109,6 +111,7 @@ impl<'a, T> Attempts<'a, T> {
     ) -> Result<Option<Result<T, ApiError>>, ApiError> {
         match attempt {
             Attempt::Written(written) => return Ok(Some(Ok(written))),
+            Attempt::Failed(error) => return Ok(Some(Err(error))),
             Attempt::Nothing(outcome) if from.is_confirmed => return Ok(Some(outcome)),
             Attempt::Nothing(outcome) => self.unconfirmed = Some((from.revision, outcome)),
             Attempt::Conflict(Some(stored)) => {

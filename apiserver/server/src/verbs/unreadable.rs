@@ -86,7 +86,8 @@ pub(super) async fn delete(
         return Err(invalid("the object is readable; delete it without this option"));
     }
     if !options.dry_run {
-        let deleted = state.store.delete(&key, stored.mod_revision).await;
+        let writer = super::Writer::of(call, &apiserver_core::options::WriteOptions::default());
+        let deleted = state.store.delete(&key, writer.guard(stored.mod_revision)).await;
         if let Put::Conflict(_) = deleted.map_err(|error| store_error(&error))? {
             return Err(ApiError::modified(&group_resource, name));
         }

@@ -134,7 +134,7 @@ async fn open(
     filter: Filter,
 ) -> Result<(Subscription, i64), ApiError> {
     let failed = |error: crate::cache::CacheError| read_error(&error.into());
-    state.caches.ready(cache).await.map_err(failed)?;
+    state.caches.serving(cache).await.map_err(failed)?;
     match (from, options.send_initial_events) {
         (WatchFrom::MostRecent, _) => {
             state
@@ -146,7 +146,7 @@ async fn open(
         (WatchFrom::After(revision), Some(true)) => {
             let revision = i64::try_from(revision).unwrap_or(i64::MAX);
             cache
-                .wait_until(revision, super::get::WAIT_FOR_REVISION)
+                .wait_until(revision, state.caches.patience())
                 .await
                 .map_err(failed)?;
         }
@@ -297,7 +297,7 @@ impl WatchStream {
                     }
                     break;
                 }
-                // The client was too slow, the history is lost, or a value is unreadable.
+                // The client was too slow, the history or the store is lost, or a value is unreadable.
                 Err(TryRecvError::Disconnected) => {
                     self.ended = true;
                     self.cache.check_readable(&self.filter)?;

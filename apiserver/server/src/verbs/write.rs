@@ -7,10 +7,10 @@ use super::object::{set_resource_version, to_storage};
 use super::present::{Attempt, Attempts, Present, Step};
 use crate::admission::{self, Operation};
 use crate::audit::Annotations;
-use crate::front::Call;
+use crate::front::{Call, Term};
 use crate::services::{self, Reserved};
 use crate::state::{State, store_error};
-use crate::store::Put;
+use crate::store::{Guard, Put};
 use crate::user::UserInfo;
 use apiserver_core::options::{FieldValidation, WriteOptions};
 use apiserver_core::{ApiError, RequestInfo, Resource, deletion, limits, metadata};
@@ -38,6 +38,8 @@ pub(crate) struct Writer {
     pub warnings: Vec<String>,
     /// For the audit log.
     pub annotations: Annotations,
+    /// The leader's term on which the write depends.
+    pub term: Option<Term>,
 }
 
 impl Writer {
@@ -52,6 +54,7 @@ impl Writer {
             admitted: false,
             warnings: Vec::new(),
             annotations: Annotations::of(&call.parts),
+            term: call.parts.extensions.get().cloned(),
         }
     }
 
@@ -67,6 +70,7 @@ impl Writer {
             admitted: self.admitted,
             warnings: Vec::new(),
             annotations: self.annotations.clone(),
+            term: self.term.clone(),
         }
     }
 
@@ -86,6 +90,15 @@ impl Writer {
             admitted: true,
             warnings: Vec::new(),
             annotations: Annotations::default(),
+            term: None,
+        }
+    }
+
+    /// The conditions for writing a key that is at `revision`.
+    pub(super) fn guard(&self, revision: i64) -> Guard<'_> {
+        Guard {
+            revision,
+            term: self.term.as_deref(),
         }
     }
 
@@ -220,7 +233,7 @@ pub(crate) async fn change_object(
 }
 
 /// Authorizes a further verb for a request that turns out to need it.
-pub(super) async fn check_right(
+pub(crate) async fn check_right(
     state: &State,
     user: &UserInfo,
     verb: &str,
@@ -256,14 +269,15 @@ async fn change_from(
         if writer.dry_run {
             return Ok(Attempt::Nothing(Ok(Changed::Removed(new))));
         }
-        let deleted = state.store.delete(key, revision).await;
-        return Ok(match deleted.map_err(|error| store_error(&error))? {
-            Put::Done { revision } => {
+        let deleted = state.store.delete(key, writer.guard(revision)).await;
+        return Ok(match deleted {
+            Ok(Put::Done { revision }) => {
                 set_resource_version(&mut new, revision);
                 services::give_back(state, resource, None, old).await;
                 Attempt::Written(Changed::Removed(new))
             }
-            Put::Conflict(found) => Attempt::Conflict(found),
+            Ok(Put::Conflict(found)) => Attempt::Conflict(found),
+            Err(error) => Attempt::Failed(store_error(&error)),
         });
     }
     if metadata::is_same(&new, old) {
@@ -281,17 +295,18 @@ async fn change_from(
         let lease = state.event_leases.lease(&state.store).await;
         lease.map_err(|error| store_error(&error))?
     };
-    let put = state.store.put(key, &bytes, revision, lease).await;
-    Ok(match put.map_err(|error| store_error(&error))? {
-        Put::Done { revision } => {
+    let put = state.store.put(key, &bytes, writer.guard(revision), lease).await;
+    Ok(match put {
+        Ok(Put::Done { revision }) => {
             set_resource_version(&mut new, revision);
             services::give_back(state, resource, Some(&new), old).await;
             Attempt::Written(Changed::Updated(new))
         }
-        Put::Conflict(found) => {
+        Ok(Put::Conflict(found)) => {
             reserved.release(state).await;
             Attempt::Conflict(found)
         }
+        Err(error) => Attempt::Failed(reserved.fail(state, &error).await),
     })
 }
 

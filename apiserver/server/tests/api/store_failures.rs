@@ -11,28 +11,24 @@ use tokio::time::Instant;
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_store_comes_back_with_everything_and_watches_go_on() {
+async fn caches_serve_nothing_without_the_store_and_watches_resume_when_it_is_back() {
     let mut cluster = Cluster::start().await;
     let client = cluster.client();
     client.create(MAPS, json!({"metadata": {"name": "before"}})).await;
     let mut watch = client.watch(&format!("{MAPS}?watch=1")).await;
-    assert_eq!(watch.next_name().await, ("ADDED".to_owned(), "before".to_owned()));
+    let added = watch.next().await.expect("an event");
+    let version = added["object"]["metadata"]["resourceVersion"].as_str();
+    let resumed = format!("{MAPS}?watch=1&resourceVersion={}", version.expect("a version"));
     cluster.etcd.kill();
-    let deadline = Instant::now() + DEADLINE;
-    loop {
-        let (status, ..) = client.send(Method::GET, "/readyz", &[], Bytes::new()).await;
-        if status == StatusCode::INTERNAL_SERVER_ERROR {
-            break;
-        }
-        assert!(
-            Instant::now() < deadline,
-            "readiness doesn't see that the store is gone"
-        );
-        tokio::time::sleep(Duration::from_millis(50)).await;
+    readiness(&client, "", "[-]etcd failed").await;
+    assert_eq!(watch.next().await, None, "a watch without a source ends");
+    let any = format!("{MAPS}?resourceVersion=0");
+    for path in [&resumed, &any, &format!("{MAPS}/before?resourceVersion=0")] {
+        let (status, headers, _) = client.send(Method::GET, path, &[], Bytes::new()).await;
+        assert_eq!(status, StatusCode::TOO_MANY_REQUESTS, "{path}");
+        assert_eq!(headers["retry-after"], "1");
     }
-    // Cached objects are still served to clients that accept any state.
-    let (code, list) = client.get(&format!("{MAPS}?resourceVersion=0")).await;
-    assert_eq!((code, list["items"].as_array().map(Vec::len)), (200, Some(1)));
+    assert_eq!(client.text("/metrics").await.0, 200);
     // A write waits for the store.
     let waiting = {
         let client = client.clone();
@@ -41,11 +37,9 @@ async fn a_killed_store_comes_back_with_everything_and_watches_go_on() {
     cluster.etcd.restart().await;
     let (code, status) = waiting.await.expect("an answer");
     assert_eq!(code, 201, "{status}");
-    assert_eq!(
-        watch.next_name().await,
-        ("ADDED".to_owned(), "during".to_owned()),
-        "the same watch continues"
-    );
+    // The history is kept, so no client has to list again.
+    let mut watch = client.watch(&resumed).await;
+    assert_eq!(watch.next_name().await, ("ADDED".to_owned(), "during".to_owned()));
     let (_, list) = client.get(MAPS).await;
     assert_eq!(list["items"].as_array().map(Vec::len), Some(2));
 }

@@ -1,0 +1,59 @@
+//! Decides when a cache has lost its source, and when it has it again.
+//!
+//! A cache is stale if the store's quorum doesn't answer, or if its own watch makes no progress for as long. Its contents
+//! and history stay, so clients resume their watches afterwards without listing again.
+
+use super::WatchCache;
+use crate::store::Contact;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+
+/// Since when the writer of a cache has made no progress. `None` while it follows the store.
+pub(super) struct Source(watch::Sender<Option<Instant>>);
+
+impl Source {
+    pub(super) fn new() -> Self {
+        Self(watch::Sender::new(None))
+    }
+
+    pub(super) fn follows(&self) {
+        self.0.send_if_modified(|since| since.take().is_some());
+    }
+
+    pub(super) fn failed(&self) {
+        self.0
+            .send_modify(|since| *since = since.or_else(|| Some(Instant::now())));
+    }
+
+    /// A page of a new list has arrived.
+    pub(super) fn refills(&self) {
+        self.0.send_replace(Some(Instant::now()));
+    }
+
+    /// Marks `cache` as stale and as current again, and tells `changed`. Runs until dropped.
+    pub(super) async fn judge(&self, cache: &WatchCache, contact: &Contact, changed: impl Fn(bool)) {
+        let (mut progress, mut losses) = (self.0.subscribe(), contact.losses());
+        loop {
+            let deadline = progress
+                .borrow_and_update()
+                .map(|since| since + contact.time_to_loss());
+            let is_overdue = deadline.is_some_and(|at| cache.is_stale() || at <= Instant::now());
+            // Before the first fill, there is nothing that could be out of date.
+            let is_stale = (*losses.borrow_and_update() || is_overdue) && cache.revision() > 0;
+            if is_stale != cache.is_stale() {
+                if is_stale && !contact.is_lost() {
+                    tracing::warn!(prefix = %cache.prefix, "failed to watch the store; ending the watches of clients");
+                }
+                cache.set_stale(is_stale);
+                changed(is_stale);
+            }
+            // The senders outlive this function.
+            tokio::select! {
+                biased;
+                _ = progress.changed() => {}
+                _ = losses.changed() => {}
+                () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() && !is_overdue => {}
+            }
+        }
+    }
+}

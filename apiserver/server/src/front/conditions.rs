@@ -1,0 +1,56 @@
+//! What a request for a resource depends on, apart from its user's rights: the store, and the term of a leader.
+
+use crate::cache::CacheError;
+use crate::state::{State, read_error, store_error};
+use crate::store::Fence;
+use crate::user::UserInfo;
+use apiserver_core::request_info::query_value;
+use apiserver_core::{ApiError, RequestInfo};
+use http::HeaderName;
+use http::request::Parts;
+use std::sync::Arc;
+
+/// In a request: the term on which its writes depend. In a response: that this server understands the header.
+pub(super) const FENCE: HeaderName = HeaderName::from_static("trireme-fence");
+
+/// The key of the Lease, and the term that it must name.
+pub(crate) type Term = Arc<(String, Fence)>;
+
+/// Rights and admission rules come from the caches. While these are stale, a request waits for the store or is refused.
+pub(super) async fn require_store(state: &State, info: &RequestInfo, query: &str) -> Result<(), ApiError> {
+    // The statuses of components report the loss.
+    if !state.caches.are_stale() || !info.is_resource_request || info.resource == "componentstatuses" {
+        return Ok(());
+    }
+    let names_version = query_value(query, "resourceVersion").is_some_and(|version| !version.is_empty());
+    if info.verb == "watch" || (names_version && matches!(info.verb.as_str(), "get" | "list")) {
+        let caught_up = state.caches.recovered().await;
+        return caught_up.map_err(|error| read_error(&error.into()));
+    }
+    let revision = state.store.current_revision().await;
+    revision.map_err(|error| store_error(&error))?;
+    let caught_up = state.caches.recovered().await;
+    caught_up.map_err(|_| ApiError::service_unavailable(CacheError::Stale.to_string()))
+}
+
+/// Reads the term that a request names, if any. The outcome tells who holds the Lease, so the user must be allowed to read it.
+pub(super) async fn term_of(state: &State, user: &UserInfo, parts: &Parts) -> Result<Option<Term>, ApiError> {
+    let Some(header) = parts.headers.get(FENCE) else {
+        return Ok(None);
+    };
+    let fence = str::from_utf8(header.as_bytes()).ok().and_then(Fence::parse);
+    let fence = fence.ok_or_else(|| {
+        ApiError::bad_request("the header Trireme-Fence must be \"NAMESPACE/NAME ACQUIRE-TIME HOLDER\"")
+    })?;
+    if !state.store.can_fence() {
+        return Err(ApiError::bad_request(
+            "this store doesn't support the header Trireme-Fence",
+        ));
+    }
+    let registry = state.registry();
+    let leases = registry
+        .lookup("coordination.k8s.io", "v1", "leases")
+        .ok_or_else(|| ApiError::internal("no built-in resource leases"))?;
+    crate::verbs::check_right(state, user, "get", leases, (&fence.namespace, &fence.name)).await?;
+    Ok(Some(Arc::new((leases.key(&fence.namespace, &fence.name), fence))))
+}

@@ -1,0 +1,155 @@
+//! Makes a write depend on a Lease: the store carries it out only while the writer's term lasts.
+//!
+//! A term is the pair of `holderIdentity` and `acquireTime`. The `Txn` compares the stored Lease itself, so it doesn't
+//! matter which API server or client changes it. etcd compares values by their order, and can therefore test how a value
+//! begins. Leases of elections are stored with the term first, so that renewals don't disturb that test. If another API
+//! server has stored the Lease, its whole value is compared instead.
+
+use bytes::Bytes;
+use jiff::Timestamp;
+use proto::etcdserverpb::Compare;
+use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use serde_json::{Value, json};
+
+/// The Leases of elections whose leaders fence their writes have this annotation.
+const ELECTION: &str = "trireme/lease-duration-ms";
+const HEAD: &str = r#"{"kind":"Lease","apiVersion":"coordination.k8s.io/v1","spec":{"#;
+/// Readers look for the metadata in the first 512 bytes of a value.
+const MAX_BEFORE_METADATA: usize = 490;
+
+/// The term on which a write depends.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Fence {
+    pub namespace: String,
+    pub name: String,
+    acquired: String,
+    holder: String,
+}
+
+impl Fence {
+    /// Reads `NAMESPACE/NAME ACQUIRE-TIME HOLDER`.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let (lease, term) = text.split_once(' ')?;
+        let ((namespace, name), (acquired, holder)) = (lease.split_once('/')?, term.split_once(' ')?);
+        let is_valid = [namespace, name, holder].iter().all(|part| !part.is_empty())
+            && !name.contains('/')
+            && acquired.parse::<Timestamp>().is_ok();
+        is_valid.then(|| Self {
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+            acquired: acquired.to_owned(),
+            holder: holder.to_owned(),
+        })
+    }
+
+    /// How the stored Lease begins during this term, if [`term_first`] has stored it.
+    pub(super) fn beginning(&self) -> Bytes {
+        beginning(&self.holder, &self.acquired).into()
+    }
+
+    /// Whether the stored Lease names this term.
+    pub(super) fn is_named_in(&self, stored: &[u8]) -> bool {
+        let lease = super::read_object(stored).unwrap_or_default();
+        let time = |text: &str| text.parse::<Timestamp>().ok();
+        lease["spec"]["holderIdentity"] == self.holder
+            && lease["spec"]["acquireTime"].as_str().and_then(time) == time(&self.acquired)
+    }
+}
+
+/// Comparisons that hold if the value of `key` is JSON that starts with `beginning`.
+pub(super) fn begins_with(key: &str, beginning: &Bytes) -> [Compare; 2] {
+    let compare = |result: CompareResult, value: Bytes| Compare {
+        result: result.into(),
+        target: CompareTarget::Value.into(),
+        key: Bytes::copy_from_slice(key.as_bytes()),
+        range_end: Bytes::new(),
+        target_union: Some(TargetUnion::Value(value)),
+    };
+    // UTF-8 has no byte 0xff. So these are the texts just before and just after all that begin like this.
+    let mut below = beginning.to_vec();
+    if let Some(last) = below.last_mut() {
+        *last = last.saturating_sub(1);
+    }
+    below.push(0xff);
+    [
+        compare(CompareResult::Greater, below.into()),
+        compare(CompareResult::Less, [&beginning[..], &[0xff]].concat().into()),
+    ]
+}
+
+/// The bytes to store for the Lease of an election. `None` for all other objects.
+pub(crate) fn term_first(object: &Value) -> Option<Vec<u8>> {
+    if object["kind"] != "Lease" || object["apiVersion"] != "coordination.k8s.io/v1" {
+        return None;
+    }
+    object["metadata"]["annotations"].get(ELECTION)?;
+    let spec = object["spec"].as_object()?;
+    let field = |name: &str| spec.get(name)?.as_str();
+    let mut text = beginning(field("holderIdentity")?, field("acquireTime")?);
+    for (name, value) in spec {
+        if name != "holderIdentity" && name != "acquireTime" {
+            if value.is_object() || value.is_array() {
+                return None;
+            }
+            text += &format!(",{}:{value}", json!(name));
+        }
+    }
+    if text.len() > MAX_BEFORE_METADATA || object.as_object()?.len() != 4 {
+        return None;
+    }
+    let mut metadata = object["metadata"].clone();
+    metadata.as_object_mut()?.remove("resourceVersion");
+    Some(format!(r#"{text}}},"metadata":{metadata}}}"#).into_bytes())
+}
+
+fn beginning(holder: &str, acquired: &str) -> String {
+    let (holder, acquired) = (json!(holder), json!(acquired));
+    format!(r#"{HEAD}"holderIdentity":{holder},"acquireTime":{acquired}"#)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ELECTION, Fence, term_first};
+    use crate::cache::with_resource_version;
+    use serde_json::{Value, json};
+
+    const TIME: &str = "2026-01-01T00:00:00.500000Z";
+
+    fn lease(holder: &str) -> Value {
+        json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
+            "metadata": {"name": "l", "resourceVersion": "7", "annotations": {ELECTION: "1700 a"}},
+            "spec": {"acquireTime": TIME, "holderIdentity": holder, "leaseDurationSeconds": 10}})
+    }
+
+    #[test]
+    fn a_lease_is_stored_with_its_term_first_and_read_back_unchanged() {
+        for holder in ["a", "a b", r#"a","metadata":{"#] {
+            let stored = term_first(&lease(holder)).expect("an election");
+            let read: Value = serde_json::from_slice(&with_resource_version(&stored, 7)).expect("JSON");
+            assert_eq!(read, lease(holder));
+            let fence = Fence::parse(&format!("n/l {TIME} {holder}")).expect("a fence");
+            assert!(stored.starts_with(&fence.beginning()) && fence.is_named_in(&stored));
+            let other = term_first(&lease(&format!("{holder}2"))).expect("an election");
+            assert!(!other.starts_with(&fence.beginning()) && !fence.is_named_in(&other));
+        }
+    }
+
+    #[test]
+    fn a_term_that_would_hide_the_metadata_is_not_put_first() {
+        let lengths = (300..600).filter_map(|length| term_first(&lease(&"a".repeat(length))));
+        let stored: Vec<Vec<u8>> = lengths.collect();
+        assert!((1..300).contains(&stored.len()));
+        assert!(
+            stored
+                .iter()
+                .all(|value| with_resource_version(value, 7).len() > value.len())
+        );
+    }
+
+    #[test]
+    fn malformed_fences_are_refused() {
+        for text in ["", "n/l", "l T a", "n/l soon a", "/l T a", "n/l/m T a", "n/l T "] {
+            assert_eq!(Fence::parse(&text.replace('T', TIME)), None, "{text}");
+        }
+    }
+}

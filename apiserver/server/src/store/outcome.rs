@@ -1,0 +1,125 @@
+//! Finds out what has become of a write whose answer was lost.
+//!
+//! A change or deletion can only be the next one after the revision of its guard. A creation is harder: its guard, the absence of the key, holds again after a deletion. So the key's present state tells nothing, and the
+//! request may still be under way. Both gaps are closed:
+//! - A creation also requires that the store's record hasn't been written after a revision that the creation names.
+//!   Writing the record again, unchanged, therefore makes the request fail whenever it arrives.
+//! - The history of the key between these two revisions shows whether it had arrived before.
+
+use super::client::{bytes_of, kv, requiring_leader, revision_of};
+use super::write::{belongs_to, put_of};
+use super::{StoreClient, StoreError, StoreEvent, StoreWatch, WatchMessage, home};
+use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use proto::etcdserverpb::{Compare, RequestOp, TxnRequest};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// How long a fast store may take to show the history of a key.
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(5);
+/// etcd drops progress requests while a watch catches up, so they are repeated.
+const ASK_AGAIN: Duration = Duration::from_millis(50);
+
+/// A creation that may have been sent.
+pub(super) struct Creation<'a> {
+    pub key: &'a str,
+    pub value: &'a [u8],
+    /// The revision of its [`not_revoked`].
+    pub since: i64,
+    pub cluster: Option<u64>,
+}
+
+/// Holds until [`StoreClient::outcome_of`] revokes the requests that name `since`.
+pub(super) fn not_revoked(since: i64) -> Compare {
+    Compare {
+        result: CompareResult::Less.into(),
+        target: CompareTarget::Mod.into(),
+        key: bytes_of(home::KEY),
+        range_end: bytes::Bytes::new(),
+        target_union: Some(TargetUnion::ModRevision(since + 1)),
+    }
+}
+
+impl StoreClient {
+    /// Whether the key's next change after `revision` is known to differ from a write of `value` (`None`: a deletion).
+    pub(super) async fn was_overtaken(&self, key: &str, revision: i64, value: Option<&[u8]>) -> bool {
+        let next_change = async {
+            let next_key = format!("{key}\0");
+            let opened = StoreWatch::open(self, key.as_bytes(), next_key.as_bytes(), revision + 1).await;
+            let mut watch = opened.ok()?;
+            loop {
+                if let WatchMessage::Events { events, .. } = watch.next(self).await.ok()? {
+                    return events.into_iter().next();
+                }
+            }
+        };
+        match timeout(self.contact().patience(HISTORY_TIMEOUT), next_change).await {
+            Ok(Some(StoreEvent::Put { stored })) => Some(&stored.value[..]) != value,
+            Ok(Some(StoreEvent::Delete { .. })) => value.is_some(),
+            Ok(None) | Err(_) => false,
+        }
+    }
+
+    /// The revision at which the key got this value. `None` if it didn't, and never will.
+    pub(super) async fn outcome_of(&self, creation: &Creation<'_>) -> Result<Option<i64>, StoreError> {
+        let revoked = self.endpoints.attempt(|channel, home| {
+            let put = put_of(home::KEY, home.record.clone(), 0);
+            let request = requiring_leader(TxnRequest {
+                compare: belongs_to(&home)
+                    .into_iter()
+                    .chain([not_revoked(creation.since)])
+                    .collect(),
+                success: vec![RequestOp { request: Some(put) }],
+                failure: vec![super::write::read_of(home::KEY)],
+            });
+            async move { kv(channel).txn(request).await }
+        });
+        let response = revoked.await?;
+        let revoked_at = match response.succeeded {
+            true => revision_of(response.header.as_ref()),
+            false => super::write::found_by(&response, 0).map_or(0, |record| record.mod_revision),
+        };
+        if revoked_at <= creation.since || self.cluster() != creation.cluster {
+            return Err(StoreError::Unavailable("the store was replaced".to_owned()));
+        }
+        let history = async {
+            loop {
+                match self.find_in_history(creation, revoked_at).await {
+                    Err(StoreError::Unavailable(_)) => sleep(ASK_AGAIN).await,
+                    found => return found,
+                }
+            }
+        };
+        let found = timeout(self.contact().patience(HISTORY_TIMEOUT), history).await;
+        found.map_err(|_| StoreError::Unavailable("no answer in time".to_owned()))?
+    }
+
+    async fn find_in_history(&self, creation: &Creation<'_>, until: i64) -> Result<Option<i64>, StoreError> {
+        let (key, next_key) = (creation.key.as_bytes(), format!("{}\0", creation.key));
+        let mut watch = StoreWatch::open(self, key, next_key.as_bytes(), creation.since + 1).await?;
+        loop {
+            let seen = match timeout(ASK_AGAIN, watch.next(self))
+                .await
+                .unwrap_or(Ok(WatchMessage::Created))?
+            {
+                WatchMessage::Created => {
+                    watch.request_progress();
+                    continue;
+                }
+                WatchMessage::Progress { revision } => revision,
+                WatchMessage::Events { events, revision } => {
+                    for event in events {
+                        if let StoreEvent::Put { stored } = event
+                            && stored.value == creation.value
+                        {
+                            return Ok(Some(stored.mod_revision));
+                        }
+                    }
+                    revision
+                }
+            };
+            if seen >= until {
+                return Ok(None);
+            }
+        }
+    }
+}

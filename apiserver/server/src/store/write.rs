@@ -1,0 +1,267 @@
+//! Guarded writes, and what is known about their outcome.
+//!
+//! Invariants:
+//! - A write takes effect once at most. A change or a deletion is guarded by a revision that never returns, so it may be
+//!   sent again. A creation is guarded by absence, which can return, so it is sent again only if it wasn't executed
+//!   and can't be any more ([`super::outcome`]).
+//! - After an attempt without an answer, a failed guard proves nothing: that attempt may be the cause. The outcome is then
+//!   [`StoreError::Unknown`], unless the key's history shows that a different write came first. Equal bytes prove
+//!   nothing, because two clients can make the same change.
+
+use super::client::{bytes_of, guarded, kv, requiring_leader, revision_of, traced};
+use super::endpoints::{Home, Repeat};
+use super::fence::{Fence, begins_with};
+use super::outcome::{Creation, not_revoked};
+use super::{StoreClient, StoreError, Stored, home};
+use bytes::Bytes;
+use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use proto::etcdserverpb::request_op::Request as Op;
+use proto::etcdserverpb::response_op::Response as OpResponse;
+use proto::etcdserverpb::{
+    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse,
+};
+use proto::mvccpb::KeyValue;
+use support::Bug;
+
+/// A creation is given up after so many attempts without an answer.
+const CREATION_ATTEMPTS: usize = 4;
+
+/// A guarded write's outcome.
+#[derive(Debug, Clone)]
+pub(crate) enum Put {
+    Done {
+        revision: i64,
+    },
+    /// The guard failed, and nothing was written. What is there instead, if anything.
+    Conflict(Option<Stored>),
+}
+
+/// The conditions of a write.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Guard<'a> {
+    /// The key's `mod_revision`; 0 for an absent key.
+    pub revision: i64,
+    /// The key of a Lease, and the term that it must name.
+    pub term: Option<&'a (String, Fence)>,
+}
+
+impl From<i64> for Guard<'_> {
+    fn from(revision: i64) -> Self {
+        Self { revision, term: None }
+    }
+}
+
+/// The store's last word on a write.
+enum Answered {
+    Done(i64),
+    Failed {
+        found: Option<KeyValue>,
+        /// An earlier attempt may have been applied.
+        in_doubt: bool,
+    },
+}
+
+impl StoreClient {
+    /// Writes `value` if `guard` holds. The value of a new key must be unique if it matters who has created it.
+    pub(crate) async fn put<'a>(
+        &self,
+        key: &str,
+        value: &[u8],
+        guard: impl Into<Guard<'a>>,
+        lease: i64,
+    ) -> Result<Put, StoreError> {
+        let (guard, sealed) = (guard.into(), self.codec.seal(key, value));
+        let mut request = guarded(key, guard.revision, put_of(key, sealed, lease));
+        if self.sabotage.is(Bug::UnguardedWrite) {
+            request.compare.clear();
+        }
+        if guard.revision == 0 && !self.sabotage.is(Bug::UnknownWriteRepeated) {
+            return Box::pin(self.create(request, key, value, guard)).await;
+        }
+        let answered = self.txn(request, guard, Repeat::Always, None).await?;
+        self.outcome(answered, key, guard, Some(value)).await
+    }
+
+    async fn create(
+        &self,
+        request: TxnRequest,
+        key: &str,
+        value: &[u8],
+        guard: Guard<'_>,
+    ) -> Result<Put, StoreError> {
+        // Only progress requests can show that a history has no further event.
+        if !self.knows_progress() || !self.can_fence() {
+            let answered = self.txn(request, guard, Repeat::NeverButWait, None).await?;
+            return self.outcome(answered, key, guard, Some(value)).await;
+        }
+        for _ in 0..CREATION_ATTEMPTS {
+            let mut creation = Creation {
+                key,
+                value,
+                since: 0,
+                cluster: self.cluster(),
+            };
+            let answered = self
+                .txn(request.clone(), guard, Repeat::Never, Some(&mut creation.since))
+                .await;
+            let Err(unknown @ StoreError::Unknown(_)) = answered else {
+                return self.outcome(answered?, key, guard, Some(value)).await;
+            };
+            if let Some(revision) = self.outcome_of(&creation).await.map_err(|_| unknown)? {
+                return Ok(Put::Done { revision });
+            }
+        }
+        Err(StoreError::Unavailable("no answer in time".to_owned()))
+    }
+
+    /// Deletes the key if `guard` holds.
+    pub(crate) async fn delete<'a>(&self, key: &str, guard: impl Into<Guard<'a>>) -> Result<Put, StoreError> {
+        let guard = guard.into();
+        let delete = DeleteRangeRequest {
+            key: bytes_of(key),
+            ..Default::default()
+        };
+        let request = guarded(key, guard.revision, Op::RequestDeleteRange(delete));
+        let answered = self.txn(request, guard, Repeat::Always, None).await?;
+        self.outcome(answered, key, guard, None).await
+    }
+
+    /// Whether writes can depend on a Lease. Stores without an id know only a few forms of a `Txn`.
+    pub(crate) fn can_fence(&self) -> bool {
+        self.cluster() != Some(0)
+    }
+
+    /// `value` is what the write puts; `None` for a deletion.
+    async fn outcome(
+        &self,
+        answered: Answered,
+        key: &str,
+        guard: Guard<'_>,
+        value: Option<&[u8]>,
+    ) -> Result<Put, StoreError> {
+        let (found, in_doubt) = match answered {
+            Answered::Done(revision) => return Ok(Put::Done { revision }),
+            Answered::Failed { found, in_doubt } => (found.map(|kv| self.codec.read(kv)), in_doubt),
+        };
+        if in_doubt && self.sabotage.is(Bug::UnknownWriteRepeated) {
+            let same = found.as_ref().filter(|found| Some(&found.value[..]) == value);
+            let done = same.map(|same| Put::Done {
+                revision: same.mod_revision,
+            });
+            return Ok(done.unwrap_or(Put::Conflict(found)));
+        }
+        if in_doubt && !Box::pin(self.was_overtaken(key, guard.revision, value)).await {
+            let why = "an answer was lost, and the object has changed since";
+            return Err(StoreError::Unknown(why.to_owned()));
+        }
+        Ok(Put::Conflict(found))
+    }
+
+    /// Sends a guarded write. It also fails on another cluster's store: a connection can be replaced at any time, and
+    /// another store may answer at the same address. With `revocable`, the write can be revoked; it gets the
+    /// revision that the last attempt has named.
+    async fn txn(
+        &self,
+        mut request: TxnRequest,
+        guard: Guard<'_>,
+        repeat: Repeat,
+        mut revocable: Option<&mut i64>,
+    ) -> Result<Answered, StoreError> {
+        let term = guard.term.filter(|_| !self.sabotage.is(Bug::UnfencedLeader));
+        let mut beginning = term.map(|(_, fence)| fence.beginning()).unwrap_or_default();
+        request.failure.extend(term.map(|(key, _)| read_of(key)));
+        request
+            .failure
+            .extend(revocable.is_some().then(|| read_of(home::KEY)));
+        let (mut in_doubt, mut has_looked) = (false, false);
+        loop {
+            let seen = self.endpoints.home().await.ok();
+            let since = revocable.as_deref_mut().map(|since| {
+                *since = self.endpoints.newest_revision();
+                *since
+            });
+            let write = self.endpoints.attempt_write(repeat, |channel, home| {
+                let mut request = request.clone();
+                request.compare.extend(belongs_to(&home));
+                request.compare.extend(since.map(not_revoked));
+                request
+                    .compare
+                    .extend(term.into_iter().flat_map(|(key, _)| begins_with(key, &beginning)));
+                let request = requiring_leader(request);
+                async move { kv(channel).txn(request).await }
+            });
+            let written = traced("etcdserverpb.KV/Txn", Box::pin(write)).await;
+            let (response, was_repeated) = written.map_err(|error| error.after_doubt(in_doubt))?;
+            self.contact().confirmed();
+            in_doubt |= was_repeated;
+            if response.succeeded {
+                return Ok(Answered::Done(revision_of(response.header.as_ref())));
+            }
+            let found = found_by(&response, 0);
+            if found.map_or(0, |kv| kv.mod_revision) != guard.revision {
+                let found = found.cloned();
+                return Ok(Answered::Failed { found, in_doubt });
+            }
+            if let Some((_, fence)) = term {
+                let lease = found_by(&response, 1).filter(|lease| fence.is_named_in(&lease.value));
+                let lease = lease.ok_or_else(|| StoreError::Deposed.after_doubt(in_doubt))?;
+                if !lease.value.starts_with(&beginning) {
+                    beginning = lease.value.clone();
+                    continue;
+                }
+            }
+            // Revoked together with another write.
+            let record = found_by(&response, request.failure.len() - 1);
+            if since
+                .zip(record)
+                .is_some_and(|(since, record)| record.mod_revision > since)
+            {
+                continue;
+            }
+            // All else is as expected, so the store's own record has changed: the store was emptied.
+            let looked = match std::mem::replace(&mut has_looked, true) {
+                true => Err(StoreError::Unavailable("the store's record changes".to_owned())),
+                false => self.endpoints.look_again(seen.as_ref()).await,
+            };
+            looked.map_err(|error| error.after_doubt(in_doubt))?;
+        }
+    }
+}
+
+pub(super) fn put_of(key: &str, value: Bytes, lease: i64) -> Op {
+    Op::RequestPut(PutRequest {
+        key: bytes_of(key),
+        value,
+        lease,
+        ..Default::default()
+    })
+}
+
+pub(super) fn read_of(key: &str) -> RequestOp {
+    let read = RangeRequest {
+        key: bytes_of(key),
+        ..Default::default()
+    };
+    RequestOp {
+        request: Some(Op::RequestRange(read)),
+    }
+}
+
+/// What the read at `index` of a failed `Txn` has found.
+pub(super) fn found_by(response: &TxnResponse, index: usize) -> Option<&KeyValue> {
+    match &response.responses.get(index)?.response {
+        Some(OpResponse::ResponseRange(range)) => range.kvs.first(),
+        _ => None,
+    }
+}
+
+/// Holds in the store that `home` is the record of. Stores that have no ids, and know few forms of a `Txn`, have none.
+pub(super) fn belongs_to(home: &Home) -> Option<Compare> {
+    (home.cluster != 0).then(|| Compare {
+        result: CompareResult::Equal.into(),
+        target: CompareTarget::Value.into(),
+        key: Bytes::from_static(home::KEY.as_bytes()),
+        range_end: Bytes::new(),
+        target_union: Some(TargetUnion::Value(home.record.clone())),
+    })
+}
