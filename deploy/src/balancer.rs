@@ -4,7 +4,9 @@
 //! - A new connection goes to a server that reports to be ready. What the client sends is kept until the server's first
 //!   byte arrives. A server that refuses, hangs up or stays silent before that hasn't seen a request, so another server is
 //!   tried, or the same one again for a while.
-//! - Connections to a server that stops answering are closed, so that clients reconnect.
+//! - Connections to a server that stops answering are closed, so that clients reconnect. So are those to a server that
+//!   stays unready while another one is ready.
+//! - Time limits grow with the measured answers of each server.
 //! - With a kubeconfig it follows the cluster's own list of servers, and keeps it for its next start.
 //!
 //! A request that is in progress when its server dies fails. Its client can't know whether it had an effect.

@@ -2,8 +2,17 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
+
+/// A server that stops has finished its requests after this time, and the store has elected a leader.
+const UNREADY_FOR: Duration = Duration::from_secs(15);
+/// How often the connections of an unready server look for a ready one.
+const LOOK: Duration = Duration::from_secs(1);
+/// Slower answers don't extend the time limits further.
+const SLOWEST: Duration = Duration::from_secs(1);
 
 /// The state of a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -11,7 +20,7 @@ pub enum Health {
     Ready,
     /// It runs, but doesn't tell whether it is ready, because the balancer has no credentials for it.
     Unknown,
-    /// It accepts no new clients. Existing connections stay, because it may be shutting down in an orderly way.
+    /// It accepts no new clients. Existing connections stay for a while, because it may be shutting down in an orderly way.
     Unready,
     /// It doesn't answer, even if it accepts connections.
     Gone,
@@ -28,6 +37,8 @@ pub struct Backends {
 pub struct Backend {
     address: String,
     health: watch::Sender<Health>,
+    /// How long the last successful probe took.
+    answer_time: RwLock<Duration>,
     /// It was removed from the cluster.
     dismissed: CancellationToken,
 }
@@ -81,6 +92,29 @@ impl Backends {
         order
     }
 
+    /// Waits until `server` has been unready for a long time, and another one is ready.
+    pub async fn superseded(&self, server: &Backend) {
+        let mut health = server.health.subscribe();
+        loop {
+            // The sender is a field of `server`.
+            let _ = health.wait_for(|health| *health == Health::Unready).await;
+            let recovers = timeout(UNREADY_FOR, health.wait_for(|health| *health != Health::Unready));
+            if recovers.await.is_ok() {
+                continue;
+            }
+            while *health.borrow() == Health::Unready {
+                if self
+                    .all()
+                    .iter()
+                    .any(|other| *other.health.borrow() == Health::Ready)
+                {
+                    return;
+                }
+                sleep(LOOK).await;
+            }
+        }
+    }
+
     pub fn all(&self) -> Vec<Arc<Backend>> {
         self.servers
             .read()
@@ -94,6 +128,7 @@ impl Backend {
         Self {
             address: address.to_owned(),
             health: watch::Sender::new(Health::Ready),
+            answer_time: RwLock::default(),
             dismissed: CancellationToken::new(),
         }
     }
@@ -101,6 +136,15 @@ impl Backend {
     /// `host:port`.
     pub fn address(&self) -> &str {
         &self.address
+    }
+
+    /// The time limit for something that a near server does within `base`.
+    pub fn patience(&self, base: Duration) -> Duration {
+        base + *self.answer_time.read().unwrap_or_else(PoisonError::into_inner) * 2
+    }
+
+    pub fn answers_within(&self, time: Duration) {
+        *self.answer_time.write().unwrap_or_else(PoisonError::into_inner) = time.min(SLOWEST);
     }
 
     /// It has answered a probe.
@@ -158,7 +202,7 @@ impl Silence {
 
 #[cfg(test)]
 mod tests {
-    use super::Backends;
+    use super::{Backends, UNREADY_FOR, timeout};
 
     fn list(names: &[&str]) -> Vec<String> {
         names.iter().map(|name| (*name).to_owned()).collect()
@@ -189,6 +233,23 @@ mod tests {
         assert!(order(&backends).ends_with('c'));
         all[2].answered(true);
         assert!(order(&backends).starts_with('c'));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_unready_server_keeps_its_connections_only_while_no_other_is_ready() {
+        let backends = Backends::new(&list(&["a", "b"]));
+        let all = backends.all();
+        let mut superseded = std::pin::pin!(backends.superseded(&all[0]));
+        let mut ends = async |health: [bool; 2], within| {
+            all.iter()
+                .zip(health)
+                .for_each(|(server, ready)| server.answered(ready));
+            timeout(within, &mut superseded).await.is_ok()
+        };
+        assert!(!ends([false, true], UNREADY_FOR / 2).await);
+        assert!(!ends([true, true], UNREADY_FOR * 4).await);
+        assert!(!ends([false, false], UNREADY_FOR * 4).await);
+        assert!(ends([false, true], UNREADY_FOR / 2).await);
     }
 
     #[tokio::test]

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use support::tls::ClientTls;
 use support::{Env, panics};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// Pause between an answer and the next probe.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -73,15 +73,18 @@ impl Prober {
 
     async fn ask_again_and_again(&self) {
         loop {
-            let mut cut_off = pin!(self.is_cut_off());
+            let (began, mut cut_off) = (Instant::now(), pin!(self.is_cut_off()));
             let answer = tokio::select! {
                 biased;
-                answer = timeout(PATIENCE, self.ask()) => Some(answer),
+                answer = timeout(self.server.patience(PATIENCE), self.ask()) => Some(answer),
                 () = &mut cut_off => None,
             };
             match answer {
                 None => self.server.silent(),
-                Some(Ok(Ok(()))) => self.server.answered(true),
+                Some(Ok(Ok(()))) => {
+                    self.server.answers_within(began.elapsed());
+                    self.server.answered(true);
+                }
                 Some(Ok(Err(kube::Error::Api(status)))) if status.code == 401 => {
                     self.server.unauthorized();
                     if let Err(error) = self.identify() {
@@ -122,7 +125,7 @@ impl Prober {
         loop {
             sleep(SUSPICION).await;
             let connecting = self.env.net.connect(self.server.address());
-            if timeout(HELLO, connecting).await.is_err() {
+            if timeout(self.server.patience(HELLO), connecting).await.is_err() {
                 return;
             }
         }
@@ -142,7 +145,7 @@ impl Prober {
             let stream = self.env.net.connect(address).await?;
             self.tls.connect(address, stream).await.map(drop)
         };
-        timeout(HELLO, hello).await.is_err()
+        timeout(self.server.patience(HELLO), hello).await.is_err()
     }
 }
 

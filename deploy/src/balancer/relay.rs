@@ -1,6 +1,6 @@
 //! The connection of one client: finds a server for it, then forwards bytes in both directions.
 
-use super::backends::Backends;
+use super::backends::{Backend, Backends};
 use std::io;
 use std::time::Duration;
 use support::{BoxedIo, Env};
@@ -49,11 +49,12 @@ async fn relay_once(
     for backend in backends.order() {
         let address = backend.address();
         let mut silence = backend.silence();
-        match greet(client, greeting, env, address).await {
+        match greet(client, greeting, env, &backend).await {
             Ok(mut server) => {
                 let ended = tokio::select! {
                     ended = copy_bidirectional(client, &mut server) => ended.map(drop),
                     () = silence.begins() => Err(io::Error::other(format!("{address} is gone"))),
+                    () = backends.superseded(&backend) => Err(io::Error::other(format!("{address} isn't ready"))),
                 };
                 return ended.map_err(Missed::Client);
             }
@@ -82,13 +83,15 @@ async fn greet(
     client: &mut BoxedIo,
     greeting: &mut Vec<u8>,
     env: &Env,
-    address: &str,
+    backend: &Backend,
 ) -> Result<BoxedIo, Missed> {
     let late = |_| Missed::Server(io::ErrorKind::TimedOut.into());
-    let connected = timeout(CONNECT, env.net.connect(address)).await.map_err(late)?;
+    let connected = timeout(backend.patience(CONNECT), env.net.connect(backend.address()))
+        .await
+        .map_err(late)?;
     let mut server = connected.map_err(Missed::Server)?;
     server.write_all(greeting).await.map_err(Missed::Server)?;
-    let until = Instant::now() + FIRST_WORD;
+    let until = Instant::now() + backend.patience(FIRST_WORD);
     let mut word = Vec::with_capacity(GREETING);
     loop {
         let said = greeting.len();
