@@ -21,7 +21,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("kubeconfig", &["yaml"]),
     ("test-ports", &[]),
     ("test-machines", &[]),
-    ("test-api", &["support"]),
+    ("test-api", &["support", "kubeclient"]),
     ("kubeclient", &["support", "proto", "kubeschema"]),
     ("kvstore-core", &["proto"]),
     ("kvstore-storage", &["proto", "kvstore-core"]),

@@ -19,11 +19,10 @@ mod slot;
 mod stand_ins;
 mod tree;
 
-use crate::transport::Transport;
+use crate::transport::{ResponseBody, Transport};
 use bytes::{Bytes, BytesMut};
 use http::header::CONTENT_LENGTH;
 use http::{Method, Request, Response};
-use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full};
 use kube::client::Body;
 use kube::core::ObjectMeta;
@@ -52,7 +51,7 @@ struct Unreadable {
 pub(crate) async fn send(
     transport: &Transport,
     request: Request<Body>,
-) -> Result<Response<UnsyncBoxBody<Bytes, hyper::Error>>, BoxError> {
+) -> Result<Response<ResponseBody>, BoxError> {
     let (parts, body) = request.into_parts();
     // The client library's bodies are complete anyway, and a second attempt needs the complete body.
     let mut body = body.collect().await?.to_bytes();
@@ -65,7 +64,7 @@ pub(crate) async fn send(
     let is_get = parts.method == Method::GET;
     let response = transport.send(parts, body).await?;
     let Some(route) = route.filter(|_| response.status().is_success()) else {
-        return Ok(response.map(UnsyncBoxBody::new));
+        return Ok(response);
     };
     let (mut head, body) = response.into_parts();
     head.headers.remove(CONTENT_LENGTH);

@@ -5,6 +5,7 @@
 //! - Every byte goes through `Env::net`, every delay through tokio time, every random choice through
 //!   `Env::random`: components built on this crate run unchanged inside a simulation.
 //! - A dead server never wedges a client: connections are checked by HTTP/2 pings and replaced.
+//! - A client prefers a near server that is ready, and returns to it after a failure.
 //! - Servers and credentials of a client can be replaced while it runs.
 //! - No change of an object is lost between an [`Informer`] and its subscribers; intermediate states may be.
 //! - Whatever an API server accepts can be read, and no object keeps another from being read.
@@ -22,7 +23,7 @@ mod transport;
 pub use adapter::is_unreadable;
 pub use client::{ClientConfig, client, replaceable_client};
 pub use credentials::{ClientError, ClientHandle, Credentials};
-pub use election::{LeaderElection, LeaderElectionConfig, Leadership, LeadershipLost, Trouble};
+pub use election::{LeaderElection, LeaderElectionConfig, Leadership, LeadershipLost, Trouble, add_fence};
 pub use events::{EventKind, EventRecorder};
 pub use informer::{Change, Changes, Informer, ObjectKey, Store, object_key};
 pub use queue::{Processing, Queue};

@@ -50,19 +50,14 @@ impl Servers {
         learned.len().max(self.0.first.len())
     }
 
-    /// Each server once, beginning with number `start`. Servers that are only known from the first contact come last.
-    pub fn order(&self, start: usize) -> Vec<String> {
-        let mut order = self.current();
-        if !order.is_empty() {
-            let turn = start % order.len();
-            order.rotate_left(turn);
-        }
-        for server in &self.0.first {
-            if !order.contains(server) {
-                order.push(server.clone());
-            }
-        }
-        order
+    /// The servers that are only known from the first contact.
+    pub(crate) fn reserves(&self) -> Vec<String> {
+        let current = self.current();
+        let first = self.0.first.iter();
+        first
+            .filter(|server| !current.contains(server))
+            .cloned()
+            .collect()
     }
 
     /// Follows the cluster's own list until dropped, and calls `learned` with each new list.
@@ -122,9 +117,9 @@ mod tests {
     #[test]
     fn those_of_the_first_contact_are_a_last_resort_once_others_are_known() {
         let servers = Servers::new(list(&["a", "balancer"]));
-        assert_eq!(servers.order(1), list(&["balancer", "a"]));
+        assert_eq!(servers.reserves(), list(&[]));
         servers.learn(list(&["a", "b", "c"]));
-        assert_eq!(servers.order(4), list(&["b", "c", "a", "balancer"]));
+        assert_eq!(servers.reserves(), list(&["balancer"]));
         servers.learn(Vec::new());
         assert_eq!(servers.current(), list(&["a", "b", "c"]));
     }

@@ -3,32 +3,63 @@
 //! Invariants:
 //! - A request is sent again only if no server can have seen it, or if it only reads.
 //! - A connection that fails, doesn't answer a ping, or keeps a caller waiting until it gives up gets no further
-//!   requests. The next request goes to the next server.
-//! - Watches have their own lane, so that a burst of events doesn't delay other responses.
+//!   requests. The next request goes to the next server ([`choice`]).
+//! - Watches have their own lane, so that a burst of events doesn't delay other responses. They are ended if their server
+//!   isn't ready or is far, and another one is ready ([`scout`]). Their callers resume them there.
+//! - A leader's write carries its fence. To a server that doesn't understand fences, it is sent only within the lease.
 
+mod choice;
 mod connection;
+mod lane;
+mod outage;
+mod scout;
 
 use crate::client::ClientConfig;
 use crate::credentials::{ClientError, ClientHandle};
+use crate::election::Term;
 use crate::servers::Servers;
 use bytes::Bytes;
+use choice::Choice;
 use connection::{Connection, connect_http1, connect_http2};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use http::header::{AUTHORIZATION, HOST, HeaderValue, UPGRADE, USER_AGENT};
+use http::request::Parts;
 use http::uri::{Authority, Scheme};
-use http::{Method, Request, Response, StatusCode, Uri};
-use http_body_util::Full;
+use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt as _, BodyStream, Full, StreamBody};
 use hyper::body::Incoming;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use lane::Lane;
+use outage::Outage;
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use support::Env;
-use tokio::time::Instant;
+use support::panics::{self, Panicked};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use tower::BoxError;
 
 /// The longest wait for the head of an answer. The API server ends its own work after a minute.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(65);
 /// A caller that gave up after this long makes its connection suspect.
 const SUSPICION: Duration = Duration::from_millis(400);
+/// If connecting takes longer than this and a few round trips, the next server is tried at the same time.
+const HEAD_START: Duration = Duration::from_millis(500);
+/// While all servers refuse requests, a lane changes its server at most this often.
+const LEAST_STAY: Duration = Duration::from_secs(1);
+/// Every server answers this without its store.
+const PING: &str = "/livez/ping";
+
+pub(crate) type ResponseBody = UnsyncBoxBody<Bytes, hyper::Error>;
+
+/// An extension of a request: after this time without an answer, further requests go to another server. The request
+/// itself continues.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct LateAfter(pub Duration);
 
 /// Errors below HTTP.
 #[derive(Debug, thiserror::Error)]
@@ -37,7 +68,7 @@ pub(crate) enum TransportError {
     Unreachable {
         tried: String,
         #[source]
-        last: std::io::Error,
+        last: io::Error,
     },
     #[error("no answer from {server} within {RESPONSE_TIMEOUT:?}")]
     Timeout { server: String },
@@ -52,49 +83,17 @@ struct Inner {
     handle: ClientHandle,
     calls: Lane,
     watches: Lane,
-    upgrades: AtomicUsize,
+    choice: Mutex<Choice>,
+    /// For each server, what ends the watches there.
+    watched: Mutex<BTreeMap<String, CancellationToken>>,
+    outage: Outage,
+    /// Started by the first request.
+    scout: OnceLock<AbortOnDropHandle<Result<(), Panicked>>>,
 }
 
-/// One connection at a time, and the server that the next one goes to.
-struct Lane {
-    /// Held while connecting, so that concurrent requests share the new connection.
-    connecting: tokio::sync::Mutex<()>,
-    current: Mutex<Option<Connection>>,
-    server: AtomicUsize,
-}
-
-impl Lane {
-    fn new(server: usize) -> Self {
-        Self {
-            connecting: tokio::sync::Mutex::new(()),
-            current: Mutex::new(None),
-            server: AtomicUsize::new(server),
-        }
-    }
-
-    fn usable(&self, generation: u64) -> Option<Connection> {
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        match &*current {
-            Some(connection) if connection.is_usable(generation) => Some(connection.clone()),
-            _ => {
-                *current = None;
-                None
-            }
-        }
-    }
-
-    /// Gives `connection` no further request and moves on to the next server.
-    fn discard(&self, connection: &Connection) {
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        if current.as_ref().is_some_and(|c| c.is_same(connection)) {
-            *current = None;
-            self.server.fetch_add(1, Ordering::Relaxed);
-        }
-    }
-}
-
-/// Discards the connection when the caller drops its request after waiting for a while.
+/// Leaves the server when the caller drops its request after waiting for a while.
 struct Patience<'a> {
+    transport: &'a Transport,
     lane: &'a Lane,
     connection: &'a Connection,
     since: Instant,
@@ -104,9 +103,15 @@ struct Patience<'a> {
 impl Drop for Patience<'_> {
     fn drop(&mut self) {
         if !self.answered && self.since.elapsed() >= SUSPICION {
-            self.lane.discard(self.connection);
+            self.transport.leave(self.lane, self.connection);
         }
     }
+}
+
+struct ExchangeError {
+    /// Whether no byte of the request was sent, so that it can be repeated.
+    unseen: bool,
+    source: BoxError,
 }
 
 impl Transport {
@@ -114,9 +119,6 @@ impl Transport {
         if config.servers.is_empty() {
             return Err(ClientError::NoServers);
         }
-        // Clients spread over the servers by starting at a random one.
-        let count = u64::try_from(config.servers.len()).unwrap_or(1);
-        let first = usize::try_from(env.random.below(0..count)).unwrap_or(0);
         Ok(Self(Arc::new(Inner {
             env: env.clone(),
             user_agent: HeaderValue::try_from(&config.user_agent)
@@ -126,9 +128,12 @@ impl Transport {
                 &config.credentials,
                 Servers::new(config.servers.clone()),
             )?,
-            calls: Lane::new(first),
-            watches: Lane::new(first),
-            upgrades: AtomicUsize::new(first),
+            calls: Lane::default(),
+            watches: Lane::default(),
+            choice: Mutex::new(Choice::new(env.random.u64())),
+            watched: Mutex::default(),
+            outage: Outage::default(),
+            scout: OnceLock::new(),
         })))
     }
 
@@ -138,44 +143,51 @@ impl Transport {
 
     pub(crate) async fn send(
         &self,
-        mut parts: http::request::Parts,
+        mut parts: Parts,
         body: Bytes,
-    ) -> Result<Response<Incoming>, BoxError> {
-        parts.headers.insert(USER_AGENT, self.0.user_agent.clone());
-        if let Some(authorization) = &self.0.handle.active().authorization {
-            parts.headers.insert(AUTHORIZATION, authorization.clone());
-        }
-        if parts.headers.contains_key(UPGRADE) {
-            return self.upgrade(parts, body).await;
-        }
+    ) -> Result<Response<ResponseBody>, BoxError> {
+        self.0.scout.get_or_init(|| {
+            let transport = Arc::downgrade(&self.0);
+            let scout = panics::supervise("API probes", move || scout::scout(transport.clone()));
+            AbortOnDropHandle::new(panics::spawn("API probes", scout))
+        });
+        self.identify(&mut parts.headers);
+        let sent = match parts.headers.contains_key(UPGRADE) {
+            true => self.upgrade(parts, body).await,
+            false => self.call(parts, body).await,
+        };
+        sent.inspect_err(|error| self.0.outage.failed(&**error))
+    }
+
+    async fn call(&self, parts: Parts, body: Bytes) -> Result<Response<ResponseBody>, BoxError> {
         let lane = if is_stream(&parts.uri) {
             &self.0.watches
         } else {
             &self.0.calls
         };
-        let servers = self.0.handle.servers().count();
-        let mut repeats = servers;
+        let reads = parts.method == Method::GET || parts.method == Method::HEAD;
+        let term = if reads { None } else { Term::current() };
+        let mut repeats = self.0.handle.servers().count();
         loop {
             let connection = self.connection(lane).await?;
-            let result = self.exchange(lane, &connection, &parts, &body).await;
-            let error = match result {
-                Ok(response) => {
-                    // This server can't serve the request at the moment, but another one may.
-                    let unable = matches!(
-                        response.status(),
-                        StatusCode::BAD_GATEWAY
-                            | StatusCode::SERVICE_UNAVAILABLE
-                            | StatusCode::GATEWAY_TIMEOUT
-                    );
-                    if unable && servers > 1 {
-                        lane.discard(&connection);
+            let exchange = async {
+                let mut parts = parts.clone();
+                parts.uri = absolute(&parts.uri, &connection);
+                match &term {
+                    Some(term) if self.understands_fences(lane, &connection).await? => {
+                        term.add_fence(&mut parts.headers);
                     }
-                    return Ok(response);
+                    Some(term) => term.within_lease().await,
+                    None => {}
                 }
+                let request = Request::from_parts(parts, Full::new(body.clone()));
+                self.exchange(lane, &connection, request).await
+            };
+            let error = match exchange.await {
+                Ok(response) => return Ok(self.answered(lane, &connection, &parts.uri, response)),
                 Err(error) => error,
             };
-            lane.discard(&connection);
-            let reads = parts.method == Method::GET || parts.method == Method::HEAD;
+            self.leave(lane, &connection);
             if repeats == 0 || !(error.unseen || reads) {
                 return Err(error.source);
             }
@@ -183,26 +195,71 @@ impl Transport {
         }
     }
 
+    fn answered(
+        &self,
+        lane: &Lane,
+        connection: &Connection,
+        uri: &Uri,
+        response: Response<Incoming>,
+    ) -> Response<ResponseBody> {
+        // This server can't serve the request at the moment, but another one may. Watches get 429 from a cache that has
+        // lost its source.
+        let is_unable = match response.status() {
+            StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => true,
+            StatusCode::TOO_MANY_REQUESTS => is_watch(uri),
+            _ => false,
+        };
+        if is_unable {
+            let next = self
+                .order()
+                .into_iter()
+                .find(|server| server != connection.server());
+            if next.is_some_and(|next| connection.age() >= LEAST_STAY || !self.choice().is_suspect(&next)) {
+                self.leave(lane, connection);
+            }
+        }
+        if !is_watch(uri) || !response.status().is_success() {
+            return response.map(UnsyncBoxBody::new);
+        }
+        let mut watched = self.0.watched.lock().unwrap_or_else(PoisonError::into_inner);
+        let end = watched.entry(connection.server().to_owned()).or_default().clone();
+        response.map(|body| {
+            StreamBody::new(BodyStream::new(body).take_until(end.cancelled_owned())).boxed_unsync()
+        })
+    }
+
     async fn exchange(
         &self,
         lane: &Lane,
         connection: &Connection,
-        parts: &http::request::Parts,
-        body: &Bytes,
+        request: Request<Full<Bytes>>,
     ) -> Result<Response<Incoming>, ExchangeError> {
-        let mut parts = parts.clone();
-        parts.uri = absolute(&parts.uri, connection.server(), connection.is_tls());
-        let request = Request::from_parts(parts, Full::new(body.clone()));
         let mut patience = Patience {
+            transport: self,
             lane,
             connection,
             since: Instant::now(),
             answered: false,
         };
-        let answer = tokio::time::timeout(RESPONSE_TIMEOUT, connection.send(request)).await;
+        let late_after = request.extensions().get::<LateAfter>().copied();
+        let lateness = async {
+            if let Some(LateAfter(time)) = late_after {
+                sleep(time).await;
+                self.leave(lane, connection);
+            }
+            std::future::pending().await
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = timeout(RESPONSE_TIMEOUT, connection.send(request)) => answer,
+            never = lateness => never,
+        };
         patience.answered = true;
         match answer {
-            Ok(Ok(response)) => Ok(response),
+            Ok(Ok(response)) => {
+                self.0.outage.answered(connection.server());
+                Ok(response)
+            }
             Ok(Err(mut error)) => Err(ExchangeError {
                 unseen: error.take_message().is_some(),
                 source: Box::new(error.into_error()),
@@ -216,6 +273,61 @@ impl Transport {
         }
     }
 
+    /// Every response tells that. On a new connection, the server is asked first.
+    async fn understands_fences(&self, lane: &Lane, connection: &Connection) -> Result<bool, ExchangeError> {
+        if connection.understands_fences().is_none() {
+            let ping = self.exchange(lane, connection, self.request_for(PING, connection));
+            ping.await.map_err(|error| ExchangeError {
+                unseen: true,
+                ..error
+            })?;
+        }
+        Ok(connection.understands_fences() == Some(true))
+    }
+
+    /// A GET of the transport's own.
+    fn request_for(&self, path: &'static str, connection: &Connection) -> Request<Full<Bytes>> {
+        let mut request = Request::new(Full::default());
+        *request.uri_mut() = absolute(&Uri::from_static(path), connection);
+        self.identify(request.headers_mut());
+        request
+    }
+
+    fn identify(&self, headers: &mut HeaderMap) {
+        headers.insert(USER_AGENT, self.0.user_agent.clone());
+        if let Some(authorization) = &self.0.handle.active().authorization {
+            headers.insert(AUTHORIZATION, authorization.clone());
+        }
+    }
+
+    fn choice(&self) -> MutexGuard<'_, Choice> {
+        self.0.choice.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn order(&self) -> Vec<String> {
+        let servers = self.0.handle.servers();
+        self.choice().order(&servers.current(), &servers.reserves())
+    }
+
+    /// Gives `connection` no further request, and puts its server last.
+    fn leave(&self, lane: &Lane, connection: &Connection) {
+        if lane.drop_if(|current| current.is_same(connection)) {
+            self.choice().suspect(connection.server());
+        }
+    }
+
+    /// Sends further requests to `server`, and ends the watches elsewhere. One failed request alone moves no watch.
+    fn move_to(&self, server: &str) {
+        self.0.calls.drop_if(|current| current.server() != server);
+        let is_left = |other: &str| other != server && !self.choice().is_in_question(other);
+        self.0.watches.drop_if(|current| is_left(current.server()));
+        let mut watched = self.0.watched.lock().unwrap_or_else(PoisonError::into_inner);
+        for (from, end) in watched.extract_if(.., |other, _| is_left(other)) {
+            tracing::debug!(from, to = server, "moving watches to another API server");
+            end.cancel();
+        }
+    }
+
     async fn connection(&self, lane: &Lane) -> Result<Connection, TransportError> {
         let credentials = self.0.handle.active();
         if let Some(connection) = lane.usable(credentials.generation) {
@@ -225,19 +337,46 @@ impl Transport {
         if let Some(connection) = lane.usable(credentials.generation) {
             return Ok(connection);
         }
-        let mut last = std::io::Error::other("no server");
-        let order = self.0.handle.servers().order(lane.server.load(Ordering::Relaxed));
-        for server in &order {
-            match connect_http2(&self.0.env, server, &credentials).await {
-                Ok(connection) => {
-                    *lane.current.lock().unwrap_or_else(PoisonError::into_inner) = Some(connection.clone());
-                    return Ok(connection);
+        let (env, credentials) = (&self.0.env, &credentials);
+        let connect = |server: String| async move { connect_http2(env, &server, credentials).await };
+        let (_, connection) = self.connect_any(connect).await?;
+        lane.set(connection.clone());
+        Ok(connection)
+    }
+
+    /// Connects to the first server that answers. A silent one delays the next only by its head start, so the time limit
+    /// for each can be long enough for any distance.
+    async fn connect_any<T, F: Future<Output = io::Result<T>>>(
+        &self,
+        connect: impl Fn(String) -> F,
+    ) -> Result<(String, T), TransportError> {
+        let order = self.order();
+        let mut attempts = FuturesUnordered::new();
+        let mut last = io::Error::other("no server");
+        for place in 0.. {
+            let next = order.get(place);
+            if let Some(server) = next {
+                let attempt = connect(server.clone());
+                attempts.push(async move { (place, attempt.await) });
+            }
+            let round_trip = next.and_then(|server| self.choice().round_trip(server));
+            let ended = tokio::select! {
+                biased;
+                ended = attempts.next() => ended,
+                () = sleep(HEAD_START + round_trip.unwrap_or_default() * 4), if next.is_some() => continue,
+            };
+            match ended {
+                Some((winner, Ok(connection))) => {
+                    for server in &order[..winner] {
+                        self.choice().suspect(server);
+                    }
+                    return Ok((order[winner].clone(), connection));
                 }
-                Err(error) => {
-                    tracing::debug!(server, %error, "API server unreachable");
-                    lane.server.fetch_add(1, Ordering::Relaxed);
+                Some((loser, Err(error))) => {
+                    tracing::debug!(server = order[loser], %error, "API server unreachable");
                     last = error;
                 }
+                None => break,
             }
         }
         Err(TransportError::Unreachable {
@@ -247,54 +386,40 @@ impl Transport {
     }
 
     /// Opens a connection for a single request. The upgrade passes it to the caller.
-    async fn upgrade(
-        &self,
-        mut parts: http::request::Parts,
-        body: Bytes,
-    ) -> Result<Response<Incoming>, BoxError> {
-        let credentials = self.0.handle.active();
-        let mut last = std::io::Error::other("no server");
-        let order = self
-            .0
-            .handle
-            .servers()
-            .order(self.0.upgrades.load(Ordering::Relaxed));
-        for server in &order {
-            match connect_http1(&self.0.env, server, &credentials).await {
-                Ok(mut sender) => {
-                    parts.headers.insert(HOST, HeaderValue::try_from(server)?);
-                    let request = Request::from_parts(parts, Full::new(body));
-                    return Ok(sender.send_request(request).await?);
-                }
-                Err(error) => {
-                    self.0.upgrades.fetch_add(1, Ordering::Relaxed);
-                    last = error;
-                }
-            }
-        }
-        Err(Box::new(TransportError::Unreachable {
-            tried: order.join(", "),
-            last,
-        }))
+    async fn upgrade(&self, mut parts: Parts, body: Bytes) -> Result<Response<ResponseBody>, BoxError> {
+        let (env, credentials) = (&self.0.env, &self.0.handle.active());
+        let connect = |server: String| async move { connect_http1(env, &server, credentials).await };
+        let (server, mut sender) = self.connect_any(connect).await?;
+        parts.headers.insert(HOST, HeaderValue::try_from(&server)?);
+        let response = sender
+            .send_request(Request::from_parts(parts, Full::new(body)))
+            .await?;
+        self.0.outage.answered(&server);
+        Ok(response.map(UnsyncBoxBody::new))
     }
-}
-
-struct ExchangeError {
-    /// Whether no byte of the request was sent, so that it can be repeated.
-    unseen: bool,
-    source: BoxError,
 }
 
 /// Whether the response continues for an unlimited time.
 pub(crate) fn is_stream(uri: &Uri) -> bool {
-    let mut pairs = uri.query().unwrap_or_default().split('&');
-    pairs.any(|pair| matches!(pair, "watch=true" | "watch=1" | "follow=true"))
+    is_watch(uri) || query(uri).any(|pair| pair == "follow=true")
 }
 
-fn absolute(uri: &Uri, server: &str, tls: bool) -> Uri {
+fn is_watch(uri: &Uri) -> bool {
+    query(uri).any(|pair| matches!(pair, "watch=true" | "watch=1"))
+}
+
+fn query(uri: &Uri) -> impl Iterator<Item = &str> {
+    uri.query().unwrap_or_default().split('&')
+}
+
+fn absolute(uri: &Uri, connection: &Connection) -> Uri {
     let mut parts = uri.clone().into_parts();
-    parts.scheme = Some(if tls { Scheme::HTTPS } else { Scheme::HTTP });
-    parts.authority = server.parse::<Authority>().ok();
+    parts.scheme = Some(if connection.is_tls() {
+        Scheme::HTTPS
+    } else {
+        Scheme::HTTP
+    });
+    parts.authority = connection.server().parse::<Authority>().ok();
     // This only fails for an invalid server name, for which the connection has failed already.
     Uri::from_parts(parts).unwrap_or_else(|_| uri.clone())
 }

@@ -1,230 +1,221 @@
-//! How soon a leader is replaced whose process is gone, or whose machine can't be reached.
+//! Leaders that are dead, cut off, slow or replaced, against an API server in a simulated network.
 
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::api::{Api, ObjectMeta, PostParams};
 use kubeclient::{ClientConfig, Credentials, LeaderElection, LeaderElectionConfig, client};
-use std::sync::{Arc, Mutex};
+use serde_json::{Value, json};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
-use support::Env;
 use support::sim::{Trace, sim_env};
 use test_api::{Api as Objects, Faults, Server};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// When the leader is lost.
-const LOSS: Duration = Duration::from_secs(5);
+const fn seconds(count: u64) -> Duration {
+    Duration::from_secs(count)
+}
 
-fn candidate(env: &Env, api: &str, name: &str) -> LeaderElection {
-    let servers = ClientConfig {
-        servers: vec![api.to_owned()],
+/// An API server, and two candidates that create a ConfigMap every 100 ms while they lead. `a` starts first.
+struct World<'a> {
+    sim: turmoil::Sim<'a>,
+    api: Arc<OnceLock<(Objects, Server)>>,
+    /// Who wrote each ConfigMap, and the lease at that moment.
+    writes: Arc<Mutex<Vec<(String, Value)>>>,
+}
+
+impl World<'_> {
+    fn new(faults: Faults) -> Self {
+        let sim = turmoil::Builder::new()
+            .rng_seed(1)
+            .simulation_duration(seconds(3600))
+            .tick_duration(Duration::from_millis(5))
+            .max_message_latency(Duration::from_millis(10))
+            .build();
+        let mut world = Self {
+            sim,
+            api: Arc::default(),
+            writes: Arc::default(),
+        };
+        let (api, writes) = (Arc::clone(&world.api), Arc::clone(&world.writes));
+        world.sim.host("api", move || {
+            let (api, writes) = (Arc::clone(&api), Arc::clone(&writes));
+            let env = sim_env(1, &Trace::default());
+            async move {
+                let objects = Objects::with_events(&env);
+                let mut lease = Value::Null;
+                objects.judge(move |write| {
+                    if write.place.plural == "leases" {
+                        lease = write.new.cloned().unwrap_or_default();
+                    } else if let Some((writer, _)) = write.place.name.split_once('-') {
+                        writes
+                            .lock()
+                            .expect("no panic")
+                            .push((writer.to_owned(), lease.clone()));
+                    }
+                    Ok(())
+                });
+                let server = Server::start(&objects, &env, faults).await;
+                api.get_or_init(|| (objects, server));
+                std::future::pending().await
+            }
+        });
+        for (seed, name) in [(2, "a"), (3, "b")] {
+            world.run(seconds(1));
+            let port = world.server().address.rsplit(':').next().expect("a port");
+            let address = format!("api:{port}");
+            world
+                .sim
+                .host(name, move || candidate(name, seed, address.clone()));
+        }
+        world
+    }
+
+    fn server(&self) -> &Server {
+        &self.api.get().expect("a server").1
+    }
+
+    fn objects(&self) -> &Objects {
+        &self.api.get().expect("a server").0
+    }
+
+    fn run(&mut self, time: Duration) {
+        let end = self.sim.elapsed() + time;
+        while self.sim.elapsed() < end {
+            self.sim.step().expect("no failure");
+        }
+    }
+
+    /// Who writes during the next `time`, in order.
+    fn writers(&mut self, time: Duration) -> String {
+        self.writes.lock().expect("no panic").clear();
+        self.run(time);
+        let writes = self.writes.lock().expect("no panic");
+        for (writer, lease) in writes.iter() {
+            let holder = lease["spec"]["holderIdentity"].as_str().unwrap_or_default();
+            assert!(
+                holder.starts_with(&format!("{writer}_")),
+                "{writer} wrote under {lease}"
+            );
+        }
+        let mut writers: Vec<&str> = writes.iter().map(|(writer, _)| writer.as_str()).collect();
+        writers.dedup();
+        writers.concat()
+    }
+
+    /// The shortest duration that a lease announced during the last writes, in milliseconds.
+    fn announced(&self) -> Option<u64> {
+        let writes = self.writes.lock().expect("no panic");
+        let durations = writes.iter().map(|(_, lease)| {
+            let text = lease["metadata"]["annotations"]["trireme/lease-duration-ms"].as_str();
+            text?.split(' ').next()?.parse().ok()
+        });
+        durations.min().flatten()
+    }
+}
+
+async fn candidate(name: &'static str, seed: u64, address: String) -> turmoil::Result {
+    let env = sim_env(seed, &Trace::default());
+    let config = ClientConfig {
+        servers: vec![address],
         ca_pem: None,
         credentials: Credentials::Anonymous,
         user_agent: "test".to_owned(),
     };
-    let config = LeaderElectionConfig {
-        ip: Some(turmoil::lookup(name)),
-        ..LeaderElectionConfig::new("kube-scheduler", name)
+    let client = client(&env, &config)?;
+    let maps: Api<ConfigMap> = Api::namespaced(client.clone(), "default");
+    let election = LeaderElection::new(client, LeaderElectionConfig::new("kube-scheduler", name), &env);
+    let (maps, env) = (&maps, &env);
+    let work = |leadership: kubeclient::Leadership| async move {
+        loop {
+            let map = ConfigMap {
+                metadata: ObjectMeta {
+                    name: Some(format!("{name}-{}", env.random.u64())),
+                    ..ObjectMeta::default()
+                },
+                ..ConfigMap::default()
+            };
+            let _ = leadership.fenced(maps.create(&PostParams::default(), &map)).await;
+            sleep(Duration::from_millis(100)).await;
+        }
     };
-    LeaderElection::new(client(env, &servers).expect("a client"), config, env)
+    election.run(&CancellationToken::new(), work).await;
+    Ok(())
 }
 
-/// The time from the loss of the leader until the standby leads.
-fn failover(lose: impl Fn(&mut turmoil::Sim<'_>)) -> Duration {
-    let mut sim = turmoil::Builder::new()
-        .rng_seed(1)
-        .simulation_duration(Duration::from_secs(60))
-        .tick_duration(Duration::from_millis(1))
-        .build();
-    let trace = Trace::default();
-    let address: Arc<Mutex<String>> = Arc::default();
-    {
-        let (address, trace) = (Arc::clone(&address), trace.clone());
-        sim.host("api", move || {
-            let (address, env) = (Arc::clone(&address), sim_env(1, &trace));
-            async move {
-                let objects = Objects::with_events(&env);
-                let server = Server::start(&objects, &env, Faults::NONE).await;
-                let port = server.address.rsplit(':').next().unwrap_or_default().to_owned();
-                *address.lock().expect("no panic") = format!("api:{port}");
-                std::future::pending().await
-            }
-        });
+fn slow(admission: Duration) -> Faults {
+    Faults {
+        admission,
+        ..Faults::NONE
     }
-    {
-        let (address, trace) = (Arc::clone(&address), trace.clone());
-        sim.host("leader", move || {
-            let (address, env) = (Arc::clone(&address), sim_env(2, &trace));
-            async move {
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                let api = address.lock().expect("no panic").clone();
-                let election = candidate(&env, &api, "leader");
-                let leadership = election.acquire(&CancellationToken::new()).await;
-                std::future::pending::<()>().await;
-                drop(leadership);
-                Ok(())
-            }
-        });
+}
+
+#[test]
+fn a_leader_that_is_dead_or_cut_off_is_replaced_in_two_seconds() {
+    let losses: [fn(&mut turmoil::Sim<'_>); 2] = [|sim| sim.crash("a"), |sim| sim.partition("a", "api")];
+    for lose in losses {
+        let mut world = World::new(Faults::NONE);
+        // Candidates need no link between them.
+        world.sim.partition("a", "b");
+        assert_eq!(world.writers(seconds(20)), "a");
+        assert_eq!(world.announced(), Some(1700));
+        lose(&mut world.sim);
+        assert!(world.writers(seconds(2)).ends_with('b'));
     }
-    let won_at: Arc<Mutex<Duration>> = Arc::default();
-    {
-        let won_at = Arc::clone(&won_at);
-        sim.client("standby", async move {
-            tokio::time::sleep(Duration::from_secs(2)).await;
-            let api = address.lock().expect("no panic").clone();
-            let election = candidate(&sim_env(3, &trace), &api, "standby");
-            let leadership = election.acquire(&CancellationToken::new()).await;
-            *won_at.lock().expect("no panic") = turmoil::sim_elapsed().expect("a simulation");
-            drop(leadership);
-            Ok(())
-        });
-    }
-    let mut is_lost = false;
-    while !sim.step().expect("the standby leads in the end") {
-        if !is_lost && sim.elapsed() >= LOSS {
-            is_lost = true;
-            lose(&mut sim);
+}
+
+#[test]
+fn a_webhook_that_becomes_slow_neither_stops_nor_replaces_the_leader() {
+    for delay in [seconds(3), seconds(10)] {
+        let mut world = World::new(Faults::NONE);
+        world.run(seconds(5));
+        world.server().set_faults(slow(delay));
+        for _ in 0..4 {
+            assert_eq!(world.writers(delay * 2), "a");
         }
+        world.server().set_faults(Faults::NONE);
+        assert_eq!(world.writers(seconds(30)), "a");
+        assert_eq!(world.announced(), Some(1700));
     }
-    let won_at = *won_at.lock().expect("no panic");
-    won_at
-        .checked_sub(LOSS)
-        .expect("a leader that renews its lease keeps it")
 }
 
-/// An API server in the simulation, and what happened to the lease.
-#[derive(Clone, Default)]
-struct Observed {
-    trace: Trace,
-    address: Arc<Mutex<String>>,
-    renewals: Arc<Mutex<usize>>,
-    transitions: Arc<Mutex<u64>>,
-}
-
-impl Observed {
-    fn start(sim: &mut turmoil::Sim<'_>) -> Self {
-        let observed = Self::default();
-        let shared = observed.clone();
-        sim.host("api", move || {
-            let (shared, env) = (shared.clone(), sim_env(1, &shared.trace));
-            async move {
-                let objects = Objects::with_events(&env);
-                let server = Server::start(&objects, &env, Faults::NONE).await;
-                let port = server.address.rsplit(':').next().unwrap_or_default().to_owned();
-                *shared.address.lock().expect("no panic") = format!("api:{port}");
-                let mut last = String::new();
-                loop {
-                    tokio::time::sleep(Duration::from_millis(5)).await;
-                    let lease = objects.list("leases").pop().unwrap_or_default();
-                    let renewed_at = lease["spec"]["renewTime"].to_string();
-                    if renewed_at != last {
-                        *shared.renewals.lock().expect("no panic") += 1;
-                        *shared.transitions.lock().expect("no panic") =
-                            lease["spec"]["leaseTransitions"].as_u64().unwrap_or_default();
-                        last = renewed_at;
-                    }
-                }
-            }
+#[test]
+fn leaders_are_elected_and_replaced_while_every_write_is_slow() {
+    for ignores_fences in [false, true] {
+        let mut world = World::new(Faults {
+            ignores_fences,
+            ..slow(seconds(10))
         });
-        observed
-    }
-
-    fn candidate(&self, name: &str, seed: u64) -> LeaderElection {
-        let api = self.address.lock().expect("no panic").clone();
-        candidate(&sim_env(seed, &self.trace), &api, name)
-    }
-
-    /// A candidate that leads whenever it can, and writes nothing.
-    fn stand_by(&self, sim: &mut turmoil::Sim<'_>, name: &'static str, seed: u64) {
-        let observed = self.clone();
-        sim.host(name, move || {
-            let observed = observed.clone();
-            async move {
-                tokio::time::sleep(Duration::from_millis(100 * seed)).await;
-                let election = observed.candidate(name, seed);
-                election
-                    .run(&CancellationToken::new(), |_| std::future::pending())
-                    .await;
-                Ok(())
-            }
-        });
+        assert_eq!(world.writers(seconds(90)), "a");
+        world.sim.crash("a");
+        assert!(world.writers(seconds(120)).ends_with('b'));
+        assert_eq!(world.writers(seconds(30)), "b");
     }
 }
 
-fn simulation<'a>() -> turmoil::Sim<'a> {
-    turmoil::Builder::new()
-        .rng_seed(1)
-        .simulation_duration(Duration::from_secs(60))
-        .tick_duration(Duration::from_millis(1))
-        .build()
+#[test]
+fn a_write_that_is_under_way_is_refused_after_the_lease_has_changed_hands() {
+    let mut world = World::new(slow(seconds(3)));
+    assert_eq!(world.writers(seconds(20)), "a");
+    let taken = json!({"spec": {"holderIdentity": "stock", "leaseDurationSeconds": 15}});
+    world
+        .objects()
+        .change("leases", "kube-system", "kube-scheduler", taken);
+    assert_eq!(world.writers(seconds(10)), "");
 }
 
-/// How often a leader renews its lease in 30 s, in which it writes once every `interval`.
-fn renewals(interval: Option<Duration>) -> usize {
-    let mut sim = simulation();
-    let observed = Observed::start(&mut sim);
-    observed.stand_by(&mut sim, "standby", 9);
-    let shared = observed.clone();
-    sim.client("leader", async move {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        let election = shared.candidate("leader", 3);
-        let leadership = election
-            .acquire(&CancellationToken::new())
-            .await
-            .expect("not cancelled");
-        let end = tokio::time::Instant::now() + Duration::from_secs(30);
-        match interval {
-            None => tokio::time::sleep_until(end).await,
-            Some(interval) => {
-                while tokio::time::Instant::now() < end {
-                    tokio::time::sleep(interval).await;
-                    leadership.fenced(async {}).await.expect("the lease");
-                }
-            }
-        }
-        leadership.fenced(async {}).await.expect("the lease");
-        Ok(())
+#[test]
+fn a_server_without_fences_gets_writes_only_early_in_a_long_lease() {
+    let mut world = World::new(Faults {
+        ignores_fences: true,
+        ..Faults::NONE
     });
-    sim.run().expect("the leader keeps its lease");
-    *observed.renewals.lock().expect("no panic")
-}
-
-#[test]
-fn each_leader_that_candidates_cannot_see_is_replaced_once_at_most() {
-    let mut sim = simulation();
-    let observed = Observed::start(&mut sim);
-    observed.stand_by(&mut sim, "a", 1);
-    observed.stand_by(&mut sim, "b", 2);
-    sim.client("clock", async {
-        tokio::time::sleep(Duration::from_secs(50)).await;
-        Ok(())
-    });
-    sim.partition("a", "b");
-    sim.run().expect("the clock stops");
-    // From one to the other and back.
-    let transitions = *observed.transitions.lock().expect("no panic");
-    assert_eq!(transitions, 2);
-    assert!(*observed.renewals.lock().expect("no panic") > 80);
-}
-
-#[test]
-fn a_leader_renews_its_lease_rarely_while_it_writes_nothing() {
-    let idle = renewals(None);
-    assert!((9..=13).contains(&idle), "{idle}");
-    let busy = renewals(Some(Duration::from_millis(100)));
-    assert!((50..=62).contains(&busy), "{busy}");
-    // Each write waits for a renewal.
-    let seldom = renewals(Some(Duration::from_secs(2)));
-    assert!((14..=32).contains(&seldom), "{seldom}");
-}
-
-#[test]
-fn a_leader_whose_process_is_gone_is_replaced_in_two_seconds() {
-    let took = failover(|sim| sim.crash("leader"));
-    assert!(took <= Duration::from_secs(2), "{took:?}");
-}
-
-#[test]
-fn a_leader_that_is_cut_off_is_replaced_in_two_seconds() {
-    let took = failover(|sim| {
-        sim.partition("leader", "api");
-        sim.partition("leader", "standby");
-    });
-    assert!(took <= Duration::from_secs(2), "{took:?}");
+    assert_eq!(world.writers(seconds(30)), "a");
+    assert_eq!(world.announced(), Some(15_000));
+    world.sim.hold("a", "api");
+    assert_eq!(world.writers(seconds(12)), "");
+    assert_eq!(world.writers(seconds(5)), "b");
+    // The upgrade of the server is finished.
+    world.server().set_faults(Faults::NONE);
+    assert_eq!(world.writers(seconds(70)), "b");
+    assert_eq!(world.announced(), Some(1700));
 }

@@ -6,8 +6,7 @@ use support::Random;
 /// Each fault happens once in this many cases. Zero means never.
 #[derive(Clone, Copy, Debug)]
 pub struct Faults {
-    /// The longest delay of a request, and of its response. Shorter than the time by which a lease outlives its
-    /// leader, so that a request in progress arrives before the next leader reads.
+    /// The longest delay of a request, and of its response.
     pub latency: Duration,
     /// Lost requests.
     pub lost_requests: u64,
@@ -23,6 +22,12 @@ pub struct Faults {
     pub crashes: u64,
     /// Writes at which the process is cut off from the server, for up to [`Faults::CUT`].
     pub cuts: u64,
+    /// How long admission holds up every write, as a slow webhook does.
+    pub admission: Duration,
+    /// The server doesn't understand fences, like kube-apiserver.
+    pub ignores_fences: bool,
+    /// The server has lost its store: it answers 503, but keeps its watches open.
+    pub without_store: bool,
 }
 
 impl Faults {
@@ -38,6 +43,9 @@ impl Faults {
         gone: 0,
         crashes: 0,
         cuts: 0,
+        admission: Duration::ZERO,
+        ignores_fences: false,
+        without_store: false,
     };
 
     /// A long run without crashes in which some watches lag by minutes.
@@ -69,6 +77,7 @@ impl Faults {
                 _ => random.below(2..12),
             },
             cuts: some(6, 30),
+            ..Self::NONE
         }
     }
 }

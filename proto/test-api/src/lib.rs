@@ -9,6 +9,7 @@
 //! - Like the real server, it has unique names, preconditions on uid and resourceVersion, a status that only its own
 //!   subresource writes, generations, finalizers, pods that disappear only when their node agent confirms it, and
 //!   namespaces that accept nothing once they are terminating. A list shows every earlier write.
+//! - A write that names a leader's term is refused once that term is over, unless fences are switched off.
 //! - A watch reports every event once and in order, or ends with 410 (Gone).
 //! - The judges see every write before any client does.
 //!

@@ -2,11 +2,12 @@
 
 use crate::Api;
 use crate::faults::Faults;
+use crate::objects::Failure;
 use crate::request::{self, Answer, Call};
 use crate::watching;
 use crate::world::{World, chance};
 use futures::future::pending;
-use http::Request;
+use http::{HeaderValue, Method, Request};
 use kube::client::Body;
 use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -58,9 +59,12 @@ impl Process {
     /// A client of this process.
     pub fn client(&self) -> kube::Client {
         let process = self.clone();
-        let service = tower::service_fn(move |request| {
+        let service = tower::service_fn(move |mut request| {
             let process = process.clone();
-            async move { process.send(request).await }
+            async move {
+                kubeclient::add_fence(&mut request);
+                process.send(request).await
+            }
         });
         kube::Client::new(service, "default")
     }
@@ -77,6 +81,10 @@ impl Process {
             state.cut_until = Instant::now();
         });
         self.0.healed.cancel();
+    }
+
+    pub(crate) fn set_faults(&self, faults: Faults) {
+        self.state(|state| state.faults = faults);
     }
 
     /// Waits for a random time, but not longer than there are faults.
@@ -118,10 +126,28 @@ impl Process {
         if self.0.dead.is_cancelled() {
             return pending().await;
         }
-        let call = request::read(request).await?;
+        let mut call = request::read(request).await?;
+        let faults = self.faults();
+        call.fence = call.fence.filter(|_| !faults.ignores_fences);
+        let mut answer = match faults.without_store {
+            true => request::refuse(&Failure::new(503, "ServiceUnavailable", "store unavailable")),
+            false => self.serve(call).await?,
+        };
+        if !faults.ignores_fences {
+            answer
+                .headers_mut()
+                .insert(request::FENCE, HeaderValue::from_static("v1"));
+        }
+        Ok(answer)
+    }
+
+    async fn serve(&self, call: Call) -> Result<Answer, BoxError> {
+        if call.method != Method::GET && !self.faults().admission.is_zero() {
+            sleep(self.faults().admission).await;
+        }
         if call.watch {
             self.reach().await;
-            return Ok(watching::watch(&self.0.api, &self, &call));
+            return Ok(watching::watch(&self.0.api, self, &call));
         }
         let counts = call.writes();
         let faults = self.faults();

@@ -15,6 +15,8 @@ use tower::BoxError;
 
 pub(crate) type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
 
+pub(crate) const FENCE: &str = "trireme-fence";
+
 /// A parsed request.
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
@@ -30,6 +32,8 @@ pub(crate) struct Call {
     pub fields: Vec<(String, String)>,
     pub strategic: bool,
     pub body: Value,
+    /// `NAMESPACE/NAME ACQUIRE-TIME HOLDER` of the Lease on which a write depends.
+    pub fence: Option<String>,
 }
 
 impl Call {
@@ -68,6 +72,12 @@ pub(crate) async fn read(request: Request<Body>) -> Result<Call, BoxError> {
         resource_version: 0,
         fields: Vec::new(),
         strategic,
+        fence: parts
+            .headers
+            .get(FENCE)
+            .map(|text| text.to_str())
+            .transpose()?
+            .map(str::to_owned),
         body: if body.is_empty() {
             Value::Null
         } else {
@@ -119,6 +129,9 @@ pub(crate) fn answer(api: &Api, by: &str, call: &Call) -> Answer {
     let Some(kind) = call.kind else {
         return refuse(&Failure::not_found("the server doesn't have this resource"));
     };
+    if call.fence.as_deref().is_some_and(|fence| !is_current(api, fence)) {
+        return refuse(&Failure::new(409, "Conflict", "the Lease has changed hands"));
+    }
     let done = match call.name.is_empty() {
         true => collection(api, by, call, kind),
         false => single(api, by, call, kind),
@@ -127,6 +140,19 @@ pub(crate) fn answer(api: &Api, by: &str, call: &Call) -> Answer {
         Ok((code, body)) => respond(code, &body),
         Err(failure) => refuse(&failure),
     }
+}
+
+fn is_current(api: &Api, fence: &str) -> bool {
+    api.list("leases").iter().any(|lease| {
+        let text = |pointer: &str| lease.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
+        let (namespace, name) = (text("/metadata/namespace"), text("/metadata/name"));
+        fence
+            == format!(
+                "{namespace}/{name} {} {}",
+                text("/spec/acquireTime"),
+                text("/spec/holderIdentity")
+            )
+    })
 }
 
 fn collection(api: &Api, by: &str, call: &Call, kind: &'static Kind) -> Result<(StatusCode, Value), Failure> {
@@ -193,7 +219,7 @@ fn respond(code: StatusCode, body: &Value) -> Answer {
     response
 }
 
-fn refuse(failure: &Failure) -> Answer {
+pub(crate) fn refuse(failure: &Failure) -> Answer {
     let causes: Vec<Value> = failure
         .cause
         .iter()

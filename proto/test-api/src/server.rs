@@ -17,6 +17,7 @@ use tower::BoxError;
 /// A server of the objects. There may be several. Dropping it closes its connections and its port.
 pub struct Server {
     pub address: String,
+    process: Process,
     _task: AbortOnDropHandle<()>,
 }
 
@@ -30,9 +31,15 @@ impl Server {
         let address = listener.local_addr().expect("an address").to_string();
         let process = Process::of(api.clone(), env.random.fork(), &address, faults);
         Self {
-            _task: AbortOnDropHandle::new(tokio::spawn(accept(listener, process))),
+            _task: AbortOnDropHandle::new(tokio::spawn(accept(listener, process.clone()))),
             address,
+            process,
         }
+    }
+
+    /// Replaces the faults.
+    pub fn set_faults(&self, faults: Faults) {
+        self.process.set_faults(faults);
     }
 }
 

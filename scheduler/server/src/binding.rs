@@ -19,8 +19,9 @@ const VOLUME_TIMEOUT: Duration = Duration::from_secs(600);
 /// the informer.
 const VOLUME_POLL_FIRST: Duration = Duration::from_millis(10);
 const VOLUME_POLL_MAX: Duration = Duration::from_millis(500);
-/// Timeout of one write; after that, the pod is read to learn the outcome.
-pub(crate) const BIND_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout of one write; after that, the pod is read to learn the outcome. Slow webhooks may use the API server's whole
+/// time for a request, and the client notices a dead server by itself.
+pub(crate) const BIND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between attempts to learn the outcome of a binding.
 pub(crate) const READ_RETRY: Duration = Duration::from_millis(500);
 

@@ -1,20 +1,19 @@
 //! The Lease object of an election: its content, and the next version to write.
 
 use super::{LeaderElectionConfig, Trouble};
+use http::HeaderValue;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
-use std::net::SocketAddr;
 use std::str::FromStr;
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// Annotation with the duration for candidates of our kind in milliseconds, and the holder, such as `1700 HOLDER`. If
 /// the holder is another one, a previous holder left it behind, and it is ignored.
 const EXACT_DURATION: &str = "trireme/lease-duration-ms";
 
-/// Annotation with the address on which the holder listens as long as it lives, and the holder, such as
-/// `10.0.0.1:40123 HOLDER`.
+/// Holders of earlier releases write an address and their name here. They renew only every 3 s while they are idle, and don't
+/// fence their writes. So they get the duration in `spec`.
 const PRESENCE: &str = "trireme/holder-address";
 
 /// Annotation with the reason why the holder isn't working, and the holder. API servers read it for their health checks.
@@ -25,13 +24,14 @@ const MAX_DURATION: Duration = Duration::from_secs(600);
 /// Upstream's default, which replaces a duration above the maximum.
 const DEFAULT_DURATION: Duration = Duration::from_secs(15);
 
+/// The least duration in `spec`. Stock candidates and monitoring read it, and expect times like upstream's.
+const LEAST_PUBLIC_DURATION: Duration = Duration::from_secs(10);
+
 /// The holder of a lease, and what the lease says about it.
 pub(super) struct LeaseRecord<'a> {
     /// Empty when released.
     pub(super) holder: &'a str,
-    /// An address that shows whether its process is alive.
-    pub(super) presence: Option<SocketAddr>,
-    duration: Duration,
+    pub(super) duration: Duration,
 }
 
 impl<'a> LeaseRecord<'a> {
@@ -41,12 +41,12 @@ impl<'a> LeaseRecord<'a> {
         let holder = spec
             .and_then(|spec| spec.holder_identity.as_deref())
             .unwrap_or_default();
-        let duration = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
         let exact = holders(lease, EXACT_DURATION, holder).map(Duration::from_millis);
-        let duration = exact.unwrap_or(duration);
+        let duration = exact
+            .filter(|_| holders::<String>(lease, PRESENCE, holder).is_none())
+            .unwrap_or(Duration::from_secs(u64::try_from(seconds).unwrap_or(0)));
         Self {
             holder,
-            presence: holders(lease, PRESENCE, holder),
             duration: if duration <= MAX_DURATION {
                 duration
             } else {
@@ -55,19 +55,21 @@ impl<'a> LeaseRecord<'a> {
         }
     }
 
-    /// When `candidate` may take the lease, which it has seen unchanged since `observed_at`.
-    pub(super) fn free_at(&self, observed_at: Instant, candidate: &str) -> Instant {
+    /// How long `candidate` must see the lease unchanged before it may take it.
+    pub(super) fn wait_of(&self, candidate: &str) -> Duration {
         if self.holder.is_empty() || self.holder == candidate {
-            return observed_at;
+            return Duration::ZERO;
         }
-        observed_at + self.duration
+        self.duration
     }
 }
 
+/// Begins a new term, even if the holder stays the same.
 pub(super) fn taken(
     current: Option<&Lease>,
     config: &LeaderElectionConfig,
-    (identity, presence): (&str, Option<SocketAddr>),
+    identity: &str,
+    duration: Duration,
     now: Timestamp,
 ) -> Lease {
     let mut lease = current.cloned().unwrap_or_else(|| Lease {
@@ -85,24 +87,47 @@ pub(super) fn taken(
             spec.lease_transitions.unwrap_or(0).max(0).saturating_add(1)
         });
         spec.lease_transitions = Some(transitions);
-        spec.acquire_time = Some(MicroTime(now));
     }
     spec.holder_identity = Some(identity.to_owned());
-    stamp(spec, config.patience, now);
-    let exact = format!("{} {identity}", config.lease_duration.as_millis());
+    spec.acquire_time = Some(micro_time(now));
+    lease
+        .metadata
+        .annotations
+        .get_or_insert_default()
+        .remove(PRESENCE);
+    renewed(&lease, duration, now)
+}
+
+pub(super) fn renewed(lease: &Lease, duration: Duration, now: Timestamp) -> Lease {
+    let exact = format!("{} {}", duration.as_millis(), LeaseRecord::of(lease).holder);
+    let mut lease = lease.clone();
+    stamp(
+        lease.spec.get_or_insert_default(),
+        duration.max(LEAST_PUBLIC_DURATION),
+        now,
+    );
     let annotations = lease.metadata.annotations.get_or_insert_default();
     annotations.insert(EXACT_DURATION.to_owned(), exact);
-    match presence {
-        Some(address) => annotations.insert(PRESENCE.to_owned(), format!("{address} {identity}")),
-        None => annotations.remove(PRESENCE),
-    };
     lease
 }
 
-pub(super) fn renewed(lease: &Lease, config: &LeaderElectionConfig, now: Timestamp) -> Lease {
-    let mut lease = lease.clone();
-    stamp(lease.spec.get_or_insert_default(), config.patience, now);
-    lease
+pub(super) fn is_same_term(one: &Lease, other: &Lease) -> bool {
+    let term = |lease: &Lease| {
+        let spec = lease.spec.clone().unwrap_or_default();
+        (spec.holder_identity, spec.acquire_time)
+    };
+    term(one) == term(other)
+}
+
+/// The value of the header that makes a write depend on the term of `lease`.
+pub(super) fn fence(lease: &Lease, config: &LeaderElectionConfig) -> Option<HeaderValue> {
+    let acquired = serde_json::to_value(lease.spec.as_ref()?.acquire_time.as_ref()?).ok()?;
+    let (acquired, holder) = (acquired.as_str()?, LeaseRecord::of(lease).holder);
+    HeaderValue::try_from(format!(
+        "{}/{} {acquired} {holder}",
+        config.namespace, config.name
+    ))
+    .ok()
 }
 
 pub(super) fn set_trouble(lease: &mut Lease, trouble: Option<Trouble>) {
@@ -112,11 +137,6 @@ pub(super) fn set_trouble(lease: &mut Lease, trouble: Option<Trouble>) {
         Some(text) => annotations.insert(TROUBLE.to_owned(), text),
         None => annotations.remove(TROUBLE),
     };
-}
-
-pub(super) fn has_trouble(lease: &Lease) -> bool {
-    let annotations = lease.metadata.annotations.as_ref();
-    annotations.is_some_and(|annotations| annotations.contains_key(TROUBLE))
 }
 
 /// Releases the lease as client-go does: without a holder, and with a duration that ends at once.
@@ -129,10 +149,13 @@ pub(super) fn released(lease: &Lease, now: Timestamp) -> Lease {
 }
 
 fn stamp(spec: &mut LeaseSpec, duration: Duration, now: Timestamp) {
-    // Rounded to microseconds, as in the serialized form, so that a lease that is read back equals the written one.
-    let now = Timestamp::from_microsecond(now.as_microsecond()).unwrap_or(now);
     spec.lease_duration_seconds = Some(whole_seconds(duration));
-    spec.renew_time = Some(MicroTime(now));
+    spec.renew_time = Some(micro_time(now));
+}
+
+/// Rounded as in the serialized form, so that a lease that is read back equals the written one.
+fn micro_time(time: Timestamp) -> MicroTime {
+    MicroTime(Timestamp::from_microsecond(time.as_microsecond()).unwrap_or(time))
 }
 
 /// Microseconds since 1970, as in the serialized form.
@@ -156,48 +179,55 @@ fn holders<T: FromStr>(lease: &Lease, annotation: &str, holder: &str) -> Option<
 
 #[cfg(test)]
 mod tests {
-    use super::{LeaseRecord, renewed, taken};
+    use super::{EXACT_DURATION, Lease, LeaseRecord, PRESENCE, is_same_term, renewed, taken};
     use crate::election::LeaderElectionConfig;
     use jiff::Timestamp;
-    use std::net::SocketAddr;
     use std::time::Duration;
+
+    const EXACT: Duration = Duration::from_millis(1700);
+
+    fn take(current: Option<&Lease>, second: i64) -> Lease {
+        let config = LeaderElectionConfig::new("kube-scheduler", "a");
+        taken(current, &config, "a_1", EXACT, Timestamp::constant(second, 0))
+    }
 
     #[test]
     fn candidates_of_our_kind_wait_exactly_as_long_as_the_holder_says() {
-        let config = LeaderElectionConfig::new("kube-scheduler", "a");
-        let lease = taken(None, &config, ("a_1", None), Timestamp::UNIX_EPOCH);
-        let lease = renewed(&lease, &config, Timestamp::UNIX_EPOCH);
-        assert_eq!(LeaseRecord::of(&lease).duration, config.lease_duration);
-        // Others can't see that an idle leader lives.
-        let spec = lease.spec.as_ref().expect("a spec");
-        assert_eq!(spec.lease_duration_seconds, Some(10));
+        let slow = Duration::from_millis(30_750);
+        for (duration, seconds) in [(EXACT, 10), (slow, 31)] {
+            let lease = renewed(&take(None, 0), duration, Timestamp::UNIX_EPOCH);
+            assert_eq!(LeaseRecord::of(&lease).duration, duration);
+            assert_eq!(lease.spec.expect("a spec").lease_duration_seconds, Some(seconds));
+        }
     }
 
     #[test]
-    fn an_exact_duration_that_is_not_the_holders_says_nothing() {
-        let config = LeaderElectionConfig::new("kube-scheduler", "a");
-        let ours = taken(None, &config, ("a_1", None), Timestamp::UNIX_EPOCH);
-        let ten_seconds = Duration::from_secs(10);
-
-        let mut other = ours.clone();
+    fn the_exact_duration_counts_only_if_a_holder_with_fences_has_written_it() {
+        let mut other = take(None, 0);
         other.spec.as_mut().expect("a spec").holder_identity = Some("b".into());
-        assert_eq!(LeaseRecord::of(&other).duration, ten_seconds);
-
-        let mut broken = ours;
-        let annotations = broken.metadata.annotations.as_mut().expect("annotations");
-        annotations.insert(super::EXACT_DURATION.to_owned(), "soon".to_owned());
-        assert_eq!(LeaseRecord::of(&broken).duration, ten_seconds);
+        let annotated = |name: &str, value: &str| {
+            let mut lease = take(None, 0);
+            let annotations = lease.metadata.annotations.as_mut().expect("annotations");
+            annotations.insert(name.to_owned(), value.to_owned());
+            lease
+        };
+        for lease in [
+            other,
+            annotated(EXACT_DURATION, "soon"),
+            annotated(PRESENCE, "10.0.0.1:4000 a_1"),
+        ] {
+            assert_eq!(LeaseRecord::of(&lease).duration, Duration::from_secs(10));
+        }
     }
+
     #[test]
-    fn only_the_holder_says_where_it_can_be_seen() {
-        let config = LeaderElectionConfig::new("kube-scheduler", "a");
-        let address = SocketAddr::from(([10, 0, 0, 1], 40_123));
-        let mut lease = taken(None, &config, ("a_1", Some(address)), Timestamp::UNIX_EPOCH);
-        assert_eq!(LeaseRecord::of(&lease).presence, Some(address));
-        lease.spec.as_mut().expect("a spec").holder_identity = Some("b".into());
-        assert_eq!(LeaseRecord::of(&lease).presence, None);
-        let next = taken(Some(&lease), &config, ("c_1", None), Timestamp::UNIX_EPOCH);
-        assert_eq!(LeaseRecord::of(&next).presence, None);
+    fn a_renewal_continues_a_term_and_the_same_holder_can_begin_another() {
+        let first = take(None, 0);
+        assert!(is_same_term(
+            &first,
+            &renewed(&first, EXACT, Timestamp::constant(1, 0))
+        ));
+        assert!(!is_same_term(&first, &take(Some(&first), 1)));
     }
 
     #[test]

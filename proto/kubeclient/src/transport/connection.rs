@@ -1,6 +1,7 @@
 //! Opens connections and checks that they are alive.
 
 use crate::credentials::ActiveCredentials;
+use crate::election::FENCE;
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::Full;
@@ -8,15 +9,16 @@ use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use support::tls::ClientTls;
 use support::{BoxedIo, Env, panics};
+use tokio::time::Instant;
 
-/// How long connecting may take, including the TLS handshake.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long connecting may take, including the TLS handshake. It allows for a great distance and a lost packet.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A peer that leaves a ping unanswered for this long is gone. Without it a lost segment, or a host that died
-/// without a FIN, would block the connection forever.
+/// without a FIN, would block the connection forever. Twice the time of connecting is added.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Lists are megabytes in size. Windows of this size keep them from waiting for round trips.
@@ -32,6 +34,9 @@ pub(super) struct Connection {
     server: Arc<str>,
     tls: bool,
     generation: u64,
+    opened_at: Instant,
+    /// What the last response said.
+    understands_fences: Arc<Mutex<Option<bool>>>,
     sender: http2::SendRequest<Full<Bytes>>,
 }
 
@@ -48,6 +53,18 @@ impl Connection {
         self.generation == generation && !self.sender.is_closed()
     }
 
+    pub(super) fn age(&self) -> Duration {
+        self.opened_at.elapsed()
+    }
+
+    /// `None` before the first response.
+    pub(super) fn understands_fences(&self) -> Option<bool> {
+        *self
+            .understands_fences
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(super) fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.server, &other.server)
     }
@@ -56,7 +73,13 @@ impl Connection {
         &self,
         request: Request<Full<Bytes>>,
     ) -> Result<Response<Incoming>, TrySendError<Request<Full<Bytes>>>> {
-        self.sender.clone().try_send_request(request).await
+        let response = self.sender.clone().try_send_request(request).await?;
+        let understands = Some(response.headers().contains_key(FENCE));
+        *self
+            .understands_fences
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = understands;
+        Ok(response)
     }
 }
 
@@ -65,11 +88,12 @@ pub(super) async fn connect_http2(
     server: &str,
     credentials: &ActiveCredentials,
 ) -> io::Result<Connection> {
+    let began = Instant::now();
     let stream = open(env, server, credentials.http2_tls.as_ref()).await?;
     let (sender, driver) = http2::Builder::new(panics::Executor(UNIT))
         .timer(TokioTimer::new())
         .keep_alive_interval(KEEPALIVE_INTERVAL)
-        .keep_alive_timeout(KEEPALIVE_TIMEOUT)
+        .keep_alive_timeout(KEEPALIVE_TIMEOUT + began.elapsed() * 2)
         .keep_alive_while_idle(true)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
@@ -87,6 +111,8 @@ pub(super) async fn connect_http2(
         server,
         tls: credentials.http2_tls.is_some(),
         generation: credentials.generation,
+        opened_at: Instant::now(),
+        understands_fences: Arc::default(),
         sender,
     })
 }

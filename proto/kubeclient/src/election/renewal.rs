@@ -1,0 +1,135 @@
+//! Renews the lease of one term in the background, and releases it at the end.
+
+use super::LeadershipLost;
+use super::lease;
+use super::requests::{Failure, LeaseRequests, Reply};
+use super::term::Term;
+use super::timing::Protection;
+use super::trouble::Check;
+use k8s_openapi::api::coordination::v1::Lease;
+use std::sync::Arc;
+use std::time::Duration;
+use support::Env;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+/// A leader gives up when its renewals have failed for this long, and for the duration of its lease.
+const GIVE_UP: Duration = Duration::from_secs(5);
+const RETRY: Duration = Duration::from_millis(125);
+/// A process that stops waits for the release no longer than this, nor than its lease lasts.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) struct Renewal {
+    pub requests: Arc<LeaseRequests>,
+    pub env: Env,
+    pub term: Arc<Term>,
+    /// The newest known version.
+    pub lease: Lease,
+    pub check: Check,
+    pub elected_at: Instant,
+}
+
+impl Renewal {
+    pub(super) async fn run(mut self) {
+        // A panic ends the term.
+        let _lost = self.term.lost.clone().drop_guard();
+        let stop = self.term.stop.clone();
+        if stop.run_until_cancelled(self.keep()).await.is_some() {
+            return;
+        }
+        // From here on, this leader does nothing more. The next one may start as soon as the release arrives.
+        self.term.lost.cancel();
+        let patience = lease::LeaseRecord::of(&self.lease).duration.min(RELEASE_TIMEOUT);
+        match timeout(patience, self.release()).await {
+            Ok(Ok(())) => tracing::info!(lease = self.requests.name, "released"),
+            _ => tracing::debug!(
+                lease = self.requests.name,
+                "failed to release the lease; it will expire"
+            ),
+        }
+    }
+
+    /// Renews the lease until it is lost.
+    async fn keep(&mut self) -> LeadershipLost {
+        let mut due = self.elected_at + Protection::Fence.renew_interval();
+        // When the first of the renewals was sent that have failed in a row.
+        let mut failing_since = None;
+        loop {
+            // After a slow write, the next one is due at once.
+            due = due.max(Instant::now());
+            tokio::select! {
+                biased;
+                () = self.term.renewal_wanted.notified() => {}
+                () = sleep_until(due) => {}
+            }
+            let sent_at = Instant::now();
+            match self.renew().await {
+                Ok(Some(protection)) => {
+                    self.requests.times().note(due.min(sent_at).elapsed());
+                    (due, failing_since) = (sent_at + protection.renew_interval(), None);
+                }
+                Ok(None) => return LeadershipLost,
+                Err(error) => {
+                    let patience = lease::LeaseRecord::of(&self.lease).duration.max(GIVE_UP);
+                    // One failure is never enough, so that a leader that was paused tries again.
+                    if failing_since.is_some_and(|since: Instant| since.elapsed() >= patience) {
+                        tracing::warn!(lease = self.requests.name, %error, "failed to renew the lease");
+                        return LeadershipLost;
+                    }
+                    tracing::debug!(lease = self.requests.name, %error, "not renewed");
+                    failing_since.get_or_insert(sent_at);
+                    sleep(RETRY).await;
+                }
+            }
+        }
+    }
+
+    /// Renews the lease once. `None` means that the term is over.
+    async fn renew(&mut self) -> Result<Option<Protection>, Failure> {
+        let sent_at = Instant::now();
+        let announced = self
+            .term
+            .announce(|protection| self.requests.times().lease_duration(protection));
+        let mut renewed = lease::renewed(&self.lease, announced.1, self.env.clock.now());
+        lease::set_trouble(&mut renewed, (self.check)(self.elected_at.elapsed()));
+        match self.requests.write(&renewed).await {
+            Ok(reply) => self.adopt(reply),
+            // Another candidate has the lease, or another copy of this renewal was stored, or an earlier one.
+            Err(Failure::Changed | Failure::Absent) => {
+                if !self.read_again().await? {
+                    return Ok(None);
+                }
+                if lease::renewed_at(&self.lease) != lease::renewed_at(&renewed) {
+                    return Err(Failure::Changed);
+                }
+            }
+            Err(error) => return Err(error),
+        }
+        self.term.renewed(sent_at, announced);
+        Ok(Some(announced.0))
+    }
+
+    /// Returns whether the lease still names this term.
+    async fn read_again(&mut self) -> Result<bool, Failure> {
+        let reply = self.requests.read().await?;
+        let ours = reply.filter(|reply| lease::is_same_term(&reply.lease, &self.lease));
+        Ok(ours.map(|reply| self.adopt(reply)).is_some())
+    }
+
+    fn adopt(&mut self, reply: Reply) {
+        if !reply.can_fence {
+            self.term.needs_margin();
+        }
+        self.lease = reply.lease;
+    }
+
+    async fn release(&mut self) -> Result<(), Failure> {
+        loop {
+            let released = lease::released(&self.lease, self.env.clock.now());
+            match self.requests.write(&released).await {
+                // A renewal was in progress.
+                Err(Failure::Changed) if self.read_again().await? => {}
+                written => return written.map(drop),
+            }
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Reads and writes of the Lease.
+//!
+//! A late request is never dropped, because it may only be slow. It is sent to another server as well, because its server
+//! may be dead. That is safe: all copies of a write depend on the same version, so one succeeds at most.
+
+use super::term::FENCE;
+use super::timing::WriteTimes;
+use crate::transport::LateAfter;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use http::StatusCode;
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::api::{GetParams, PostParams};
+use kube::core::Request;
+use kube::{Client, Resource as _};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// The copies of a request, the first included.
+const COPIES: u32 = 3;
+
+pub(super) struct LeaseRequests {
+    client: Client,
+    urls: Request,
+    pub(super) name: String,
+    times: Mutex<WriteTimes>,
+}
+
+pub(super) struct Reply {
+    pub lease: Lease,
+    /// Whether the server that answered understands fences.
+    pub can_fence: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Failure {
+    #[error("the lease has changed")]
+    Changed,
+    #[error("the lease doesn't exist")]
+    Absent,
+    #[error("{0}")]
+    Other(String),
+}
+
+impl LeaseRequests {
+    pub(super) fn new(client: Client, namespace: &str, name: &str) -> Self {
+        Self {
+            client,
+            urls: Request::new(Lease::url_path(&(), Some(namespace))),
+            name: name.to_owned(),
+            times: Mutex::default(),
+        }
+    }
+
+    pub(super) fn times(&self) -> MutexGuard<'_, WriteTimes> {
+        self.times.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) async fn read(&self) -> Result<Option<Reply>, Failure> {
+        let request = self.urls.get(&self.name, &GetParams::default()).map_err(other)?;
+        match self.send(request, COPIES).await {
+            Err(Failure::Absent) => Ok(None),
+            reply => reply.map(Some),
+        }
+    }
+
+    /// Replaces the version that `lease` names, or creates the Lease if it names none.
+    pub(super) async fn write(&self, lease: &Lease) -> Result<Reply, Failure> {
+        let (post, body) = (PostParams::default(), serde_json::to_vec(lease).map_err(other)?);
+        let (request, copies) = match lease.metadata.resource_version {
+            Some(_) => (self.urls.replace(&self.name, &post, body), COPIES),
+            // A late copy of a creation could bring back a term after the Lease was deleted.
+            None => (self.urls.create(&post, body), 1),
+        };
+        self.send(request.map_err(other)?, copies).await
+    }
+
+    async fn send(&self, request: http::Request<Vec<u8>>, copies: u32) -> Result<Reply, Failure> {
+        let late_after = self.times().late_after();
+        let mut attempts = FuturesUnordered::new();
+        attempts.push(self.attempt(request.clone(), late_after));
+        let mut sent = 1;
+        loop {
+            // By then, the transport has left the late server.
+            let pause = late_after * sent + late_after / 8;
+            tokio::select! {
+                biased;
+                Some(ended) = attempts.next() => {
+                    if attempts.is_empty() || !matches!(ended, Err(Failure::Other(_))) {
+                        return ended;
+                    }
+                }
+                () = tokio::time::sleep(pause), if sent < copies => {
+                    sent += 1;
+                    attempts.push(self.attempt(request.clone(), late_after * sent));
+                }
+            }
+        }
+    }
+
+    async fn attempt(
+        &self,
+        mut request: http::Request<Vec<u8>>,
+        late_after: Duration,
+    ) -> Result<Reply, Failure> {
+        request.extensions_mut().insert(LateAfter(late_after));
+        let response = self.client.send(request.map(Into::into)).await.map_err(other)?;
+        let (head, body) = response.into_parts();
+        let body = body.collect_bytes().await.map_err(other)?;
+        match head.status {
+            StatusCode::CONFLICT => Err(Failure::Changed),
+            StatusCode::NOT_FOUND => Err(Failure::Absent),
+            status if status.is_success() => Ok(Reply {
+                lease: serde_json::from_slice(&body).map_err(other)?,
+                can_fence: head.headers.contains_key(FENCE),
+            }),
+            status => {
+                let refusal = serde_json::from_slice::<kube::core::Status>(&body);
+                let message = refusal.map(|refusal| refusal.message).unwrap_or_default();
+                Err(Failure::Other(format!("{status}: {message}")))
+            }
+        }
+    }
+}
+
+#[allow(clippy::needless_pass_by_value, reason = "for `map_err`")]
+fn other(error: impl ToString) -> Failure {
+    Failure::Other(error.to_string())
+}

@@ -1,0 +1,123 @@
+//! One term of a leader, as its writes see it.
+//!
+//! Each write names the term in a header, and the API server makes the store's transaction depend on it. If a server
+//! doesn't understand that, time is the only protection: the write waits until the leader has announced a long lease, and
+//! is sent only well before the end of that lease.
+
+use super::timing::{Protection, UNFENCED_MARGIN};
+use http::{HeaderMap, HeaderName, HeaderValue, Request};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// In a request: `NAMESPACE/NAME ACQUIRE-TIME HOLDER`. In a response: that the server understands it.
+pub(crate) const FENCE: HeaderName = HeaderName::from_static("trireme-fence");
+/// The lease stays long for this time after a server without fences was used. No request lasts longer.
+const UNFENCED_FOR: Duration = Duration::from_secs(65);
+
+tokio::task_local! {
+    static CURRENT: Arc<Term>;
+}
+
+pub(crate) struct Term {
+    fence: HeaderValue,
+    margin: watch::Sender<Margin>,
+    /// A write waits for a long lease.
+    pub(super) renewal_wanted: Notify,
+    pub(super) lost: CancellationToken,
+    pub(super) stop: CancellationToken,
+}
+
+#[derive(Default)]
+struct Margin {
+    /// When a server without fences was last used.
+    needed_at: Option<Instant>,
+    /// Until when writes may be sent to such a server.
+    valid_until: Option<Instant>,
+}
+
+/// Adds the fence to a write that is made within [`Leadership::fenced`](super::Leadership::fenced). The clients of this
+/// crate do that by themselves. This is for others, whose servers must all understand fences.
+pub fn add_fence<B>(request: &mut Request<B>) {
+    if let Some(term) = Term::current().filter(|_| !request.method().is_safe()) {
+        term.add_fence(request.headers_mut());
+    }
+}
+
+impl Term {
+    pub(super) fn new(fence: HeaderValue) -> Self {
+        Self {
+            fence,
+            margin: watch::Sender::default(),
+            renewal_wanted: Notify::new(),
+            lost: CancellationToken::new(),
+            stop: CancellationToken::new(),
+        }
+    }
+
+    /// The term that the running future belongs to.
+    pub(crate) fn current() -> Option<Arc<Self>> {
+        CURRENT.try_with(Arc::clone).ok()
+    }
+
+    pub(super) fn scope<F: Future>(self: &Arc<Self>, work: F) -> impl Future<Output = F::Output> {
+        CURRENT.scope(Arc::clone(self), work)
+    }
+
+    pub(crate) fn add_fence(&self, headers: &mut HeaderMap) {
+        headers.insert(FENCE, self.fence.clone());
+    }
+
+    /// Waits until a write may be sent without a fence.
+    pub(crate) async fn within_lease(&self) {
+        let mut margin = self.margin.subscribe();
+        loop {
+            self.needs_margin();
+            if margin.borrow_and_update().valid_until > Some(Instant::now()) {
+                return;
+            }
+            self.renewal_wanted.notify_one();
+            // The sender is a field of `self`.
+            let _ = margin.changed().await;
+        }
+    }
+
+    /// A server doesn't understand fences.
+    pub(super) fn needs_margin(&self) {
+        self.margin.send_if_modified(|margin| {
+            margin.needed_at = Some(Instant::now());
+            false
+        });
+    }
+
+    /// Called before a renewal is sent. Returns the duration that it must announce. The renewal may shorten the lease
+    /// even if no answer arrives, so writes are limited first.
+    pub(super) fn announce(
+        &self,
+        duration_of: impl FnOnce(Protection) -> Duration,
+    ) -> (Protection, Duration) {
+        let mut announced = (Protection::Fence, Duration::ZERO);
+        self.margin.send_if_modified(|margin| {
+            let protection = match margin.needed_at {
+                Some(at) if at.elapsed() < UNFENCED_FOR => Protection::Margin,
+                _ => Protection::Fence,
+            };
+            announced = (protection, duration_of(protection));
+            margin.valid_until = margin.valid_until.min(valid_until(Instant::now(), announced));
+            false
+        });
+        announced
+    }
+
+    /// A renewal that was sent at `sent_at` is stored.
+    pub(super) fn renewed(&self, sent_at: Instant, announced: (Protection, Duration)) {
+        self.margin
+            .send_modify(|margin| margin.valid_until = valid_until(sent_at, announced));
+    }
+}
+
+fn valid_until(sent_at: Instant, (protection, duration): (Protection, Duration)) -> Option<Instant> {
+    (protection == Protection::Margin).then(|| sent_at + duration.saturating_sub(UNFENCED_MARGIN))
+}

@@ -1,0 +1,182 @@
+//! The order in which a client tries the API servers. Pure decisions; the shell is [`super::scout`].
+//!
+//! - Servers that have failed come last, until a probe finds them ready.
+//! - Near servers come first. Among those, each client has a random order of its own, so that clients spread evenly and
+//!   a new or lost server moves only its share of them.
+//! - A server stays near until it is clearly farther than others, so that noise moves no client.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Differences of round trips below these are noise: for a server that becomes near, and for one that stays near.
+const BECOMES_NEAR: Duration = Duration::from_millis(5);
+const STAYS_NEAR: Duration = Duration::from_millis(15);
+
+pub(super) struct Choice {
+    seed: u64,
+    round_trips: BTreeMap<String, Duration>,
+    near: BTreeSet<String>,
+    suspects: BTreeMap<String, Suspect>,
+    suspicions: u64,
+}
+
+#[derive(Clone, Copy)]
+struct Suspect {
+    /// Rises with each suspicion.
+    number: u64,
+    /// A probe has failed too.
+    is_confirmed: bool,
+}
+
+impl Choice {
+    pub(super) fn new(seed: u64) -> Self {
+        Self {
+            seed,
+            round_trips: BTreeMap::new(),
+            near: BTreeSet::new(),
+            suspects: BTreeMap::new(),
+            suspicions: 0,
+        }
+    }
+
+    /// Each server once, the best first. `reserves` are used only if all `servers` have failed.
+    pub(super) fn order(&self, servers: &[String], reserves: &[String]) -> Vec<String> {
+        let mut order = [servers, reserves].concat();
+        order.sort_by_cached_key(|server| {
+            let distance = match self.near.contains(server) {
+                true => Duration::ZERO,
+                false => self.round_trip(server).unwrap_or(Duration::MAX),
+            };
+            let suspicion = self.suspects.get(server).map(|suspect| suspect.number);
+            (suspicion, reserves.contains(server), distance, self.rank(server))
+        });
+        order
+    }
+
+    /// The best of `servers`, if it has answered a probe and hasn't failed since.
+    pub(super) fn favourite(&self, servers: &[String]) -> Option<String> {
+        let best = self.order(servers, &[]).into_iter().next()?;
+        (!self.is_suspect(&best) && self.round_trips.contains_key(&best)).then_some(best)
+    }
+
+    pub(super) fn round_trip(&self, server: &str) -> Option<Duration> {
+        self.round_trips.get(server).copied()
+    }
+
+    pub(super) fn is_suspect(&self, server: &str) -> bool {
+        self.suspects.contains_key(server)
+    }
+
+    /// Whether a request has failed there, and no probe has told yet if the server is the cause.
+    pub(super) fn is_in_question(&self, server: &str) -> bool {
+        self.suspects
+            .get(server)
+            .is_some_and(|suspect| !suspect.is_confirmed)
+    }
+
+    /// A request or a connection has failed there, or was late.
+    pub(super) fn suspect(&mut self, server: &str) {
+        self.suspicions += 1;
+        let suspect = Suspect {
+            number: self.suspicions,
+            is_confirmed: self.is_suspect(server) && !self.is_in_question(server),
+        };
+        self.suspects.insert(server.to_owned(), suspect);
+    }
+
+    /// Takes the results of probes: the round trip to each server that is ready. Forgets all but `servers`.
+    pub(super) fn probed(&mut self, servers: &[String], results: Vec<(String, Option<Duration>)>) {
+        for (server, result) in results {
+            match result {
+                Some(round_trip) => {
+                    self.suspects.remove(&server);
+                    self.round_trips.insert(server, round_trip);
+                }
+                None => {
+                    self.suspicions += 1;
+                    let suspect = Suspect {
+                        number: self.suspicions,
+                        is_confirmed: true,
+                    };
+                    self.suspects.insert(server, suspect);
+                }
+            }
+        }
+        self.round_trips.retain(|server, _| servers.contains(server));
+        self.suspects.retain(|server, _| servers.contains(server));
+        let best = self.round_trips.values().min().copied().unwrap_or_default();
+        let near = self.round_trips.iter().filter(|(server, round_trip)| {
+            let limit = match self.near.contains(*server) {
+                true => best * 2 + STAYS_NEAR,
+                false => best * 3 / 2 + BECOMES_NEAR,
+            };
+            **round_trip <= limit
+        });
+        self.near = near.map(|(server, _)| server.clone()).collect();
+    }
+
+    /// A hash of the seed and the name (rendezvous hashing), by the steps of `SplitMix64`.
+    fn rank(&self, server: &str) -> u64 {
+        server.bytes().fold(self.seed, |hash, byte| {
+            let hash = (hash ^ u64::from(byte)).wrapping_add(0x9e37_79b9_7f4a_7c15);
+            let hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+            let hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+            hash ^ (hash >> 31)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Choice, Duration};
+
+    fn servers() -> Vec<String> {
+        ["a", "b", "c"].map(str::to_owned).to_vec()
+    }
+
+    fn measure(choice: &mut Choice, millis: [u64; 3]) {
+        let round_trips = millis.map(|millis| Some(Duration::from_millis(millis)));
+        choice.probed(&servers(), servers().into_iter().zip(round_trips).collect());
+    }
+
+    fn measured(seed: u64, millis: [u64; 3]) -> Choice {
+        let mut choice = Choice::new(seed);
+        measure(&mut choice, millis);
+        choice
+    }
+
+    #[test]
+    fn clients_spread_evenly_over_the_near_servers() {
+        let favourites = (0..1000).filter_map(|seed| measured(seed, [80, 1, 3]).favourite(&servers()));
+        let favourites: String = favourites.collect();
+        let count = |name: &str| favourites.matches(name).count();
+        assert_eq!((count("a"), count("b") + count("c")), (0, 1000));
+        assert!((450..550).contains(&count("b")), "{}", count("b"));
+    }
+
+    #[test]
+    fn noise_moves_no_client_but_distance_does() {
+        for seed in 0..20 {
+            let mut choice = measured(seed, [2, 2, 80]);
+            let favourite = choice.favourite(&servers());
+            for noisy in [[12, 2, 80], [2, 12, 80]] {
+                measure(&mut choice, noisy);
+                assert_eq!(choice.favourite(&servers()), favourite);
+            }
+            measure(&mut choice, [80, 80, 2]);
+            assert_eq!(choice.favourite(&servers()).as_deref(), Some("c"));
+        }
+    }
+
+    #[test]
+    fn failed_servers_come_after_the_reserves_until_they_are_ready_again() {
+        let mut choice = measured(1, [1, 150, 80]);
+        let order = |choice: &Choice| choice.order(&servers(), &["r".to_owned()]).concat();
+        assert_eq!(order(&choice), "acbr");
+        choice.suspect("c");
+        choice.suspect("a");
+        assert_eq!(order(&choice), "brca");
+        choice.probed(&servers(), vec![("a".to_owned(), Some(Duration::from_millis(1)))]);
+        assert_eq!(order(&choice), "abrc");
+    }
+}

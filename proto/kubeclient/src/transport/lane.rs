@@ -1,0 +1,34 @@
+//! The connection that one kind of requests shares.
+
+use super::connection::Connection;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+#[derive(Default)]
+pub(super) struct Lane {
+    /// Held while connecting, so that concurrent requests share the new connection.
+    pub(super) connecting: tokio::sync::Mutex<()>,
+    current: Mutex<Option<Connection>>,
+}
+
+impl Lane {
+    pub(super) fn usable(&self, generation: u64) -> Option<Connection> {
+        let mut current = self.current();
+        current.take_if(|connection| !connection.is_usable(generation));
+        current.clone()
+    }
+
+    pub(super) fn set(&self, connection: Connection) {
+        *self.current() = Some(connection);
+    }
+
+    /// Gives the connection no further request if `is_meant` holds for it. Requests in progress continue.
+    pub(super) fn drop_if(&self, is_meant: impl FnOnce(&Connection) -> bool) -> bool {
+        self.current()
+            .take_if(|connection| is_meant(connection))
+            .is_some()
+    }
+
+    fn current(&self) -> MutexGuard<'_, Option<Connection>> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,46 @@
+//! Tells the operator when a client reaches no API server.
+
+use std::error::Error;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A shorter outage is a restart of a server.
+const LASTING: Duration = Duration::from_secs(5);
+const WARN_AGAIN: Duration = Duration::from_secs(30);
+
+#[derive(Default)]
+pub(super) struct Outage(Mutex<Option<Times>>);
+
+struct Times {
+    began: Instant,
+    warned: Option<Instant>,
+}
+
+impl Outage {
+    /// A request got no response from any server.
+    pub(super) fn failed(&self, error: &(dyn Error + 'static)) {
+        let mut times = self.times();
+        let times = times.get_or_insert_with(|| Times {
+            began: Instant::now(),
+            warned: None,
+        });
+        let lasted = times.began.elapsed();
+        if lasted >= LASTING && times.warned.is_none_or(|at| at.elapsed() >= WARN_AGAIN) {
+            times.warned = Some(Instant::now());
+            let causes = std::iter::successors(Some(error), |cause| (*cause).source());
+            let error = causes.map(ToString::to_string).collect::<Vec<_>>().join(": ");
+            tracing::warn!(seconds = lasted.as_secs(), error, "failed to reach an API server");
+        }
+    }
+
+    pub(super) fn answered(&self, server: &str) {
+        if self.times().take().is_some_and(|times| times.warned.is_some()) {
+            tracing::info!(server, "reached an API server again");
+        }
+    }
+
+    fn times(&self) -> MutexGuard<'_, Option<Times>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

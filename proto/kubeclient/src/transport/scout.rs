@@ -1,0 +1,86 @@
+//! Probes the API servers in the background, and moves a client to the nearest one that is ready.
+//!
+//! Each probe costs the server a TLS handshake, and a cluster has thousands of clients. So a server that works is probed
+//! rarely, and one that has failed less and less often.
+
+use super::connection::connect_http2;
+use super::{Inner, PING, Transport};
+use futures::future::join_all;
+use std::collections::BTreeMap;
+use std::sync::Weak;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// Commands that end sooner make no probes.
+const FIRST: Duration = Duration::from_secs(5);
+/// The pause between rounds, and the shortest one between probes of a server that has failed.
+const ROUND: Duration = Duration::from_secs(2);
+const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+/// How often the round trip to a working server is measured.
+const SURVEY: Duration = Duration::from_secs(600);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The round trip is the shortest of this many.
+const PINGS: usize = 3;
+/// An unreadable object is the same on all servers.
+const READY: &str = "/readyz?exclude=stored-objects";
+
+/// Runs as long as the client exists.
+pub(super) async fn scout(transport: Weak<Inner>) {
+    // When each server was probed, and the pause before the next probe if it fails.
+    let mut probes: BTreeMap<String, (Instant, Duration)> = BTreeMap::new();
+    sleep(FIRST).await;
+    while let Some(transport) = transport.upgrade().map(Transport) {
+        let servers = transport.0.handle.servers().current();
+        if servers.len() > 1 {
+            probes.retain(|server, _| servers.contains(server));
+            let due = servers.iter().filter(|server| {
+                probes.get(*server).is_none_or(|(at, pause)| {
+                    at.elapsed()
+                        >= if transport.choice().is_suspect(server) {
+                            *pause
+                        } else {
+                            SURVEY
+                        }
+                })
+            });
+            let results = join_all(due.map(|server| async {
+                let probed = timeout(PROBE_TIMEOUT, probe(&transport, server)).await;
+                (server.clone(), probed.ok().flatten())
+            }))
+            .await;
+            for (server, _) in &results {
+                let recent = probes
+                    .get(server)
+                    .filter(|(at, _)| at.elapsed() < LONGEST_PAUSE * 2);
+                let pause = recent.map_or(ROUND, |(_, pause)| (*pause * 2).min(LONGEST_PAUSE));
+                probes.insert(server.clone(), (Instant::now(), pause));
+            }
+            if !results.is_empty() {
+                transport.choice().probed(&servers, results);
+            }
+            let favourite = transport.choice().favourite(&servers);
+            if let Some(favourite) = favourite {
+                transport.move_to(&favourite);
+            }
+        }
+        drop(transport);
+        sleep(ROUND).await;
+    }
+}
+
+/// The round trip to a server, if it is ready. A server that doesn't tell this client counts as ready.
+async fn probe(transport: &Transport, server: &str) -> Option<Duration> {
+    let credentials = transport.0.handle.active();
+    let connection = connect_http2(&transport.0.env, server, &credentials).await.ok()?;
+    let get = |path| connection.send(transport.request_for(path, &connection));
+    if get(READY).await.ok()?.status().is_server_error() {
+        return None;
+    }
+    let mut shortest = Duration::MAX;
+    for _ in 0..PINGS {
+        let sent_at = Instant::now();
+        get(PING).await.ok()?;
+        shortest = shortest.min(sent_at.elapsed());
+    }
+    Some(shortest)
+}

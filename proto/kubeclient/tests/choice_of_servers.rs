@@ -1,0 +1,131 @@
+//! Which of several API servers a client uses, in a simulated network with distances.
+
+use futures::AsyncReadExt as _;
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::Api;
+use kubeclient::{ClientConfig, Credentials, client};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use support::sim::{Trace, sim_env};
+use support::telemetry::{self, Logging, Output};
+use test_api::{Api as Objects, Faults, Server};
+use tokio::time::{sleep, timeout};
+
+/// Names, and the time of one way in milliseconds.
+const SERVERS: [(&str, u64); 3] = [("far", 150), ("near", 1), ("middle", 40)];
+const SETTLE: Duration = Duration::from_secs(45);
+
+type Servers = Arc<Mutex<BTreeMap<&'static str, Server>>>;
+
+/// Runs `test` with a client of three servers. Each has one ConfigMap with its own name.
+fn simulate<F: Future<Output = ()>>(seed: u64, test: impl FnOnce(kube::Client, Servers) -> F + 'static) {
+    let mut sim = turmoil::Builder::new()
+        .rng_seed(seed)
+        .simulation_duration(Duration::from_secs(600))
+        .tick_duration(Duration::from_millis(5))
+        .build();
+    let servers = Servers::default();
+    for (name, _) in SERVERS {
+        let servers = Arc::clone(&servers);
+        sim.host(name, move || {
+            let (servers, env) = (Arc::clone(&servers), sim_env(1, &Trace::default()));
+            async move {
+                let objects = Objects::with_events(&env);
+                objects.create(
+                    "configmaps",
+                    json!({"metadata": {"namespace": "default", "name": name}}),
+                );
+                let server = Server::start(&objects, &env, Faults::NONE).await;
+                servers.lock().expect("no panic").insert(name, server);
+                std::future::pending().await
+            }
+        });
+    }
+    sim.client("client", async move {
+        sleep(Duration::from_millis(100)).await;
+        let address = |(name, server): (&&str, &Server)| {
+            format!("{name}:{}", server.address.rsplit(':').next().expect("a port"))
+        };
+        let config = ClientConfig {
+            servers: servers.lock().expect("no panic").iter().map(address).collect(),
+            ca_pem: None,
+            credentials: Credentials::Anonymous,
+            user_agent: "test".to_owned(),
+        };
+        test(client(&sim_env(seed, &Trace::default()), &config)?, servers).await;
+        Ok(())
+    });
+    for (name, millis) in SERVERS {
+        sim.set_link_latency("client", name, Duration::from_millis(millis));
+    }
+    sim.run().expect("the test ends");
+}
+
+/// The name of the server that answers a call.
+async fn called(client: &kube::Client) -> Option<String> {
+    let maps: Api<ConfigMap> = Api::namespaced(client.clone(), "default");
+    let mut list = maps.list(&kube::api::ListParams::default()).await.ok()?;
+    list.items.pop()?.metadata.name
+}
+
+/// Opens a watch. Its future returns what the watch delivered, if the watch ends soon.
+async fn watch(client: &kube::Client) -> impl Future<Output = Option<String>> {
+    let request = http::Request::get("/api/v1/configmaps?watch=true").body(Vec::new());
+    let events = client.request_stream(request.expect("a request")).await;
+    let mut events = Box::pin(events.expect("a watch"));
+    async move {
+        let mut text = String::new();
+        let ended = timeout(SETTLE, events.read_to_string(&mut text)).await;
+        ended.ok()?.expect("a clean end");
+        Some(text)
+    }
+}
+
+#[test]
+fn calls_and_watches_leave_a_server_without_its_store_for_the_next_nearest_and_return() {
+    for seed in 0..3 {
+        simulate(seed, async |client, servers| {
+            let set_near = |faults| servers.lock().expect("no panic")["near"].set_faults(faults);
+            called(&client).await;
+            sleep(SETTLE).await;
+            assert_eq!(called(&client).await.as_deref(), Some("near"));
+            let silent = watch(&client).await;
+            set_near(Faults {
+                without_store: true,
+                ..Faults::NONE
+            });
+            assert_eq!(called(&client).await, None);
+            assert_eq!(called(&client).await.as_deref(), Some("middle"));
+            assert!(silent.await.is_some_and(|events| events.contains("near")));
+            let away = watch(&client).await;
+            set_near(Faults::NONE);
+            assert!(away.await.is_some_and(|events| events.contains("middle")));
+            assert_eq!(called(&client).await.as_deref(), Some("near"));
+            assert_eq!(watch(&client).await.await, None);
+        });
+    }
+}
+
+#[test]
+fn a_client_that_reaches_no_server_says_why_now_and_then() {
+    let log = tempfile::NamedTempFile::new().expect("a file");
+    let logging = Logging {
+        filter: "kubeclient=warn".to_owned(),
+        outputs: vec![Output::File(log.path().to_owned())],
+        ..Logging::default()
+    };
+    telemetry::init_with(&logging).expect("a log");
+    simulate(1, async |client, servers| {
+        servers.lock().expect("no panic").clear();
+        let end = tokio::time::Instant::now() + Duration::from_secs(80);
+        while tokio::time::Instant::now() < end {
+            sleep(Duration::from_secs(1)).await;
+            assert_eq!(called(&client).await, None);
+        }
+    });
+    let log = std::fs::read_to_string(log.path()).expect("a log");
+    let explains = |line: &&str| line.contains("failed to reach an API server") && line.contains("near:");
+    assert_eq!(log.lines().filter(explains).count(), 3, "{log}");
+}
