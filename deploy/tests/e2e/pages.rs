@@ -61,7 +61,6 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
         "An external store",
         "tests/machines/external_store.rs",
     ),
-    ("docs/operations.md", "Troubleshooting", "tests/machines/pages.rs"),
     (
         "docs/roles.md",
         "Replacing etcd",

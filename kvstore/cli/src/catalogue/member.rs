@@ -53,7 +53,7 @@ pub const FLAGS: &[Flag] = &[
         "election-timeout",
         Kind::Uint,
         "1000",
-        "Milliseconds without a leader before an election; 250 when neither this nor --heartbeat-interval is given.",
+        "Least milliseconds without a leader before an election, which distance lengthens; 250 when neither this nor --heartbeat-interval is given.",
     ),
     idle(
         "initial-election-tick-advance",
