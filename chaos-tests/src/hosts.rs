@@ -17,8 +17,6 @@ use support::sim::{SimClock, Skew};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// Duration of an fsync.
-const SYNC: Duration = Duration::from_millis(1);
 /// How long a container takes to stop. Shorter than the grace period that users specify.
 const STOP: Duration = Duration::from_millis(600);
 /// If a role can't start yet, because another one on the machine doesn't answer, it is started again after this time.
@@ -67,6 +65,8 @@ pub(crate) struct Hardware {
     pub(crate) machine: Machine,
     pub(crate) directory: Arc<Directory>,
     pub(crate) disk: MemoryDisk,
+    /// The duration of a sync.
+    pub(crate) sync: Duration,
     pub(crate) node: NodeHardware,
     pub(crate) signing_key_pem: Arc<str>,
 }
@@ -125,7 +125,7 @@ async fn store(hardware: &Hardware, env: Env, asked: CancellationToken) -> anyho
             .collect(),
         ..MemberConfig::single(
             name,
-            DataDir::Simulated(hardware.disk.clone(), SYNC),
+            DataDir::Simulated(hardware.disk.clone(), hardware.sync),
             &format!("{name}:2379"),
         )
     };

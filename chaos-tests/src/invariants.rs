@@ -2,6 +2,7 @@
 //!
 //! The state is read from the store's history, revision by revision.
 
+pub(crate) mod answers;
 mod applying;
 mod binding;
 mod capacity;

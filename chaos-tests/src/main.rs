@@ -25,6 +25,9 @@ struct Arguments {
     /// Inject faults only into machines whose names begin with one of these words: `plane,store`, or `node`
     #[arg(long, value_delimiter = ',')]
     victims: Vec<String>,
+    /// Number of users whose calls are all compared with what was stored. By default, the seed decides
+    #[arg(long)]
+    editors: Option<usize>,
 }
 
 impl Program for Arguments {
@@ -51,6 +54,7 @@ impl Program for Arguments {
                 self.victims.join(" or ")
             ));
         }
+        options.editors = self.editors.unwrap_or(options.editors);
         self.common.change(&mut options.trouble)?;
         if let Some(text) = &self.common.workload {
             options.workload.change(text)?;

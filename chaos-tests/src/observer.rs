@@ -3,12 +3,12 @@
 
 use crate::users::{DesiredStates, Wanted};
 use anyhow::{Context as _, ensure};
-use chaos_store::Violation;
 use chaos_store::client::Client;
 use chaos_store::history::{History, now};
 use chaos_store::observer::{Report, look};
 use chaos_store::stage::{Board, Stage};
 use chaos_store::workload::recorder;
+use chaos_store::{Violation, patience};
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::core::v1::{ConfigMap, Node, Pod};
 use kube::api::{Api, ListParams};
@@ -96,6 +96,7 @@ impl Observer {
         self.eventually(
             "a watcher on every member of the store receives every event",
             async || {
+                ensure!(self.board.at_work() == 0, "a user is still waiting for an answer");
                 let maps: Api<ConfigMap> = Api::all(self.first_client()?);
                 let listed = maps.list(&ListParams::default()).await?;
                 let version = listed
@@ -121,17 +122,20 @@ impl Observer {
         condition: &str,
         look: impl AsyncFn() -> anyhow::Result<()>,
     ) -> Result<(), Violation> {
-        let began = Instant::now();
+        let (began, bound) = (Instant::now(), patience(BOUND, 100));
         loop {
-            let looked = timeout(CALL, look()).await.context("no answer").flatten();
+            let looked = timeout(patience(CALL, 10), look())
+                .await
+                .context("no answer")
+                .flatten();
             let complaint = match looked {
                 Ok(()) => return Ok(()),
                 Err(complaint) => complaint,
             };
-            if began.elapsed() > BOUND {
+            if began.elapsed() > bound {
                 return Err(Violation::liveness(
                     condition,
-                    format!("not within {BOUND:?}: {complaint:#}"),
+                    format!("not within {bound:?}: {complaint:#}"),
                 ));
             }
             sleep(LOOK).await;

@@ -1,11 +1,14 @@
 //! The options of a world. The seed determines all of them, and each can be set by hand.
 
 use crate::topology::{Machine, Topology};
-use chaos_store::{FaultKind, Smaller, Summary, Trouble, World, draw, one_of, parse_numbers};
+use chaos_store::{Environment, FaultKind, Smaller, Summary, Trouble, World, draw, one_of, parse_numbers};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 use support::Random;
+
+/// The bandwidths in kbit/s that a seed may draw.
+const NARROW: [u64; 2] = [10_000, 50_000];
 
 /// How many users of each kind there are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +34,8 @@ pub struct Options {
     pub victims: Vec<String>,
     pub trouble: Trouble,
     pub workload: Workload,
+    /// Users whose calls are all compared with what was stored.
+    pub editors: usize,
 }
 
 impl Options {
@@ -56,17 +61,23 @@ impl Options {
         workload.appliers = few(0..4);
         faults.extend(draw(&random, FaultKind::latest_of_clusters(), &[0, 0, 0, 1, 2]));
         workload.boats = usize::try_from(one_of(&[0, 0, 3, 5])).unwrap_or(0);
+        faults.extend(draw(&random, FaultKind::PARTIAL, &[0, 0, 0, 0, 1, 2]));
+        let editors = usize::try_from(one_of(&[0, 2, 4])).unwrap_or(0);
+        let mut trouble = Trouble {
+            environment: Environment::of_seed(seed, &NARROW),
+            lasts,
+            pace,
+            faults,
+            sabotage: None,
+        };
+        trouble.make_room(stall_limit(&trouble.environment));
         Self {
             seed,
             topology,
             nodes,
             victims: Vec::new(),
-            trouble: Trouble {
-                lasts,
-                pace,
-                faults,
-                sabotage: None,
-            },
+            trouble,
+            editors,
             workload,
         }
     }
@@ -79,6 +90,12 @@ impl Options {
         };
         machines.iter().filter(is_meant)
     }
+}
+
+/// How long a healthy majority may acknowledge no write, and a watch may be silent. On a LAN, this is the time in which
+/// an API server gives up a broken connection, and then a store that it can't reach.
+pub(crate) fn stall_limit(environment: &Environment) -> Duration {
+    Duration::from_secs(18) + environment.slack() * 6
 }
 
 impl fmt::Display for Workload {
@@ -124,6 +141,9 @@ impl World for Options {
             text += &format!(" --victims {}", self.victims.join(","));
         }
         text += &self.trouble.arguments_beside(&usual.trouble);
+        if self.editors != usual.editors {
+            text += &format!(" --editors {}", self.editors);
+        }
         if self.workload != usual.workload {
             text += &format!(" --workload {}", self.workload);
         }
@@ -140,6 +160,8 @@ impl World for Options {
                 smaller.trouble.faults.remove(kind);
             });
         }
+        found.add(|smaller| smaller.trouble.environment = Environment::LAN);
+        found.add(|smaller| smaller.editors = 0);
         found.add(|smaller| smaller.workload.counters = 0);
         found.add(|smaller| smaller.workload.appliers = 0);
         found.add(|smaller| smaller.workload.stateful_sets = 0);
@@ -166,8 +188,8 @@ impl fmt::Display for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "seed {}: {} with {} nodes, {}, workload [{}]",
-            self.seed, self.topology, self.nodes, self.trouble, self.workload
+            "seed {}: {} with {} nodes, {}, workload [{}], {} editors",
+            self.seed, self.topology, self.nodes, self.trouble, self.workload, self.editors
         )
     }
 }

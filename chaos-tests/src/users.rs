@@ -4,6 +4,8 @@ mod applier;
 mod boats;
 mod counter;
 mod deployments;
+mod editor;
+mod sentinel;
 mod stateful;
 mod watcher;
 
@@ -14,6 +16,8 @@ pub(crate) use boats::{BERTHS, FLAG, INSPECTED, PLACES};
 pub(crate) use counter::COUNTER;
 pub use counter::count;
 pub use deployments::{deploy, leave_alone};
+pub(crate) use editor::{Call, Calls, Edit, LIST, Reply, TALLY, edit};
+pub(crate) use sentinel::stand_guard;
 pub use stateful::keep_ordinals;
 pub use watcher::{Session, Sessions, watch_everything};
 
@@ -26,8 +30,6 @@ use std::time::Duration;
 use support::{Env, Random};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// A call that takes longer is repeated.
-const CALL: Duration = Duration::from_secs(4);
 const RETRY: Duration = Duration::from_millis(200);
 /// How often a waiting user checks whether the faults are over.
 const LOOK: Duration = Duration::from_millis(200);
@@ -103,7 +105,7 @@ impl User {
     /// response may have been lost.
     async fn retry(&self, what: &str, ask: impl AsyncFn() -> anyhow::Result<()>) {
         while self.board.stage() < Stage::Done {
-            let asked = timeout(CALL, ask()).await.context("no answer").flatten();
+            let asked = timeout(call_limit(), ask()).await.context("no answer").flatten();
             match asked {
                 Ok(()) => return,
                 Err(error) => tracing::debug!(user = self.name, what, ?error, "a request failed"),
@@ -111,6 +113,11 @@ impl User {
             sleep(RETRY).await;
         }
     }
+}
+
+/// A call that takes longer is given up.
+fn call_limit() -> Duration {
+    chaos_store::patience(Duration::from_secs(4), 3)
 }
 
 /// Accepts errors with these codes, because it only matters that the state is reached, not which call has done it.

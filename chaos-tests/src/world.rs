@@ -6,16 +6,16 @@ use crate::hosts::{self, Hardware, NodeHardware};
 use crate::identities::Directory;
 use crate::invariants::{self, Excuses};
 use crate::observer::Observer;
-use crate::options::Options;
+use crate::options::{Options, stall_limit};
 use crate::topology::{Machine, Role, with_role};
-use crate::users::{self, DesiredStates, Identity, Sessions};
+use crate::users::{self, Calls, DesiredStates, Identity, Sessions};
 use chaos_store::chronicle::Chronicle;
 use chaos_store::history::History;
 use chaos_store::observer::Report as Findings;
 use chaos_store::stage::{Board, Stage};
 use chaos_store::{
-    Class, Ending, Exits, Failovers, FaultKind, Faults, Replacements, Seeds, Summary, Targets, Violation,
-    simulation, verdict,
+    Class, Ending, Exits, Failovers, FaultKind, Faults, Progress, Replacements, Seeds, Summary, Targets,
+    Terrain, Violation, patience, simulation, verdict,
 };
 use kvstore_storage::MemoryDisk;
 use std::collections::BTreeMap;
@@ -82,14 +82,25 @@ impl Report {
 /// Runs one world to its end. A process can run only one; see `support::sim`.
 pub fn run(options: Options) -> Report {
     let seeds = Seeds::new(options.seed, options.trouble.sabotage);
-    let mut sim = simulation(options.seed, LIMIT, Duration::from_millis(2));
     let machines = options.topology.machines(options.nodes);
+    let environment = options.trouble.environment;
+    let names: Vec<&'static str> = machines.iter().map(|machine| machine.name).collect();
+    let terrain = Terrain::new(options.seed, environment, &names, &[USERS]);
+    let progress = Progress::new(stall_limit(&environment));
+    let mut sim = simulation(options.seed, patience(LIMIT, 1_000), Duration::from_millis(2));
     let directory = Arc::new(Directory::new(&machines));
     let (board, exits) = (Board::default(), Exits::default());
     let (history, findings) = (History::default(), Findings::default());
     let (desired, sessions) = (DesiredStates::default(), Sessions::default());
-    let hardware = populate(&mut sim, &seeds, &machines, &directory, &exits);
-    let working = users_of(&options, &seeds, &directory, (&board, &desired, &sessions));
+    let calls = Calls::default();
+    let hardware = populate(&mut sim, (&seeds, &terrain), &machines, &directory, &exits);
+    let working = users_of(
+        &options,
+        (&seeds, &terrain),
+        &directory,
+        (&board, &desired, &sessions, &calls),
+    );
+    let sentinels = sentinels(&seeds, &directory, &board, &progress);
     sim.client(USERS, async move {
         working.join_all().await;
         Ok(())
@@ -104,10 +115,18 @@ pub fn run(options: Options) -> Report {
         desired,
     };
     sim.client(OBSERVER, async move {
+        tokio::task::spawn_local(sentinels.join_all());
         observer.observe().await;
         Ok(())
     });
-    let mut faults = faults_of(&options, &seeds, &machines, &hardware, &board);
+    terrain.lay_out(&sim);
+    let mut faults = faults_of(
+        &options,
+        (&seeds, &terrain),
+        &machines,
+        &hardware,
+        (&board, &progress),
+    );
     let ended = step_to_the_end(&mut sim, &mut faults, &options, (&board, &exits), &hardware);
     let simulated = sim.elapsed();
     let (observed, healed_in) = findings.with(|findings| (findings.violation.take(), findings.healed_in));
@@ -119,13 +138,20 @@ pub fn run(options: Options) -> Report {
     let judged = Chronicle::of(&recorded).and_then(|chronicle| {
         revision = chronicle.last();
         changes = invariants::changes(&chronicle);
-        failovers = failover::measure(&changes, &faults.incidents(), &machines);
+        if environment.is_lan() {
+            failovers = failover::measure(&changes, &faults.incidents(), &machines);
+        }
         let excuses = Excuses {
             nodes_hit_at: faults.first_hit(&with_role(&machines, Role::Agent)),
             troubled_at: faults.incidents().iter().map(|incident| incident.began).min(),
             clocks_were_wrong: options.trouble.faults.contains_key(&FaultKind::ClockJump),
         };
-        invariants::check(&changes, &sessions, excuses)
+        invariants::check(&changes, &sessions, excuses)?;
+        // If the world was cut short, users may know revisions that no recorder has received.
+        if violation.is_none() {
+            invariants::answers::check(&changes, &calls.borrow())?;
+        }
+        Ok(())
     });
     // A safety violation explains more than a liveness violation that follows from it.
     let weaker = |found: &Violation| found.class == Class::Liveness;
@@ -146,9 +172,9 @@ pub fn run(options: Options) -> Report {
     }
 }
 
-fn populate(
+pub(crate) fn populate(
     sim: &mut Sim<'_>,
-    seeds: &Seeds,
+    (seeds, terrain): (&Seeds, &Terrain),
     machines: &[Machine],
     directory: &Arc<Directory>,
     exits: &Exits,
@@ -165,11 +191,15 @@ fn populate(
             machine: machine.clone(),
             directory: Arc::clone(directory),
             disk: MemoryDisk::new(),
+            sync: terrain.environment().sync,
             node: NodeHardware::new(number + 1, nodes),
             signing_key_pem: Arc::clone(&key),
         };
         all.insert(machine.name, hardware.clone());
-        let (boot, exits) = (seeds.boots(&hardware.node.skew), exits.clone());
+        let (boot, exits) = (
+            seeds.boots_in(terrain, machine.name, &hardware.node.skew),
+            exits.clone(),
+        );
         sim.host(machine.name, move || {
             let living = hosts::live(hardware.clone(), boot(), exits.clone());
             async move {
@@ -181,15 +211,33 @@ fn populate(
     all
 }
 
+/// The observer's users, who measure progress.
+fn sentinels(seeds: &Seeds, directory: &Directory, board: &Board, progress: &Progress) -> Working {
+    let mut working = Working::default();
+    for api in directory.apis.clone() {
+        let (env, progress) = (seeds.env(), progress.clone());
+        let user = Identity {
+            name: format!("sentinel-of-{api}"),
+            random: env.random.fork(),
+            env,
+            config: directory.admin_at(api),
+            board: board.clone(),
+            desired: DesiredStates::default(),
+        };
+        working.add(async move { users::stand_guard(user.enter(), api, progress).await });
+    }
+    working
+}
+
 fn users_of(
     options: &Options,
-    seeds: &Seeds,
+    (seeds, terrain): (&Seeds, &Terrain),
     directory: &Directory,
-    (board, desired, sessions): (&Board, &DesiredStates, &Sessions),
+    (board, desired, sessions, calls): (&Board, &DesiredStates, &Sessions, &Calls),
 ) -> Working {
     let mut working = Working::default();
     let user = |name: String, config: kubeclient::ClientConfig| {
-        let env = seeds.env();
+        let env = seeds.env_in(terrain, USERS);
         Identity {
             name,
             random: env.random.fork(),
@@ -224,6 +272,13 @@ fn users_of(
         let user = user(format!("steady-{number}"), admin.clone());
         working.add(async { users::leave_alone(user.enter()).await });
     }
+    for (number, api) in (0..options.editors).zip(directory.apis.iter().cycle()) {
+        let (user, calls) = (
+            user(format!("editor-{number}"), directory.admin_at(api)),
+            calls.clone(),
+        );
+        working.add(board.run_client(async { users::edit(user.enter(), calls).await }));
+    }
     for api in directory.apis.clone() {
         let user = user(format!("watcher-of-{api}"), directory.admin_at(api));
         let sessions = sessions.clone();
@@ -234,10 +289,10 @@ fn users_of(
 
 fn faults_of(
     options: &Options,
-    seeds: &Seeds,
+    (seeds, terrain): (&Seeds, &Terrain),
     machines: &[Machine],
     hardware: &BTreeMap<&'static str, Hardware>,
-    board: &Board,
+    (board, progress): (&Board, &Progress),
 ) -> Faults {
     let runtimes: BTreeMap<&'static str, NodeHardware> = hardware
         .iter()
@@ -245,6 +300,8 @@ fn faults_of(
         .collect();
     let disks = with_role(machines, Role::Store);
     let targets = Targets {
+        terrain: terrain.clone(),
+        fronts: with_role(machines, Role::Api),
         victims: options.victims(machines).map(|machine| machine.name).collect(),
         hosts: machines
             .iter()
@@ -277,12 +334,12 @@ fn faults_of(
         kinds.retain(|kind, _| kind.concerns_one_member());
     }
     // A store with a failed disk stops its whole control plane. The store's own worlds cover this.
-    kinds.remove(&FaultKind::BadDisk);
+    kinds.retain(|kind, _| *kind != FaultKind::BadDisk && !FaultKind::DISK_LOSSES.contains(kind));
     Faults::new(
         seeds.random.fork(),
         (&kinds, options.trouble.pace),
         targets,
-        board.clone(),
+        (board.clone(), progress.clone()),
     )
     .with_disk_bug(options.trouble.sabotage)
 }
@@ -328,10 +385,11 @@ fn step_to_the_end(
             up_at = Some(now);
         }
         let Some(up_at) = up_at else {
-            if now > COMES_UP && board.stage() < Stage::Done {
+            let limit = patience(COMES_UP, 50);
+            if now > limit && board.stage() < Stage::Done {
                 return Err(Violation::liveness(
                     "a new cluster comes up",
-                    format!("not within {COMES_UP:?}"),
+                    format!("not within {limit:?}"),
                 ));
             }
             continue;

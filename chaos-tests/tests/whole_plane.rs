@@ -2,7 +2,9 @@
 
 #![allow(clippy::unwrap_used)]
 
-use std::process::Command;
+use rustix::process::{Pid, Signal, kill_process};
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
 /// Runs a world in its own process. Returns whether it kept its promises, and its output.
 fn world(arguments: &str) -> (bool, String) {
@@ -69,10 +71,37 @@ fn an_external_store_of_three_keeps_its_promises() {
     kept("--seed 7 --topology ha-external-3 --trouble-ms 3000 --fault-pace-ms 1000");
 }
 
+/// Runs a world whose process is stopped again and again, as on an overloaded machine. Returns its last line.
+#[allow(
+    clippy::disallowed_methods,
+    reason = "the real time that passes is the subject of the test"
+)]
+fn interrupted(arguments: &str) -> String {
+    let mut world = Command::new(env!("CARGO_BIN_EXE_chaos-tests"))
+        .args(arguments.split(' '))
+        .args(["--failures", env!("CARGO_TARGET_TMPDIR")])
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let id = Pid::from_child(&world);
+    for _ in 0..8 {
+        std::thread::sleep(Duration::from_millis(400));
+        if world.try_wait().unwrap().is_some() {
+            break;
+        }
+        kill_process(id, Signal::STOP).unwrap();
+        // Longer than h2 remembers a stream that was reset.
+        std::thread::sleep(Duration::from_millis(1_100));
+        kill_process(id, Signal::CONT).unwrap();
+    }
+    let text = String::from_utf8(world.wait_with_output().unwrap().stdout).unwrap();
+    text.lines().last().unwrap_or_default().to_owned()
+}
+
 #[test]
-fn the_same_seed_gives_the_same_trace() {
+fn the_same_seed_gives_the_same_trace_however_slow_the_machine_is() {
     let arguments = "--seed 7 --topology single-external --trouble-ms 4000 --fault-pace-ms 1000";
-    assert_eq!(kept(arguments), kept(arguments));
+    assert_eq!(kept(arguments), interrupted(arguments));
 }
 
 /// The canary: an API server that accepts stale updates loses some of them. A suite that misses this is useless.

@@ -8,7 +8,7 @@
 
 use super::{Change, text};
 use crate::users::{BERTHS, FLAG, INSPECTED, PLACES};
-use chaos_store::Violation;
+use chaos_store::{Violation, patience};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ pub(super) fn check(changes: &[Change], troubled_at: Option<Duration>) -> Result
     let mut guarded_at = None;
     for change in changes {
         if change.key == HARBOUR && change.before.is_none() {
-            guarded_at = Some(change.at + KNOWN);
+            guarded_at = Some(change.at + patience(KNOWN, 2));
         }
         if !change.is_of(BOATS) {
             continue;

@@ -24,7 +24,7 @@ pub async fn apply(user: User) {
         let patch = Patch::Apply(wanted);
         let manager = PatchParams::apply(&user.name);
         let asked = api.patch(APPLIED, &manager, &patch);
-        let applied = timeout(super::CALL, async { anyhow::Ok(asked.await?) })
+        let applied = timeout(super::call_limit(), async { anyhow::Ok(asked.await?) })
             .await
             .context("no answer")
             .flatten();

@@ -41,7 +41,7 @@ pub async fn create_boats(user: User) {
         if inspected {
             boat.metadata.labels = Some([(INSPECTED.to_owned(), "yes".to_owned())].into());
         }
-        let made = timeout(super::CALL, boats.create(&PostParams::default(), &boat)).await;
+        let made = timeout(super::call_limit(), boats.create(&PostParams::default(), &boat)).await;
         match made {
             Ok(Ok(_)) => own.push(name),
             // The boat may have been created; it can be deleted in either case.

@@ -14,7 +14,7 @@ pub(crate) const COUNTER: &str = "counter";
 pub async fn count(user: User) {
     let api: Api<ConfigMap> = Api::default_namespaced(user.client.clone());
     while user.board.working() {
-        let step = timeout(super::CALL, add_one(&api, &user.name))
+        let step = timeout(super::call_limit(), add_one(&api, &user.name))
             .await
             .context("no answer")
             .flatten();

@@ -1,7 +1,7 @@
 //! Watchers of pods and ConfigMaps, one for each API server. They behave like informers: list, watch, and list again
 //! only if the history is gone. Their events are compared with the store's history.
 
-use super::User;
+use super::{User, call_limit};
 use chaos_store::stage::Stage;
 use futures::{StreamExt as _, TryStreamExt as _};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
@@ -71,7 +71,7 @@ where
     let mut from = 0;
     while user.board.stage() < Stage::Done {
         if from == 0 {
-            let listed = timeout(SILENCE, objects.list(&ListParams::default())).await;
+            let listed = timeout(call_limit(), objects.list(&ListParams::default())).await;
             match listed {
                 Ok(Ok(list)) => from = version(list.metadata.resource_version.as_ref()),
                 Ok(Err(_)) | Err(_) => {
@@ -103,7 +103,11 @@ where
         events: Vec::new(),
         bookmark: from,
     });
-    let opened = timeout(SILENCE, objects.watch(&WatchParams::default(), &from.to_string())).await;
+    let opened = timeout(
+        call_limit(),
+        objects.watch(&WatchParams::default(), &from.to_string()),
+    )
+    .await;
     let Ok(Ok(stream)) = opened else { return from };
     let mut stream = stream.boxed_local();
     let mut last = from;

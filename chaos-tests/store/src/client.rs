@@ -1,6 +1,7 @@
 //! A client of the store that tries one member after the other and records everything.
 
 use crate::history::{Answer, History, Outcome, Request};
+use crate::patience::patience;
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::lease_client::LeaseClient;
 use proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseRevokeRequest, ResponseHeader};
@@ -12,7 +13,7 @@ use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-/// The range of times that a client waits for a response.
+/// The range of times that a client waits for a response on a LAN.
 const PATIENCE_MS: Range<u64> = 300..1_500;
 
 /// A client. It makes one request at a time.
@@ -80,7 +81,10 @@ impl Client {
 
     /// Makes a request once and records its outcome.
     pub async fn ask(&mut self, request: Request) -> Outcome {
-        let patience = Duration::from_millis(self.random.below(self.patience_ms.clone()));
+        let patience = patience(
+            Duration::from_millis(self.random.below(self.patience_ms.clone())),
+            1,
+        );
         let operation = self.history.begin(&self.name, self.member(), request.clone());
         let outcome = match timeout(patience, send(self.channel(), request)).await {
             Ok(Ok((header, answer))) => Outcome::Answered {

@@ -54,6 +54,18 @@ pub enum FaultKind {
     /// The leader and another member don't reach each other, but everybody else reaches both. No seed draws this
     /// kind; it must be requested.
     Unlink,
+    /// Any set of links between machines is cut for longer than a majority may stall.
+    CutLinks,
+    /// For as long, the leader reaches one follower only, and the only connected majority needs that follower.
+    Bridge,
+    /// For as long, a member or an API server reaches no other member of the store. Its clients still reach it.
+    Strand,
+    /// A machine's connections are reset at random, so requests and answers get lost one by one.
+    Resets,
+    /// A member's disk goes back to an older copy. For the store's own worlds only.
+    Revert,
+    /// A member's disk loses the log and keeps the state. For the store's own worlds only.
+    LoseLog,
 }
 
 impl FaultKind {
@@ -97,12 +109,25 @@ impl FaultKind {
         Self::LATEST.into_iter().chain([Self::Exile])
     }
 
+    /// Kinds that both sorts of worlds draw after all of the above.
+    pub const PARTIAL: [Self; 4] = [Self::CutLinks, Self::Bridge, Self::Strand, Self::Resets];
+
+    /// Kinds that the store's worlds draw at the very end.
+    pub const DISK_LOSSES: [Self; 2] = [Self::Revert, Self::LoseLog];
+
+    /// Whether the fault lasts longer than a majority may stall.
+    pub(crate) fn is_lasting(self) -> bool {
+        matches!(self, Self::CutLinks | Self::Bridge | Self::Strand)
+    }
+
     /// The kind with this name.
     pub fn of_name(name: &str) -> Option<Self> {
         Self::of_clusters()
             .chain(Self::later_of_clusters())
             .chain(Self::latest_of_clusters())
             .chain([Self::Unlink])
+            .chain(Self::PARTIAL)
+            .chain(Self::DISK_LOSSES)
             .find(|kind| kind.to_string() == name)
     }
 
@@ -125,6 +150,10 @@ impl FaultKind {
                 | Self::Exile
                 | Self::Roll
                 | Self::Unlink
+                | Self::CutLinks
+                | Self::Bridge
+                | Self::Strand
+                | Self::Revert
         )
     }
 }
@@ -154,6 +183,12 @@ impl fmt::Display for FaultKind {
             Self::Restart => "restart",
             Self::RestartLeader => "restart-leader",
             Self::Wipe => "wipe",
+            Self::CutLinks => "cut-links",
+            Self::Bridge => "bridge",
+            Self::Strand => "strand",
+            Self::Resets => "resets",
+            Self::Revert => "revert",
+            Self::LoseLog => "lose-log",
         })
     }
 }

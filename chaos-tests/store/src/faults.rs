@@ -1,13 +1,21 @@
 //! Faults and their times. Kinds are drawn by weight, and each has a beginning and an end.
 
+mod disk_loss;
+mod health;
+mod lasting;
+
 use crate::failover::LeaderHit;
 use crate::fault_kind::FaultKind;
 use crate::incident::Incident;
 use crate::links::{Break, Links};
 use crate::members::{Exit, Exits, Replacements, Terminator};
 use crate::outcome::Violation;
-use crate::simulation::USUAL_LATENCY;
+use crate::progress::Progress;
+use crate::simulation::step;
 use crate::stage::{Board, Stage};
+use crate::terrain::Terrain;
+use disk_loss::DiskLoss;
+use health::Health;
 use jiff::SignedDuration;
 use kvstore_server::MemberError;
 use kvstore_storage::MemoryDisk;
@@ -29,6 +37,9 @@ const RECOVERED: Duration = Duration::from_secs(2);
 /// Faults begin this long after the world is up.
 const PEACE: Duration = Duration::from_secs(2);
 
+/// How often progress is checked.
+const CHECK: Duration = Duration::from_millis(100);
+
 /// An active fault.
 struct Fault {
     until: Duration,
@@ -40,8 +51,10 @@ struct Fault {
 pub type OnCrash = Box<dyn Fn(&str)>;
 
 /// The hosts that faults may hit.
-#[derive(Default)]
 pub struct Targets {
+    pub terrain: Terrain,
+    /// The API servers through which progress is measured. Without any, it is measured at the members.
+    pub fronts: Vec<&'static str>,
     /// Hosts that faults hit.
     pub victims: Vec<&'static str>,
     /// All hosts from which victims can be cut off, including the victims.
@@ -66,6 +79,10 @@ pub struct Faults {
     targets: Targets,
     links: Links,
     board: Board,
+    progress: Progress,
+    health: Health,
+    next_check: Duration,
+    disk_loss: Option<DiskLoss>,
     /// A promise that all disks break.
     disk_bug: Option<&'static str>,
     next: Duration,
@@ -97,7 +114,7 @@ impl Faults {
         random: Random,
         (weights, pace): (&BTreeMap<FaultKind, u64>, Duration),
         targets: Targets,
-        board: Board,
+        (board, progress): (Board, Progress),
     ) -> Self {
         Self {
             random,
@@ -106,6 +123,10 @@ impl Faults {
             links: Links::new(&targets.hosts),
             targets,
             board,
+            progress,
+            health: Health::default(),
+            next_check: Duration::ZERO,
+            disk_loss: None,
             disk_bug: None,
             next: PEACE,
             number: 0,
@@ -156,7 +177,7 @@ impl Faults {
             let members = vec![member];
             self.begin_with(sim, Fault { until, kind, members });
         }
-        if now >= self.next && !self.weights.is_empty() {
+        if now >= self.next && !self.weights.is_empty() && self.disk_loss.is_none() {
             let most = u64::try_from(self.pace.as_millis()).unwrap_or(u64::MAX).max(1) * 2;
             self.next = now + Duration::from_millis(self.random.below(1..most));
             let kind = self.any_kind();
@@ -167,6 +188,7 @@ impl Faults {
     /// Ends all faults.
     fn heal(&mut self, sim: &mut Sim<'_>) {
         self.turns.clear();
+        self.whole_since = sim.elapsed();
         for number in self.on.keys().copied().collect::<Vec<_>>() {
             self.end(sim, number);
         }
@@ -180,6 +202,7 @@ impl Faults {
     /// Starts a member that has stopped.
     fn restart(&mut self, sim: &mut Sim<'_>, member: &'static str) {
         if !sim.is_host_running(member) {
+            self.health.impair(member, member, sim.elapsed());
             self.down.remove(member);
             // If the disk still fails, it will stop the member again.
             if !self.has_disk_trouble(member) {
@@ -193,11 +216,9 @@ impl Faults {
     /// Advances the world by one step and starts members that may have stopped. Returns whether the world has ended.
     ///
     /// # Errors
-    /// When the world hangs, or a member that no fault had hit has stopped.
+    /// When the world hangs, a member that no fault had hit has stopped, or progress is missing.
     pub fn step_world(&mut self, sim: &mut Sim<'_>, exits: &Exits) -> Result<bool, Violation> {
-        let ended = sim
-            .step()
-            .map_err(|error| Violation::liveness("a world comes to an end", error.to_string()))?;
+        let ended = step(sim)?;
         if !ended {
             for (member, why) in exits.take() {
                 if !self.note_stop(sim, member, &why) {
@@ -208,8 +229,22 @@ impl Faults {
                 }
             }
             self.replace(sim);
+            self.check(sim)?;
         }
         Ok(ended)
+    }
+
+    /// Checks the promises that hold during faults, as long as clients work.
+    fn check(&mut self, sim: &mut Sim<'_>) -> Result<(), Violation> {
+        let now = sim.elapsed();
+        if now < self.next_check || !self.board.working() {
+            return Ok(());
+        }
+        self.next_check = now + CHECK;
+        self.note_health(sim);
+        self.check_progress(now)?;
+        self.advance_disk_loss(sim)?;
+        self.progress.take_violation().map_or(Ok(()), Err)
     }
 
     /// Starts new members in the places that an operator has prepared.
@@ -217,6 +252,7 @@ impl Faults {
         for member in self.targets.replacements.take_admitted() {
             self.crash(sim, member);
             self.targets.disks[member].wipe();
+            self.health.lose_data(member, sim.elapsed());
             self.log
                 .push(format!("{:?} {member} is replaced by a new one", sim.elapsed()));
             self.restart(sim, member);
@@ -228,12 +264,13 @@ impl Faults {
     pub fn follow_stage(&mut self, sim: &mut Sim<'_>, ends: Duration, aftermath: Duration) {
         let now = sim.elapsed();
         match self.board.stage() {
-            Stage::Trouble if now >= ends => {
+            // A loss of data is followed to its end.
+            Stage::Trouble if now >= ends && self.disk_loss.is_none() => {
                 self.heal(sim);
                 self.board.enter(Stage::Healed);
             }
             Stage::Trouble => self.step(sim),
-            Stage::Healed if now >= ends + aftermath => self.board.enter(Stage::Quiet),
+            Stage::Healed if now >= ends.max(self.whole_since) + aftermath => self.board.enter(Stage::Quiet),
             _ => {}
         }
     }
@@ -246,6 +283,9 @@ impl Faults {
         self.stopping.remove(member);
         if *why == Exit::Asked {
             self.restart(sim, member);
+            return true;
+        }
+        if self.repair_disk(sim, member, why) {
             return true;
         }
         // The member was removed, or its place was removed before it joined.
@@ -337,7 +377,20 @@ impl Faults {
         if kind == FaultKind::Roll {
             return self.roll(sim.elapsed());
         }
+        if FaultKind::DISK_LOSSES.contains(&kind) {
+            self.disk_loss = Some(DiskLoss::new(kind, sim.elapsed()));
+            return;
+        }
         let until = sim.elapsed() + self.duration_of(kind);
+        if kind.is_lasting() {
+            if self.on.values().any(|fault| fault.kind.is_lasting()) {
+                return;
+            }
+            // With further faults, a majority is rarely left alone for long enough.
+            if self.random.below(0..3) > 0 {
+                self.next = until;
+            }
+        }
         let members = self.members_for(kind);
         self.begin_with(sim, Fault { until, kind, members });
     }
@@ -346,7 +399,8 @@ impl Faults {
         match kind {
             FaultKind::Loss | FaultKind::Exile => Duration::from_millis(self.random.below(15_000..40_000)),
             FaultKind::ClockJump => Duration::from_millis(self.random.below(1_000..30_000)),
-            FaultKind::Unlink => Duration::from_millis(self.random.below(1_000..8_000)),
+            FaultKind::Unlink | FaultKind::Resets => Duration::from_millis(self.random.below(1_000..8_000)),
+            FaultKind::CutLinks | FaultKind::Bridge | FaultKind::Strand => self.lasting_time(),
             FaultKind::Restart | FaultKind::RestartLeader => TIME_TO_STOP,
             _ => self.any_duration(),
         }
@@ -360,9 +414,12 @@ impl Faults {
                 .unwrap_or_else(|| self.one_of(&self.targets.victims))
         };
         match kind {
-            FaultKind::PowerCut | FaultKind::SlowNetwork | FaultKind::LossyNetwork => {
-                self.targets.victims.clone()
-            }
+            FaultKind::PowerCut
+            | FaultKind::SlowNetwork
+            | FaultKind::LossyNetwork
+            | FaultKind::CutLinks
+            | FaultKind::Bridge
+            | FaultKind::Strand => self.targets.victims.clone(),
             FaultKind::CrashLeader
             | FaultKind::IsolateLeader
             | FaultKind::PauseLeader
@@ -407,8 +464,10 @@ impl Faults {
     fn begin_with(&mut self, sim: &mut Sim<'_>, fault: Fault) {
         let now = sim.elapsed();
         let Fault { until, kind, members } = fault;
-        let alone =
-            self.on.is_empty() && self.targets.replacements.is_empty() && now >= self.whole_since + RECOVERED;
+        let alone = self.on.is_empty()
+            && self.disk_loss.is_none()
+            && self.targets.replacements.is_empty()
+            && now >= self.whole_since + RECOVERED;
         if alone && self.board.leader().is_some_and(|leader| members == [leader]) {
             self.leader_hits.push(LeaderHit {
                 at: now,
@@ -444,6 +503,14 @@ impl Faults {
                 let cut = Break::Cut(vec![members[0]], vec![members[1]]);
                 self.links.begin(sim, number, cut);
             }
+            FaultKind::CutLinks | FaultKind::Bridge | FaultKind::Strand => {
+                let pairs = self.links_to_cut(kind);
+                let names: Vec<String> = pairs.iter().map(|(a, b)| format!("{a}/{b}")).collect();
+                self.log
+                    .push(format!("{now:?} links are cut: {}", names.join(" ")));
+                self.links.begin(sim, number, Break::Pairs(pairs));
+            }
+            FaultKind::Resets => self.targets.terrain.begin_resets(members[0]),
             FaultKind::Split => {
                 let rest = self
                     .targets
@@ -467,7 +534,8 @@ impl Faults {
                     .begin(sim, number, Break::Hold(members.clone(), others));
             }
             FaultKind::SlowNetwork => {
-                sim.set_max_message_latency(Duration::from_millis(self.random.below(20..150)));
+                let jitter = Duration::from_millis(self.random.below(20..150));
+                self.targets.terrain.set_delays(sim, jitter);
             }
             FaultKind::LossyNetwork => sim.set_fail_rate(0.002),
             FaultKind::SlowDisk => {
@@ -500,6 +568,7 @@ impl Faults {
                 for member in &members {
                     self.crash(sim, member);
                     self.targets.disks[member].wipe();
+                    self.health.lose_data(member, now);
                 }
             }
             FaultKind::ClockJump => {
@@ -507,8 +576,8 @@ impl Faults {
                     self.targets.clocks[member].set(self.any_mistake());
                 }
             }
-            // The members are restarted one by one.
-            FaultKind::Roll => {}
+            // These have several steps.
+            FaultKind::Roll | FaultKind::Revert | FaultKind::LoseLog => {}
         }
         self.log
             .push(format!("{now:?} {kind} of {} until {until:?}", members.join(" ")));
@@ -539,6 +608,7 @@ impl Faults {
     }
 
     fn end(&mut self, sim: &mut Sim<'_>, number: u64) {
+        self.note_health(sim);
         let Some(fault) = self.on.remove(&number) else {
             return;
         };
@@ -574,10 +644,14 @@ impl Faults {
             | FaultKind::Exile
             | FaultKind::Split
             | FaultKind::Unlink
+            | FaultKind::CutLinks
+            | FaultKind::Bridge
+            | FaultKind::Strand
             | FaultKind::OneWay
             | FaultKind::Pause
             | FaultKind::PauseLeader => self.links.end(sim, number),
-            FaultKind::SlowNetwork => sim.set_max_message_latency(USUAL_LATENCY),
+            FaultKind::SlowNetwork => self.targets.terrain.lay_out(sim),
+            FaultKind::Resets => self.targets.terrain.end_resets(fault.members[0]),
             FaultKind::LossyNetwork => sim.set_fail_rate(0.0),
             FaultKind::SlowDisk | FaultKind::FullDisk | FaultKind::BadDisk => {
                 for member in fault.members {
@@ -586,7 +660,7 @@ impl Faults {
                     self.restart(sim, member);
                 }
             }
-            FaultKind::Roll => {}
+            FaultKind::Roll | FaultKind::Revert | FaultKind::LoseLog => {}
             FaultKind::ClockJump => {
                 for member in fault.members {
                     self.targets.clocks[member].set(SignedDuration::ZERO);

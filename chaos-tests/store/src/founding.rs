@@ -12,7 +12,7 @@ use crate::outcome::{Violation, verdict};
 use crate::program::{Summary, World};
 use crate::sabotage::{Bug, Place};
 use crate::seeds::Seeds;
-use crate::simulation::simulation;
+use crate::simulation::{simulation, step};
 use machines::{Machines, live};
 use operator::{EventLog, Operator};
 use serde_json::json;
@@ -112,11 +112,11 @@ fn run(options: &Founding) -> Summary {
     }
     let mut hangs = None;
     loop {
-        match sim.step() {
+        match step(&mut sim) {
             Ok(true) => break,
             Ok(false) => machines.follow_orders(&mut sim, &random),
-            Err(error) => {
-                hangs = Some(Violation::liveness("a world comes to an end", error.to_string()));
+            Err(violation) => {
+                hangs = Some(violation);
                 break;
             }
         }

@@ -11,6 +11,8 @@ use turmoil::Sim;
 pub enum Break {
     /// Nothing passes between the two groups.
     Cut(Vec<&'static str>, Vec<&'static str>),
+    /// Nothing passes between the two hosts of each pair.
+    Pairs(Vec<(&'static str, &'static str)>),
     /// Nothing passes from the first group to the second.
     OneWay(Vec<&'static str>, Vec<&'static str>),
     /// Messages between the two groups are held back until the fault ends.
@@ -57,6 +59,12 @@ impl Links {
         }
     }
 
+    /// The links on which messages don't pass in both directions now.
+    pub fn impaired(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
+        let impaired = self.links.iter().filter(|(_, link)| **link != Link::Whole);
+        impaired.map(|(ends, _)| *ends)
+    }
+
     fn apply(&mut self, sim: &Sim<'_>) {
         for (index, a) in self.hosts.iter().enumerate() {
             for b in &self.hosts[index + 1..] {
@@ -82,6 +90,11 @@ fn wanted(breaks: &BTreeMap<u64, Break>, a: &'static str, b: &'static str) -> Li
                 let (one, other) = between(x, y);
                 forward |= one || other;
                 backward |= one || other;
+            }
+            Break::Pairs(pairs) => {
+                let is_cut = pairs.contains(&(a, b)) || pairs.contains(&(b, a));
+                forward |= is_cut;
+                backward |= is_cut;
             }
             Break::OneWay(x, y) => {
                 let (one, other) = between(x, y);

@@ -12,9 +12,6 @@ use tokio_util::sync::CancellationToken;
 /// Names for the largest store.
 pub const NAMES: [&str; 5] = ["store-1", "store-2", "store-3", "store-4", "store-5"];
 
-/// Duration of a sync on a working disk.
-const SYNC: Duration = Duration::from_millis(1);
-
 /// Why a boot of a host ended without a power failure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Exit {
@@ -121,6 +118,8 @@ pub struct MemberOptions {
     pub name: &'static str,
     pub members: &'static [&'static str],
     pub disk: MemoryDisk,
+    /// The duration of a sync.
+    pub sync: Duration,
     pub snapshot_entries: u64,
     /// The longest election timeout, if it isn't the default.
     pub election: Option<Duration>,
@@ -140,7 +139,7 @@ pub async fn live(options: MemberOptions, env: Env, exits: Exits) {
         snapshot_entries: options.snapshot_entries,
         ..MemberConfig::single(
             name,
-            DataDir::Simulated(options.disk, SYNC),
+            DataDir::Simulated(options.disk, options.sync),
             &format!("{name}:2379"),
         )
     };

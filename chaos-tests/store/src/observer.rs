@@ -4,6 +4,7 @@
 use crate::client::Client;
 use crate::history::{History, Outcome, Request, now};
 use crate::outcome::Violation;
+use crate::patience::patience;
 use crate::stage::{Board, Stage};
 use crate::workload::recorder;
 use proto::etcdserverpb::lease_client::LeaseClient;
@@ -125,16 +126,16 @@ async fn futures_of<T, F: Future<Output = T>>(
 
 /// Waits until `look` succeeds.
 async fn eventually<T>(condition: &str, look: impl AsyncFn() -> Result<T, String>) -> Result<T, Violation> {
-    let began = Instant::now();
+    let (began, bound) = (Instant::now(), patience(BOUND, 20));
     loop {
         let complaint = match look().await {
             Ok(found) => return Ok(found),
             Err(complaint) => complaint,
         };
-        if began.elapsed() > BOUND {
+        if began.elapsed() > bound {
             return Err(Violation::liveness(
                 condition,
-                format!("not within {BOUND:?} after the last fault: {complaint}"),
+                format!("not within {bound:?} after the last fault: {complaint}"),
             ));
         }
         sleep(LOOK).await;
@@ -239,7 +240,7 @@ async fn conditions(
 }
 
 async fn asked<T>(call: impl Future<Output = Result<tonic::Response<T>, Status>>) -> Result<T, String> {
-    match timeout(CALL * 3, call).await {
+    match timeout(patience(CALL * 3, 1), call).await {
         Ok(Ok(answer)) => Ok(answer.into_inner()),
         Ok(Err(status)) => Err(status.to_string()),
         Err(_) => Err("no answer".to_owned()),

@@ -1,5 +1,6 @@
 //! The options of a world. The seed determines all of them, and each can be set by hand.
 
+use crate::environment::Environment;
 use crate::fault_kind::FaultKind;
 use crate::program::{Smaller, Summary, World};
 use crate::trouble::{Trouble, draw, one_of, parse_numbers};
@@ -7,6 +8,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 use support::Random;
+
+/// The bandwidths in kbit/s that a seed may draw. They are low, so that little data is enough to fill a link.
+const NARROW: [u64; 2] = [2_000, 6_000];
 
 /// How many clients of each kind there are, and how busy they are.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,6 +27,8 @@ pub struct Workload {
     pub replacements: bool,
     /// The number of clients that write to each member without a pause, to measure failovers. No seed has any.
     pub probers: usize,
+    /// How many KiB a client with large values writes in a second.
+    pub bulk_kib: usize,
 }
 
 /// The description of a world.
@@ -63,20 +69,29 @@ impl Options {
             compactions: random.below(0..3) > 0,
             replacements: false,
             probers: 0,
+            bulk_kib: 0,
         };
         let snapshot_entries = one_of(&[50, 200, 5_000]);
         faults.extend(draw(&random, FaultKind::LATER, &[0, 0, 0, 1, 2]).filter(concerned));
         workload.replacements = random.below(0..3) == 0 && members > 1;
         faults.extend(draw(&random, FaultKind::LATEST, &[0, 0, 0, 1, 2]).filter(concerned));
+        faults.extend(draw(&random, FaultKind::PARTIAL, &[0, 0, 0, 0, 1, 2]).filter(concerned));
+        faults.extend(draw(&random, FaultKind::DISK_LOSSES, &[0, 0, 0, 0, 1]).filter(concerned));
+        let environment = Environment::of_seed(seed, &NARROW);
+        // An eighth of a link.
+        workload.bulk_kib = environment.kbit_per_second.map_or(0, |kbit| kbit as usize / 64);
+        let mut trouble = Trouble {
+            environment,
+            lasts,
+            pace,
+            faults,
+            sabotage: None,
+        };
+        trouble.make_room(stall_limit(&environment));
         Self {
             seed,
             members,
-            trouble: Trouble {
-                lasts,
-                pace,
-                faults,
-                sabotage: None,
-            },
+            trouble,
             workload,
             snapshot_entries,
             election: None,
@@ -84,12 +99,19 @@ impl Options {
     }
 }
 
+/// How long a healthy majority may acknowledge no write. On a LAN, this is the time in which a connection that a fault
+/// has broken is given up, and several elections. On a narrow link, a member may have to catch up first.
+pub(crate) fn stall_limit(environment: &Environment) -> Duration {
+    let catching_up = Duration::from_secs(8) * u32::from(environment.kbit_per_second.is_some());
+    Duration::from_secs(8) + environment.slack() * 4 + catching_up
+}
+
 impl fmt::Display for Workload {
     /// In the format of `--workload`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "etcd={},kubernetes={},leases={},watchers={},pace-ms={},transfers={},compactions={},replacements={},probers={}",
+            "etcd={},kubernetes={},leases={},watchers={},pace-ms={},transfers={},compactions={},replacements={},probers={},bulk-kib={}",
             self.etcd_users,
             self.kubernetes_users,
             self.lease_holders,
@@ -98,7 +120,8 @@ impl fmt::Display for Workload {
             u8::from(self.transfers),
             u8::from(self.compactions),
             u8::from(self.replacements),
-            self.probers
+            self.probers,
+            self.bulk_kib
         )
     }
 }
@@ -119,6 +142,7 @@ impl Workload {
                 "transfers" => self.transfers = count > 0,
                 "compactions" => self.compactions = count > 0,
                 "probers" => self.probers = count,
+                "bulk-kib" => self.bulk_kib = count,
                 "replacements" => self.replacements = count > 0,
                 _ => return Err(format!("a workload has no `{name}`")),
             }
@@ -155,6 +179,8 @@ impl World for Options {
                 smaller.trouble.faults.remove(kind);
             });
         }
+        found.add(|smaller| smaller.trouble.environment = Environment::LAN);
+        found.add(|smaller| smaller.workload.bulk_kib = 0);
         found.add(|smaller| smaller.workload.lease_holders = 0);
         found.add(|smaller| smaller.workload.watchers = 0);
         found.add(|smaller| smaller.workload.transfers = false);

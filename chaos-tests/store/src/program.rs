@@ -4,6 +4,7 @@
 //! Exits with 0 if every promise was kept, 1 after a safety violation, 2 after a liveness violation, 3 after a crash
 //! and 4 for invalid arguments.
 
+use crate::environment::Environment;
 use crate::outcome::Violation;
 use crate::runner;
 use crate::sabotage::{self, Bug};
@@ -31,6 +32,10 @@ pub struct Common {
     /// Kinds of faults with their weights, such as `crash=2,pause=1`, or `none`
     #[arg(long)]
     faults: Option<String>,
+    /// The lasting conditions: `lan`, or what differs from it, such as
+    /// `regions=3,round-trip-ms=80,nearest-ms=10,sync-ms=50,kbit=2000,loss-permille=5`
+    #[arg(long, value_parser = Environment::parse)]
+    environment: Option<Environment>,
     /// Numbers of clients or users, such as `etcd=2,kubernetes=0,pace-ms=30` for a store and
     /// `deployments=2,counters=0` for a cluster. The seed determines the others
     #[arg(long)]
@@ -69,6 +74,7 @@ impl Common {
         if let Some(text) = &self.faults {
             trouble.faults = parse_faults(text)?;
         }
+        trouble.environment = self.environment.unwrap_or(trouble.environment);
         let millis = |given: Option<u64>, usual| given.map_or(usual, Duration::from_millis);
         trouble.lasts = millis(self.trouble_ms, trouble.lasts);
         trouble.pace = millis(self.fault_pace_ms, trouble.pace);
@@ -97,7 +103,7 @@ pub trait Program: Parser + Sync {
 }
 
 /// Everything that determines a world. Displayed as one line.
-pub trait World: Clone + Display {
+pub trait World: Clone + Display + Send {
     /// The arguments that repeat it, without the program's name.
     fn arguments(&self) -> String;
     /// Worlds that are one step smaller, the largest steps first.
@@ -182,7 +188,10 @@ fn dispatch<P: Program>(program: &P) -> Result<u8, String> {
     if common.logs {
         crate::log_to_stderr();
     }
-    let summary = world.clone().run();
+    let summary = test_os::isolated(common.seed, {
+        let world = world.clone();
+        move || world.run()
+    });
     println!("{}", summary.text);
     let Some(violation) = &summary.violation else {
         return Ok(0);

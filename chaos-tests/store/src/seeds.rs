@@ -1,5 +1,6 @@
 //! The sources of randomness in a world.
 
+use crate::terrain::Terrain;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use support::sim::{SimClock, Skew, Trace, sim_env};
@@ -27,6 +28,17 @@ impl Seeds {
         sim_env(self.random.u64(), &self.trace)
     }
 
+    /// For a client on `host`.
+    pub fn env_in(&self, terrain: &Terrain, host: &'static str) -> Env {
+        place(self.env(), terrain, host)
+    }
+
+    /// Like [`Seeds::boots`], for a host in a terrain.
+    pub fn boots_in(&self, terrain: &Terrain, host: &'static str, skew: &Skew) -> impl Fn() -> Env + 'static {
+        let (boot, terrain) = (self.boots(skew), terrain.clone());
+        move || place(boot(), &terrain, host)
+    }
+
     /// Environments of a host with this clock, a new one for each boot.
     pub fn boots(&self, skew: &Skew) -> impl Fn() -> Env + 'static {
         let clock = SimClock::of(skew);
@@ -37,5 +49,12 @@ impl Seeds {
             clock: Arc::new(clock.clone()),
             ..sim_env(seed.wrapping_add(boots.fetch_add(1, Ordering::Relaxed)), &trace)
         }
+    }
+}
+
+fn place(env: Env, terrain: &Terrain, host: &'static str) -> Env {
+    Env {
+        net: terrain.network_of(host, env.net),
+        ..env
     }
 }

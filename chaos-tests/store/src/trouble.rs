@@ -1,5 +1,6 @@
 //! Which faults happen in a world and for how long, and the arguments that describe them.
 
+use crate::environment::Environment;
 use crate::fault_kind::FaultKind;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,6 +9,7 @@ use support::Random;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Trouble {
+    pub environment: Environment,
     /// Faults happen for this long after the world is up.
     pub lasts: Duration,
     /// The mean time between two faults.
@@ -19,9 +21,21 @@ pub struct Trouble {
 }
 
 impl Trouble {
+    /// Makes the trouble longer if less happens in a second, or if a cut must outlast the time for which a majority
+    /// may stall. That is `limit`.
+    pub fn make_room(&mut self, limit: Duration) {
+        self.lasts += self.environment.slack() * 4;
+        if self.faults.keys().any(|kind| kind.is_lasting()) {
+            self.lasts += limit;
+        }
+    }
+
     /// The arguments that turn `usual` into this, each after a space.
     pub fn arguments_beside(&self, usual: &Self) -> String {
         let mut text = String::new();
+        if self.environment != usual.environment {
+            text += &format!(" --environment {}", self.environment);
+        }
         if self.faults != usual.faults {
             text += &format!(" --faults {}", self.list(","));
         }
@@ -56,7 +70,8 @@ impl fmt::Display for Trouble {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{:?} with a fault every {:?} of [{}], sabotage {}",
+            "environment [{}], {:?} with a fault every {:?} of [{}], sabotage {}",
+            self.environment,
             self.lasts,
             self.pace,
             self.list(" "),

@@ -2,20 +2,24 @@
 //!
 //! Every written value is unique, so that each write can be identified wherever it appears.
 
+mod bulk_writer;
 mod etcd_user;
 mod kubernetes_user;
 mod lease_holder;
 mod operator;
 mod prober;
 mod replacer;
+mod sentinel;
 mod watcher;
 
+pub use bulk_writer::bulk_writer;
 pub use etcd_user::etcd_user;
 pub use kubernetes_user::kubernetes_user;
 pub use lease_holder::lease_holder;
 pub use operator::{Duties, operator};
 pub use prober::prober;
 pub use replacer::replacer;
+pub use sentinel::{keep_watching, keep_writing};
 pub use watcher::{recorder, watcher};
 
 use bytes::Bytes;

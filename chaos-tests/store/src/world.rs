@@ -7,15 +7,19 @@ use crate::faults::{Faults, Targets};
 use crate::history::History;
 use crate::members::{self, Exits, MemberOptions, Replacements, Terminator};
 use crate::observer::{self, Report as ObserverReport};
-use crate::options::Options;
+use crate::options::{Options, stall_limit};
 use crate::oracles;
 use crate::outcome::{Ending, Violation, verdict};
+use crate::patience::patience;
 use crate::program::Summary;
+use crate::progress::Progress;
 use crate::seeds::Seeds;
 use crate::simulation::simulation;
 use crate::stage::Board;
+use crate::terrain::Terrain;
 use crate::workload::{
-    Duties, etcd_user, kubernetes_user, lease_holder, operator, prober, replacer, watcher,
+    Duties, bulk_writer, etcd_user, keep_watching, keep_writing, kubernetes_user, lease_holder, operator,
+    prober, replacer, watcher,
 };
 use kvstore_storage::MemoryDisk;
 use std::collections::BTreeMap;
@@ -82,8 +86,11 @@ impl Report {
 /// Runs one world to its end. A process can run only one; see `support::sim`.
 pub fn run(options: Options) -> Report {
     let seeds = Seeds::new(options.seed, options.trouble.sabotage);
-    let mut sim = simulation(options.seed, LIMIT, Duration::from_millis(1));
     let members = &members::NAMES[..options.members];
+    let environment = options.trouble.environment;
+    let terrain = Terrain::new(options.seed, environment, members, &CLIENT_HOSTS);
+    let progress = Progress::new(stall_limit(&environment));
+    let mut sim = simulation(options.seed, patience(LIMIT, 200), Duration::from_millis(1));
     let (history, board) = (History::default(), Board::default());
     let (findings, exits) = (ObserverReport::default(), Exits::default());
     let disks: BTreeMap<&'static str, MemoryDisk> =
@@ -95,11 +102,12 @@ pub fn run(options: Options) -> Report {
         .collect();
     for name in members {
         let terminator = terminators[name].clone();
-        let (boot, exits) = (seeds.boots(&clocks[name]), exits.clone());
+        let (boot, exits) = (seeds.boots_in(&terrain, name, &clocks[name]), exits.clone());
         let member = MemberOptions {
             name,
             members,
             disk: disks[name].clone(),
+            sync: environment.sync,
             snapshot_entries: options.snapshot_entries,
             election: options.election,
             terminator,
@@ -114,7 +122,13 @@ pub fn run(options: Options) -> Report {
     }
     let replacements = Replacements::default();
     for host in CLIENT_HOSTS {
-        let working = clients(&options, &seeds, members, host, (&history, &board, &replacements));
+        let working = clients(
+            &options,
+            (&seeds, &terrain),
+            members,
+            host,
+            (&history, &board, &replacements),
+        );
         sim.client(host, async move {
             working.join_all().await;
             Ok(())
@@ -122,13 +136,18 @@ pub fn run(options: Options) -> Report {
     }
     {
         let (env, history, board, report) = (seeds.env(), history.clone(), board.clone(), findings.clone());
+        let sentinels = sentinels(&seeds, members, (&history, &board, &progress));
         sim.client(OBSERVER, async move {
+            tokio::spawn(sentinels.join_all());
             observer::observe(env, members, history, board, report).await;
             Ok(())
         });
     }
+    terrain.lay_out(&sim);
     // No fault cuts off the observer, because its record must be complete.
     let targets = Targets {
+        terrain,
+        fronts: Vec::new(),
         victims: members.to_vec(),
         hosts: members.iter().copied().chain(CLIENT_HOSTS).collect(),
         disks,
@@ -140,19 +159,24 @@ pub fn run(options: Options) -> Report {
     let mut kinds = options.trouble.faults.clone();
     if options.workload.replacements {
         // If one member is being replaced and another one loses its disk, all data could be lost.
-        kinds.remove(&FaultKind::Wipe);
+        kinds.retain(|kind, _| *kind != FaultKind::Wipe && !FaultKind::DISK_LOSSES.contains(kind));
     }
     let mut faults = Faults::new(
         seeds.random.fork(),
         (&kinds, options.trouble.pace),
         targets,
-        board.clone(),
+        (board.clone(), progress),
     )
     .with_disk_bug(options.trouble.sabotage);
     let ended = step_to_the_end(&mut sim, &mut faults, &options, &exits);
     let simulated = sim.elapsed();
     let (operations, sessions) = history.take();
-    let failovers = Failovers::of(&operations, faults.leader_hits());
+    let hits = if environment.is_lan() {
+        faults.leader_hits()
+    } else {
+        &[]
+    };
+    let failovers = Failovers::of(&operations, hits);
     let (observed, healed_in) = findings.with(|findings| (findings.violation.take(), findings.healed_in));
     let mut violation = ended.err().or(observed);
     let mut revision = 0;
@@ -194,12 +218,34 @@ fn dump(seen: &observer::Seen) -> Vec<String> {
         .collect()
 }
 
+/// The observer's clients, which measure progress.
+fn sentinels(
+    seeds: &Seeds,
+    members: &[&'static str],
+    (history, board, progress): (&History, &Board, &Progress),
+) -> Working {
+    let mut working = Working::default();
+    for member in members {
+        let client = || {
+            Client::new(
+                format!("sentinel-of-{member}"),
+                seeds.env(),
+                &[*member],
+                history.clone(),
+            )
+        };
+        working.add(board.run_client(keep_writing(client(), board.clone(), progress.clone())));
+        working.add(keep_watching(client(), progress.clone()));
+    }
+    working
+}
+
 /// The clients of one host: every second one of each kind.
 fn clients(
     options: &Options,
-    seeds: &Seeds,
+    (seeds, terrain): (&Seeds, &Terrain),
     members: &'static [&'static str],
-    host: &str,
+    host: &'static str,
     (history, board, replacements): (&History, &Board, &Replacements),
 ) -> Working {
     let mut working = Working::default();
@@ -207,7 +253,12 @@ fn clients(
     let workload = &options.workload;
     let pace = workload.pace;
     let client = |kind: &str, number: usize| {
-        Client::new(format!("{kind}{number}"), seeds.env(), members, history.clone())
+        Client::new(
+            format!("{kind}{number}"),
+            seeds.env_in(terrain, host),
+            members,
+            history.clone(),
+        )
     };
     for number in (0..workload.etcd_users).filter(|number| number % 2 == side) {
         working.add(board.run_client(etcd_user(client("e", number), board.clone(), pace)));
@@ -228,9 +279,12 @@ fn clients(
     {
         for prober_of_it in 0..workload.probers {
             let name = format!("probe/{number}-{prober_of_it}");
-            let client = Client::new(name, seeds.env(), &[*member], history.clone());
+            let client = Client::new(name, seeds.env_in(terrain, host), &[*member], history.clone());
             working.add(board.run_client(prober(client, board.clone())));
         }
+    }
+    if side == 0 && workload.bulk_kib > 0 {
+        working.add(board.run_client(bulk_writer(client("bulk", 0), board.clone(), workload.bulk_kib)));
     }
     if side == 0 {
         let duties = Duties {

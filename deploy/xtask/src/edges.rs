@@ -19,6 +19,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("cron", &[]),
     ("yaml", &[]),
     ("kubeconfig", &["yaml"]),
+    ("test-os", &[]),
     ("test-ports", &[]),
     ("test-machines", &[]),
     ("test-api", &["support", "kubeclient"]),

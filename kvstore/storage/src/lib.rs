@@ -26,7 +26,7 @@ pub use engine::{Engine, SharedRead, SyncStyle};
 pub use error::StorageError;
 pub use log_files::LogFiles;
 #[cfg(feature = "simulation")]
-pub use memory::{MemoryDisk, MemoryEngine};
+pub use memory::{DiskCopy, MemoryDisk, MemoryEngine};
 pub use raft_log::{LogBug, RaftLog, decode_entry, encode_entry};
 pub use rocks::{RocksEngine, RocksOptions, UNFINISHED_RESTORE};
 pub use state_stream::{StagedState, StateDigest, check_state_format, each_state_chunk};

@@ -32,6 +32,13 @@ pub struct MemoryDisk {
     platter: Arc<Mutex<Platter>>,
 }
 
+/// What was durable on a disk at one moment, like the snapshot of a virtual machine.
+#[derive(Clone)]
+pub struct DiskCopy {
+    state: Box<platter::Spaces>,
+    files: files::Files,
+}
+
 impl MemoryDisk {
     pub fn new() -> Self {
         Self::default()
@@ -100,7 +107,30 @@ impl MemoryDisk {
         self.lock().wipe();
     }
 
-    /// Ends all of the above except a wipe, so that the disk works for the next boot. An engine that has seen a
+    /// Deletes the files of the Raft log and keeps the state, as if the log's disk weren't mounted.
+    pub fn lose_log(&self) {
+        self.lock().files.lose();
+    }
+
+    /// Copies what is durable.
+    pub fn copy(&self) -> DiskCopy {
+        let platter = self.lock();
+        DiskCopy {
+            state: Box::new(platter.durable.clone()),
+            files: platter.files.clone(),
+        }
+    }
+
+    /// Replaces everything with a copy. Engines of earlier boots stay closed.
+    pub fn put_back(&self, copy: &DiskCopy) {
+        let mut platter = self.lock();
+        platter.wipe();
+        platter.durable.clone_from(&copy.state);
+        platter.files = copy.files.clone();
+        platter.lose_unsynced();
+    }
+
+    /// Ends all of the above except a loss of data, so that the disk works for the next boot. An engine that has seen a
     /// failure stays closed, and damaged data stays damaged.
     pub fn heal(&self) {
         self.lock().faults = platter::Faults::default();

@@ -2,6 +2,7 @@
 
 use crate::client::Client;
 use crate::history::Request;
+use crate::patience::patience;
 use crate::stage::Board;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::{CompactionRequest, MoveLeaderRequest, StatusRequest};
@@ -50,7 +51,7 @@ async fn transfer(client: &mut Client) {
     for _ in 0..4 {
         client.roam();
         let mut maintenance = MaintenanceClient::new(client.channel());
-        if let Ok(Ok(status)) = timeout(CALL, maintenance.status(StatusRequest {})).await {
+        if let Ok(Ok(status)) = timeout(patience(CALL, 3), maintenance.status(StatusRequest {})).await {
             let status = status.into_inner();
             let id = status.header.map_or(0, |header| header.member_id);
             ids.push(id);
@@ -63,5 +64,9 @@ async fn transfer(client: &mut Client) {
     let target_id = ids[usize::try_from(client.random.below(0..ids.len() as u64)).unwrap_or(0)];
     let mut maintenance = MaintenanceClient::new(leader);
     // The transfer may fail for many reasons. It only matters that nothing breaks.
-    let _ = timeout(CALL, maintenance.move_leader(MoveLeaderRequest { target_id })).await;
+    let _ = timeout(
+        patience(CALL, 3),
+        maintenance.move_leader(MoveLeaderRequest { target_id }),
+    )
+    .await;
 }

@@ -2,6 +2,7 @@
 
 use crate::client::Client;
 use crate::members::Replacements;
+use crate::patience::patience;
 use crate::stage::Board;
 use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::{
@@ -54,7 +55,7 @@ async fn ask<T>(
 ) -> Option<T> {
     client.roam();
     let asked = request(ClusterClient::new(client.channel()));
-    match timeout(CALL, asked).await {
+    match timeout(patience(CALL, 3), asked).await {
         Ok(Ok(answer)) => Some(answer.into_inner()),
         Ok(Err(_)) => {
             client.think(RETRY).await;

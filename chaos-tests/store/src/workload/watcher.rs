@@ -4,6 +4,7 @@
 use super::{LEASED, OBJECTS, PLAIN, prefix_end, range};
 use crate::client::Client;
 use crate::history::{Answer, Outcome, Request};
+use crate::patience::patience;
 use crate::stage::{Board, Stage};
 use proto::etcdserverpb::watch_client::WatchClient;
 use proto::etcdserverpb::watch_create_request::FilterType;
@@ -106,7 +107,11 @@ async fn listen(
         })
         .await;
     let mut watch = WatchClient::new(client.channel());
-    let opening = timeout(SILENCE * 2, watch.watch(ReceiverStream::new(receiver))).await;
+    let opening = timeout(
+        patience(SILENCE * 2, 1),
+        watch.watch(ReceiverStream::new(receiver)),
+    )
+    .await;
     let mut responses = match opening {
         Ok(Ok(response)) => response.into_inner(),
         Ok(Err(status)) => {
@@ -119,12 +124,14 @@ async fn listen(
         }
     };
     let until = tokio::time::Instant::now() + long.unwrap_or(Duration::from_secs(3600));
+    // Recorders are close to every member.
+    let silence = patience(SILENCE, u32::from(!recorder));
     let mut asked = false;
     let why = loop {
         if board.stage() == Stage::Done || tokio::time::Instant::now() >= until {
             break "its time was over".to_owned();
         }
-        match timeout(SILENCE, responses.message()).await {
+        match timeout(silence, responses.message()).await {
             Ok(Ok(Some(response))) => {
                 asked = false;
                 let at = response.header.as_ref().map_or(0, |header| header.revision);

@@ -48,6 +48,11 @@ pub struct Files {
 }
 
 impl Files {
+    /// Deletes the files. The record of the newest one stays with the state.
+    pub fn lose(&mut self) {
+        self.files.clear();
+    }
+
     pub fn unsynced(&self) -> usize {
         self.files.values().map(|file| file.unsynced.len()).sum()
     }

@@ -1,0 +1,167 @@
+//! Users who record every call and its answer, so that both can be compared with what was stored.
+//!
+//! They share two ConfigMaps. One is created, counted up and deleted, with writes that are equal on purpose. The other
+//! gets JSON patches that must not be applied twice.
+
+use super::{User, call_limit};
+use chaos_store::history::now;
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
+use serde_json::{Value, json};
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The names of the ConfigMaps.
+pub(crate) const TALLY: &str = "tally";
+pub(crate) const LIST: &str = "list";
+
+/// What a user asks for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Edit {
+    Get,
+    Create,
+    /// Replaces the object that has this version.
+    Replace(i64),
+    /// Adds or removes a finalizer, and writes this unique text to the field `by`.
+    Patch(String),
+    Delete,
+}
+
+/// What a user is told.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Reply {
+    Object(Value),
+    /// The UID of the object that is gone.
+    Deleted(String),
+    /// A code below 500: nothing was changed.
+    Refused(u16),
+    Unknown,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Call {
+    pub(crate) user: String,
+    pub(crate) object: &'static str,
+    pub(crate) edit: Edit,
+    pub(crate) reply: Reply,
+    pub(crate) called: Duration,
+    /// [`Duration::MAX`] until the call has ended.
+    pub(crate) returned: Duration,
+}
+
+/// All calls of a world, in the order in which they began.
+pub(crate) type Calls = Rc<RefCell<Vec<Call>>>;
+
+struct Editor {
+    user: User,
+    api: Api<ConfigMap>,
+    calls: Calls,
+}
+
+/// Edits until the faults are over. No call is repeated.
+pub(crate) async fn edit(user: User, calls: Calls) {
+    let api = Api::default_namespaced(user.client.clone());
+    let editor = Editor { user, api, calls };
+    let mut number = 0_u64;
+    while editor.user.board.working() {
+        number += 1;
+        match editor.user.random.below(0..10) {
+            0 => editor.delete().await,
+            1..6 => editor.count().await,
+            _ => editor.patch(number).await,
+        }
+        editor.user.think(50, 500).await;
+    }
+}
+
+impl Editor {
+    async fn count(&self) {
+        match self.call(TALLY, Edit::Get, self.api.get(TALLY), object).await {
+            Reply::Object(mut tally) => {
+                let number = |pointer| crate::invariants::text(&tally, pointer).parse().unwrap_or(0_i64);
+                let (version, count) = (number("/metadata/resourceVersion"), number("/data/count"));
+                tally["data"]["count"] = (count + 1).to_string().into();
+                // Others read the same version meanwhile.
+                self.user.think(0, 200).await;
+                let (parameters, tally) = (PostParams::default(), config_map(tally));
+                let replacing = self.api.replace(TALLY, &parameters, &tally);
+                self.call(TALLY, Edit::Replace(version), replacing, object).await;
+            }
+            Reply::Refused(404) => self.create(TALLY, json!([])).await,
+            _ => {}
+        }
+    }
+
+    async fn patch(&self, number: u64) {
+        let mark = format!("{}-{number}", self.user.name);
+        // The first finalizer stays, because an empty list isn't stored.
+        let change = if self.user.random.below(0..2) == 0 {
+            json!({"op": "add", "path": "/metadata/finalizers/-", "value": format!("example.com/{mark}")})
+        } else {
+            json!({"op": "remove", "path": "/metadata/finalizers/1"})
+        };
+        let operations = json!([change, {"op": "add", "path": "/data/by", "value": mark}]);
+        let patch = Patch::<()>::Json(serde_json::from_value(operations).expect("a JSON patch"));
+        let parameters = PatchParams::default();
+        let patching = self.api.patch(LIST, &parameters, &patch);
+        if self.call(LIST, Edit::Patch(mark), patching, object).await == Reply::Refused(404) {
+            self.create(LIST, json!(["example.com/first"])).await;
+        }
+    }
+
+    async fn create(&self, name: &'static str, finalizers: Value) {
+        let new =
+            config_map(json!({"metadata": {"name": name, "finalizers": finalizers}, "data": {"count": "0"}}));
+        let parameters = PostParams::default();
+        self.call(name, Edit::Create, self.api.create(&parameters, &new), object)
+            .await;
+    }
+
+    async fn delete(&self) {
+        let parameters = DeleteParams::default();
+        self.call(TALLY, Edit::Delete, self.api.delete(TALLY, &parameters), |gone| {
+            let uid = gone.either(
+                |map| map.metadata.uid,
+                |status| status.details.map(|details| details.uid),
+            );
+            Reply::Deleted(uid.unwrap_or_default())
+        })
+        .await;
+    }
+
+    async fn call<T>(
+        &self,
+        object: &'static str,
+        edit: Edit,
+        request: impl Future<Output = kube::Result<T>>,
+        reply_of: impl FnOnce(T) -> Reply,
+    ) -> Reply {
+        let place = self.calls.borrow().len();
+        self.calls.borrow_mut().push(Call {
+            user: self.user.name.clone(),
+            object,
+            edit,
+            reply: Reply::Unknown,
+            called: now(),
+            returned: Duration::MAX,
+        });
+        let reply = match timeout(call_limit(), request).await {
+            Ok(Ok(answer)) => reply_of(answer),
+            Ok(Err(kube::Error::Api(status))) if status.code < 500 => Reply::Refused(status.code),
+            _ => Reply::Unknown,
+        };
+        let call = &mut self.calls.borrow_mut()[place];
+        (call.reply, call.returned) = (reply.clone(), now());
+        reply
+    }
+}
+
+fn object(map: ConfigMap) -> Reply {
+    Reply::Object(json!(map))
+}
+
+fn config_map(value: Value) -> ConfigMap {
+    serde_json::from_value(value).expect("a ConfigMap")
+}
