@@ -85,7 +85,7 @@ where
 async fn receive(mut body: Incoming, limit: usize) -> Result<Bytes, Status> {
     let message = first_message(&mut body, limit).await?;
     // Otherwise, the stream would be reset after the response, which costs both sides more than the rest of the body.
-    while !body.is_end_stream() && body.frame().await.is_some() {}
+    while !body.is_end_stream() && matches!(body.frame().await, Some(Ok(_))) {}
     Ok(message)
 }
 
