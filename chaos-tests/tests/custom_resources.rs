@@ -10,6 +10,7 @@ const BOATS: &str = "deployments=0,stateful-sets=0,counters=0,appliers=0,boats=5
 fn world(arguments: &str, kept: bool) -> String {
     let output = Command::new(env!("CARGO_BIN_EXE_chaos-tests"))
         .args(arguments.split(' '))
+        .args(["--environment", "lan", "--editors", "0"])
         .args(["--workload", BOATS, "--failures", env!("CARGO_TARGET_TMPDIR")])
         .output()
         .unwrap();

@@ -6,13 +6,24 @@ use rustix::process::{Pid, Signal, kill_process};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+const NO_USERS: &str = "--workload deployments=0,stateful-sets=0,counters=0,appliers=0,boats=0";
+
+/// A world on a LAN and without editors, unless the arguments say otherwise.
+fn command(arguments: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_chaos-tests"));
+    command.args(arguments.split(' '));
+    command.args(["--failures", env!("CARGO_TARGET_TMPDIR")]);
+    for (flag, usual) in [("--environment", "lan"), ("--editors", "0")] {
+        if !arguments.contains(flag) && !arguments.contains("--recovery") {
+            command.args([flag, usual]);
+        }
+    }
+    command
+}
+
 /// Runs a world in its own process. Returns whether it kept its promises, and its output.
 fn world(arguments: &str) -> (bool, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_chaos-tests"))
-        .args(arguments.split(' '))
-        .args(["--failures", env!("CARGO_TARGET_TMPDIR")])
-        .output()
-        .unwrap();
+    let output = command(arguments).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     if !output.status.success() {
         eprintln!("{text}\n{}", String::from_utf8_lossy(&output.stderr));
@@ -77,12 +88,7 @@ fn an_external_store_of_three_keeps_its_promises() {
     reason = "the real time that passes is the subject of the test"
 )]
 fn interrupted(arguments: &str) -> String {
-    let mut world = Command::new(env!("CARGO_BIN_EXE_chaos-tests"))
-        .args(arguments.split(' '))
-        .args(["--failures", env!("CARGO_TARGET_TMPDIR")])
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut world = command(arguments).stdout(Stdio::piped()).spawn().unwrap();
     let id = Pid::from_child(&world);
     for _ in 0..8 {
         std::thread::sleep(Duration::from_millis(400));
@@ -152,6 +158,24 @@ fn pods_on_a_node_that_was_only_cut_off_do_not_run_twice() {
 #[test]
 fn a_roll_out_ignores_pods_that_are_about_to_be_deleted() {
     kept("--seed 14057 --topology single --nodes 2 --trouble-ms 22000");
+}
+
+#[test]
+fn answers_agree_with_the_store_when_its_connections_are_reset() {
+    let faults = "--faults resets=1 --victims store --fault-pace-ms 500 --trouble-ms 8000";
+    let arguments = format!("--seed 1 --topology single-external --nodes 1 {faults} --editors 8 {NO_USERS}");
+    kept(&arguments);
+    detected(
+        &format!("{arguments} --sabotage unknown-write-repeated"),
+        "the API's answers agree with what was stored",
+    );
+}
+
+#[test]
+fn an_api_server_that_has_lost_the_store_ends_its_watches() {
+    kept(&format!(
+        "--seed 1 --topology ha-stacked-3 --nodes 1 --faults strand=1 --trouble-ms 23000 {NO_USERS}"
+    ));
 }
 
 #[test]

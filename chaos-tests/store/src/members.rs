@@ -145,7 +145,6 @@ pub async fn live(options: MemberOptions, env: Env, exits: Exits) {
     };
     if let Some(election) = options.election {
         config.heartbeat = election / 10;
-        config.election_min = election / 2;
         config.election_max = election;
     }
     let asked = options.terminator.boot();

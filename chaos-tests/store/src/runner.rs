@@ -221,6 +221,9 @@ pub fn prove(
             all.extend(["--sabotage".to_owned(), bug.name.to_owned()]);
             all.extend(words(bug));
             all.extend(bug.arguments.iter().map(|word| (*word).to_owned()));
+            if !bug.arguments.contains(&"--environment") {
+                all.extend(["--environment".to_owned(), "lan".to_owned()]);
+            }
             all
         };
         let seeds = sabotage::FIRST_SEED..sabotage::FIRST_SEED + sabotage::TRIES;

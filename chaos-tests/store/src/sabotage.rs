@@ -18,7 +18,8 @@ pub struct Bug {
     pub name: &'static str,
     pub place: Place,
     pub what: &'static str,
-    /// Options that make the bug show soon, as arguments. A seed's own options find it too, but later.
+    /// Options that make the bug show soon, as arguments. A seed's own options find it too, but later. Without
+    /// `--environment`, the bug is searched on a LAN.
     pub arguments: &'static [&'static str],
 }
 
@@ -186,7 +187,69 @@ pub const BUGS: &[Bug] = &[
         "a watcher gets one revision in several responses",
     ),
     code("previous-value-missing", "events come without the previous value"),
+    with(
+        code(
+            "fixed-raft-deadlines",
+            "calls between members have deadlines that only a LAN can meet",
+        ),
+        &[
+            "--environment",
+            "round-trip-ms=150",
+            "--faults",
+            "crash-leader=1",
+            "--workload",
+            FEW_CLIENTS,
+        ],
+    ),
+    with(
+        code(
+            "fixed-transfer-deadline",
+            "entries that take longer than a fixed time to arrive are sent again from their start",
+        ),
+        &[
+            "--environment",
+            "kbit=2000",
+            "--faults",
+            "strand=1",
+            "--trouble-ms",
+            "20000",
+            "--snapshot-entries",
+            "5000",
+            "--workload",
+            "etcd=1,kubernetes=0,leases=0,watchers=0,pace-ms=100,transfers=0,replacements=0,bulk-kib=31",
+        ],
+    ),
+    with(
+        code(
+            "heartbeats-without-quorum",
+            "a leader without a quorum keeps its last follower from voting",
+        ),
+        &[
+            "--members",
+            "5",
+            "--faults",
+            "bridge=1",
+            "--trouble-ms",
+            "14000",
+            "--workload",
+            FEW_CLIENTS,
+        ],
+    ),
+    with(
+        code("lost-log-ignored", "a member starts although its log is gone"),
+        &["--faults", "lose-log=1", "--workload", FEW_CLIENTS],
+    ),
+    with(
+        code(
+            "reverted-log-ignored",
+            "a leader never sends again what a follower has lost",
+        ),
+        &["--faults", "revert=1", "--workload", FEW_CLIENTS],
+    ),
 ];
+
+const FEW_CLIENTS: &str =
+    "etcd=1,kubernetes=0,leases=0,watchers=0,pace-ms=100,transfers=0,replacements=0,bulk-kib=0";
 
 /// Bugs of the components above the store. Only whole clusters find them.
 pub const CLUSTER_BUGS: &[Bug] = &[
@@ -311,7 +374,53 @@ pub const CLUSTER_BUGS: &[Bug] = &[
         ),
         BOATS_ALONE,
     ),
+    with(
+        code(
+            "silent-watches",
+            "an API server that has lost the store keeps its watches open",
+        ),
+        &[
+            "--topology",
+            "ha-stacked-3",
+            "--nodes",
+            "1",
+            "--faults",
+            "strand=1",
+            "--trouble-ms",
+            "26000",
+            "--editors",
+            "0",
+            "--workload",
+            NO_USERS,
+        ],
+    ),
+    with(
+        code(
+            "unknown-write-repeated",
+            "an API server repeats a write whose outcome it doesn't know",
+        ),
+        &[
+            "--topology",
+            "single-external",
+            "--nodes",
+            "1",
+            "--faults",
+            "resets=1",
+            "--victims",
+            "store",
+            "--fault-pace-ms",
+            "500",
+            "--trouble-ms",
+            "10000",
+            "--editors",
+            "8",
+            "--workload",
+            NO_USERS,
+        ],
+    ),
 ];
+
+const NO_USERS: &str = "deployments=0,stateful-sets=0,counters=0,appliers=0,boats=0";
 
 const BOATS_ALONE: &[&str] = &[
     "--topology",

@@ -7,10 +7,15 @@ use std::process::Command;
 const STORE: &str = env!("CARGO_BIN_EXE_chaos-store");
 const FOUNDING: &str = env!("CARGO_BIN_EXE_chaos-founding");
 
-/// Runs a program of this crate. Returns its exit code and its output.
+const FEW_CLIENTS: &str =
+    "--workload etcd=1,kubernetes=0,leases=0,watchers=0,pace-ms=100,transfers=0,replacements=0,bulk-kib=0";
+
+/// Runs a program of this crate, on a LAN unless the arguments name an environment. Returns its exit code and its
+/// output.
 fn run(program: &str, arguments: &str) -> (Option<i32>, String) {
+    let lan = (!arguments.contains("--environment")).then_some("--environment=lan");
     let output = Command::new(program)
-        .args(arguments.split(' '))
+        .args(arguments.split(' ').chain(lan))
         .args(["--failures", env!("CARGO_TARGET_TMPDIR")])
         .output()
         .unwrap();
@@ -117,6 +122,62 @@ fn replacing_members_under_load_loses_nothing() {
             "--seed {seed} --members 3 --trouble-ms 9000 --faults crash=1,roll=1 --workload replacements=1"
         ));
     }
+}
+
+/// The world keeps its promises, and breaks this one with the bug.
+fn needs_the_fix(arguments: &str, bug: &str, promise: &str) {
+    kept(arguments);
+    let (code, text) = run(STORE, &format!("{arguments} --sabotage {bug}"));
+    assert!(code != Some(0) && text.contains(promise), "{bug} wasn't found");
+}
+
+#[test]
+fn distant_members_on_slow_disks_make_progress() {
+    let environment = "--environment round-trip-ms=150,sync-ms=50,loss-permille=2";
+    needs_the_fix(
+        &format!(
+            "--seed 1 {environment} --faults crash-leader=1 --fault-pace-ms 8000 --trouble-ms 16000 {FEW_CLIENTS}"
+        ),
+        "fixed-raft-deadlines",
+        "a connected healthy majority makes progress",
+    );
+}
+
+#[test]
+fn a_leader_that_reaches_one_follower_does_not_block_the_majority() {
+    needs_the_fix(
+        &format!("--seed 1 --members 5 --faults bridge=1 --trouble-ms 12000 {FEW_CLIENTS}"),
+        "heartbeats-without-quorum",
+        "a connected healthy majority makes progress",
+    );
+}
+
+#[test]
+fn a_member_catches_up_over_a_narrow_link() {
+    let faults = "--faults strand=1 --trouble-ms 20000 --snapshot-entries 5000";
+    needs_the_fix(
+        &format!("--seed 1 --environment kbit=2000 {faults} {FEW_CLIENTS},bulk-kib=31"),
+        "fixed-transfer-deadline",
+        "every member serves writes",
+    );
+}
+
+#[test]
+fn a_member_does_not_start_without_its_log() {
+    needs_the_fix(
+        &format!("--seed 1 --faults lose-log=1 --trouble-ms 5000 {FEW_CLIENTS}"),
+        "lost-log-ignored",
+        "a member that has lost its log doesn't take part",
+    );
+}
+
+#[test]
+fn a_member_whose_disk_went_back_catches_up() {
+    needs_the_fix(
+        &format!("--seed 1 --faults revert=1 --trouble-ms 4000 {FEW_CLIENTS}"),
+        "reverted-log-ignored",
+        "a watch delivers or ends",
+    );
 }
 
 #[test]

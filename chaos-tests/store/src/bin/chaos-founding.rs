@@ -34,6 +34,10 @@ impl Program for Arguments {
         let mut changed = usual.clone();
         self.common.change(&mut changed)?;
         let sabotage = changed.sabotage.take();
+        // These worlds are always on a LAN.
+        if changed.environment.is_lan() {
+            changed.environment = usual.environment;
+        }
         if changed != usual || self.common.workload.is_some() {
             return Err("in these worlds, the seed alone determines what happens".to_owned());
         }
