@@ -9,7 +9,9 @@ use kvstore_server::{ClusterPeer, DataDir, Member, MemberConfig};
 use kvstore_storage::MemoryDisk;
 use nodeagent_server::{FakeBehaviour, FakeHost, FakeRuntime, NodeAgent, NodeAgentConfig};
 use scheduler_server::{Scheduler, SchedulerConfig};
+use std::cell::Cell;
 use std::path::PathBuf;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use support::Env;
@@ -67,6 +69,8 @@ pub(crate) struct Hardware {
     pub(crate) disk: MemoryDisk,
     /// The duration of a sync.
     pub(crate) sync: Duration,
+    /// The cluster of the member on this machine, if it had one at its start. The API server uses no other.
+    pub(crate) store_cluster: Rc<Cell<Option<u64>>>,
     pub(crate) node: NodeHardware,
     pub(crate) signing_key_pem: Arc<str>,
 }
@@ -115,10 +119,10 @@ async fn run(role: Role, hardware: &Hardware, env: Env, asked: CancellationToken
     }
 }
 
-async fn store(hardware: &Hardware, env: Env, asked: CancellationToken) -> anyhow::Result<()> {
+pub(crate) fn member_config(hardware: &Hardware) -> MemberConfig {
     let name = hardware.machine.name;
     let peers = hardware.directory.stores.iter();
-    let config = MemberConfig {
+    MemberConfig {
         peer_listen: Some(format!("{name}:2380")),
         initial_cluster: peers
             .map(|name| ClusterPeer::new(*name, format!("http://{name}:2380")))
@@ -128,8 +132,13 @@ async fn store(hardware: &Hardware, env: Env, asked: CancellationToken) -> anyho
             DataDir::Simulated(hardware.disk.clone(), hardware.sync),
             &format!("{name}:2379"),
         )
-    };
-    Member::new(config, env)?.run(asked).await?;
+    }
+}
+
+async fn store(hardware: &Hardware, env: Env, asked: CancellationToken) -> anyhow::Result<()> {
+    let member = Member::new(member_config(hardware), env)?;
+    hardware.store_cluster.set(member.cluster());
+    member.run(asked).await?;
     Ok(())
 }
 
@@ -157,7 +166,11 @@ async fn api_server(hardware: &Hardware, env: Env, asked: CancellationToken) -> 
         kubelet: None,
         limits: FrontLimits::default(),
     };
-    ApiServer::new(config, env)?.run(asked).await
+    let mut server = ApiServer::new(config, env)?;
+    if let Some(cluster) = hardware.store_cluster.get() {
+        server = server.with_store_cluster(cluster);
+    }
+    server.run(asked).await
 }
 
 async fn scheduler(hardware: &Hardware, env: Env, asked: CancellationToken) -> anyhow::Result<()> {

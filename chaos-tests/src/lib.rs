@@ -17,10 +17,12 @@ mod identities;
 pub mod invariants;
 pub mod observer;
 mod options;
+mod recovery;
 mod topology;
 pub mod users;
 mod world;
 
 pub use options::{Options, Workload};
+pub use recovery::Recovery;
 pub use topology::{Machine, Role, Topology, with_role};
 pub use world::{Report, run};

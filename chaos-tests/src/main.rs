@@ -2,7 +2,7 @@
 
 use chaos_store::sabotage::{Bug, CLUSTER_BUGS};
 use chaos_store::{Common, Program, program};
-use chaos_tests::{Options, Topology};
+use chaos_tests::{Options, Recovery, Topology};
 use clap::Parser;
 use std::process::ExitCode;
 
@@ -28,6 +28,9 @@ struct Arguments {
     /// Number of users whose calls are all compared with what was stored. By default, the seed decides
     #[arg(long)]
     editors: Option<usize>,
+    /// Instead of faults and users: lose the whole store, and recover it in this way while the nodes keep running
+    #[arg(long, conflicts_with_all = ["faults", "workload", "editors", "victims", "trouble_ms", "fault_pace_ms"])]
+    recovery: Option<Recovery>,
 }
 
 impl Program for Arguments {
@@ -55,6 +58,12 @@ impl Program for Arguments {
             ));
         }
         options.editors = self.editors.unwrap_or(options.editors);
+        options.recovery = self.recovery;
+        if self.recovery.is_some() && topology == Topology::AllInOne {
+            return Err(
+                "a recovery needs nodes beside the control plane; choose another --topology".to_owned(),
+            );
+        }
         self.common.change(&mut options.trouble)?;
         if let Some(text) = &self.common.workload {
             options.workload.change(text)?;

@@ -1,5 +1,6 @@
 //! The options of a world. The seed determines all of them, and each can be set by hand.
 
+use crate::recovery::{self, Recovery};
 use crate::topology::{Machine, Topology};
 use chaos_store::{Environment, FaultKind, Smaller, Summary, Trouble, World, draw, one_of, parse_numbers};
 use std::collections::BTreeMap;
@@ -36,6 +37,8 @@ pub struct Options {
     pub workload: Workload,
     /// Users whose calls are all compared with what was stored.
     pub editors: usize,
+    /// Replaces faults and users. No seed has one.
+    pub recovery: Option<Recovery>,
 }
 
 impl Options {
@@ -78,6 +81,7 @@ impl Options {
             victims: Vec::new(),
             trouble,
             editors,
+            recovery: None,
             workload,
         }
     }
@@ -141,6 +145,9 @@ impl World for Options {
             text += &format!(" --victims {}", self.victims.join(","));
         }
         text += &self.trouble.arguments_beside(&usual.trouble);
+        if let Some(recovery) = self.recovery {
+            text += &format!(" --recovery {recovery}");
+        }
         if self.editors != usual.editors {
             text += &format!(" --editors {}", self.editors);
         }
@@ -152,6 +159,10 @@ impl World for Options {
 
     fn smaller(&self) -> Vec<Self> {
         let mut found = Smaller::of(self);
+        found.add(|smaller| smaller.trouble.environment = Environment::LAN);
+        if self.recovery.is_some() {
+            return found.worlds;
+        }
         if self.trouble.lasts > Duration::from_secs(5) {
             found.add(|smaller| smaller.trouble.lasts /= 2);
         }
@@ -160,7 +171,6 @@ impl World for Options {
                 smaller.trouble.faults.remove(kind);
             });
         }
-        found.add(|smaller| smaller.trouble.environment = Environment::LAN);
         found.add(|smaller| smaller.editors = 0);
         found.add(|smaller| smaller.workload.counters = 0);
         found.add(|smaller| smaller.workload.appliers = 0);
@@ -180,12 +190,29 @@ impl World for Options {
     }
 
     fn run(self) -> Summary {
-        crate::world::run(self).summary()
+        match self.recovery {
+            Some(recovery) => recovery::run(&self, recovery),
+            None => crate::world::run(self).summary(),
+        }
     }
 }
 
 impl fmt::Display for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(recovery) = self.recovery {
+            let Self {
+                seed,
+                topology,
+                nodes,
+                trouble,
+                ..
+            } = self;
+            let (environment, sabotage) = (trouble.environment, trouble.sabotage.unwrap_or("none"));
+            return write!(
+                f,
+                "seed {seed}: {topology} with {nodes} nodes, environment [{environment}], {recovery}, sabotage {sabotage}"
+            );
+        }
         write!(
             f,
             "seed {}: {} with {} nodes, {}, workload [{}], {} editors",

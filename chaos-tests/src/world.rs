@@ -192,6 +192,7 @@ pub(crate) fn populate(
             directory: Arc::clone(directory),
             disk: MemoryDisk::new(),
             sync: terrain.environment().sync,
+            store_cluster: std::rc::Rc::default(),
             node: NodeHardware::new(number + 1, nodes),
             signing_key_pem: Arc::clone(&key),
         };

@@ -163,3 +163,5 @@ impl fmt::Display for Violation {
         )
     }
 }
+
+impl std::error::Error for Violation {}

@@ -418,6 +418,20 @@ pub const CLUSTER_BUGS: &[Bug] = &[
             NO_USERS,
         ],
     ),
+    with(
+        code(
+            "restore-keeps-identity",
+            "a recovered store has the ids of the one that it replaces",
+        ),
+        &["--topology", "ha-stacked-3", "--recovery", "restore"],
+    ),
+    with(
+        code(
+            "revisions-reused",
+            "a recovered store continues at the revision of its data",
+        ),
+        &["--topology", "ha-stacked-3", "--recovery", "reset-quorum"],
+    ),
 ];
 
 const NO_USERS: &str = "deployments=0,stateful-sets=0,counters=0,appliers=0,boats=0";

@@ -1,0 +1,98 @@
+//! Worlds in which a cluster loses its whole store and is recovered from one disk, while its nodes keep running. The
+//! other servers return later, with their data.
+//!
+//! A recovery discards a part of the history on purpose, so the checks of other worlds don't apply. See `operator` for
+//! the sequence and its promises.
+
+mod operator;
+
+use crate::identities::Directory;
+use crate::options::Options;
+use crate::world::populate;
+use chaos_store::{Exits, Seeds, Summary, Terrain, Violation, patience, simulation, step, verdict};
+use clap::ValueEnum;
+use operator::{Operator, Order, Site};
+use serde_json::json;
+use std::fmt;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use support::Random;
+use support::sim::Skew;
+
+/// Longer than all steps of the operator together. A world that takes longer hangs.
+const LIMIT: Duration = Duration::from_secs(1_800);
+const OPERATOR: &str = "operator";
+
+/// How the store is recovered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Recovery {
+    /// From a backup, and in some worlds again from the same one
+    Restore,
+    /// From a member that had stopped before the others
+    ResetQuorum,
+}
+
+impl fmt::Display for Recovery {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Restore => "restore",
+            Self::ResetQuorum => "reset-quorum",
+        })
+    }
+}
+
+/// Runs one world to its end. A process can run only one; see `support::sim`.
+pub(crate) fn run(options: &Options, recovery: Recovery) -> Summary {
+    let seeds = Seeds::new(options.seed, options.trouble.sabotage);
+    let machines = options.topology.machines(options.nodes);
+    let names: Vec<&'static str> = machines.iter().map(|machine| machine.name).collect();
+    let terrain = Terrain::new(options.seed, options.trouble.environment, &names, &[]);
+    let mut sim = simulation(options.seed, patience(LIMIT, 1_000), Duration::from_millis(2));
+    let (directory, exits) = (Arc::new(Directory::new(&machines)), Exits::default());
+    let hardware = populate(&mut sim, (&seeds, &terrain), &machines, &directory, &exits);
+    let site = Rc::new(Site::new(hardware, directory, exits));
+    // The operator runs the recovery, so it has the world's bug.
+    let env = seeds.boots(&Skew::default())();
+    let operator = Operator::new(env, Random::seeded(options.seed), Rc::clone(&site));
+    let (sender, mut outcome) = tokio::sync::oneshot::channel();
+    sim.client(OPERATOR, async move {
+        // The receiver lives longer than the simulation.
+        let _ = sender.send(operator.run(recovery).await);
+        Ok(())
+    });
+    terrain.lay_out(&sim);
+    let violation: Option<Violation> = loop {
+        match step(&mut sim) {
+            Ok(true) => break outcome.try_recv().expect("the operator has ended").err(),
+            Ok(false) => {}
+            Err(violation) => break Some(violation),
+        }
+        for order in site.take_orders() {
+            match order {
+                Order::SwitchOff(name) => sim.crash(name),
+                Order::SwitchOn(name) => sim.bounce(name),
+            }
+        }
+    };
+    let (story, trace) = (site.story(), seeds.trace.summary());
+    let mut text = String::new();
+    if let Some(violation) = &violation {
+        text.extend(story.iter().map(|line| format!("story {line}\n")));
+        text += &format!("VIOLATION {violation}\n");
+    }
+    text += &format!(
+        "{} seed {} {} with a {recovery} after {:?} simulated: {} events, trace {:016x}",
+        verdict(violation.as_ref()),
+        options.seed,
+        options.topology,
+        sim.elapsed(),
+        trace.events,
+        trace.hash
+    );
+    Summary {
+        violation,
+        text,
+        details: json!({"seed": options.seed, "story": story}),
+    }
+}
