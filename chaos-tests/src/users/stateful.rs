@@ -25,6 +25,9 @@ pub async fn keep_ordinals(user: User) {
             "template": {
                 "metadata": {"labels": {"app": user.name}},
                 "spec": {"automountServiceAccountToken": false, "terminationGracePeriodSeconds": 1,
+                    // By default, these pods would stay on a lost node for longer than any fault lasts.
+                    "tolerations": [{"key": "node.kubernetes.io/unreachable", "operator": "Exists",
+                        "effect": "NoExecute", "tolerationSeconds": 3}],
                     "containers": [{"name": "db", "image": wanted.image,
                         "resources": {"requests": {"cpu": "200m", "memory": "64Mi"}}}]},
             },

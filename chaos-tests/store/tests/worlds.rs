@@ -139,7 +139,7 @@ fn distant_members_on_slow_disks_make_progress() {
             "--seed 1 {environment} --faults crash-leader=1 --fault-pace-ms 8000 --trouble-ms 16000 {FEW_CLIENTS}"
         ),
         "fixed-raft-deadlines",
-        "a connected healthy majority makes progress",
+        "liveness violation",
     );
 }
 
