@@ -145,7 +145,7 @@ pub async fn live(options: MemberOptions, env: Env, exits: Exits) {
     };
     if let Some(election) = options.election {
         config.heartbeat = election / 10;
-        config.election_max = election;
+        config.election_timeout = election;
     }
     let asked = options.terminator.boot();
     let outcome = match Member::new(config, env) {

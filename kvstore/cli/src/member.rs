@@ -111,8 +111,7 @@ impl Options {
         let settings = &self.settings;
         if settings.is_set("heartbeat-interval") || settings.is_set("election-timeout") {
             config.heartbeat = Duration::from_millis(settings.uint("heartbeat-interval"));
-            config.election_max = Duration::from_millis(settings.uint("election-timeout"));
-            config.election_min = config.election_max / 2;
+            config.election_timeout = Duration::from_millis(settings.uint("election-timeout"));
         }
         config.progress_interval = settings
             .duration("watch-progress-notify-interval")

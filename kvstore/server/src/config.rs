@@ -121,11 +121,9 @@ pub struct MemberConfig {
     pub health_interval: Duration,
     /// The interval of a leader's heartbeats.
     pub heartbeat: Duration,
-    /// Not used.
-    pub election_min: Duration,
     /// The shortest election timeout: how long a leader may be silent before another is elected. Distance and late
     /// heartbeats lengthen it.
-    pub election_max: Duration,
+    pub election_timeout: Duration,
     /// The number of applied entries after which the log is truncated. As many entries are kept for members that are
     /// behind.
     pub snapshot_entries: u64,
@@ -187,8 +185,7 @@ impl MemberConfig {
             max_learners: 1,
             health_interval: Duration::ZERO,
             heartbeat: Duration::from_millis(50),
-            election_min: Duration::from_millis(60),
-            election_max: Duration::from_millis(250),
+            election_timeout: Duration::from_millis(250),
             snapshot_entries: 5_000,
             max_txn_ops: 128,
             max_request_bytes: 3 << 19,
@@ -230,6 +227,6 @@ impl MemberConfig {
 
     /// The timeout of a request (etcd: 5 s and two election timeouts).
     pub fn request_timeout(&self) -> Duration {
-        Duration::from_secs(5) + self.election_max * 4
+        Duration::from_secs(5) + self.election_timeout * 4
     }
 }

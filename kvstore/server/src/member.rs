@@ -313,7 +313,7 @@ impl Member {
                 .map_err(|error| MemberError::Raft(error.to_string()))?;
         }
         let duties = services.clone();
-        let (store, extra) = (Arc::clone(&self.store), self.config.election_max);
+        let (store, extra) = (Arc::clone(&self.store), self.config.election_timeout);
         tasks.spawn({
             let (consensus, store, duties) = (consensus.clone(), Arc::clone(&store), duties.clone());
             async move {

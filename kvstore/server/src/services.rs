@@ -114,7 +114,7 @@ impl Shared {
             max_txn_ops: config.max_txn_ops,
             max_request_bytes: config.max_request_bytes,
             progress_interval: config.progress_interval,
-            election: config.election_max,
+            election: config.election_timeout,
             cancel,
         }
     }

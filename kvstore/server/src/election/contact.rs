@@ -61,7 +61,7 @@ impl Contact {
         let now = Instant::now();
         let vote = log.vote().filter(|_| !sabotage.is(Bug::VoteRightAfterAStart));
         // A leader of an earlier release assumes a promise of the configured length.
-        let abstention = vote.map_or(Duration::ZERO, |_| LONGEST_PROMISE.max(config.election_max));
+        let abstention = vote.map_or(Duration::ZERO, |_| LONGEST_PROMISE.max(config.election_timeout));
         let term = vote.and_then(|vote| vote.leader).map_or(0, |leader| leader.term);
         Self {
             id,
@@ -70,7 +70,7 @@ impl Contact {
             sabotage,
             started: now,
             state: Mutex::new(State {
-                pace: Pace::new(config.election_max),
+                pace: Pace::new(config.election_timeout),
                 voter: Voter::new(term, abstention, now),
                 followers: Followers::new(0, now),
                 heard: None,

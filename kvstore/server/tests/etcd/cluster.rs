@@ -339,8 +339,7 @@ async fn a_member_that_is_left_alone_knows_of_no_leader() {
 async fn the_shortest_lease_outlives_an_election() {
     let disk = DataDir::Simulated(MemoryDisk::new(), Duration::ZERO);
     let node = Node::start(&MemberConfig {
-        election_min: Duration::from_secs(3),
-        election_max: Duration::from_secs(5),
+        election_timeout: Duration::from_secs(5),
         ..MemberConfig::single("one", disk, &free_address())
     });
     put_soon(&node.address, "k", "v").await;

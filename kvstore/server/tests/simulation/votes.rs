@@ -101,7 +101,7 @@ pub fn run_world(seed: u64, sabotage: Sabotage) -> Option<String> {
                 ..sim_env(boot, &trace)
             };
             let config = MemberConfig {
-                election_max: ELECTION,
+                election_timeout: ELECTION,
                 ..config(name, &disk)
             };
             async move {

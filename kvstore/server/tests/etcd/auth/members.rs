@@ -28,8 +28,7 @@ impl Cluster {
                 snapshot_entries: 50,
                 // High enough that a busy machine causes no election.
                 heartbeat: Duration::from_millis(100),
-                election_min: Duration::from_secs(1),
-                election_max: Duration::from_secs(2),
+                election_timeout: Duration::from_secs(2),
                 ..config()
             })
             .collect();
