@@ -167,7 +167,7 @@ fn answers_agree_with_the_store_when_its_connections_are_reset() {
     kept(&arguments);
     detected(
         &format!("{arguments} --sabotage unknown-write-repeated"),
-        "the API's answers agree with what was stored",
+        "safety violation",
     );
 }
 
@@ -176,6 +176,21 @@ fn an_api_server_that_has_lost_the_store_ends_its_watches() {
     kept(&format!(
         "--seed 1 --topology ha-stacked-3 --nodes 1 --faults strand=1 --trouble-ms 23000 {NO_USERS}"
     ));
+}
+
+#[test]
+fn running_nodes_follow_a_restore_that_shuts_out_the_old_servers() {
+    kept("--seed 1 --topology ha-stacked-3 --environment lan --recovery restore");
+}
+
+#[test]
+fn a_quorum_reset_reuses_no_revision() {
+    let arguments = "--seed 1 --topology ha-stacked-3 --environment lan --recovery reset-quorum";
+    kept(arguments);
+    detected(
+        &format!("{arguments} --sabotage revisions-reused"),
+        "no revision is reused",
+    );
 }
 
 #[test]
