@@ -422,17 +422,12 @@ impl Consensus {
         if self.sabotage.is(Bug::UncheckedLeaseRead) && self.view().is_leader {
             return Ok(self.store.applied.get());
         }
-        // While a quorum is bound by its promises, no other leader can have been elected, and there is no need to ask.
-        // Otherwise, wait for the next answer of a quorum (ReadIndex).
-        let holds_lease = self.with_metrics(|metrics| {
-            metrics.state == ServerState::Leader
-                && self.contact.holds_lease(metrics.current_term, voters_of(metrics))
-        });
-        let last_answer_within = (!holds_lease).then_some(Duration::ZERO);
-        let option = LinearizerOption::new(last_answer_within, true).with_wait_timeout(self.timeout);
+        let (asked, term) = (Instant::now(), self.view().term);
+        let option = LinearizerOption::new(None, true).with_wait_timeout(self.timeout);
         let linearizer = self.raft.get_read_linearizer(option);
         match self.seeded(linearizer).await {
             Ok(linearizer) => {
+                self.confirm(term, asked).await?;
                 let index = linearizer.read_log_id().index();
                 self.store.applied.wait(index).await;
                 Ok(index)
@@ -444,6 +439,30 @@ impl Consensus {
                 Err(Elsewhere::Leader(None))
             }
             Err(RaftError::Fatal(_)) => Err(Elsewhere::Failed(status::stopped())),
+        }
+    }
+
+    /// Waits until it is certain that this member was the only leader at the time `asked`.
+    ///
+    /// openraft's own ReadIndex isn't used. It credits a response on the stream of appends to every request that ends at
+    /// the same entry, also to a later one that the follower hasn't seen.
+    async fn confirm(&self, term: u64, asked: Instant) -> Result<(), Elsewhere> {
+        let mut has_asked = false;
+        loop {
+            let response = self.contact.next_response();
+            if self.with_metrics(|metrics| self.contact.confirms(term, voters_of(metrics), asked)) {
+                return Ok(());
+            }
+            let view = self.view();
+            if !view.is_leader || view.term != term || asked.elapsed() > self.timeout {
+                return Err(Elsewhere::Leader(None));
+            }
+            if !std::mem::replace(&mut has_asked, true) {
+                let triggered = self.raft.trigger().heartbeat().await;
+                triggered.map_err(|_| Elsewhere::Failed(status::stopped()))?;
+            }
+            // Without a response, look again whether this member still leads.
+            let _ = tokio::time::timeout(self.contact.heartbeat, response).await;
         }
     }
 

@@ -10,6 +10,8 @@ use proto::raftpb::LogId;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use support::{Bug, Sabotage};
+use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
 use tokio::time::Instant;
 
 /// After this number of election timeouts without a quorum, a leader lets its followers elect another one.
@@ -24,6 +26,7 @@ pub struct Contact {
     pub sabotage: Sabotage,
     started: Instant,
     state: Mutex<State>,
+    responses: Notify,
 }
 
 struct State {
@@ -69,6 +72,7 @@ impl Contact {
             heartbeat: config.heartbeat,
             sabotage,
             started: now,
+            responses: Notify::new(),
             state: Mutex::new(State {
                 pace: Pace::new(config.election_timeout),
                 voter: Voter::new(term, abstention, now),
@@ -234,6 +238,12 @@ impl Contact {
         if let Some(followers) = self.lock().followers_in(term, now) {
             followers.record(member, sent, promise, now);
         }
+        self.responses.notify_waiters();
+    }
+
+    /// Completes with the first response after this call.
+    pub fn next_response(&self) -> Notified<'_> {
+        self.responses.notified()
     }
 
     /// The time since the last response of `member`, if there was one.
@@ -251,12 +261,12 @@ impl Contact {
         followers.is_some_and(|followers| followers.overdue(self.id, voters, now) <= allowed)
     }
 
-    /// Whether no other leader can have been elected, provided that Raft still leads afterwards.
-    pub fn holds_lease(&self, term: u64, voters: Voters<'_>) -> bool {
+    /// Whether no other leader had been elected at the time `asked`, provided that Raft has led since then.
+    pub fn confirms(&self, term: u64, voters: Voters<'_>, asked: Instant) -> bool {
         let now = Instant::now();
         let mut state = self.lock();
         let followers = state.followers_in(term, now);
-        followers.is_some_and(|followers| followers.holds_lease(self.id, voters, now))
+        followers.is_some_and(|followers| followers.confirms(self.id, voters, asked, now))
     }
 
     /// Whether the leader's messages should say that it has no quorum. Otherwise, a follower that it still reaches would

@@ -22,6 +22,8 @@ pub struct Followers {
 struct Follower {
     responded: Instant,
     response_times: Peak,
+    /// When the latest request that it accepted was sent.
+    accepted: Instant,
     /// Until then, it certainly votes for nobody.
     promised: Instant,
 }
@@ -40,9 +42,11 @@ impl Followers {
         let follower = self.known.entry(member).or_insert_with(|| Follower {
             responded: now,
             response_times: Peak::default(),
+            accepted: sent,
             promised: sent,
         });
         follower.responded = now;
+        follower.accepted = follower.accepted.max(sent);
         if now - sent <= SLOWEST {
             follower.response_times.record(now - sent, now);
         }
@@ -66,18 +70,13 @@ impl Followers {
         due.map_or(Duration::MAX, |due| now.saturating_duration_since(due))
     }
 
-    /// Whether no other leader can have been elected, provided that `leader` hasn't voted for one.
-    pub fn holds_lease(&self, leader: u64, voters: Voters<'_>, now: Instant) -> bool {
+    /// Whether no other leader had been elected at the time `asked`, provided that `leader` hadn't voted for one. A
+    /// follower counts if it has accepted a later request (ReadIndex), or is still bound by its promise (the lease).
+    pub fn confirms(&self, leader: u64, voters: Voters<'_>, asked: Instant, now: Instant) -> bool {
         // The others of a leader that is being removed may include one that needs no votes.
         let stays = voters.0.iter().all(|set| set.contains(&leader));
-        let is_bound = |id| {
-            id == leader
-                || self
-                    .known
-                    .get(&id)
-                    .is_some_and(|follower| now < follower.promised)
-        };
-        stays && voters.is_quorum(is_bound)
+        let confirms = |follower: &Follower| follower.accepted >= asked || stays && now < follower.promised;
+        voters.is_quorum(|id| id == leader || self.known.get(&id).is_some_and(confirms))
     }
 }
 
@@ -96,7 +95,8 @@ mod tests {
     fn the_lease_ends_with_the_shortest_promise_of_a_quorum_counted_from_the_request() {
         let (start, sets) = (Instant::now(), [BTreeSet::from([1, 2, 3, 4, 5])]);
         let mut followers = Followers::new(1, start);
-        let holds = |followers: &Followers, at| followers.holds_lease(1, Voters(&sets), start + ms(at));
+        let holds =
+            |followers: &Followers, at| followers.confirms(1, Voters(&sets), start + ms(at), start + ms(at));
         followers.record(2, start, ms(720), start + ms(100));
         // A follower of an earlier release states no promise.
         followers.record(3, start, ms(0), start + ms(100));
@@ -104,6 +104,15 @@ mod tests {
         followers.record(4, start, ms(400), start + ms(200));
         assert!(holds(&followers, 299));
         assert!(!holds(&followers, 300));
+    }
+
+    #[test]
+    fn a_response_confirms_only_reads_that_began_before_its_request() {
+        let (start, sets) = (Instant::now(), [BTreeSet::from([1, 2, 3])]);
+        let (mut followers, now) = (Followers::new(1, start), start + ms(900));
+        followers.record(2, start + ms(10), ms(250), now);
+        assert!(followers.confirms(1, Voters(&sets), start + ms(10), now));
+        assert!(!followers.confirms(1, Voters(&sets), start + ms(11), now));
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! The first append of a new leader to a follower.
 //!
 //! openraft finds the end of a follower's log by a binary search from the middle, which takes up to ten round trips. But
-//! nearly always the follower has all committed entries. So the first probe starts there instead, and the search is needed
-//! only if that fails.
+//! nearly always the follower has all committed entries. So the first append starts there instead. If the follower accepts
+//! it, openraft's probes are answered without asking again.
 
 use super::convert::log_id_in;
 use super::log_store::MAX_READ_BYTES;
@@ -12,17 +12,56 @@ use super::types::TypeConfig;
 use crate::peers::Lane;
 use kvstore_storage::RaftLog;
 use openraft::RPCTypes;
+use openraft::alias::LogIdOf;
 use openraft::errors::RPCError;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
 use prost::Message as _;
 use proto::raftpb::{Entry, LogId};
 
-/// Sends the entries after the committed one in place of `probe`. Returns the result for openraft, or `None` if `probe`
-/// itself has to be sent.
-///
-/// # Errors
-/// When the follower doesn't respond.
-pub async fn try_from_committed(
+/// How far the search for the end of a follower's log is.
+#[derive(Clone, Copy)]
+pub enum Search {
+    NotBegun,
+    /// The follower has just acknowledged everything up to here.
+    Known(Option<LogIdOf<TypeConfig>>),
+    /// All further requests go to the follower.
+    Over,
+}
+
+impl Search {
+    /// The result of `probe`, or `None` if it has to be sent.
+    ///
+    /// # Errors
+    /// When the follower doesn't respond.
+    pub async fn answer(
+        &mut self,
+        route: &Route,
+        patience: &Patience,
+        probe: &AppendEntriesRequest<TypeConfig>,
+    ) -> Result<Option<StreamAppendResult<TypeConfig>>, RPCError<TypeConfig>> {
+        let known = match std::mem::replace(self, Self::Over) {
+            Self::NotBegun => match try_from_committed(route, patience, probe).await? {
+                Some(Ok(known)) => known,
+                other => return Ok(other),
+            },
+            Self::Known(known) => known,
+            Self::Over => return Ok(None),
+        };
+        let last = probe.entries.last().map(|entry| entry.log_id);
+        if last.is_none() || probe.prev_log_id >= known {
+            return Ok(None);
+        }
+        // Once the search has reached the end, what was known is used up. The follower's log may still go back.
+        if last < known {
+            *self = Self::Known(known);
+        }
+        Ok(Some(Ok(last.min(known))))
+    }
+}
+
+/// Sends the entries after the committed one in place of `probe`. Returns `None` if that doesn't apply, or if the follower
+/// lacks that entry.
+async fn try_from_committed(
     route: &Route,
     patience: &Patience,
     probe: &AppendEntriesRequest<TypeConfig>,
@@ -51,7 +90,7 @@ fn uncommitted(log: &RaftLog, probe: &AppendEntriesRequest<TypeConfig>) -> Optio
     let committed = log.committed().filter(|id| id.term < term && is_further(id))?;
     // A disk that fails here also fails for openraft, which reports it.
     let mut entries = log.read(committed.index + 1, u64::MAX, MAX_READ_BYTES).ok()?;
-    // openraft expects no acknowledgement beyond what the log had when it began, and that is the first entry of its term.
+    // The search ends at the first entry of this term.
     let own = entries
         .iter()
         .position(|entry| entry.id.is_some_and(|id| id.term >= term));

@@ -2,7 +2,7 @@
 
 use super::append_stream::{self, Opened};
 use super::convert::{entry_out, log_id_in, log_id_out, vote_in, vote_out};
-use super::first_append::try_from_committed;
+use super::first_append::Search;
 use super::heartbeats::Heartbeats;
 use super::patience::Patience;
 use super::snapshot_sender::send_snapshot;
@@ -62,7 +62,7 @@ impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
                 target,
             },
             heartbeats: None,
-            has_appended: false,
+            search: Search::NotBegun,
             patience: Patience::new(Arc::clone(&self.contact)),
         }
     }
@@ -139,7 +139,7 @@ pub struct Connection {
     route: Route,
     /// Only for the task that sends heartbeats.
     heartbeats: Option<Heartbeats>,
-    has_appended: bool,
+    search: Search,
     patience: Patience,
 }
 
@@ -181,12 +181,12 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         }
         async move {
             let mut first = None;
-            if !std::mem::replace(&mut self.has_appended, true) {
+            if !matches!(self.search, Search::Over) {
                 first = input.next().await;
                 let Some(probe) = &first else {
                     return Ok(futures::stream::empty().boxed());
                 };
-                if let Some(result) = try_from_committed(&self.route, &self.patience, probe).await? {
+                if let Some(result) = self.search.answer(&self.route, &self.patience, probe).await? {
                     return Ok(futures::stream::iter([Ok(result)]).boxed());
                 }
             }

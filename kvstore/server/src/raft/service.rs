@@ -240,7 +240,7 @@ impl raft_server::Raft for RaftService {
             .message()
             .await?
             .ok_or_else(|| Status::invalid_argument("an empty snapshot"))?;
-        let raft = &self.gate.admit(first.vote, first.to)?.raft;
+        let Inside { raft, contact, .. } = self.gate.admit(first.vote, first.to)?;
         let format = first.meta.as_ref().map_or(0, |meta| meta.format);
         check_state_format(format).map_err(|error| Status::failed_precondition(error.to_string()))?;
         // A leader of the past must not break off what the present one sends.
@@ -263,6 +263,8 @@ impl raft_server::Raft for RaftService {
             },
             snapshot: SnapshotData::Received(state),
         };
+        // A leader of an earlier release counts the response for its lease.
+        contact.hear(term_of(vote), None).map_err(fatal)?;
         let install = raft.install_full_snapshot(vote_in(vote), snapshot);
         let answer = self.seeded(install).await.map_err(fatal)?;
         Ok(Response::new(raftpb::SnapshotResponse {

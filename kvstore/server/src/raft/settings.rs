@@ -26,8 +26,6 @@ pub fn settings(config: &MemberConfig, sabotage: Sabotage) -> Result<Config, Con
         max_in_snapshot_log_to_keep: config.snapshot_entries,
         replication_lag_threshold: config.snapshot_entries * 2,
         purge_batch_size: 256,
-        // Messages are limited by their size. A probe may then be acknowledged up to the end of the log.
-        max_payload_entries: u32::MAX.into(),
         // A follower whose disk went back in time gets its entries again.
         allow_log_reversion: Some(!sabotage.is(Bug::RevertedLogIgnored)),
         // A former leader doesn't know what it had committed. If it became the leader again without an election, it
