@@ -16,6 +16,7 @@ use super::tokens::{self, Right};
 use crate::api;
 use crate::files;
 use crate::local::preflight;
+use crate::operations::restore;
 use crate::pki::{OF_STORES, Pki};
 use crate::roles::cli::{
     Agent, AgentPods, ClusterNetwork, ConfigFile, ExternalStore, Keys, Server, StoreState,
@@ -38,6 +39,7 @@ pub async fn join(options: &Join, cancel: CancellationToken) -> anyhow::Result<(
     if !(options.as_store || options.as_server && machine.no_node) {
         preflight::check()?;
     }
+    restore::refuse_unfinished(&machine.folders.pki)?;
     let env = Env::production();
     let steps;
     let last = if options.as_server || options.as_store {

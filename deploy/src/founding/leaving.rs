@@ -28,7 +28,8 @@ const CONTAINERS: Duration = Duration::from_secs(30);
 const VOLUMES: &str = "volumes";
 const ONLY_COPY: &str =
     "this machine has the only copy of the cluster's data; use --delete-cluster to delete it";
-const FORCE: &str = "`trireme leave --force` leaves without the cluster";
+const FORCE: &str = "`trireme leave --force` leaves without the cluster and deletes this machine's copy of its data; if the other \
+     servers are lost for good, use `trireme server reset-quorum` instead";
 
 /// Leaves the cluster.
 ///

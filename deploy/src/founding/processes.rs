@@ -129,7 +129,12 @@ fn all() -> impl Iterator<Item = Running> {
 /// The process of a part of the machine with this folder of keys.
 pub fn of_part(pki: &Path, part: Part) -> Option<Running> {
     let file = config(pki, part);
-    all().find(|process| process.config_of(part) == Some(&file) && process.is_here())
+    let runs_part = |process: &Running| process.config_of(part) == Some(&file);
+    // Settings such as `PrivateTmp` give a unit a mount namespace of its own.
+    let of_unit = || Running::of(systemd::main_pid(pki, part)?).filter(runs_part);
+    all()
+        .find(|process| runs_part(process) && process.is_here())
+        .or_else(of_unit)
 }
 
 /// The process of a part that `supervisor` runs, on whichever machine.

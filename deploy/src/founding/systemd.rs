@@ -60,6 +60,16 @@ pub fn program(pki: &Path, part: Part) -> Option<PathBuf> {
     command.strip_suffix(&arguments).map(PathBuf::from)
 }
 
+/// The process of the part's unit, if systemd runs the part with this folder of keys.
+pub fn main_pid(pki: &Path, part: Part) -> Option<i32> {
+    program(pki, part)?;
+    let shown = command::run(
+        "systemctl",
+        &["show", "--property=MainPID", "--value", &part.unit()],
+    );
+    shown.ok()?.trim().parse().ok().filter(|pid| *pid != 0)
+}
+
 /// The end of the part's journal.
 pub fn last_words(part: Part) -> Option<String> {
     let (unit, lines) = (part.unit(), LAST_LINES.to_string());

@@ -1,5 +1,6 @@
 //! Keeps and removes the records of servers and store machines. See [`Machine`].
 
+use crate::founding::members::{self, Known};
 use crate::roles::cli::Server;
 use crate::store::Notes;
 use apiserver_server::store_health::{MACHINES, Machine};
@@ -38,7 +39,7 @@ async fn update(env: &Env, server: &Server, notes: &mut Option<Notes>) -> anyhow
         Some(notes) => notes,
         None => notes.insert(Notes::new(env, server)?),
     };
-    let (own, present) = (record(server), all(notes).await?);
+    let (own, present) = (record(server)?, all(notes).await?);
     if present.contains(&own) {
         return Ok(());
     }
@@ -56,17 +57,21 @@ async fn update(env: &Env, server: &Server, notes: &mut Option<Notes>) -> anyhow
     notes.write(&format!("{MACHINES}{}", own.address), &own).await
 }
 
-fn record(server: &Server) -> Machine {
-    Machine {
+fn record(server: &Server) -> anyhow::Result<Machine> {
+    // When the store moves, the server loses its member and goes on running.
+    let (own, known) = (server.peer_url(), members::known(&server.keys.pki)?);
+    let has_moved = known.iter().any(Known::is_dedicated)
+        && !server.store_only
+        && !known.iter().any(|member| member.peer_urls.contains(&own));
+    Ok(Machine {
         name: server.name.clone(),
         address: server.address.to_string(),
         api: (!server.store_only).then(|| server.api_address()),
-        // When the store moves, the server sets its data aside and goes on running.
-        member: server.external.urls.is_empty() && server.data.join("CURRENT").exists(),
+        member: server.external.urls.is_empty() && !has_moved,
         region: server.place.region.clone(),
         zone: server.place.zone.clone(),
         release: env!("CARGO_PKG_VERSION").to_owned(),
-    }
+    })
 }
 
 /// # Errors

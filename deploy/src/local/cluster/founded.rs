@@ -57,10 +57,10 @@ impl Cluster {
                 .step(&format!("founding the cluster on {}", first.name), founding)
                 .await?;
             if self.source.is_some() {
-                // What the restore left out.
+                // What the restore left out, and where it goes on writing.
                 let said = std::fs::read_to_string(self.processes.log(&first.name)).unwrap_or_default();
-                let is_remark =
-                    |line: &&str| line.starts_with("  NOT RESTORED") || line.starts_with("  WARNING");
+                let remarks = ["  NOT RESTORED", "  WARNING", "  scheduled backups"];
+                let is_remark = |line: &&str| remarks.iter().any(|remark| line.starts_with(remark));
                 said.lines().filter(is_remark).for_each(|line| println!("{line}"));
             }
         }

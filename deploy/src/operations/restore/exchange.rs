@@ -3,7 +3,7 @@
 //! 1. The new files are created in a subfolder of each folder, which may be a disk of its own.
 //! 2. The marker is written. From here on, the server doesn't start.
 //! 3. The former files are collected in `replaced-TIME.partial`, which is then renamed. If `replaced-TIME` exists, whatever is
-//!    beside it comes from an earlier attempt.
+//!    beside it goes into a subfolder of it.
 //! 4. The new files are moved into place, and the marker is removed.
 
 use crate::files;
@@ -188,11 +188,11 @@ fn set_aside(aside: &Path, moved: &[PathBuf], copied: &[PathBuf]) -> anyhow::Res
     let partial = PathBuf::from(partial);
     let is_done = aside.exists();
     if is_done {
-        for path in moved {
-            match path.is_dir() {
-                true => files::remove_folder(path)?,
-                false => files::remove(path)?,
-            }
+        // Usually these are the files of the earlier attempt, but the user may have moved the former ones back.
+        if !moved.is_empty() {
+            let later = aside.join(format!("attempt-{}", entries(aside)?.len()));
+            files::private_folder(&later)?;
+            moved.iter().try_for_each(|path| move_into(path, &later))?;
         }
     } else {
         files::private_folder(&partial)?;
@@ -275,6 +275,7 @@ mod tests {
         refuse_unfinished(&folders.pki).expect("it is finished");
         assert_eq!([read(at("pki/ca.key")), read(at("data/CURRENT"))], ["second"; 2]);
         assert!(!at("data/7.sst").exists() && !at("data/8.sst").exists());
+        assert_eq!(read(aside(&at("data")).join("attempt-2/8.sst")), "first");
         for (folder, name) in former.map(|path| path.split_once('/').expect("a folder")) {
             assert_eq!(read(aside(&at(folder)).join(name)), "former");
         }

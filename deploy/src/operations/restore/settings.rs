@@ -15,6 +15,7 @@ use anyhow::{Context as _, bail};
 use clap::Parser as _;
 use serde_json::{Map, Value};
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 
 /// What this machine was before.
 #[derive(Default)]
@@ -112,6 +113,18 @@ impl Settings {
         }
         let saved_schedule = contents.about.schedule.clone();
         let saved_schedule = saved_schedule.filter(|_| missing.iter().all(|file| file.setting != SCHEDULE));
+        // A copy of a cluster that still runs would delete the backups of the original to make room for its own.
+        let is_copy = former.server.is_none() && saved_by(contents)? != Some(server.address);
+        let (shared, saved_schedule) = match saved_schedule {
+            Some(plan) if is_copy && has_files(&plan.folder) => (Some(plan), None),
+            other => (None, other),
+        };
+        remarks.extend(shared.map(|plan| {
+            format!(
+                "NOT RESTORED: the schedule of backups, because {} may still be used by the server that saved this one",
+                plan.folder.display()
+            )
+        }));
         let schedule = former.schedule.clone().or(saved_schedule);
         remarks.push(match &schedule {
             Some(plan) => format!("scheduled backups continue in {}", plan.folder.display()),
@@ -142,6 +155,10 @@ impl Settings {
 /// When its configuration can't be read.
 pub fn saved_by(contents: &Contents) -> anyhow::Result<Option<IpAddr>> {
     Ok(saved(contents)?.map(|server| server.address))
+}
+
+fn has_files(folder: &Path) -> bool {
+    std::fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some())
 }
 
 fn saved(contents: &Contents) -> anyhow::Result<Option<Server>> {
