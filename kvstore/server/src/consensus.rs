@@ -193,8 +193,10 @@ impl Consensus {
         })
     }
 
-    /// The best successor: the other voter with the longest log among those that still answer.
+    /// The best successor: the other voter with the longest log among those that still answer. Without a quorum, nobody
+    /// can be elected.
     pub fn next_leader(&self) -> Option<u64> {
+        self.leader_in_touch()?;
         self.with_metrics(|metrics| {
             let replication = metrics.replication.as_ref()?;
             let patience = self.contact.timeout() + self.contact.round();
