@@ -1,4 +1,4 @@
-//! A member restarts again and again within the leader's lease, while another one has lost touch with the leader. If it
+//! A member restarts within the leader's lease, and then reaches only another one that has lost touch with the leader. If it
 //! voted at once, there would be a second leader that takes writes, while the first one still answers reads without them.
 
 use super::{NAMES, config, kv, leader};
@@ -14,11 +14,10 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 /// Long enough for the longest read lease.
-const ELECTION: Duration = Duration::from_secs(5);
+const ELECTION: Duration = Duration::from_secs(1);
 /// How long members are watched once the link is cut.
-const TROUBLE: Duration = Duration::from_secs(60);
-/// The time between two restarts of the same member, and how long it is away.
-const RESTARTS: Duration = Duration::from_millis(700);
+const TROUBLE: Duration = Duration::from_secs(6);
+/// How long the member that restarts is away.
 const AWAY: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
@@ -128,15 +127,16 @@ pub fn run_world(seed: u64, sabotage: Sabotage) -> Option<String> {
             let cut_off = others.next().unwrap();
             sim.partition(found.as_str(), cut_off);
             story.lock().unwrap().cut_off = Some(cut_off.to_owned());
-            restarted = others.next();
+            restarted = others.next().map(|member| (member, found.clone()));
             // By then, the member that is cut off requests votes.
-            next = now + ELECTION;
+            next = now + ELECTION * 2;
         }
-        let Some(member) = restarted else {
+        let Some((member, leader)) = restarted.clone() else {
             continue;
         };
         if now >= next {
-            (next, back) = (now + RESTARTS, now + AWAY);
+            (next, back) = (Duration::MAX, now + AWAY);
+            sim.partition(leader.as_str(), member);
             sim.crash(member);
             disks[member].survive(usize::MAX);
         }
