@@ -168,6 +168,7 @@ impl Operator {
                 .filter(|seat| members.iter().all(|(taken, _)| taken != seat))
                 .collect();
             let (seat, member) = &members[self.random.below(0..members.len() as u64) as usize];
+            let voters = members.iter().filter(|(_, member)| !member.is_learner).count();
             match self.random.below(0..5) {
                 0 if !free.is_empty() => {
                     let seat = free[self.random.below(0..free.len() as u64) as usize];
@@ -175,7 +176,8 @@ impl Operator {
                     self.add(seat, as_learner).await;
                 }
                 1 if members.len() > FOUNDERS => self.remove(*seat, member.id).await,
-                2 => {
+                // One of two voters is half of the quorum, and can't be replaced.
+                2 if member.is_learner || voters > 2 => {
                     let names = members.iter().map(|(seat, _)| SEATS[*seat]).collect();
                     self.order(Order::Wipe(*seat, names), format!("wipe {}", SEATS[*seat]));
                     self.replaced(member.id).await;
