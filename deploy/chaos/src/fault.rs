@@ -261,10 +261,10 @@ impl FromStr for Kind {
     fn from_str(text: &str) -> Result<Self, String> {
         let found = Self::ALL.into_iter().find(|kind| kind.name() == text);
         found.ok_or_else(|| {
-            format!(
-                "unknown fault `{text}`; faults: {}",
-                Self::ALL.map(Self::name).join(", ")
-            )
+            // Only our own tests of the store can wipe a disk.
+            let offered = Self::ALL.into_iter().filter(|kind| *kind != Self::Wipe);
+            let names = Vec::from_iter(offered.map(Self::name)).join(", ");
+            format!("unknown fault `{text}`; faults: {names}")
         })
     }
 }

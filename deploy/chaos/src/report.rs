@@ -95,7 +95,7 @@ struct FaultFigures {
     /// The longest time without an acknowledged write, with or without a majority.
     #[serde(serialize_with = "as_seconds")]
     write_gap: Duration,
-    /// The longest outage of a probe or check that began in this time; none without them.
+    /// The longest outage of a probe or check that this fault is blamed for; none without them.
     #[serde(serialize_with = "as_optional_seconds")]
     outage: Option<Duration>,
     #[serde(serialize_with = "as_optional_seconds")]
@@ -152,7 +152,7 @@ impl Report {
             setting,
             duration: record.end,
             machines: layout.machines.clone(),
-            faults: fault_figures(&record, &observers, &promises),
+            faults: fault_figures(&record, &promises),
             leaders: terms(layout, &record),
             promises,
             observers,
@@ -181,7 +181,7 @@ fn observer(series: &Series, end: Duration) -> Observer {
     }
 }
 
-fn fault_figures(record: &Record, observers: &[Observer], promises: &[Promise]) -> Vec<FaultFigures> {
+fn fault_figures(record: &Record, promises: &[Promise]) -> Vec<FaultFigures> {
     // The first series of writes has all of them.
     let writes = record
         .series
@@ -189,13 +189,19 @@ fn fault_figures(record: &Record, observers: &[Observer], promises: &[Promise]) 
         .find(|series| series.source == Source::Writes);
     let gaps = writes.map(|series| series.gaps(record.end)).unwrap_or_default();
     let of_application = || {
-        observers
+        record
+            .series
             .iter()
-            .filter(|observer| observer.source == Source::Application)
+            .filter(|series| series.source == Source::Application)
     };
-    let outages: Vec<Period> = of_application()
-        .flat_map(|observer| observer.outages.clone())
-        .collect();
+    let outages = of_application().flat_map(|series| {
+        let causes = |outage| promises::causes(series.onset(outage), &record.incidents).1;
+        series
+            .outages(record.end)
+            .into_iter()
+            .map(move |outage| (outage, causes(outage)))
+    });
+    let outages: Vec<(Period, Vec<&Incident>)> = outages.collect();
     let figures = |incident: &Incident| {
         let until = incident.until.unwrap_or(record.end);
         let next = record
@@ -208,9 +214,11 @@ fn fault_figures(record: &Record, observers: &[Observer], promises: &[Promise]) 
             to: next.unwrap_or(record.end),
         };
         let gaps = gaps.iter().filter_map(|gap| gap.within(span));
-        let begins_here = |outage: &Period| {
-            let begin = outage.from + promises::UNDER_WAY;
-            span.from <= begin && next.is_none_or(|next| begin < next)
+        let is_caused = |(outage, causes): &(Period, Vec<&Incident>)| {
+            causes
+                .iter()
+                .any(|cause| cause.number == incident.number)
+                .then_some(*outage)
         };
         let mut violations = promises.iter().flat_map(|promise| &promise.violations);
         FaultFigures {
@@ -225,7 +233,7 @@ fn fault_figures(record: &Record, observers: &[Observer], promises: &[Promise]) 
             write_gap: longest(gaps),
             outage: of_application()
                 .next()
-                .map(|_| longest(outages.iter().copied().filter(begins_here))),
+                .map(|_| longest(outages.iter().filter_map(is_caused))),
             recovery: incident
                 .recovered
                 .map(|recovered| recovered.saturating_sub(until)),

@@ -31,6 +31,9 @@ pub struct Series {
 /// Writes are attempted several times a second, so a longer silence is an outage even if nothing failed.
 const SILENCE: Duration = Duration::from_secs(1);
 
+/// How long an attempt counts as under way at least.
+pub(crate) const UNDER_WAY: Duration = Duration::from_secs(1);
+
 impl Series {
     /// The periods in which the service was down, in a run that ended at `end`.
     pub(crate) fn outages(&self, end: Duration) -> Vec<Period> {
@@ -75,6 +78,17 @@ impl Series {
         }
         outages.reverse();
         outages
+    }
+
+    /// The time in which the cause of an outage came up. An attempt that is under way when a fault begins may be the first
+    /// to fail, and a check can take long.
+    pub(crate) fn onset(&self, outage: Period) -> Period {
+        let is_first = |sample: &&Sample| sample.error.is_some() && sample.period.from == outage.from;
+        let failed_at = self.samples.iter().find(is_first).map(|sample| sample.period.to);
+        Period {
+            from: outage.from,
+            to: failed_at.unwrap_or_default().max(outage.from + UNDER_WAY),
+        }
     }
 
     pub(crate) fn successes(&self) -> impl Iterator<Item = &Sample> {

@@ -91,8 +91,9 @@ async fn test(options: &Run) -> anyhow::Result<Option<Verdict>> {
     let layout = machines::layout(&cluster.profile);
     let (plan, source) = plan(options, &layout)?;
     let (count, seconds) = (plan.steps.len(), plan.duration.as_secs());
+    let faults = if count == 1 { "fault" } else { "faults" };
     say(&format!(
-        "chaos test of cluster `{name}`: {source}, {count} faults in {seconds} s"
+        "chaos test of cluster `{name}`: {source}, {count} {faults} in {seconds} s"
     ));
     if options.dry_run {
         plan.lines().iter().for_each(|line| say(line));

@@ -4,13 +4,10 @@ use super::{Durability, Rules};
 use crate::journal::{Incident, Record};
 use crate::layout::Layout;
 use crate::quorum;
-use crate::series::{Series, Source};
+use crate::series::{Series, Source, UNDER_WAY};
 use crate::time::{Period, clock, shown};
 use serde::Serialize;
 use std::time::Duration;
-
-/// An attempt that is under way when a fault begins may be the first to fail.
-pub const UNDER_WAY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Serialize)]
 pub struct Promise {
@@ -85,22 +82,22 @@ impl Violation {
         }
     }
 
-    /// Blames the faults that were active when the trouble began, or else the one that ended last.
-    fn at(what: &str, moment: Duration, incidents: &[Incident]) -> Self {
-        let begun = || {
-            incidents
-                .iter()
-                .filter(|incident| incident.at <= moment + UNDER_WAY)
-        };
-        let is_active = |incident: &&Incident| incident.until.is_none_or(|until| moment < until);
-        match &begun().filter(is_active).collect::<Vec<_>>()[..] {
-            [] => Self::new(
-                what,
-                "after",
-                begun().max_by_key(|incident| incident.until).as_slice(),
-            ),
-            active => Self::new(what, "caused by", active),
-        }
+    fn at(what: &str, onset: Period, incidents: &[Incident]) -> Self {
+        let (relation, faults) = causes(onset, incidents);
+        Self::new(what, relation, &faults)
+    }
+}
+
+/// The faults that were active when some trouble began, or else the one that ended last.
+pub fn causes(onset: Period, incidents: &[Incident]) -> (&'static str, Vec<&Incident>) {
+    let begun = || incidents.iter().filter(|incident| incident.at <= onset.to);
+    let is_active = |incident: &&Incident| incident.until.is_none_or(|until| onset.from < until);
+    match Vec::from_iter(begun().filter(is_active)) {
+        active if active.is_empty() => (
+            "after",
+            Vec::from_iter(begun().max_by_key(|incident| incident.until)),
+        ),
+        active => ("caused by", active),
     }
 }
 
@@ -125,7 +122,14 @@ fn writes_are_kept(record: &Record, durability: &Durability) -> Promise {
                 .find(|incident| incident.until.is_none_or(|until| at < until));
             match next {
                 Some(next) => Violation::new(&what, "in or after", &[next]),
-                None => Violation::at(&what, at, &record.incidents),
+                None => Violation::at(
+                    &what,
+                    Period {
+                        from: at,
+                        to: at + UNDER_WAY,
+                    },
+                    &record.incidents,
+                ),
             }
         });
     let detail = format!("{} of {acknowledged} are lost", lost.len());
@@ -152,7 +156,7 @@ fn is_available(rules: &Rules, layout: &Layout, record: &Record, series: &Series
         let error = series.error_in(*outage).map(|error| format!(" ({error})"));
         let (length, from) = (shown(outage.length()), clock(outage.from));
         let what = format!("no success for {length} from {from}{}", error.unwrap_or_default());
-        Violation::at(&what, outage.from, &record.incidents)
+        Violation::at(&what, series.onset(*outage), &record.incidents)
     };
     let too_long = outages.iter().filter(|outage| outage.length() > limit);
     let violations: Vec<Violation> = too_long.map(violation).collect();

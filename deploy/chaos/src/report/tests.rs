@@ -89,6 +89,16 @@ fn an_outage_that_began_earlier_is_not_blamed_on_the_next_fault() {
 }
 
 #[test]
+fn a_slow_check_that_began_before_a_fault_counts_for_it() {
+    let mut record = record(WELL, "............x");
+    record.series[1].samples[12].period.to = Duration::from_secs(22);
+    let report = judge(record, &KEPT, None);
+    assert!(violations(&report)[0].contains("caused by fault 2,"), "{report}");
+    let outages = report.faults.iter().map(|fault| fault.outage.unwrap().as_secs());
+    assert_eq!(outages.collect::<Vec<_>>(), [0, 18]);
+}
+
+#[test]
 fn writes_may_stop_only_without_a_majority() {
     let mut record = record("..xxxxxxxx....................", WELL);
     assert!(violations(&judge(record.clone(), &KEPT, None))[0].contains("caused by fault 1,"));
