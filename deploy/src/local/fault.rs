@@ -33,13 +33,26 @@ pub const NO_DISKS: &str = "the store shares the host's disk; \
 /// # Errors
 /// When they don't end.
 pub async fn kill(profile: &Profile, machine: &str) -> anyhow::Result<()> {
-    process::kill(&inhabitants(profile, machine)).await
+    process::kill(&inhabitants(profile, machine)).await?;
+    set_forwarding(profile, machine, false);
+    Ok(())
 }
 
 /// Suspends all processes of a machine.
 pub fn pause(profile: &Profile, machine: &str) {
     for process in inhabitants(profile, machine) {
         process.signal(Signal::STOP);
+    }
+    set_forwarding(profile, machine, false);
+}
+
+/// The kernel outlives a machine's processes, and would keep serving its node ports from other nodes' pods.
+fn set_forwarding(profile: &Profile, machine: &str, is_on: bool) {
+    if let Some(node) = profile.with_runtime().find(|node| node.name == machine) {
+        let namespace = format!("--net=/run/netns/{}", profile.namespace_of(node));
+        let setting = format!("net.ipv4.ip_forward={}", u8::from(is_on));
+        // A machine without a namespace forwards nothing.
+        let _ = crate::command::run("nsenter", &[&namespace, "sysctl", "-qw", &setting]);
     }
 }
 
@@ -53,6 +66,7 @@ pub fn revive(cluster: &Cluster, machine: &str) -> anyhow::Result<()> {
 }
 
 fn resume(profile: &Profile, machine: &str) {
+    set_forwarding(profile, machine, true);
     for process in inhabitants(profile, machine) {
         process.signal(Signal::CONT);
     }

@@ -81,12 +81,41 @@ fn a_single_replica_fails(world: &World) {
     let scenario = format!(
         "{{rest: 2s, faults: [{{fault: pause, target: follower, for: 1s}}, {{fault: kill, target: 'machine:{node}', for: 8s}}]}}"
     );
-    let mut run = chaos(world, &scenario, &["--probe", "http://solo.default.svc/"]);
+    let address = world.kubectl(&[
+        "get",
+        "node",
+        &node,
+        "-o",
+        "jsonpath={.status.addresses[?(@.type=='InternalIP')].address}",
+    ]);
+    let port = world.kubectl(&[
+        "get",
+        "service",
+        "web",
+        "-o",
+        "jsonpath={.spec.ports[0].nodePort}",
+    ]);
+    // It has replicas on the other nodes, but is reached only through this one.
+    let one_entry = format!("http://{address}:{port}/");
+    let mut run = chaos(
+        world,
+        &scenario,
+        &["--probe", "http://solo.default.svc/", "--probe", &one_entry],
+    );
     let output = run.output().expect("trireme");
     let said = text(&output.stdout) + &text(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{said}");
     let cause = format!("caused by fault 2, kill of {node}");
     assert!(said.contains(&cause), "{said}");
+    let promises = report(world)["promises"].take();
+    for probe in ["http://solo", &one_entry] {
+        let is_broken =
+            |promise: &Value| promise["name"].to_string().contains(probe) && promise["outcome"] == "broken";
+        assert!(
+            promises.as_array().expect("promises").iter().any(is_broken),
+            "{probe}: {said}"
+        );
+    }
     assert_eq!(report(world)["faults"][0]["blamed"], false, "{said}");
     for file in ["junit.xml", "report.html"] {
         let content = std::fs::read_to_string(reports(world).join(file)).expect(file);
