@@ -61,7 +61,7 @@ pub struct Profile {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dual_stack: bool,
     /// What connects its pods.
-    #[serde(default, skip_serializing_if = "Cni::is_built_in")]
+    #[serde(default, skip_serializing_if = "Cni::is_default")]
     pub cni: Cni,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub regions: Option<Regions>,
@@ -400,7 +400,7 @@ impl Profile {
 
     /// The same for its pod network, which machines with a control plane alone have no part in.
     pub fn cni_flags(&self) -> Vec<String> {
-        if self.cni.is_built_in() {
+        if self.cni.is_default() {
             return Vec::new();
         }
         vec!["--cni".to_owned(), self.cni.name()]

@@ -198,7 +198,7 @@ pub struct ClusterNetwork {
     pub pod_cidr: Ranges,
     /// What connects pods
     #[arg(long, value_enum, default_value_t)]
-    #[serde(skip_serializing_if = "Cni::is_built_in")]
+    #[serde(skip_serializing_if = "Cni::is_default")]
     pub cni: Cni,
 }
 
@@ -209,13 +209,19 @@ pub enum Cni {
     /// The agents
     #[default]
     Bridge,
+    /// The agents, with WireGuard between machines
+    Wireguard,
     /// A network plugin that you install in the cluster, such as Calico or Flannel
     None,
 }
 
 impl Cni {
     pub fn is_built_in(&self) -> bool {
-        *self == Self::Bridge
+        *self != Self::None
+    }
+
+    pub fn is_default(&self) -> bool {
+        *self == Self::default()
     }
 
     /// Its name on the command line.

@@ -5,7 +5,7 @@ use crate::founding::members::{self, CLIENT_PORT, Known, PEER_PORT};
 use crate::founding::token;
 use crate::pki::{Holder, Names, Pki};
 use crate::roles::cli::{
-    Agent, ApiClient, ApiServer, ClusterNetwork, ConfigFile, Controllers, ExternalStore, NodeMonitoring,
+    Agent, ApiClient, ApiServer, ClusterNetwork, Cni, ConfigFile, Controllers, ExternalStore, NodeMonitoring,
     Server, StoreState, Tolerations,
 };
 use anyhow::{Context as _, bail};
@@ -356,9 +356,14 @@ pub fn pod_routes(options: &ApiServer) -> anyhow::Result<Option<(ClientConfig, P
         .first()
         .and_then(|listen| listen.rsplit(':').next());
     let own = format!("{address}:{}", port.unwrap_or("6443"));
+    let pods = &options.network.pod_cidr;
     let config = PodRoutesConfig {
         address,
-        pod_cidr: options.network.pod_cidr.v4,
+        pod_ranges: [pods.v4.into()]
+            .into_iter()
+            .chain(pods.v6.map(Into::into))
+            .collect(),
+        encrypts_pods: options.network.cni == Cni::Wireguard,
         service_cidr: options.network.service_cidr.v4,
     };
     let client = client(&Pki::new(&options.keys.pki), &[own], Holder::KubeletClient)?;
@@ -427,6 +432,7 @@ pub fn agent(options: &Agent) -> anyhow::Result<NodeAgentConfig> {
     if !options.network.cni.is_built_in() {
         config.network_plugin = Some(NetworkPlugin::default());
     }
+    config.encrypts_pods = options.network.cni == Cni::Wireguard;
     config.static_pods.clone_from(&options.pods.pod_manifest_path);
     config.shutdown_grace = options.pods.shutdown_grace_period;
     config.shutdown_grace_of_critical = options.pods.shutdown_grace_period_critical_pods;

@@ -38,6 +38,8 @@ const FOR_TESTS: &[Package] = &[
     ("chromium-driver", "tests visit the console"),
     ("python3-venv", "tests use the Python client"),
     ("postgresql", "tests run it as users do, in a StatefulSet"),
+    ("wireguard-tools", "tests encrypt the pod network"),
+    ("wireguard-go", "the same where the kernel has no WireGuard"),
     ("systemd", "tests run the units that `trireme init` installs"),
 ];
 /// Debian's kubectl; installed only if there is no other.

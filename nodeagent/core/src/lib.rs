@@ -19,9 +19,11 @@ mod device_plugins;
 mod dns;
 mod eviction;
 mod family;
+mod host_firewall;
 mod host_ports;
 mod image_access;
 mod image_cleanup;
+mod kernel_events;
 mod lifecycle;
 mod limits;
 mod name_resolution;
@@ -58,9 +60,11 @@ pub use dns::{
 };
 pub use eviction::{Candidate, PodDiskUse, Scarce, has_disk_limit, is_critical, over_limit, victim};
 pub use family::Family;
+pub use host_firewall::{BaseChain, Openings, accepts_nothing_new, firewall_changes, host_ports_removal};
 pub use host_ports::{HostPort, SocketTable, host_ports, reserved_ports};
 pub use image_access::{CredentialId, ImageAccess, NamedImage, PullId};
 pub use image_cleanup::{DiskUse, ImageHistory, StoredImage};
+pub use kernel_events::{Watched, changed_tables, may_affect_routes, table_request};
 pub use lifecycle::{
     Action, ContainerMemory, CrashBackoff, Plan, PodMemory, StopCause, TerminationCause, WHOLE_POD, Waiting,
     plan,
@@ -68,13 +72,16 @@ pub use lifecycle::{
 pub use limits::{Budget, MAX_GRACE_SECONDS, TooLarge};
 pub use name_resolution::{DnsSettings, ResolvConf, hostname, hosts_file, resolv_conf};
 pub use network_policy::{
-    BridgePort, LocalPod, PolicyInput, PolicyPlan, PolicyRefusal, PolicyScope, bridge_rules_removal,
-    exemption_rules, plan as plan_policies, policy_rules_probe,
+    BridgePort, LocalPod, PolicyInput, PolicyPlan, PolicyRefusal, PolicyScope, TABLE as POLICY_TABLE,
+    bridge_rules_removal, exemption_rules, plan as plan_policies, policy_rules_probe,
 };
 pub use observation::{ContainerState, ObservedContainer, ObservedSandbox, PodObservation};
 pub use pod_model::{ContainerKind, PodContainer, PodModel, RestartPolicy};
 pub use pod_routes::{
-    OVERLAY_ID, OVERLAY_PORT, POD_BRIDGE, PodRoute, PodRoutes, RouteOrigin, plan as plan_pod_routes,
+    Carrier, KEY_ANNOTATION, Link, Links, NeighbourChanges, OVERLAY, OVERLAY_ID, OVERLAY_PORT, POD_BRIDGE,
+    Peer, PodRoute, PodRoutes, PublicKey, ROUTE_PROTOCOL, RouteChanges, RouteOrigin, TUNNEL, TUNNEL_TABLE,
+    TunnelState, Uplink, WIREGUARD_PORT, bridge_repairs, device_changes, encrypt, neighbour_changes,
+    plan as plan_pod_routes, refused_ranges, route_changes,
 };
 pub use probe::{
     HandlerTarget, ProbeKind, ProbeOutcome, ProbeSettings, ProbeTracker, handler_target, probe_settings,

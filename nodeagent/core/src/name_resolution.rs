@@ -6,6 +6,10 @@ use crate::pod_model::PodModel;
 use std::collections::BTreeSet;
 
 const MAX_HOSTNAME: usize = 63;
+const MAX_DOMAIN: usize = 253;
+const MAX_SERVERS: usize = 3;
+const MAX_SEARCHES: usize = 32;
+const MAX_SEARCH_LINE: usize = 2048;
 
 /// The cluster's DNS and the node's own.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -42,12 +46,41 @@ impl ResolvConf {
             let mut words = line.split_whitespace();
             match words.next() {
                 Some("nameserver") => conf.servers.extend(words.next().map(str::to_owned)),
-                Some("search") => conf.searches = words.map(str::to_owned).collect(),
-                Some("options") => conf.options = words.map(str::to_owned).collect(),
+                // systemd-resolved writes `search .`, with which musl 1.2.3 resolves nothing.
+                Some("search") => {
+                    let domains = words.filter(|domain| *domain != ".");
+                    conf.searches = domains
+                        .map(|domain| domain.strip_suffix('.').unwrap_or(domain).to_owned())
+                        .collect();
+                }
+                Some("options") => words.for_each(|option| conf.set_option(option.to_owned())),
                 _ => {}
             }
         }
         conf
+    }
+
+    /// Replaces the option of the same name, or else adds it.
+    fn set_option(&mut self, option: String) {
+        let name = option.split(':').next();
+        match self.options.iter_mut().find(|old| old.split(':').next() == name) {
+            Some(old) => *old = option,
+            None => self.options.push(option),
+        }
+    }
+
+    /// Drops duplicates, and what resolvers can't take.
+    fn fit_limits(&mut self) {
+        for list in [&mut self.servers, &mut self.searches] {
+            let mut seen = BTreeSet::new();
+            list.retain(|item| seen.insert(item.clone()));
+        }
+        self.servers.truncate(MAX_SERVERS);
+        self.searches.truncate(MAX_SEARCHES);
+        self.searches.retain(|domain| domain.len() <= MAX_DOMAIN);
+        while self.searches.join(" ").len() > MAX_SEARCH_LINE {
+            self.searches.pop();
+        }
     }
 }
 
@@ -81,31 +114,18 @@ pub fn resolv_conf(model: &PodModel, settings: &DnsSettings) -> ResolvConf {
         settings.node.clone()
     };
     if let Some(own) = spec.and_then(|s| s.dns_config.as_ref()) {
-        append_new(&mut conf.servers, own.nameservers.iter().flatten());
-        append_new(&mut conf.searches, own.searches.iter().flatten());
+        conf.servers.extend(own.nameservers.iter().flatten().cloned());
+        conf.searches.extend(own.searches.iter().flatten().cloned());
         for option in own.options.iter().flatten() {
             let name = option.name.clone().unwrap_or_default();
-            conf.options.push(match &option.value {
+            conf.set_option(match &option.value {
                 Some(value) => format!("{name}:{value}"),
                 None => name,
             });
         }
-        // The last option of each name counts.
-        let mut names = BTreeSet::new();
-        conf.options.reverse();
-        conf.options
-            .retain(|option| names.insert(option.split(':').next().map(str::to_owned)));
-        conf.options.reverse();
     }
+    conf.fit_limits();
     conf
-}
-
-fn append_new<'a>(list: &mut Vec<String>, more: impl Iterator<Item = &'a String>) {
-    for item in more {
-        if !list.contains(item) {
-            list.push(item.clone());
-        }
-    }
 }
 
 /// (host name, fully qualified name if the pod has a subdomain). The domain is `cluster.local` unless the
@@ -188,7 +208,7 @@ fn add_aliases(text: &mut String, model: &PodModel) {
 
 #[cfg(test)]
 mod tests {
-    use super::{ResolvConf, hosts_file};
+    use super::{DnsSettings, ResolvConf, hosts_file, resolv_conf};
     use crate::pod_model::PodModel;
     use serde_json::json;
     use std::sync::Arc;
@@ -198,6 +218,48 @@ mod tests {
         assert!(ResolvConf::parse("nameserver 127.0.0.53\noptions edns0").is_stub());
         assert!(!ResolvConf::parse("nameserver 127.0.0.1\nnameserver 10.0.0.2").is_stub());
         assert!(!ResolvConf::parse("").is_stub());
+    }
+
+    #[test]
+    fn the_root_is_no_search_domain_and_options_add_up() {
+        assert!(ResolvConf::parse("search .").searches.is_empty());
+        let conf =
+            ResolvConf::parse("search a\nsearch b. . c\noptions ndots:1 edns0\n# options x\noptions ndots:2");
+        assert_eq!(conf.searches, ["b", "c"]);
+        assert_eq!(conf.options, ["ndots:2", "edns0"]);
+    }
+
+    #[test]
+    fn a_pod_gets_no_more_than_resolvers_take() {
+        let conf = |policy: &str, node: &str| {
+            let pod =
+                json!({"metadata": {"namespace": "ns"}, "spec": {"dnsPolicy": policy, "containers": []}});
+            let settings = DnsSettings {
+                cluster_servers: vec!["10.96.0.10".to_owned()],
+                cluster_domain: "cluster.local".to_owned(),
+                node: ResolvConf::parse(node),
+            };
+            let model = PodModel::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
+            resolv_conf(&model, &settings)
+        };
+        let servers: String = (1..=4).map(|n| format!("nameserver 192.0.2.{n}\n")).collect();
+        assert_eq!(conf("Default", &servers).servers.len(), 3);
+        let searches = conf(
+            "ClusterFirst",
+            &format!("search cluster.local. {} a", "x".repeat(254)),
+        )
+        .searches;
+        assert_eq!(
+            searches,
+            ["ns.svc.cluster.local", "svc.cluster.local", "cluster.local", "a"]
+        );
+        let many =
+            |length: usize| String::from_iter((10..50).map(|n| format!(" {n}{}", "x".repeat(length - 2))));
+        assert_eq!(conf("Default", &format!("search{}", many(5))).searches.len(), 32);
+        assert_eq!(
+            conf("Default", &format!("search{}", many(200))).searches.len(),
+            10
+        );
     }
 
     #[test]

@@ -31,7 +31,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 /// The name of the table in each family.
-const TABLE: &str = "trireme-policies";
+pub const TABLE: &str = "trireme-policies";
 
 /// The node, and the objects that policies refer to.
 #[derive(Debug, Clone, Default)]

@@ -1,10 +1,20 @@
-//! How a machine reaches the pods of every node: straight over a common link, or through an overlay.
+//! How a machine reaches the pods of every node: straight over a common link, through an overlay, or through WireGuard.
 //!
 //! - A node that can't be reached is left out with its reason; it never costs the routes to others.
 //! - Nothing is negotiated: a node's place in the overlay follows from its address alone, so a machine that is no
 //!   node (an API server) takes part as well.
 
-use ipnet::{Ipv4Net, Ipv6Net};
+mod devices;
+mod links;
+mod table;
+mod wireguard;
+
+pub use devices::{NeighbourChanges, bridge_repairs, device_changes, neighbour_changes};
+pub use links::{Link, Links, Uplink};
+pub use table::{ROUTE_PROTOCOL, RouteChanges, TUNNEL_TABLE, refused_ranges, route_changes};
+pub use wireguard::{KEY_ANNOTATION, Peer, PublicKey, TunnelState, WIREGUARD_PORT, encrypt};
+
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use k8s_openapi::api::core::v1::Node;
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -12,6 +22,10 @@ use std::sync::Arc;
 
 /// The bridge that connects the pods of a node in the built-in network.
 pub const POD_BRIDGE: &str = "cni0";
+/// The overlay's VXLAN device.
+pub const OVERLAY: &str = "trireme-pods";
+/// The WireGuard device.
+pub const TUNNEL: &str = "trireme-wg";
 /// The overlay's VXLAN network identifier.
 pub const OVERLAY_ID: u32 = 177;
 /// The port of VXLAN in Linux and in flannel; IANA's 4789 is often taken by the network's own.
@@ -23,8 +37,18 @@ pub struct RouteOrigin {
     /// `None` on a machine that isn't a node.
     pub node_name: Option<String>,
     pub address: Ipv4Addr,
-    /// Addresses of the machine with the subnets that they are in.
-    pub links: Vec<Ipv4Net>,
+    pub uplink: Uplink,
+    /// The ranges of all pods of the cluster, one for each family.
+    pub cluster: Vec<IpNet>,
+}
+
+/// What carries packets to another node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Carrier {
+    /// A link that both machines are on.
+    Link,
+    Overlay,
+    WireGuard,
 }
 
 /// The way to one node's pods.
@@ -32,16 +56,18 @@ pub struct RouteOrigin {
 pub struct PodRoute {
     pub node: String,
     pub node_address: Ipv4Addr,
-    /// The node isn't on a link of this machine: its pods are reached through the overlay.
-    pub overlay: bool,
-    /// The range of its pods' IPv6 addresses. They are always reached through the overlay, so that nodes need no IPv6
-    /// addresses.
+    pub carrier: Carrier,
+    /// The range of its pods' IPv6 addresses. They are never reached over a link, so that nodes need no IPv6 addresses.
     pub range_v6: Option<Ipv6Net>,
 }
 
 impl PodRoute {
     pub fn uses_overlay(&self) -> bool {
-        self.overlay || self.range_v6.is_some()
+        match self.carrier {
+            Carrier::Link => self.range_v6.is_some(),
+            Carrier::Overlay => true,
+            Carrier::WireGuard => false,
+        }
     }
 }
 
@@ -54,19 +80,51 @@ pub struct PodRoutes {
     pub others: BTreeMap<Ipv4Net, PodRoute>,
     /// Nodes whose pods can't be reached, with the reason.
     pub unreachable: BTreeMap<String, String>,
+    /// The other machines. `None` in a cluster that doesn't encrypt.
+    pub peers: Option<BTreeMap<PublicKey, Peer>>,
 }
 
 impl PodRoutes {
     pub fn uses_overlay(&self) -> bool {
         self.others.values().any(PodRoute::uses_overlay)
     }
+
+    /// The ranges of this node's own pods.
+    pub fn own_ranges(&self) -> Vec<IpNet> {
+        let (four, six) = (self.own.map(IpNet::V4), self.own_v6.map(IpNet::V6));
+        four.into_iter().chain(six).collect()
+    }
+
+    /// The MTU of pods. Those that use the overlay learn its smaller one by ICMP, so that others keep the whole link.
+    pub fn pod_mtu(&self, origin: &RouteOrigin) -> u32 {
+        let carrier = match self.peers {
+            Some(_) => Carrier::WireGuard,
+            None => Carrier::Link,
+        };
+        origin.mtu(carrier)
+    }
+}
+
+impl RouteOrigin {
+    /// The room that a carrier leaves in a packet of the machine's link.
+    pub fn mtu(&self, carrier: Carrier) -> u32 {
+        let headers = match carrier {
+            Carrier::Link => 0,
+            Carrier::Overlay => 50,
+            Carrier::WireGuard => 60,
+        };
+        // The kernel turns IPv6 off on a smaller device. The outer packets are fragmented instead.
+        let has_v6 = self.cluster.iter().any(|range| range.addr().is_ipv6());
+        let least = if has_v6 { 1280 } else { 576 };
+        self.uplink.mtu.saturating_sub(headers).max(least)
+    }
 }
 
 pub fn plan(nodes: &[Arc<Node>], origin: &RouteOrigin) -> PodRoutes {
     let mut plan = PodRoutes::default();
-    let is_here = |address: Ipv4Addr| {
-        address == origin.address || origin.links.iter().any(|link| link.addr() == address)
-    };
+    let subnets = &origin.uplink.subnets;
+    let is_here =
+        |address: Ipv4Addr| address == origin.address || subnets.iter().any(|link| link.addr() == address);
     for node in nodes {
         let name = node.metadata.name.clone().unwrap_or_default();
         let Some(text) = node.spec.as_ref().and_then(|s| s.pod_cidr.as_deref()) else {
@@ -111,11 +169,15 @@ pub fn plan(nodes: &[Arc<Node>], origin: &RouteOrigin) -> PodRoutes {
             plan.unreachable.insert(name, text);
             continue;
         }
-        let overlay = !origin.links.iter().any(|link| link.contains(&address));
+        let carrier = if subnets.iter().any(|link| link.contains(&address)) {
+            Carrier::Link
+        } else {
+            Carrier::Overlay
+        };
         let route = PodRoute {
             node: name,
             node_address: address,
-            overlay,
+            carrier,
             range_v6,
         };
         plan.others.insert(range, route);
@@ -131,22 +193,26 @@ pub fn plan(nodes: &[Arc<Node>], origin: &RouteOrigin) -> PodRoutes {
 
 #[cfg(test)]
 mod tests {
-    use super::{RouteOrigin, plan};
+    use super::{Carrier, RouteOrigin, Uplink, plan};
     use k8s_openapi::api::core::v1::Node;
     use serde_json::json;
     use std::sync::Arc;
 
-    fn node(name: &str, range: &str, address: &str) -> Arc<Node> {
+    pub(super) fn node(name: &str, range: &str, address: &str) -> Arc<Node> {
         let node = json!({"metadata": {"name": name}, "spec": {"podCIDR": range},
             "status": {"addresses": [{"type": "InternalIP", "address": address}]}});
         Arc::new(serde_json::from_value(node).expect("a node"))
     }
 
-    fn origin(name: Option<&str>) -> RouteOrigin {
+    pub(super) fn origin(name: Option<&str>) -> RouteOrigin {
         RouteOrigin {
             node_name: name.map(str::to_owned),
             address: "10.0.0.1".parse().expect("an address"),
-            links: vec!["10.0.0.1/24".parse().expect("a link")],
+            uplink: Uplink {
+                subnets: vec!["10.0.0.1/24".parse().expect("a link")],
+                ..Uplink::default()
+            },
+            cluster: vec!["10.244.0.0/16".parse().expect("a range")],
         }
     }
 
@@ -159,12 +225,12 @@ mod tests {
         ];
         let plan = plan(&nodes, &origin(Some("a")));
         assert_eq!(plan.own, "10.244.1.0/24".parse().ok());
-        let overlay: Vec<(&str, bool)> = plan
+        let overlay: Vec<(&str, Carrier)> = plan
             .others
             .values()
-            .map(|r| (r.node.as_str(), r.overlay))
+            .map(|r| (r.node.as_str(), r.carrier))
             .collect();
-        assert_eq!(overlay, [("b", false), ("c", true)]);
+        assert_eq!(overlay, [("b", Carrier::Link), ("c", Carrier::Overlay)]);
         assert!(plan.uses_overlay());
     }
 
@@ -201,8 +267,8 @@ mod tests {
         assert_eq!(plan.own_v6, "fd00:244:0:1::/64".parse().ok());
         let route = plan.others.values().next().expect("a route");
         assert_eq!(
-            (route.overlay, route.range_v6),
-            (false, "fd00:244:0:2::/64".parse().ok())
+            (route.carrier, route.range_v6),
+            (Carrier::Link, "fd00:244:0:2::/64".parse().ok())
         );
         assert!(plan.uses_overlay());
     }
@@ -217,5 +283,18 @@ mod tests {
         assert_eq!(plan.own, "10.244.1.0/24".parse().ok());
         assert_eq!(plan.others.len(), 1);
         assert!(plan.unreachable.is_empty());
+    }
+
+    #[test]
+    fn tunnels_leave_room_for_their_headers_but_not_less_than_ipv6_needs() {
+        let mut origin = origin(Some("a"));
+        let all = |origin: &RouteOrigin| {
+            [Carrier::Link, Carrier::Overlay, Carrier::WireGuard].map(|carrier| origin.mtu(carrier))
+        };
+        assert_eq!(all(&origin), [1500, 1450, 1440]);
+        origin.uplink.mtu = 1280;
+        assert_eq!(all(&origin), [1280, 1230, 1220]);
+        origin.cluster.push("fd00:244::/48".parse().expect("a range"));
+        assert_eq!(all(&origin), [1280; 3]);
     }
 }

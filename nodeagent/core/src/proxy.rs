@@ -29,3 +29,4 @@ pub use limits::ServiceRefusal;
 pub use messages::netlink_outcome;
 pub use ruleset::{Ruleset, RulesetChange};
 pub use settings::ProxySettings;
+pub(crate) use structure::MASQUERADE_MARK;

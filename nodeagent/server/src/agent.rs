@@ -27,8 +27,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::Api;
 use kube::runtime::watcher;
 use kubeclient::{ClientConfig, Credentials, EventKind, EventRecorder, Informer, Servers, Store};
-use nodeagent_core::{DnsSettings, ResolvConf};
-use std::path::Path;
+use nodeagent_core::DnsSettings;
 use std::sync::Arc;
 use std::time::Duration;
 use support::{Env, panics};
@@ -50,7 +49,8 @@ pub struct NodeAgent {
     runtime: Arc<dyn Runtime>,
     host: Arc<dyn NodeHost>,
     service_rules: Option<Arc<dyn RulesetSink>>,
-    serves_dns: bool,
+    /// Set on a real machine, whose network the agent keeps in order and where it answers cluster DNS.
+    machine_network: Option<Nft>,
     images: watch::Receiver<Preload>,
 }
 
@@ -67,7 +67,7 @@ impl NodeAgent {
             runtime,
             host,
             service_rules: None,
-            serves_dns: false,
+            machine_network: None,
             images: watch::channel(Preload::Complete).1,
         }
     }
@@ -86,11 +86,12 @@ impl NodeAgent {
         self
     }
 
-    /// Also answers cluster DNS, on the cluster's DNS addresses, which become this node's own.
+    /// Also looks after the network of the real machine: rules, the kernel's settings, the firewall and cluster DNS.
     #[must_use]
-    pub fn with_dns(mut self) -> Self {
-        self.serves_dns = true;
-        self
+    fn with_machine_network(mut self) -> Self {
+        let nft = Nft::default();
+        self.machine_network = Some(nft.clone());
+        self.with_service_rules(Arc::new(nft))
     }
 
     /// Joins the cluster and runs its pods until cancelled; pods keep running after. Boxed, so that the machine code
@@ -130,7 +131,7 @@ impl NodeAgent {
             runtime,
             host,
             service_rules,
-            serves_dns,
+            machine_network,
             images,
         } = self;
         host.prepare().await.context("preparing the machine")?;
@@ -164,17 +165,17 @@ impl NodeAgent {
         )?;
         let servers = handle.servers().clone();
         let services: Informer<Service> = Informer::all(Api::all(client.clone()), &env);
-        let resolv = name_servers(host.as_ref()).await;
+        let resolv = node::name_servers(host.as_ref()).await.unwrap_or_default();
         let context = Arc::new(Context {
             recorder: EventRecorder::new(client.clone(), &env, "kubelet", Some(&config.node_name)),
             objects: Objects::new(client.clone()),
             services: services.store().clone(),
             host_facts: host.facts().await,
-            dns: DnsSettings {
+            dns: watch::Sender::new(DnsSettings {
                 cluster_servers: config.cluster_dns.clone(),
                 cluster_domain: config.cluster_domain.clone(),
                 node: resolv,
-            },
+            }),
             runtime_name: health.name,
             pulls: Context::pull_permits(),
             image_records: ImageRecords::default(),
@@ -224,7 +225,13 @@ impl NodeAgent {
             let proxy = network_rules::proxy_services(Arc::clone(&context), slices.store().clone(), sink);
             tasks.spawn(forever(proxy));
         }
-        if serves_dns {
+        if let Some(nft) = machine_network {
+            tasks.spawn(forever(node::keep_machine_network(Arc::clone(&context), nft)));
+            tasks.spawn(supervised(
+                "name server update",
+                Arc::clone(&context),
+                node::follow_name_servers,
+            ));
             let (context, slices, cancel) = (Arc::clone(&context), slices.store().clone(), cancel.clone());
             tasks.spawn(panics::supervise("DNS server", move || {
                 cluster_dns::serve(Arc::clone(&context), slices.clone(), cancel.clone())
@@ -329,20 +336,6 @@ impl NodeAgent {
     }
 }
 
-/// The node's name servers as pods can reach them: behind a stub of systemd-resolved, the real ones.
-async fn name_servers(host: &dyn NodeHost) -> ResolvConf {
-    let read = async |path: &str| {
-        let text = host.read_file(Path::new(path)).await.unwrap_or_default();
-        ResolvConf::parse(&String::from_utf8_lossy(&text))
-    };
-    let own = read("/etc/resolv.conf").await;
-    if !own.is_stub() {
-        return own;
-    }
-    let real = read("/run/systemd/resolve/resolv.conf").await;
-    if real.servers.is_empty() { own } else { real }
-}
-
 /// Asks whichever API servers the cluster has, and writes them down for the next start.
 async fn follow_servers(context: Arc<Context>, servers: Servers, slices: Arc<Informer<EndpointSlice>>) {
     let (learned, mut list) = watch::channel(Vec::new());
@@ -387,8 +380,7 @@ async fn live_on_linux(config: NodeAgentConfig, env: Env, cancel: CancellationTo
     let (loaded, images) = watch::channel(Preload::Nothing);
     let (socket, folder) = (config.runtime_socket(), config.images_dir());
     let agent = NodeAgent::new(config, env, runtime, host)
-        .with_service_rules(Arc::new(Nft::default()))
-        .with_dns()
+        .with_machine_network()
         .with_preload(images);
     let ready = Arc::new(Notify::new());
     let serving = Arc::clone(&ready);

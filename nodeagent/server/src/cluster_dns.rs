@@ -3,6 +3,7 @@
 
 use crate::context::Context;
 use crate::dns_server::{DnsServer, DnsServerConfig, Forwarder};
+use crate::host::network::addresses;
 use anyhow::Context as _;
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -10,7 +11,8 @@ use kube::api::Api;
 use kube::runtime::watcher;
 use kube::{Resource as _, ResourceExt as _};
 use kubeclient::{EventKind, Informer, Store};
-use nodeagent_core::Forwarding;
+use nodeagent_core::{DnsSettings, Forwarding};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
@@ -27,17 +29,28 @@ pub(crate) async fn serve(
     slices: Store<EndpointSlice>,
     cancel: CancellationToken,
 ) -> anyhow::Result<()> {
-    let config = DnsServerConfig::new(
-        &context.config.own_dns,
-        &context.config.cluster_domain,
-        &context.dns.node.servers,
-    );
-    for address in &config.listen {
-        DnsServer::claim_address(address.ip()).await?;
-    }
+    let mut settings = context.dns.subscribe();
+    let configure = |settings: &DnsSettings| {
+        DnsServerConfig::new(
+            &context.config.own_dns,
+            &settings.cluster_domain,
+            &settings.node.servers,
+        )
+    };
+    let config = configure(&settings.borrow_and_update());
+    let own: Vec<IpAddr> = config.listen.iter().map(SocketAddr::ip).collect();
+    addresses::claim(&own)
+        .await
+        .context("claiming the address of cluster DNS")?;
     let server = DnsServer::over(config, context.services.clone(), slices, context.env.clone());
     let forwarder = server.forwarder();
+    let follow_machine = async {
+        while settings.changed().await.is_ok() {
+            forwarder.set_defaults(configure(&settings.borrow_and_update()).upstreams);
+        }
+    };
     tokio::select! {
+        () = follow_machine => Ok(()),
         result = server.run(cancel) => result.context("serving cluster DNS"),
         () = follow_config_map(&context, &forwarder) => Ok(()),
     }

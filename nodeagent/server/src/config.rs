@@ -1,6 +1,6 @@
 //! The configuration of a node agent.
 
-use ipnet::Ipv6Net;
+use ipnet::{IpNet, Ipv6Net};
 use k8s_openapi::api::core::v1::Taint;
 use nodeagent_core::Family;
 use std::collections::BTreeMap;
@@ -54,6 +54,8 @@ pub struct NodeAgentConfig {
     /// The same for IPv6, in a cluster with both families.
     pub cluster_cidr_v6: Option<Ipv6Net>,
     pub service_cidr_v6: Option<Ipv6Net>,
+    /// Whether packets of pods travel between machines through WireGuard.
+    pub encrypts_pods: bool,
     pub max_pods: u32,
     /// Labels of the node object, in addition to the well-known ones.
     pub labels: BTreeMap<String, String>,
@@ -133,6 +135,7 @@ impl NodeAgentConfig {
             service_cidr: "10.96.0.0/16".to_owned(),
             cluster_cidr_v6: None,
             service_cidr_v6: None,
+            encrypts_pods: false,
             max_pods: 110,
             labels: BTreeMap::new(),
             taints: Vec::new(),
@@ -152,6 +155,12 @@ impl NodeAgentConfig {
     pub fn families(&self) -> Vec<Family> {
         let has = |family: &Family| *family == Family::V4 || self.cluster_cidr_v6.is_some();
         Family::ALL.into_iter().filter(has).collect()
+    }
+
+    /// The ranges of all pods, one for each family.
+    pub fn pod_ranges(&self) -> Vec<IpNet> {
+        let four = self.cluster_cidr.parse().into_iter();
+        four.chain(self.cluster_cidr_v6.map(IpNet::V6)).collect()
     }
 
     pub fn pki_dir(&self) -> PathBuf {

@@ -39,7 +39,8 @@ pub(crate) struct Context {
     pub objects: Objects,
     pub services: Store<Service>,
     pub host_facts: HostFacts,
-    pub dns: DnsSettings,
+    /// Follows the machine's name servers.
+    pub dns: watch::Sender<DnsSettings>,
     pub runtime_name: String,
     pub pulls: Semaphore,
     pub image_records: ImageRecords,

@@ -31,7 +31,7 @@ pub const DNS_PORT: u16 = 53;
 /// Listen addresses and upstream resolvers.
 #[derive(Debug, Clone)]
 pub struct DnsServerConfig {
-    /// Addresses to serve on; they must be the node's own, see [`DnsServer::claim_address`].
+    /// Addresses to serve on; they must be the node's own.
     pub listen: Vec<SocketAddr>,
     /// Such as `cluster.local`.
     pub domain: String,
@@ -76,6 +76,11 @@ impl Forwarder {
     pub fn set(&self, forwarding: Forwarding) {
         self.0.upstream.set_forwarding(forwarding);
     }
+
+    /// Replaces the node's own resolvers.
+    pub fn set_defaults(&self, resolvers: Vec<SocketAddr>) {
+        self.0.upstream.set_defaults(resolvers);
+    }
 }
 
 /// The state that all queries share.
@@ -118,24 +123,6 @@ impl DnsServer {
 
     pub fn forwarder(&self) -> Forwarder {
         Forwarder(Arc::clone(&self.shared))
-    }
-
-    /// Makes `address` one of the node's own, in the network namespace of this process.
-    ///
-    /// # Errors
-    /// When `ip` can't be run or refuses.
-    pub async fn claim_address(address: IpAddr) -> anyhow::Result<()> {
-        let prefix = if address.is_ipv4() { 32 } else { 128 };
-        let output = tokio::process::Command::new("ip")
-            .args(["address", "replace", &format!("{address}/{prefix}"), "dev", "lo"])
-            .output()
-            .await?;
-        anyhow::ensure!(
-            output.status.success(),
-            "claiming {address}: {}",
-            String::from_utf8_lossy(&output.stderr).trim()
-        );
-        Ok(())
     }
 
     /// Serves UDP and TCP until cancelled.

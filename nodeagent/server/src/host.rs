@@ -10,23 +10,23 @@ mod empty_dir;
 mod fake;
 mod linux;
 mod mounts;
-mod network;
+pub(crate) mod network;
 mod nfs;
 mod ownership;
 mod pod_dialer;
-pub(crate) mod pod_routes;
 mod sub_path;
 mod tree;
 
 #[cfg(feature = "simulation")]
 pub use fake::FakeHost;
 pub use linux::LinuxHost;
+pub use network::{RouteTable, RoutesSet, remove_network};
 
 pub(crate) use directories::protect_directories;
 
 use async_trait::async_trait;
-use ipnet::{IpNet, Ipv4Net};
-use nodeagent_core::{ClassShares, FileEntry, LinuxResources, NfsShare, PodCgroups, PodRoutes, RouteOrigin};
+use ipnet::IpNet;
+use nodeagent_core::{ClassShares, FileEntry, LinuxResources, NfsShare, PodCgroups};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -116,21 +116,12 @@ pub trait NodeHost: Send + Sync + 'static {
     async fn is_shutting_down(&self) -> bool {
         false
     }
-    /// Once at start: shared mounts under the pods directory, forwarding between pods.
+    /// Once at start: shared mounts under the pods directory, kernel modules.
     async fn prepare(&self) -> io::Result<()>;
 
     /// The pods of this node get an address from each of `ranges`, which are of different families.
-    async fn configure_pod_network(&self, ranges: &[IpNet]) -> io::Result<()>;
-    /// The machine's addresses with their subnets, without those of its pods.
-    async fn links(&self) -> io::Result<Vec<Ipv4Net>>;
-    /// Sets the routes to other nodes' pods. Packets to all other addresses of `all_pods` are rejected. Returns the
-    /// nodes that can't be reached, with the reason.
-    async fn set_pod_routes(
-        &self,
-        origin: &RouteOrigin,
-        routes: &PodRoutes,
-        all_pods: Option<Ipv4Net>,
-    ) -> io::Result<BTreeMap<String, String>>;
+    async fn configure_pod_network(&self, ranges: &[IpNet], mtu: u32) -> io::Result<()>;
+    fn route_table(&self) -> &dyn RouteTable;
 
     /// Creates parents; replaces the file.
     async fn write_file(&self, path: &Path, data: &[u8], mode: u32) -> io::Result<()>;

@@ -43,6 +43,7 @@ pub use config::{ContainerdConfig, NetworkPlugin, NodeAgentConfig};
 pub use containerd::{Containerd, import_image};
 pub use dns_server::{DNS_PORT, DnsServer, DnsServerConfig};
 pub use host::{EmptyDirOptions, HostFacts, HostLoad, LinuxHost, NodeHost, Ownership, PodNetwork};
+pub use host::{RouteTable, RoutesSet, remove_network};
 pub use pod_routes::{PodRoutesConfig, keep_pod_routes};
 pub use runtime::{
     ContainerUsage, CriRuntime, ExecOutput, ImageInfo, PodSummary, RegistryAuth, Runtime, RuntimeError,
@@ -54,6 +55,6 @@ pub use {
     runtime::{FakeBehaviour, FakeRuntime},
 };
 
-pub use service_proxy::{Nft, RulesetSink};
+pub use service_proxy::{Interference, Nft, RulesetSink};
 
 const USER_AGENT: &str = concat!("trireme-agent/", env!("CARGO_PKG_VERSION"));

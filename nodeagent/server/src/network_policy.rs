@@ -3,6 +3,7 @@
 //! Invariants:
 //! - One task writes the rules. It answers a request only from state that it read after the request arrived.
 //! - The rules are replaced only when policies, pods and sandboxes are all known. Until then, the old rules hold.
+//! - Rules that another program has changed are written again at once.
 //! - The pods of other nodes are watched only while there is a policy.
 
 mod gate;
@@ -13,13 +14,14 @@ mod watches;
 pub(crate) use gate::{Gate, isolate};
 
 use crate::context::Context;
-use crate::network_rules::{RECHECK, Refusals, Rules};
+use crate::network_rules::{Belief, RECHECK, Refusals, Rules};
 use crate::service_proxy::RulesetSink;
 use gate::Request;
 use k8s_openapi::api::core::v1::Pod;
 use kubeclient::Store;
 use nodeagent_core::{
-    POD_BRIDGE, PolicyInput, bridge_rules_removal, exemption_rules, plan_policies, policy_rules_probe,
+    POD_BRIDGE, PolicyInput, Watched, bridge_rules_removal, exemption_rules, plan_policies,
+    policy_rules_probe,
 };
 use sandboxes::Sandboxes;
 use scopes::Scopes;
@@ -61,7 +63,8 @@ pub(crate) fn enforce(
             sandboxes: Sandboxes::default(),
             scopes: Scopes::default(),
             refusals: Refusals::default(),
-            written: None,
+            written: String::new(),
+            belief: Belief::Lost,
         };
         let requests = Arc::clone(&requests);
         async move { writer.run(&mut *requests.lock().await).await }
@@ -75,8 +78,9 @@ struct Writer {
     sandboxes: Sandboxes,
     scopes: Scopes,
     refusals: Refusals,
-    /// The last transaction, and when the kernel was last known to have it.
-    written: Option<(String, Instant)>,
+    /// The last transaction.
+    written: String,
+    belief: Belief,
 }
 
 impl Writer {
@@ -106,6 +110,9 @@ impl Writer {
             };
             tokio::select! {
                 biased;
+                seen = self.sink.interference(Watched::NetworkPolicies) => {
+                    self.belief = self.belief.min(Rules::NetworkPolicies.after(&self.context, seen));
+                }
                 _ = requests.recv_many(&mut waiting, gate::BACKLOG) => {}
                 () = async { self.watches.changed().await; sleep(GATHER).await; } => {}
                 () = sleep(pause) => {}
@@ -162,18 +169,18 @@ impl Writer {
             .map_err(|error| error.to_string())?;
         self.refusals
             .report(&self.context, &self.watches.policies, plan.refused);
-        let checked_at = match self.written.take().filter(|(text, _)| *text == plan.text) {
-            Some((_, at)) if !has_policies || at.elapsed() < RECHECK => at,
-            Some(_) if self.sink.apply(&policy_rules_probe()).await.is_ok() => Instant::now(),
-            _ => {
-                self.sink.apply(&plan.text).await?;
-                if !has_policies && let Err(error) = self.sink.apply(&bridge_rules_removal()).await {
-                    tracing::debug!(error, "failed to remove the bridge's rules");
-                }
-                Instant::now()
+        if self.written != plan.text {
+            (self.written, self.belief) = (plan.text, Belief::Lost);
+        } else if has_policies {
+            self.belief.check(self.sink.as_ref(), &policy_rules_probe()).await;
+        }
+        if self.belief == Belief::Lost {
+            self.sink.apply(&self.written).await?;
+            if !has_policies && let Err(error) = self.sink.apply(&bridge_rules_removal()).await {
+                tracing::debug!(error, "failed to remove the bridge's rules");
             }
-        };
-        self.written = Some((plan.text, checked_at));
+            self.belief = Belief::Present(Instant::now());
+        }
         if is_bridged {
             self.sink.filter_bridges(&config.families())?;
         }
@@ -188,7 +195,7 @@ impl Writer {
                 // Its rules were written before its first container.
                 Some(_) if !request.is_first => Ok(()),
                 Some(pod) if !self.scopes.may_select(pod) => {
-                    self.written = None;
+                    self.belief = Belief::Lost;
                     self.sink
                         .apply(&exemption_rules(&sandboxes::addresses(&request.sandbox)))
                         .await

@@ -2,7 +2,7 @@
 
 use crate::context::Context;
 use crate::network_policy::Gate;
-use crate::service_proxy::{RulesetSink, ServiceProxy};
+use crate::service_proxy::{Interference, RulesetSink, ServiceProxy};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Resource;
 use kubeclient::{EventKind, Store};
@@ -12,6 +12,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use support::panics;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// How often the writers check that `nft` works and their tables still exist.
 pub(crate) const RECHECK: Duration = Duration::from_secs(10);
@@ -22,6 +23,34 @@ const FIRST_WRITE: Duration = Duration::from_secs(30);
 pub(crate) enum Rules {
     NetworkPolicies,
     Services,
+    /// The kernel's settings and the machine's firewall.
+    Forwarding,
+    PodRoutes,
+}
+
+/// What a writer knows about its table in the kernel. Less knowledge sorts first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Belief {
+    /// It must be written in full.
+    Lost,
+    Doubtful,
+    /// It was there at this time.
+    Present(Instant),
+}
+
+impl Belief {
+    /// Tries a transaction that fails without the table, if it is time for that.
+    pub async fn check(&mut self, sink: &dyn RulesetSink, probe: &str) {
+        let is_due = match self {
+            Self::Lost => false,
+            Self::Doubtful => true,
+            Self::Present(at) => at.elapsed() >= RECHECK,
+        };
+        if is_due {
+            let probed = sink.apply(probe).await;
+            *self = probed.map_or(Self::Lost, |()| Self::Present(Instant::now()));
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,6 +104,17 @@ impl Rules {
             tracing::warn!("{message}");
         }
         context.node_event(EventKind::Warning, "NetworkRulesRefused", message);
+    }
+
+    /// What is known about these rules after an interference. A certain one is reported.
+    pub fn after(self, context: &Context, interference: Interference) -> Belief {
+        if interference == Interference::Possible {
+            return Belief::Doubtful;
+        }
+        let message = format!("another program has changed the rules for {self:?}; writing them again");
+        tracing::warn!("{message}");
+        context.node_event(EventKind::Warning, "NetworkRulesChanged", message);
+        Belief::Lost
     }
 
     /// Returns whether the state has changed.

@@ -4,24 +4,26 @@
 //! - The first write replaces the whole table; later ones are single transactions of what changed.
 //! - A transaction that fails changed nothing: the next attempt writes the whole table again.
 //! - A single change is applied at once; those that follow it closely wait for each other.
+//! - A table that another program has changed is written again at once.
 //! - When the proxy stops, its rules stay, so traffic continues while an agent restarts.
 
-mod bridge;
 mod health;
+mod interference;
 mod netlink;
 mod nft;
 
+pub use interference::Interference;
 pub use nft::Nft;
 
 use crate::context::Context;
-use crate::network_rules::{RECHECK, Refusals, Rules};
+use crate::network_rules::{Belief, RECHECK, Refusals, Rules};
 use async_trait::async_trait;
 use health::HealthServers;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kubeclient::{Change, Store};
-use nodeagent_core::{BridgePort, Family, ProxySettings, Ruleset, RulesetChange, health_checks};
+use nodeagent_core::{BridgePort, Family, ProxySettings, Ruleset, RulesetChange, Watched, health_checks};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,6 +47,11 @@ pub trait RulesetSink: Send + Sync + 'static {
     /// As [`apply`](Self::apply).
     async fn change(&self, change: RulesetChange) -> Result<(), String> {
         self.apply(&change.text).await
+    }
+
+    /// Returns when another program has changed these rules since it last returned, or may have. Cancel safe.
+    async fn interference(&self, _watched: Watched) -> Interference {
+        std::future::pending().await
     }
 
     /// Ends UDP flows to endpoints that the ruleset no longer has.
@@ -158,6 +165,12 @@ impl ServiceProxy {
             ));
             tokio::select! {
                 biased;
+                seen = self.sink.interference(Watched::Services) => {
+                    let belief = Rules::Services.after(&context, seen);
+                    for table in &mut self.tables {
+                        table.belief = table.belief.min(belief);
+                    }
+                }
                 () = tokio::time::sleep(pause) => {}
                 () = service_changes.ready() => {}
                 () = slice_changes.ready() => {}
@@ -184,24 +197,21 @@ impl ServiceProxy {
 /// The rules of one family.
 struct Table {
     rules: Ruleset,
-    /// When the kernel was last known to have the table. `None` if it must be written in full.
-    checked_at: Option<Instant>,
+    belief: Belief,
 }
 
 impl Table {
     fn new(settings: ProxySettings) -> Self {
         Self {
             rules: Ruleset::new(settings),
-            checked_at: None,
+            belief: Belief::Lost,
         }
     }
 
     async fn sync(&mut self, sink: &dyn RulesetSink) -> Result<(), String> {
         let mut changes_udp_endpoints = false;
-        if self.checked_at.is_some_and(|at| at.elapsed() >= RECHECK) {
-            self.checked_at = sink.apply(&self.rules.probe()).await.is_ok().then(Instant::now);
-        }
-        if self.checked_at.is_some()
+        self.belief.check(sink, &self.rules.probe()).await;
+        if self.belief != Belief::Lost
             && let Some(change) = self.rules.change()
         {
             changes_udp_endpoints = change.changes_udp_endpoints;
@@ -213,12 +223,12 @@ impl Table {
                     error,
                     "failed to change the rules for Services; writing all of them"
                 );
-                self.checked_at = None;
+                self.belief = Belief::Lost;
             }
         }
-        if self.checked_at.is_none() {
+        if self.belief == Belief::Lost {
             sink.apply(&self.rules.full()).await?;
-            self.checked_at = Some(Instant::now());
+            self.belief = Belief::Present(Instant::now());
             changes_udp_endpoints = true;
         }
         if changes_udp_endpoints && let Err(error) = sink.end_stale_flows(&self.rules).await {

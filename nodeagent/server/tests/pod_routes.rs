@@ -1,6 +1,6 @@
 //! Routes to pods with the real kernel: machines in two subnets with a router between them that knows no pods.
 //!
-//! Needs root, iproute2, nftables, curl and busybox-static; says so when something is missing.
+//! Needs root, iproute2, nftables, curl and busybox-static, and wireguard-tools with wireguard-go or the kernel's module; says so when something is missing.
 
 // Real processes and packets: real time.
 #![allow(clippy::disallowed_methods)]
@@ -10,18 +10,29 @@
 #[path = "node/fake_api.rs"]
 mod fake_api;
 
+#[path = "node/wait.rs"]
+mod wait;
+
 use fake_api::FakeApi;
 use kubeclient::{ClientConfig, Credentials};
+use nodeagent_core::KEY_ANNOTATION;
 use nodeagent_server::{PodRoutesConfig, keep_pod_routes};
+use rustix::net::{self, AddressFamily, RecvFlags, SocketType};
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::json;
+use std::os::fd::AsFd as _;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 use support::Env;
 use tokio_util::sync::CancellationToken;
+use wait::eventually;
 
 /// Set for the process that keeps the routes of one machine.
 const INSIDE: &str = "TRIREME_TEST_MACHINE_ADDRESS";
-const TEST: &str = "pods_are_reached_from_every_machine_and_unknown_ones_from_none";
+const FOLDER: &str = "TRIREME_TEST_FOLDER";
+const KEYS: &str = "/api/v1/namespaces/kube-system/configmaps/trireme-wireguard";
+/// What each pod serves.
+const PAGE: &str = "a-page-in-plain-text";
 /// Name, address, and the range of its pods where it is a node. `c` is behind the router.
 const MACHINES: [(&str, &str, Option<&str>); 4] = [
     ("a", "10.1.0.1", Some("10.244.1")),
@@ -31,15 +42,17 @@ const MACHINES: [(&str, &str, Option<&str>); 4] = [
 ];
 
 struct World {
-    tag: u32,
+    tag: String,
     processes: Vec<Child>,
+    folder: tempfile::TempDir,
 }
 
 impl World {
-    fn new() -> Self {
+    fn new(tag: &str) -> Self {
         let world = Self {
-            tag: std::process::id(),
+            tag: format!("{}{tag}", std::process::id()),
             processes: Vec::new(),
+            folder: tempfile::tempdir().expect("a folder"),
         };
         let router = world.namespace("router");
         run(&format!("ip netns add {router}"));
@@ -67,10 +80,10 @@ impl World {
             run(&format!("ip -n {machine} addr add {address}/24 dev eth0"));
             run(&format!("ip -n {machine} link set eth0 up"));
             run(&format!("ip -n {machine} route add default via {subnet}.0.254"));
+            // As hardened machines have it.
+            set(&machine, "net.ipv4.conf.all.rp_filter=1");
             if let Some(pods) = pods {
-                // As an agent does at start; a pod is an address here.
-                set(&machine, "net.ipv4.conf.all.rp_filter=0");
-                set(&machine, "net.ipv4.conf.default.rp_filter=0");
+                // A pod is an address here.
                 run(&format!("ip -n {machine} addr add {pods}.5/32 dev lo"));
             }
         }
@@ -84,34 +97,97 @@ impl World {
     fn start(&mut self, machine: &str, program: &str, arguments: &[&str], address: &str) {
         let child = Command::new("nsenter")
             .arg(format!("--net=/run/netns/{}", self.namespace(machine)))
+            // wireguard-go names its socket after the device alone.
+            .args([
+                "unshare",
+                "--mount",
+                "sh",
+                "-c",
+                r#"mount -t tmpfs none /run && exec "$@""#,
+                "sh",
+            ])
             .arg(program)
             .args(arguments)
             .env(INSIDE, address)
+            .env(FOLDER, self.folder.path())
             .stdin(Stdio::null())
             .spawn()
             .expect("nsenter is installed");
         self.processes.push(child);
     }
 
-    /// The status of one request; `None` when there was no answer.
-    fn get(&self, from: &str, target: &str) -> Option<String> {
-        let output = Command::new("nsenter")
-            .arg(format!("--net=/run/netns/{}", self.namespace(from)))
-            .args([
-                "curl",
-                "-s",
-                "-o",
-                "/dev/null",
-                "-w",
-                "%{http_code}",
-                "--max-time",
-                "2",
-            ])
-            .arg(format!("http://{target}/"))
+    /// The output of a command on a machine; `None` if it fails.
+    fn ask(&self, machine: &str, command: &str) -> Option<String> {
+        let mut nsenter = Command::new("nsenter");
+        let nsenter = nsenter.arg(format!("--net=/run/netns/{}", self.namespace(machine)));
+        let output = nsenter
+            .args(command.split(' '))
             .output()
-            .expect("curl is installed");
-        let status = String::from_utf8_lossy(&output.stdout).into_owned();
-        output.status.success().then_some(status)
+            .expect("nsenter is installed");
+        output
+            .status
+            .success()
+            .then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+
+    /// Starts the routes and a web server on each machine.
+    fn start_all(&mut self) {
+        let program = std::env::current_exe().expect("this test");
+        let program = program.to_str().expect("a path in UTF-8");
+        let test = std::thread::current().name().expect("the test's name").to_owned();
+        let folder = self.folder.path().to_str().expect("a path in UTF-8").to_owned();
+        // Several packets long, so that a wrong MTU shows.
+        std::fs::write(format!("{folder}/index.html"), PAGE.repeat(500)).expect("a page");
+        for (name, address, _) in MACHINES {
+            self.start(name, program, &["--exact", &test, "--nocapture"], address);
+            self.start(
+                name,
+                "busybox",
+                &["httpd", "-f", "-p", "8080", "-h", &folder],
+                address,
+            );
+        }
+    }
+
+    /// Waits until a command succeeds on a machine, and prints `expected`.
+    fn until(&self, machine: &str, command: &str, expected: &str) {
+        let deadline = Instant::now() + Duration::from_secs(25);
+        while !self
+            .ask(machine, command)
+            .is_some_and(|output| output.contains(expected))
+        {
+            assert!(Instant::now() < deadline, "{machine}: {command}: no {expected}");
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
+
+    fn all_reach_all_pods(&self) {
+        for (from, _, _) in MACHINES {
+            for pods in MACHINES.iter().filter_map(|(_, _, pods)| *pods) {
+                self.until(from, &format!("curl -s --max-time 2 http://{pods}.5:8080/"), PAGE);
+            }
+        }
+    }
+
+    /// Whether the router sees the page while `work` runs.
+    fn is_page_captured(&self, work: impl FnOnce()) -> bool {
+        let router =
+            std::fs::File::open(format!("/run/netns/{}", self.namespace("router"))).expect("a namespace");
+        let open = || {
+            move_into_link_name_space(router.as_fd(), Some(LinkNameSpaceType::Network)).expect("entered");
+            let socket =
+                net::socket(AddressFamily::PACKET, SocketType::RAW, Some(net::eth::ALL)).expect("a socket");
+            net::sockopt::set_socket_recv_buffer_size_force(&socket, 64 << 20).expect("room");
+            socket
+        };
+        let socket = std::thread::scope(|scope| scope.spawn(open).join().expect("no panic"));
+        work();
+        let mut frame = vec![0; 1 << 16];
+        std::iter::from_fn(|| {
+            let (length, _) = net::recv(&socket, &mut frame[..], RecvFlags::DONTWAIT).ok()?;
+            Some(String::from_utf8_lossy(&frame[..length]).contains(PAGE))
+        })
+        .any(|is_plain| is_plain)
     }
 }
 
@@ -122,6 +198,10 @@ impl Drop for World {
             let _ = process.wait();
         }
         for name in MACHINES.map(|(name, _, _)| name).into_iter().chain(["router"]) {
+            // This also ends wireguard-go.
+            let _ = Command::new("ip")
+                .args(["-n", &self.namespace(name), "link", "del", "trireme-wg"])
+                .output();
             let _ = Command::new("ip")
                 .args(["netns", "del", &self.namespace(name)])
                 .status();
@@ -144,21 +224,34 @@ fn set(namespace: &str, setting: &str) {
     ));
 }
 
-/// Keeps the routes of one machine until it is killed.
-async fn keep(address: &str) {
+/// Keeps the routes of one machine until it is killed. Each machine has an API of its own, so they exchange their keys
+/// through files.
+async fn keep(address: &str, encrypts_pods: bool) {
     let (api, server) = FakeApi::start().await;
-    let node = |name: &str, address: &str, range: &str| {
-        let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}, "spec": {"podCIDR": range},
+    let node = |name: &str, address: &str, range: &str, key: &str| {
+        let node = json!({"apiVersion": "v1", "kind": "Node", "spec": {"podCIDR": range},
+            "metadata": {"name": name, "annotations": {KEY_ANNOTATION: key}},
             "status": {"addresses": [{"type": "InternalIP", "address": address}]}});
         api.put(&format!("/api/v1/nodes/{name}"), node);
     };
-    // Sorted before the others: it once kept them from getting routes.
-    node("0-bad", "10.1.0.77", "nonsense");
+    // Sorted before the others, which must get their routes all the same.
+    node("0-bad", "10.1.0.77", "nonsense", "");
     for (name, address, pods) in MACHINES {
         if let Some(pods) = pods {
-            node(name, address, &format!("{pods}.0/24"));
+            node(name, address, &format!("{pods}.0/24"), "");
         }
     }
+    // This API applies patches only to objects that exist.
+    for kind in ["roles", "rolebindings"] {
+        let path =
+            format!("/apis/rbac.authorization.k8s.io/v1/namespaces/kube-system/{kind}/trireme-wireguard");
+        api.put(&path, json!({"metadata": {"name": "trireme-wireguard"}}));
+    }
+    let metadata = json!({"name": "trireme-wireguard", "namespace": "kube-system"});
+    api.put(
+        KEYS,
+        json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata}),
+    );
     let env = Env::production();
     let client = ClientConfig {
         servers: vec![server],
@@ -169,44 +262,85 @@ async fn keep(address: &str) {
     let client = kubeclient::client(&env, &client).expect("a client");
     let config = PodRoutesConfig {
         address: address.parse().expect("an address"),
-        pod_cidr: "10.244.0.0/16".parse().expect("a range"),
+        pod_ranges: vec!["10.244.0.0/16".parse().expect("a range")],
         service_cidr: "10.96.0.0/16".parse().expect("a range"),
+        encrypts_pods,
     };
-    keep_pod_routes(client, env, config, CancellationToken::new()).await;
+    tokio::spawn(keep_pod_routes(client, env, config, CancellationToken::new()));
+    if encrypts_pods {
+        let folder = std::path::PathBuf::from(std::env::var(FOLDER).expect("a folder"));
+        let own = || api.get(KEYS)?["data"][address].as_str().map(str::to_owned);
+        eventually("the key to be published", || own().is_some()).await;
+        std::os::unix::fs::symlink(own().expect("a key"), folder.join(address)).expect("a new link");
+        for (name, address, pods) in MACHINES {
+            eventually(name, || folder.join(address).is_symlink()).await;
+            let key = std::fs::read_link(folder.join(address)).expect("a key");
+            let key = key.to_str().expect("base64");
+            if let Some(pods) = pods {
+                node(name, address, &format!("{pods}.0/24"), key);
+                continue;
+            }
+            let mut keys = api.get(KEYS).expect("a ConfigMap");
+            keys["data"][address] = key.into();
+            api.put(KEYS, keys);
+            let slice = json!({"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4",
+                "metadata": {"name": "kubernetes", "namespace": "default"}, "endpoints": [{"addresses": [address]}]});
+            api.put(
+                "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes",
+                slice,
+            );
+        }
+    }
+    std::future::pending().await
 }
 
 #[tokio::test]
 async fn pods_are_reached_from_every_machine_and_unknown_ones_from_none() {
     if let Ok(address) = std::env::var(INSIDE) {
-        return keep(&address).await;
+        return keep(&address, false).await;
     }
-    let mut world = World::new();
-    let program = std::env::current_exe().expect("this test");
-    let program = program.to_str().expect("a path in UTF-8");
-    for (name, address, pods) in MACHINES {
-        world.start(name, program, &["--exact", TEST, "--nocapture"], address);
-        if let Some(pods) = pods {
-            let listen = format!("{pods}.5:8080");
-            let words = ["httpd", "-f", "-p", &listen, "-h", "/tmp"];
-            world.start(name, "busybox", &words, address);
-        }
-    }
-    let deadline = Instant::now() + Duration::from_secs(30);
+    let mut world = World::new("p");
+    world.start_all();
+    assert!(world.is_page_captured(|| world.all_reach_all_pods()));
     for (from, _, _) in MACHINES {
-        for (to, _, pods) in MACHINES {
-            let Some(pods) = pods else { continue };
-            while world.get(from, &format!("{pods}.5:8080")).is_none() {
-                assert!(Instant::now() < deadline, "{from} doesn't reach pods of {to}");
-            }
-        }
-        // Refused at once, without a timeout or an answer from behind the default route.
-        for nobody in ["10.244.77.7", "10.96.7.7"] {
-            let started = Instant::now();
-            assert_eq!(world.get(from, nobody), None);
-            assert!(
-                started.elapsed() < Duration::from_secs(1),
-                "{from} sends {nobody} on"
-            );
-        }
+        assert_eq!(
+            world.ask(from, "ip route get 10.244.77.7"),
+            None,
+            "{from} sends it on"
+        );
     }
+
+    // Each repair comes sooner than the periodic check, which `until` wouldn't wait for.
+    for (machine, damage) in [
+        ("a", "ip route flush proto 177"),
+        ("b", "ip link del trireme-pods"),
+        ("c", "ip link set trireme-pods down"),
+        ("server", "ip link set eth0 mtu 1400"),
+        ("server", "nft flush ruleset"),
+    ] {
+        world.ask(machine, damage).expect(damage);
+    }
+    world.until("server", "ip link show trireme-pods", "mtu 1350");
+    world.until("server", "nft list ruleset", "10.96.0.0/16");
+    world.ask("server", "ip link set eth0 mtu 1500").expect("an MTU");
+    world.all_reach_all_pods();
+}
+
+#[tokio::test]
+async fn with_wireguard_no_text_of_a_pod_is_on_the_wire() {
+    if let Ok(address) = std::env::var(INSIDE) {
+        return keep(&address, true).await;
+    }
+    let mut world = World::new("w");
+    world.start_all();
+    assert!(!world.is_page_captured(|| {
+        world.all_reach_all_pods();
+        // From a pod to the ports of other machines.
+        for machine in ["10.1.0.2", "10.2.0.3", "10.1.0.9"] {
+            let curl = format!("curl -s --max-time 2 --interface 10.244.1.5 http://{machine}:8080/");
+            world.until("a", &curl, PAGE);
+        }
+    }));
+    world.until("a", "ip link show trireme-wg", "mtu 1440");
+    assert!(world.is_page_captured(|| world.until("a", "curl -s http://10.1.0.2:8080/", PAGE)));
 }

@@ -54,6 +54,11 @@ impl BridgePort {
         })
     }
 
+    /// The name of the node's end.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
     /// Reads a file of libcni's result cache. `None` unless it is a result of the plugin `bridge`, which lists the bridge
     /// and then both ends of the link.
     pub fn from_cni_cache(file: &[u8]) -> Option<Self> {

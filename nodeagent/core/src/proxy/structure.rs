@@ -4,7 +4,7 @@ use crate::family::Family;
 use std::fmt::Write as _;
 
 /// Marks connections whose source must become the node's: their clients are outside of the cluster.
-pub(super) const MASQUERADE_MARK: u32 = 0x4000;
+pub(crate) const MASQUERADE_MARK: u32 = 0x4000;
 /// Clients that one affinity map remembers; the oldest are forgotten first.
 const AFFINITY_CLIENTS: usize = 65_535;
 

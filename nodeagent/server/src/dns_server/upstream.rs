@@ -30,7 +30,7 @@ pub(super) enum Transport {
 
 pub(super) struct Upstream {
     /// The node's own resolvers.
-    defaults: Vec<SocketAddr>,
+    defaults: RwLock<Vec<SocketAddr>>,
     /// Addresses of this server, to which it must not forward.
     own: Vec<SocketAddr>,
     forwarding: RwLock<Forwarding>,
@@ -46,7 +46,7 @@ pub(super) struct Upstream {
 impl Upstream {
     pub(super) fn new(defaults: Vec<SocketAddr>, own: Vec<SocketAddr>, env: &Env) -> Self {
         Self {
-            defaults,
+            defaults: RwLock::new(defaults),
             own,
             forwarding: RwLock::default(),
             udp_cache: Mutex::default(),
@@ -60,6 +60,16 @@ impl Upstream {
     /// Replaces the resolvers. Cached answers of the previous ones are discarded.
     pub(super) fn set_forwarding(&self, forwarding: Forwarding) {
         *self.forwarding.write().unwrap_or_else(PoisonError::into_inner) = forwarding;
+        self.forget_answers();
+    }
+
+    /// The same for the node's own resolvers.
+    pub(super) fn set_defaults(&self, resolvers: Vec<SocketAddr>) {
+        *self.defaults.write().unwrap_or_else(PoisonError::into_inner) = resolvers;
+        self.forget_answers();
+    }
+
+    fn forget_answers(&self) {
         for cache in [&self.udp_cache, &self.tcp_cache] {
             *cache.lock().unwrap_or_else(PoisonError::into_inner) = DnsCache::default();
         }
@@ -121,7 +131,12 @@ impl Upstream {
         let name = question_name(query).unwrap_or_default();
         let forwarding = self.forwarding.read().unwrap_or_else(PoisonError::into_inner);
         let named = forwarding.resolvers(&name);
-        let all = if named.is_empty() { &self.defaults } else { named };
+        let defaults = self.defaults.read().unwrap_or_else(PoisonError::into_inner);
+        let all = if named.is_empty() {
+            defaults.as_slice()
+        } else {
+            named
+        };
         let others = all.iter().filter(|server| !self.own.contains(server));
         others.copied().collect()
     }

@@ -1,11 +1,15 @@
 //! A machine in memory.
 
+use super::network::{RouteTable, RoutesSet};
 use super::{EmptyDirOptions, FilePart, HostFacts, HostLoad, NodeHost, Ownership, PodNetwork};
 use async_trait::async_trait;
 use ipnet::{IpNet, Ipv4Net};
-use nodeagent_core::{ClassShares, FileEntry, LinuxResources, NfsShare, PodCgroups, PodRoutes, RouteOrigin};
+use nodeagent_core::{
+    ClassShares, FileEntry, LinuxResources, NfsShare, PodCgroups, PodRoutes, RouteOrigin, Uplink,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use support::BoxedIo;
@@ -92,6 +96,29 @@ async fn answer(mut stream: tokio::io::DuplexStream) -> io::Result<()> {
 }
 
 #[async_trait]
+impl RouteTable for FakeHost {
+    /// One link for all.
+    async fn uplink(&self, _address: Ipv4Addr) -> io::Result<Uplink> {
+        Ok(Uplink {
+            subnets: vec![Ipv4Net::default()],
+            ..Uplink::default()
+        })
+    }
+
+    async fn set(&self, _origin: &RouteOrigin, routes: &PodRoutes) -> io::Result<RoutesSet> {
+        let others = routes.others.iter();
+        self.locked().routes = others
+            .map(|(range, route)| (range.to_string(), route.node_address.to_string()))
+            .collect();
+        Ok(RoutesSet::default())
+    }
+
+    async fn changed(&self) {
+        std::future::pending().await
+    }
+}
+
+#[async_trait]
 impl NodeHost for FakeHost {
     async fn facts(&self) -> HostFacts {
         self.facts.clone()
@@ -117,27 +144,13 @@ impl NodeHost for FakeHost {
         Ok(())
     }
 
-    async fn configure_pod_network(&self, ranges: &[IpNet]) -> io::Result<()> {
+    async fn configure_pod_network(&self, ranges: &[IpNet], _mtu: u32) -> io::Result<()> {
         self.locked().pod_cidr = ranges.first().map(ToString::to_string);
         Ok(())
     }
 
-    /// One link for all.
-    async fn links(&self) -> io::Result<Vec<Ipv4Net>> {
-        Ok(vec![Ipv4Net::default()])
-    }
-
-    async fn set_pod_routes(
-        &self,
-        _origin: &RouteOrigin,
-        routes: &PodRoutes,
-        _all_pods: Option<Ipv4Net>,
-    ) -> io::Result<BTreeMap<String, String>> {
-        let others = routes.others.iter();
-        self.locked().routes = others
-            .map(|(range, route)| (range.to_string(), route.node_address.to_string()))
-            .collect();
-        Ok(BTreeMap::new())
+    fn route_table(&self) -> &dyn RouteTable {
+        self
     }
 
     async fn write_file(&self, path: &Path, data: &[u8], _mode: u32) -> io::Result<()> {

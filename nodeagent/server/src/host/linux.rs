@@ -1,15 +1,15 @@
 //! The real machine.
 
-use super::network::PodNetworkFiles;
+use super::network::{KernelRoutes, PodNetworkFiles, RouteTable};
 use super::{
     EmptyDirOptions, FilePart, HostFacts, HostLoad, NodeHost, Ownership, PodNetwork, atomic_files, cgroups,
-    empty_dir, mounts, network, nfs, ownership, pod_dialer, pod_routes, rotated, sub_path, tree,
+    empty_dir, mounts, network, nfs, ownership, pod_dialer, rotated, sub_path, tree,
 };
 use crate::NodeAgentConfig;
 use crate::tasks::blocking;
 use async_trait::async_trait;
-use ipnet::{IpNet, Ipv4Net};
-use nodeagent_core::{ClassShares, FileEntry, LinuxResources, NfsShare, PodCgroups, PodRoutes, RouteOrigin};
+use ipnet::IpNet;
+use nodeagent_core::{ClassShares, FileEntry, LinuxResources, NfsShare, PodCgroups};
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
@@ -26,6 +26,7 @@ pub struct LinuxHost {
     pods_dir: PathBuf,
     kubelet_dir: PathBuf,
     data_dir: PathBuf,
+    routes: KernelRoutes,
     network: PodNetworkFiles,
     env: Env,
     /// Held until a file is replaced, even if the caller is cancelled.
@@ -38,6 +39,7 @@ impl LinuxHost {
             pods_dir: config.pods_dir(),
             kubelet_dir: config.kubelet_dir.clone(),
             data_dir: config.data_dir.clone(),
+            routes: KernelRoutes::default(),
             network: PodNetworkFiles {
                 node_name: config.node_name.clone(),
                 conf_dir: config.run_dir.join("cni/net.d"),
@@ -125,27 +127,16 @@ impl NodeHost for LinuxHost {
         for folder in KUBELET_FOLDERS {
             fs::create_dir_all(self.kubelet_dir.join(folder))?;
         }
-        network::enable_forwarding()
+        network::sysctls::load_bridge_module().await;
+        Ok(())
     }
 
-    async fn configure_pod_network(&self, ranges: &[IpNet]) -> io::Result<()> {
-        if ranges.iter().any(|range| range.addr().is_ipv6()) {
-            network::enable_forwarding_v6()?;
-        }
-        self.network.write(ranges)
+    async fn configure_pod_network(&self, ranges: &[IpNet], mtu: u32) -> io::Result<()> {
+        self.network.configure(ranges, mtu).await
     }
 
-    async fn links(&self) -> io::Result<Vec<Ipv4Net>> {
-        pod_routes::links().await
-    }
-
-    async fn set_pod_routes(
-        &self,
-        origin: &RouteOrigin,
-        routes: &PodRoutes,
-        all_pods: Option<Ipv4Net>,
-    ) -> io::Result<BTreeMap<String, String>> {
-        pod_routes::apply(origin, routes, all_pods).await
+    fn route_table(&self) -> &dyn RouteTable {
+        &self.routes
     }
 
     async fn write_file(&self, path: &Path, data: &[u8], mode: u32) -> io::Result<()> {

@@ -153,7 +153,7 @@ pub(super) fn sandbox_of(context: &Context, model: &PodModel, attempt: u32) -> S
     sandbox_config(
         model,
         attempt,
-        &resolv_conf(model, &context.dns),
+        &resolv_conf(model, &context.dns.borrow()),
         &context.log_dir(model).to_string_lossy(),
         &context.config.node_name,
         &context.node_facts(),

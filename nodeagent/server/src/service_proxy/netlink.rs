@@ -1,17 +1,17 @@
 //! Messages to the kernel's nftables, without `nft`.
 
-use nodeagent_core::netlink_outcome;
+use super::interference::Observer;
+use crate::host::network::notifications::netlink_socket;
+use nodeagent_core::{netlink_outcome, table_request};
 use rustix::io::Errno;
-use rustix::net::{
-    AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink, recv, send, socket_with,
-};
+use rustix::net::{RecvFlags, SendFlags, SocketFlags, netlink, recv, send};
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// Stays open, because closing a socket blocks until the kernel has cleaned up after the last change.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Netlink {
-    socket: Arc<Mutex<Option<OwnedFd>>>,
+    socket: Arc<Mutex<Option<(OwnedFd, u32)>>>,
 }
 
 impl Netlink {
@@ -19,34 +19,51 @@ impl Netlink {
     ///
     /// # Errors
     /// What the kernel had against it.
-    pub async fn send(&self, batch: Vec<u8>) -> Result<(), String> {
+    pub async fn send(&self, batch: Vec<u8>, observer: Arc<Observer>) -> Result<(), String> {
+        let sent = self.with_socket(move |socket, port| {
+            observer.note_own_socket(port);
+            exchange(socket, &batch)
+        });
+        sent.await?
+            .map_err(|error| format!("the kernel refused a change of service rules: {error}"))
+    }
+
+    /// Whether the kernel has the IPv4 table of this name.
+    pub async fn has_table(&self, name: &str) -> Result<bool, String> {
+        let request = table_request(name);
+        let asked = self.with_socket(move |socket, _| {
+            send(socket, &request, SendFlags::empty())?;
+            let mut answer = [0; 256];
+            let (length, _) = recv(socket, &mut answer, RecvFlags::DONTWAIT)?;
+            match netlink_outcome(&answer[..length]).map(Errno::from_raw_os_error) {
+                None => Ok(true),
+                Some(Errno::NOENT) => Ok(false),
+                Some(error) => Err(error),
+            }
+        });
+        asked.await?.map_err(|error| error.to_string())
+    }
+
+    async fn with_socket<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&OwnedFd, u32) -> Result<T, Errno> + Send + 'static,
+    ) -> Result<Result<T, Errno>, String> {
         let socket = Arc::clone(&self.socket);
-        let send = move || {
+        let work = move || {
             let mut socket = socket.lock().unwrap_or_else(PoisonError::into_inner);
             // After a failure, answers may be left in it.
-            let open = match socket.take() {
+            let (open, port) = match socket.take() {
                 Some(open) => open,
-                None => open()?,
+                None => netlink_socket(Some(netlink::NETFILTER), SocketFlags::empty())?,
             };
-            exchange(&open, &batch)?;
-            *socket = Some(open);
-            Ok(())
+            let result = work(&open, port)?;
+            *socket = Some((open, port));
+            Ok(result)
         };
-        let sent = tokio::task::spawn_blocking(|| support::panics::contain("netlink request", send));
-        let sent = sent.await.map_err(|error| error.to_string())?;
-        let sent = sent.map_err(|error| error.to_string())?;
-        sent.map_err(|error: Errno| format!("the kernel refused a change of service rules: {error}"))
+        let done = tokio::task::spawn_blocking(|| support::panics::contain("netlink request", work));
+        let done = done.await.map_err(|error| error.to_string())?;
+        done.map_err(|error| error.to_string())
     }
-}
-
-fn open() -> Result<OwnedFd, Errno> {
-    let flags = SocketFlags::CLOEXEC;
-    socket_with(
-        AddressFamily::NETLINK,
-        SocketType::RAW,
-        flags,
-        Some(netlink::NETFILTER),
-    )
 }
 
 /// The answers are there when the message was taken.

@@ -1,12 +1,15 @@
 //! The real sink: the kernel's tables in the network namespace that this process runs in. `nft` writes them; changes of
 //! elements alone go to the kernel directly.
 
+use super::RulesetSink;
+use super::interference::{Interference, Observer};
 use super::netlink::Netlink;
-use super::{RulesetSink, bridge};
+use crate::host::network::{cni_cache, sysctls};
 use async_trait::async_trait;
-use nodeagent_core::{BridgePort, Family, Ruleset, RulesetChange};
+use nodeagent_core::{BridgePort, Family, Ruleset, RulesetChange, Watched};
 use std::net::IpAddr;
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
@@ -18,14 +21,23 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const MAX_ERROR_LINE: usize = 200;
 
 /// Runs Debian's `nft`; the kernel applies a transaction whole or not at all.
-#[derive(Debug, Clone, Default)]
+#[derive(Clone, Default)]
 pub struct Nft {
     kernel: Netlink,
+    observer: Arc<Observer>,
+}
+
+impl Nft {
+    /// Whether the kernel has the IPv4 table of this name.
+    pub(crate) async fn has_table(&self, name: &str) -> Result<bool, String> {
+        self.kernel.has_table(name).await
+    }
 }
 
 #[async_trait]
 impl RulesetSink for Nft {
     async fn apply(&self, transaction: &str) -> Result<(), String> {
+        let _pause = self.observer.pause_for(transaction.len());
         let mut child = Command::new("nft")
             .args(["-f", "-"])
             .stdin(Stdio::piped())
@@ -34,6 +46,7 @@ impl RulesetSink for Nft {
             .kill_on_drop(true)
             .spawn()
             .map_err(|error| format!("nft could not be started: {error}"))?;
+        self.observer.note_own_process(child.id());
         let mut input = child.stdin.take().ok_or("nft has no standard input")?;
         let write = async move { input.write_all(transaction.as_bytes()).await };
         let ended = timeout(PATIENCE, async { tokio::join!(write, child.wait_with_output()) });
@@ -57,17 +70,25 @@ impl RulesetSink for Nft {
 
     async fn change(&self, change: RulesetChange) -> Result<(), String> {
         match change.messages {
-            Some(messages) => self.kernel.send(messages).await,
+            Some(messages) => {
+                let _pause = self.observer.pause_for(change.text.len());
+                self.kernel.send(messages, Arc::clone(&self.observer)).await
+            }
             None => self.apply(&change.text).await,
         }
     }
 
+    async fn interference(&self, watched: Watched) -> Interference {
+        self.observer.next(watched).await
+    }
+
     async fn bridge_port(&self, sandbox_id: &str) -> Result<Option<BridgePort>, String> {
-        bridge::port(sandbox_id).await.map(Some)
+        cni_cache::port_of_sandbox(sandbox_id).await.map(Some)
     }
 
     fn filter_bridges(&self, families: &[Family]) -> Result<(), String> {
-        families.iter().copied().try_for_each(bridge::enable_filter)
+        let filtered = families.iter().copied().try_for_each(sysctls::filter_bridges);
+        filtered.map_err(|error| format!("{error}; it needs the kernel module br_netfilter"))
     }
 
     async fn end_flows_of(&self, address: IpAddr) -> Result<(), String> {

@@ -42,8 +42,24 @@ fn deny(world: &World, name: &str) {
     );
 }
 
-fn nft(command: &str) -> String {
-    String::from_utf8_lossy(&Command::new("nft").arg(command).output().expect("nft").stdout).into_owned()
+fn shell(command: &str) -> String {
+    let output = Command::new("sh")
+        .args(["-c", command])
+        .output()
+        .expect("a shell");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+/// Waits until `show` prints the same lines as before the damage.
+async fn comes_back(damage: &str, show: &str) {
+    let state = || shell(&format!("({show}) | sort"));
+    let before = state();
+    assert!(!before.is_empty(), "{show}");
+    assert!(
+        shell(&format!("{damage} && echo done")).contains("done"),
+        "{damage}"
+    );
+    eventually(damage, || state() == before).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -74,17 +90,55 @@ async fn the_first_command_of_a_pod_is_isolated_also_after_a_restart_of_the_agen
     );
     assert_eq!(counts, (0, 2));
 
-    nft("flush ruleset");
-    eventually("the rules to return", || {
-        let rules = nft("list ruleset");
-        rules.matches("arp saddr ip").count() == 4 && rules.contains("trireme-proxy")
+    comes_back("nft flush ruleset", "nft list ruleset").await;
+    comes_back(
+        "nft flush table ip trireme-proxy",
+        "nft list table ip trireme-proxy",
+    )
+    .await;
+    comes_back(
+        "nft flush table bridge trireme-policies",
+        "nft list table bridge trireme-policies",
+    )
+    .await;
+    comes_back("sysctl -w net.ipv4.ip_forward=0", "sysctl net.ipv4.ip_forward").await;
+    comes_back("ip address del 10.96.0.10/32 dev lo", "ip -4 address show lo").await;
+    comes_back(
+        "ip link del cni0",
+        "ip -4 route show dev cni0; ip -oneline link show master cni0 | wc -l",
+    )
+    .await;
+    for program in ["iptables-nft", "iptables-legacy"] {
+        shell(&format!("{program} -P FORWARD DROP"));
+        eventually(program, || {
+            shell(&format!("{program} -S")).contains("-d 10.244.0.0/16")
+        })
+        .await;
+    }
+    assert_eq!(reached(&world, "behind-firewalls", &SERVER[..1]).await, 1);
+    shell(
+        "nft add table inet own; nft 'add chain inet own closed { type filter hook forward priority 0; policy drop; }'",
+    );
+    let conditions = || world.api.get(&node_path).expect("a node")["status"]["conditions"].to_string();
+    eventually("a node that says why it isn't ready", || {
+        conditions().contains("inet own closed")
     })
     .await;
+    shell("nft delete table inet own");
+    world.node_is_ready().await;
 
-    for name in ["server", "denied", "denied-later", "free"] {
+    for name in ["server", "denied", "denied-later", "free", "behind-firewalls"] {
         world.api.delete_pod(&path(name), 1);
     }
     eventually("the pods to be gone", || world.api.list(&path("")).is_empty()).await;
     world.cancel.cancel();
     agent.await.expect("a task").expect("a clean end");
+
+    nodeagent_server::remove_network(Some(&world.config.node_name))
+        .await
+        .expect("a removal");
+    let left = shell("nft list ruleset; iptables-legacy -S; ip address; ip route show table all");
+    for ours in ["trireme", "cni0", "10.96.0.10", "10.244."] {
+        assert!(!left.contains(ours), "{ours} is left: {left}");
+    }
 }

@@ -1,36 +1,62 @@
-//! The bridge below the rules: which port a sandbox has, and whether bridged packets are filtered at all.
+//! The results of CNI plugins, which the runtime keeps. Unlike its interface, a pod can't change them.
 
-use nodeagent_core::{BridgePort, Family};
-use std::{fs, io};
+use nodeagent_core::BridgePort;
+use std::io;
+use std::path::PathBuf;
 
-/// The runtime keeps each CNI result here as `NETWORK-SANDBOX-INTERFACE`. Unlike its interface, a pod can't change it.
-const CNI_RESULTS: &str = "/var/lib/cni/results";
+/// Has a file `NETWORK-SANDBOX-INTERFACE` for each result.
+const RESULTS: &str = "/var/lib/cni/results";
 
-pub(super) async fn port(sandbox_id: &str) -> Result<BridgePort, String> {
+pub(crate) async fn port_of_sandbox(sandbox_id: &str) -> Result<BridgePort, String> {
     let suffix = format!("-{sandbox_id}-eth0");
-    let found = async {
-        let mut entries = tokio::fs::read_dir(CNI_RESULTS).await?;
-        while let Some(entry) = entries.next_entry().await? {
-            if entry.file_name().to_string_lossy().ends_with(&suffix)
-                && let Some(port) = BridgePort::from_cni_cache(&tokio::fs::read(entry.path()).await?)
-            {
-                return Ok(port);
-            }
-        }
-        Err(io::Error::from(io::ErrorKind::NotFound))
-    };
+    let found = ports(|name| name.ends_with(&suffix)).await;
     found
-        .await
-        .map_err(|error| format!("failed to find the sandbox's port in {CNI_RESULTS}: {error}"))
+        .and_then(|mut ports| ports.pop().ok_or(io::ErrorKind::NotFound.into()))
+        .map_err(|error| format!("failed to find the sandbox's port in {RESULTS}: {error}"))
 }
 
-pub(super) fn enable_filter(family: Family) -> Result<(), String> {
-    let path = match family {
-        Family::V4 => "/proc/sys/net/bridge/bridge-nf-call-iptables",
-        Family::V6 => "/proc/sys/net/bridge/bridge-nf-call-ip6tables",
-    };
-    if fs::read(path).is_ok_and(|value| value.starts_with(b"1")) {
-        return Ok(());
+/// The names of the ports of all sandboxes in a network. Some may be gone.
+pub(super) async fn ports_of_network(network: &str) -> io::Result<Vec<String>> {
+    let ports = ports(|name| is_of_network(name, network)).await?;
+    Ok(ports.iter().map(|port| port.name().to_owned()).collect())
+}
+
+pub(super) async fn forget_network(network: &str) -> io::Result<()> {
+    for file in files(|name| is_of_network(name, network)).await? {
+        tokio::fs::remove_file(file).await?;
     }
-    fs::write(path, "1").map_err(|error| format!("failed to set {path}, which needs br_netfilter: {error}"))
+    Ok(())
+}
+
+/// The name of one network can begin with that of another.
+fn is_of_network(file: &str, network: &str) -> bool {
+    let sandbox = file
+        .strip_prefix(network)
+        .and_then(|rest| rest.strip_suffix("-eth0"));
+    sandbox.is_some_and(|sandbox| sandbox.rfind('-') == Some(0))
+}
+
+async fn ports(is_wanted: impl Fn(&str) -> bool) -> io::Result<Vec<BridgePort>> {
+    let mut ports = Vec::new();
+    for file in files(is_wanted).await? {
+        match tokio::fs::read(file).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            result => ports.extend(BridgePort::from_cni_cache(&result?)),
+        }
+    }
+    Ok(ports)
+}
+
+async fn files(is_wanted: impl Fn(&str) -> bool) -> io::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    let mut entries = match tokio::fs::read_dir(RESULTS).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(files),
+        entries => entries?,
+    };
+    while let Some(entry) = entries.next_entry().await? {
+        if is_wanted(&entry.file_name().to_string_lossy()) {
+            files.push(entry.path());
+        }
+    }
+    Ok(files)
 }

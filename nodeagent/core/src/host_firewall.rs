@@ -1,0 +1,269 @@
+//! Lets the traffic of pods through a firewall of the machine, such as that of Docker or ufw.
+//!
+//! A rule in a table of our own can't overrule another table's drop, so these rules go into the firewall's own chains.
+//! They come after the administrator's rules and only overrule the default. A chain that accepts by default gets none.
+
+use crate::Family;
+use crate::proxy::MASQUERADE_MARK;
+use ipnet::IpNet;
+use serde::Deserialize;
+use sha2::{Digest as _, Sha256};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+/// The beginning of our rules' comments. A hash of the rule follows, because iptables lists rules in other words than it
+/// was given.
+const COMMENT: &str = "--comment trireme-pods-";
+const CHAINS: [&str; 3] = ["INPUT", "FORWARD", "OUTPUT"];
+/// How many chains deep a jump is followed.
+const MAX_DEPTH: usize = 8;
+
+/// The traffic that must pass. The default is none.
+#[derive(Debug, Clone, Default)]
+pub struct Openings {
+    /// The ranges of all pods, unless a network plugin looks after them.
+    pub pods: Vec<IpNet>,
+    /// The addresses at which this machine answers cluster DNS.
+    pub dns: Vec<IpAddr>,
+}
+
+impl Openings {
+    /// The matches of the rules for a chain.
+    fn matches(&self, chain: &str, family: Family) -> Vec<String> {
+        let fits = |address| family.has(address);
+        let pods = self.pods.iter().filter(|range| fits(range.addr()));
+        match chain {
+            "INPUT" => {
+                let dns = self.dns.iter().filter(|address| fits(**address));
+                dns.flat_map(|address| {
+                    ["udp", "tcp"].map(|kind| format!("-d {address} -p {kind} --dport 53"))
+                })
+                .collect()
+            }
+            // The mark is for Services whose endpoints aren't pods.
+            "FORWARD" => pods
+                .flat_map(|pods| {
+                    let marked = format!("-m connmark --mark {MASQUERADE_MARK:#x}");
+                    [format!("-s {pods}"), format!("-d {pods}"), marked]
+                })
+                .collect(),
+            _ => pods.map(|pods| format!("-d {pods}")).collect(),
+        }
+    }
+}
+
+/// Input for `iptables-restore --noflush` that brings the table `filter` in line, or `None` if it is. `listing` is the
+/// output of `iptables -S`.
+pub fn firewall_changes(listing: &str, family: Family, openings: &Openings) -> Option<String> {
+    let mut lines = Vec::new();
+    for chain in CHAINS {
+        let all: Vec<&str> = rules(listing, chain).collect();
+        let (ours, others): (Vec<&str>, Vec<&str>) = all.iter().partition(|rule| rule.contains(COMMENT));
+        let end = |rules: &[&str]| rules.iter().position(|rule| ends_all(listing, rule, MAX_DEPTH));
+        let drops = listing.lines().any(|line| line == format!("-P {chain} DROP"));
+        let place = end(&others).or(drops.then_some(others.len()));
+        let wanted = place.map_or_else(Vec::new, |_| openings.matches(chain, family));
+        let comment = |rule: &String| format!("{COMMENT}{}", hex::encode(&Sha256::digest(rule)[..4]));
+        let reached = &all[..end(&all).unwrap_or(all.len())];
+        let is_there = |rule| reached.iter().any(|found| found.contains(&comment(rule)));
+        if ours.len() == wanted.len() && wanted.iter().all(is_there) {
+            continue;
+        }
+        lines.extend(ours.iter().map(|rule| format!("-D {chain} {rule}")));
+        let number = place.unwrap_or_default() + 1;
+        let insert = |rule| {
+            format!(
+                "-I {chain} {number} {rule} -m comment {} -j ACCEPT",
+                comment(rule)
+            )
+        };
+        lines.extend(wanted.iter().map(insert));
+    }
+    (!lines.is_empty()).then(|| format!("*filter\n{}\nCOMMIT\n", lines.join("\n")))
+}
+
+/// Input for `iptables-restore --noflush` that removes the host ports of a CNI network, or `None` if it has none. `listing` is
+/// the output of `iptables -t nat -S`. The plugin's shared chains go with their last user.
+pub fn host_ports_removal(listing: &str, network: &str) -> Option<String> {
+    const SHARED: &str = "CNI-HOSTPORT-";
+    let name = format!("name: \\\"{network}\\\"");
+    let (ours, others): (Vec<&str>, Vec<&str>) =
+        rules(listing, "CNI-HOSTPORT-DNAT").partition(|rule| rule.contains(&name));
+    let mut chains: BTreeSet<&str> = ours.iter().filter_map(|rule| rule.rsplit(' ').next()).collect();
+    if others.is_empty() {
+        let all = listing.lines().filter_map(|line| line.strip_prefix("-N "));
+        chains.extend(all.filter(|chain| chain.starts_with(SHARED)));
+    }
+    let jumps = listing.lines().filter_map(|line| line.strip_prefix("-A "));
+    let jumps = jumps.filter(|rule| {
+        rule.rsplit(' ')
+            .next()
+            .is_some_and(|target| chains.contains(target))
+    });
+    let mut lines: Vec<String> = jumps.map(|rule| format!("-D {rule}")).collect();
+    for verb in ["-F", "-X"] {
+        lines.extend(chains.iter().map(|chain| format!("{verb} {chain}")));
+    }
+    (!lines.is_empty()).then(|| format!("*nat\n{}\nCOMMIT\n", lines.join("\n")))
+}
+
+fn rules<'a>(listing: &'a str, chain: &'a str) -> impl Iterator<Item = &'a str> {
+    let lines = listing.lines();
+    lines.filter_map(move |line| line.strip_prefix("-A ")?.strip_prefix(chain)?.strip_prefix(' '))
+}
+
+/// Whether a rule treats all remaining packets as unwanted.
+fn ends_all(listing: &str, rule: &str, depth: usize) -> bool {
+    let Some(target) = rule.strip_prefix("-j ").or_else(|| rule.strip_prefix("-g ")) else {
+        return false;
+    };
+    match target.split(' ').next().unwrap_or_default() {
+        "DROP" | "REJECT" => true,
+        // It logs them as blocked.
+        chain if chain.contains("-after-logging-") && chain.starts_with("ufw") => {
+            rules(listing, chain).any(|rule| rule.contains("BLOCK"))
+        }
+        chain => {
+            let mut inner = rules(listing, chain).take_while(|rule| !rule.ends_with("-j RETURN"));
+            depth > 0 && inner.any(|rule| ends_all(listing, rule, depth - 1))
+        }
+    }
+}
+
+/// A chain of nftables that is attached to a hook.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+pub struct BaseChain {
+    pub family: String,
+    pub table: String,
+    pub name: String,
+    hook: String,
+    #[serde(default)]
+    policy: String,
+}
+
+impl BaseChain {
+    /// Reads the output of `nft --json list chains`.
+    ///
+    /// # Errors
+    /// When that isn't JSON.
+    pub fn list(json: &str) -> serde_json::Result<Vec<Self>> {
+        let listing: serde_json::Value = serde_json::from_str(json)?;
+        let items = listing["nftables"].as_array().into_iter().flatten();
+        Ok(items
+            .filter_map(|item| Self::deserialize(&item["chain"]).ok())
+            .collect())
+    }
+
+    /// The family for which `iptables` or `ip6tables` manages this chain.
+    pub fn of_iptables(&self) -> Option<Family> {
+        let is_filter = self.table == "filter" && CHAINS.contains(&self.name.as_str());
+        Family::ALL
+            .into_iter()
+            .find(|family| is_filter && family.header() == self.family)
+    }
+
+    pub fn is_of_firewalld(&self) -> bool {
+        self.table == "firewalld"
+    }
+
+    /// Whether it is outside of iptables and drops the IPv4 packets that the machine forwards, unless a rule accepts them.
+    pub fn drops_forwarded(&self) -> bool {
+        let is_native = self.of_iptables().is_none() && ["ip", "inet"].contains(&self.family.as_str());
+        is_native && self.hook == "forward" && self.policy == "drop"
+    }
+}
+
+/// Whether it is certain that a chain, as `nft list chain` shows it, has no rule that accepts a new connection.
+pub fn accepts_nothing_new(listing: &str) -> bool {
+    let passes = |line: &&str| {
+        let mut words = line.split_whitespace();
+        words.any(|word| ["accept", "jump", "goto", "vmap", "queue"].contains(&word))
+    };
+    let is_for_old = |line: &str| line.contains("ct state") && !line.contains("new") && !line.contains("!=");
+    listing.lines().filter(passes).all(is_for_old)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Openings, accepts_nothing_new, firewall_changes, host_ports_removal};
+    use crate::Family;
+
+    fn changes(listing: &str) -> Vec<String> {
+        let openings = Openings {
+            pods: vec!["10.244.0.0/16".parse().expect("a range")],
+            dns: vec!["10.96.0.10".parse().expect("an address")],
+        };
+        let text = firewall_changes(listing, Family::V4, &openings).unwrap_or_default();
+        let commands = text.lines().filter(|line| line.starts_with('-'));
+        commands.map(str::to_owned).collect()
+    }
+
+    fn places(listing: &str) -> Vec<String> {
+        let place = |command: String| Vec::from_iter(command.split(' ').take(3)).join(" ");
+        let mut places: Vec<String> = changes(listing).into_iter().map(place).collect();
+        places.dedup();
+        places
+    }
+
+    #[test]
+    fn rules_come_after_the_administrators_and_before_the_default() {
+        assert!(places("-P INPUT ACCEPT\n-P FORWARD ACCEPT\n-A INPUT -s 192.0.2.1/32 -j DROP").is_empty());
+        let docker = "-P FORWARD DROP\n-A FORWARD -j DOCKER-USER\n-A FORWARD -i docker0 -j ACCEPT\n\
+            -A DOCKER-USER -d 192.0.2.1/32 -j DROP\n-A DOCKER-USER -j RETURN";
+        assert_eq!(places(docker), ["-I FORWARD 3"]);
+        let rejecting = "-P INPUT ACCEPT\n-A INPUT -i lo -j ACCEPT\n-A INPUT -j last\n\
+            -A last -j REJECT --reject-with icmp-host-prohibited";
+        assert_eq!(places(rejecting), ["-I INPUT 2"]);
+        let returning =
+            "-P INPUT ACCEPT\n-A INPUT -j loop\n-A loop -j loop\n-A loop -i lo -j RETURN\n-A loop -j DROP";
+        assert!(places(returning).is_empty());
+    }
+
+    #[test]
+    fn rules_are_made_once_moved_when_shadowed_and_removed_when_unneeded() {
+        let added = changes("-P FORWARD DROP")
+            .join("\n")
+            .replace("-I FORWARD 1", "-A FORWARD");
+        let listing = format!("-P FORWARD DROP\n{added}");
+        assert!(changes(&listing).is_empty());
+        let shadowed = changes(&format!("-P FORWARD DROP\n-A FORWARD -j DROP\n{added}"));
+        let verbs: Vec<&str> = shadowed.iter().map(|command| &command[..2]).collect();
+        assert_eq!(verbs, ["-D", "-D", "-D", "-I", "-I", "-I"]);
+        let removal = firewall_changes(&listing, Family::V4, &Openings::default());
+        assert_eq!(
+            removal,
+            Some(format!("*filter\n{}\nCOMMIT\n", added.replace("-A ", "-D ")))
+        );
+        assert_eq!(changes(&format!("-P FORWARD ACCEPT\n{added}")).len(), 3);
+    }
+
+    #[test]
+    fn host_ports_of_other_networks_stay() {
+        let rule = |network: &str, chain: &str| {
+            format!(
+                r#"CNI-HOSTPORT-DNAT -m comment --comment "dnat name: \"{network}\" id: \"1\"" -j {chain}"#
+            )
+        };
+        let ours = rule("trireme-a", "CNI-DN-1");
+        let listing = format!(
+            "-N CNI-HOSTPORT-DNAT\n-A {ours}\n-A {}",
+            rule("trireme-ab", "CNI-DN-2")
+        );
+        let expected = format!("*nat\n-D {ours}\n-F CNI-DN-1\n-X CNI-DN-1\nCOMMIT\n");
+        assert_eq!(host_ports_removal(&listing, "trireme-a"), Some(expected));
+        assert_eq!(host_ports_removal(&listing, "trireme-b"), None);
+    }
+
+    #[test]
+    fn only_a_chain_without_any_way_through_counts_as_closed() {
+        let chain = |rule: &str| {
+            accepts_nothing_new(&format!(
+                "chain f {{\ntype filter hook forward priority filter; policy drop;\n{rule}\n}}"
+            ))
+        };
+        assert!(chain("") && chain("ct state established,related accept") && chain("counter drop"));
+        assert!(
+            !chain("ip saddr 10.244.0.0/16 accept") && !chain("jump more") && !chain("ct state new accept")
+        );
+    }
+}

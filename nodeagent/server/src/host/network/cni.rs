@@ -1,0 +1,86 @@
+//! What connects the pods of a node: the configuration of the CNI plugins, and the bridge that they make.
+
+use super::cni_cache::ports_of_network;
+use super::tools::{batch, links};
+use ipnet::IpNet;
+use nodeagent_core::{POD_BRIDGE, bridge_repairs};
+use serde_json::{Value, json};
+use std::fs;
+use std::io;
+use std::path::PathBuf;
+
+pub(in crate::host) struct PodNetworkFiles {
+    pub node_name: String,
+    pub conf_dir: PathBuf,
+    pub leases_dir: PathBuf,
+}
+
+/// Each node has its own network name, because all nodes of a machine share the plugins' result cache.
+pub(super) fn network_name(node_name: &str) -> String {
+    format!("trireme-{node_name}")
+}
+
+impl PodNetworkFiles {
+    /// Configures the network for new pods, and connects running ones again if their bridge was changed.
+    pub async fn configure(&self, ranges: &[IpNet], mtu: u32) -> io::Result<()> {
+        self.write(ranges, mtu)?;
+        let ports = ports_of_network(&network_name(&self.node_name)).await?;
+        if ports.is_empty() {
+            return Ok(());
+        }
+        let repairs = bridge_repairs(ranges, &ports, &links().await?);
+        // A pod that is being removed takes its port with it.
+        if let Err(error) = batch("ip", &repairs).await {
+            tracing::warn!(%error, "failed to repair the bridge {POD_BRIDGE}");
+        }
+        Ok(())
+    }
+
+    /// Writes the only network configuration that the runtime loads.
+    fn write(&self, ranges: &[IpNet], mtu: u32) -> io::Result<()> {
+        let everything = ranges.iter().map(|range| match range {
+            IpNet::V4(_) => json!({"dst": "0.0.0.0/0"}),
+            IpNet::V6(_) => json!({"dst": "::/0"}),
+        });
+        let routes: Vec<Value> = everything.collect();
+        let ranges: Vec<Value> = ranges
+            .iter()
+            .map(|range| json!([{"subnet": range.to_string()}]))
+            .collect();
+        let conf = json!({
+            "cniVersion": "0.4.0",
+            "name": network_name(&self.node_name),
+            "plugins": [
+                {
+                    "type": "bridge",
+                    "bridge": POD_BRIDGE,
+                    "isGateway": true,
+                    "forceAddress": true,
+                    "hairpinMode": true,
+                    "promiscMode": false,
+                    // Masquerading belongs to the service rules.
+                    "ipMasq": false,
+                    "mtu": mtu,
+                    "ipam": {
+                        "type": "host-local",
+                        "dataDir": self.leases_dir,
+                        "ranges": ranges,
+                        "routes": routes,
+                    },
+                },
+                {"type": "portmap", "capabilities": {"portMappings": true}, "snat": true},
+            ],
+        });
+        fs::create_dir_all(&self.conf_dir)?;
+        fs::create_dir_all(&self.leases_dir)?;
+        let path = self.conf_dir.join("10-trireme.conflist");
+        let text = serde_json::to_vec_pretty(&conf)?;
+        if fs::read(&path).is_ok_and(|old| old == text) {
+            return Ok(());
+        }
+        // The runtime watches the directory: it must never read half a file.
+        let fresh = self.conf_dir.join(".10-trireme.next");
+        fs::write(&fresh, text)?;
+        fs::rename(fresh, path)
+    }
+}

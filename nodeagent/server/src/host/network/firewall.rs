@@ -1,0 +1,105 @@
+//! Opens the machine's firewall for pods: iptables with either backend, and firewalld.
+
+use super::tools::{read, run};
+use nodeagent_core::{BaseChain, Family, Openings, accepts_nothing_new, firewall_changes};
+use std::io;
+
+/// What k3s and Docker's users trust in firewalld. The change lasts until its next reload.
+const FIREWALLD: &str = "firewall-cmd --zone=trusted";
+
+/// Brings the firewalls in nftables in line. Returns the names of those that were changed.
+///
+/// # Errors
+/// When one of them can't be opened.
+pub(crate) async fn open_nftables(openings: &Openings) -> io::Result<Vec<&'static str>> {
+    let chains = base_chains().await?;
+    let mut changed = Vec::new();
+    for family in Family::ALL {
+        if chains.iter().any(|chain| chain.of_iptables() == Some(family))
+            && open_iptables(family, "-nft", openings).await?
+        {
+            changed.push("iptables");
+        }
+    }
+    // firewalld answers on the system bus for other network namespaces too, so only its table shows that it rules here.
+    if chains.iter().any(BaseChain::is_of_firewalld) {
+        for pods in &openings.pods {
+            // It also fails if the administrator has put the range into another zone, or while firewalld starts.
+            let zone = run(&format!("firewall-cmd --get-zone-of-source={pods}"), "").await?;
+            if !zone.success {
+                read(&format!("{FIREWALLD} --add-source={pods}")).await?;
+                changed.push("firewalld");
+            }
+        }
+    }
+    let closed = chains.iter().filter(|chain| chain.drops_forwarded());
+    for BaseChain {
+        family, table, name, ..
+    } in closed
+    {
+        let chain = format!("{family} {table} {name}");
+        if let Some(pods) = openings.pods.first()
+            && accepts_nothing_new(&read(&format!("nft --terse list chain {chain}")).await?)
+        {
+            return Err(io::Error::other(format!(
+                "the nftables chain `{chain}` drops all packets of pods; add the rules `ip saddr {pods} accept` and \
+                 `ip daddr {pods} accept` to it"
+            )));
+        }
+    }
+    changed.dedup();
+    Ok(changed)
+}
+
+/// The same for the legacy backend of iptables, whose changes the kernel doesn't report.
+pub(crate) async fn open_legacy(openings: &Openings) -> io::Result<bool> {
+    let mut changed = false;
+    for (family, name) in [(Family::V4, "ip"), (Family::V6, "ip6")] {
+        // Asking iptables would create the table.
+        let tables = std::fs::read_to_string(format!("/proc/thread-self/net/{name}_tables_names"));
+        if tables.is_ok_and(|tables| tables.lines().any(|table| table == "filter")) {
+            changed |= open_iptables(family, "-legacy", openings).await?;
+        }
+    }
+    Ok(changed)
+}
+
+/// Takes back all that was opened.
+pub(super) async fn close(openings: &Openings) -> io::Result<()> {
+    open_nftables(&Openings::default()).await?;
+    open_legacy(&Openings::default()).await?;
+    if base_chains().await?.iter().any(BaseChain::is_of_firewalld) {
+        for pods in &openings.pods {
+            // It fails if the range is in another zone.
+            run(&format!("{FIREWALLD} --remove-source={pods}"), "").await?;
+        }
+    }
+    Ok(())
+}
+
+async fn base_chains() -> io::Result<Vec<BaseChain>> {
+    Ok(BaseChain::list(&read("nft --json --terse list chains").await?)?)
+}
+
+async fn open_iptables(family: Family, backend: &str, openings: &Openings) -> io::Result<bool> {
+    let plain = match family {
+        Family::V4 => "iptables",
+        Family::V6 => "ip6tables",
+    };
+    // Where only one backend is installed, it may have the plain name.
+    for program in [format!("{plain}{backend}"), plain.to_owned()] {
+        let listing = match read(&format!("{program} --wait 5 --list-rules")).await {
+            Ok(listing) => listing,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            // The table was written with nft, and iptables doesn't understand it.
+            Err(error) if error.to_string().contains("incompatible") => return Ok(false),
+            Err(error) => return Err(error),
+        };
+        let Some(changes) = firewall_changes(&listing, family, openings) else {
+            return Ok(false);
+        };
+        let restore = format!("{program}-restore --wait 5 --noflush");
+        return run(&restore, &changes).await?.checked().map(|_| true);
+    }
+    Ok(false)
+}

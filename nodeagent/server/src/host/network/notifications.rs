@@ -1,0 +1,80 @@
+//! A netlink socket that receives the kernel's notifications.
+
+use rustix::io::Errno;
+use rustix::net::netlink::SocketAddrNetlink;
+use rustix::net::{AddressFamily, Protocol, RecvFlags, SocketFlags, SocketType, sockopt};
+use std::io;
+use std::os::fd::OwnedFd;
+use tokio::net::UdpSocket;
+
+/// What the kernel keeps for a reader that is behind.
+const QUEUE_BYTES: usize = 4 << 20;
+/// The kernel sends no larger notifications.
+const DATAGRAM_BYTES: usize = 8192;
+
+pub(crate) struct Subscription {
+    /// tokio's type serves any socket of datagrams, and its others need unsafe code.
+    socket: UdpSocket,
+    port: u32,
+    groups: u32,
+}
+
+pub(crate) enum Received {
+    Datagram(Vec<u8>),
+    /// The kernel has dropped some.
+    Overflow,
+}
+
+/// A socket with a port that the kernel has chosen.
+pub(crate) fn netlink_socket(
+    protocol: Option<Protocol>,
+    flags: SocketFlags,
+) -> Result<(OwnedFd, u32), Errno> {
+    let flags = flags | SocketFlags::CLOEXEC;
+    let socket = rustix::net::socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, protocol)?;
+    rustix::net::bind(&socket, &SocketAddrNetlink::new(0, 0))?;
+    let port = SocketAddrNetlink::try_from(rustix::net::getsockname(&socket)?)?.pid();
+    Ok((socket, port))
+}
+
+impl Subscription {
+    /// `groups` are the kernel's numbers, from 1 to 32.
+    pub fn new(protocol: Option<Protocol>, groups: &[u32]) -> io::Result<Self> {
+        let (socket, port) = netlink_socket(protocol, SocketFlags::NONBLOCK)?;
+        // A process in a user namespace can't go beyond the machine's limit.
+        sockopt::set_socket_recv_buffer_size_force(&socket, QUEUE_BYTES)
+            .or_else(|_| sockopt::set_socket_recv_buffer_size(&socket, QUEUE_BYTES))?;
+        let subscription = Self {
+            socket: UdpSocket::from_std(socket.into())?,
+            port,
+            groups: groups.iter().map(|group| 1 << (group - 1)).sum(),
+        };
+        subscription.listen(true)?;
+        Ok(subscription)
+    }
+
+    /// Joins the groups, or leaves them.
+    pub fn listen(&self, listens: bool) -> io::Result<()> {
+        let address = SocketAddrNetlink::new(self.port, if listens { self.groups } else { 0 });
+        Ok(rustix::net::bind(&self.socket, &address)?)
+    }
+
+    /// Cancel safe.
+    pub async fn receive(&self) -> io::Result<Received> {
+        let interest = tokio::io::Interest::READABLE | tokio::io::Interest::ERROR;
+        self.socket.async_io(interest, || self.try_receive()).await
+    }
+
+    /// Fails with `WouldBlock` if nothing is waiting.
+    pub fn try_receive(&self) -> io::Result<Received> {
+        let mut datagram = vec![0; DATAGRAM_BYTES];
+        match rustix::net::recv(&self.socket, &mut datagram[..], RecvFlags::empty()) {
+            Ok((length, _)) => {
+                datagram.truncate(length);
+                Ok(Received::Datagram(datagram))
+            }
+            Err(Errno::NOBUFS) => Ok(Received::Overflow),
+            Err(error) => Err(error.into()),
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! Takes the pod network off a machine.
+
+use super::tools::{batch, links, read, run};
+use super::{addresses, cni, cni_cache, firewall, routes};
+use crate::pod_routes::FENCE_TABLE;
+use nodeagent_core::{
+    OVERLAY, Openings, POD_BRIDGE, POLICY_TABLE, PROXY_TABLE, PodRoutes, RouteOrigin, TUNNEL, Uplink,
+    host_ports_removal, refused_ranges,
+};
+use std::io;
+use std::net::Ipv4Addr;
+
+/// Removes the tables, firewall rules, devices, addresses and routes of the agent and of an API server. Both must have
+/// stopped, and the pods of the node must have ended. It can be repeated.
+///
+/// Forwarding stays on, because other programs may rely on it by now.
+///
+/// # Errors
+/// When `ip`, `nft` or `iptables` refuses.
+pub async fn remove_network(node_name: Option<&str>) -> io::Result<()> {
+    if let Some(network) = node_name.map(cni::network_name) {
+        remove_host_ports(&network).await?;
+        // The kernel takes its time to remove the devices of a namespace.
+        for port in cni_cache::ports_of_network(&network).await? {
+            run(&format!("ip link del {port}"), "").await?;
+        }
+        cni_cache::forget_network(&network).await?;
+    }
+    match remove_rules().await {
+        // A machine without nft has none.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        removed => removed?,
+    }
+    let origin = RouteOrigin {
+        node_name: None,
+        address: Ipv4Addr::UNSPECIFIED,
+        uplink: Uplink::default(),
+        cluster: Vec::new(),
+    };
+    routes::set_routes(&origin, &PodRoutes::default()).await?;
+    addresses::claim(&[]).await?;
+    let links = links().await?;
+    // Other container engines use the same name for their bridge.
+    let unused = [OVERLAY, TUNNEL, POD_BRIDGE].into_iter();
+    let unused = unused.filter(|name| links.get(name).is_some() && !links.has_ports(name));
+    batch(
+        "ip",
+        &Vec::from_iter(unused.map(|name| format!("link del {name}"))),
+    )
+    .await
+}
+
+/// The plugin portmap uses the machine's default backend.
+async fn remove_host_ports(network: &str) -> io::Result<()> {
+    for program in ["iptables", "ip6tables"] {
+        // Without the program or the table, it has made no rules.
+        if let Ok(listing) = read(&format!("{program} --wait 5 --table nat --list-rules")).await
+            && let Some(removal) = host_ports_removal(&listing, network)
+        {
+            run(&format!("{program}-restore --wait 5 --noflush"), &removal)
+                .await?
+                .checked()?;
+        }
+    }
+    Ok(())
+}
+
+async fn remove_rules() -> io::Result<()> {
+    let openings = Openings {
+        pods: refused_ranges(&routes::listing().await?),
+        dns: Vec::new(),
+    };
+    firewall::close(&openings).await?;
+    let tables = run("nft --terse list tables", "").await?.checked()?;
+    let is_ours = |line: &&str| {
+        let name = line.rsplit(' ').next().unwrap_or_default();
+        [PROXY_TABLE, POLICY_TABLE, FENCE_TABLE].contains(&name)
+    };
+    let removals: String = tables
+        .lines()
+        .filter(is_ours)
+        .map(|table| format!("delete {table}\n"))
+        .collect();
+    run("nft -f -", &removals).await?.checked().map(drop)
+}

@@ -1,0 +1,95 @@
+//! The kernel's settings that pods need.
+
+use nodeagent_core::{Family, OVERLAY, TUNNEL};
+use std::fs;
+use std::io;
+use std::path::Path;
+
+const FORWARDING: &str = "/proc/sys/net/ipv4/ip_forward";
+const FORWARDING_V6: &str = "/proc/sys/net/ipv6/conf/all/forwarding";
+
+/// Makes the machine forward packets, and applies the rules of Services to packets between two pods of one bridge.
+/// Otherwise, replies aren't translated back. Returns the settings that had another value.
+pub(crate) fn enable_forwarding(families: &[Family]) -> io::Result<Vec<&'static str>> {
+    let mut changed = Vec::new();
+    for family in families {
+        let forwarding = match family {
+            Family::V4 => FORWARDING,
+            Family::V6 => FORWARDING_V6,
+        };
+        if !is_on(forwarding) {
+            if *family == Family::V6 {
+                keep_router_advertisements()?;
+            }
+            turn_on(forwarding)?;
+            changed.push(forwarding);
+        }
+        let filter = bridge_filter(*family);
+        if Path::new(filter).exists() && !is_on(filter) {
+            turn_on(filter)?;
+            changed.push(filter);
+        }
+    }
+    Ok(changed)
+}
+
+/// Fails without the kernel module br_netfilter.
+pub(crate) fn filter_bridges(family: Family) -> io::Result<()> {
+    let filter = bridge_filter(family);
+    if is_on(filter) { Ok(()) } else { turn_on(filter) }
+}
+
+/// Debian and others have br_netfilter as a module that nothing loads by itself.
+pub(crate) async fn load_bridge_module() {
+    if !Path::new(bridge_filter(Family::V4)).exists()
+        && let Err(error) = super::tools::read("modprobe br_netfilter").await
+    {
+        tracing::error!(
+            %error,
+            "failed to load the kernel module br_netfilter: pods can't use Services whose endpoints are on this node"
+        );
+    }
+}
+
+/// With a tunnel, a reply can arrive on another device than the request took. So strict reverse path filtering becomes
+/// loose on the tunnels and on the machine's own device.
+pub(super) fn allow_asymmetric_routes(uplink: Option<&str>) {
+    let file = |device: &str| format!("/proc/sys/net/ipv4/conf/{device}/rp_filter");
+    let mode = |device: &str| fs::read(file(device)).ok()?.first().copied();
+    for device in [OVERLAY, TUNNEL].into_iter().chain(uplink) {
+        // The kernel uses the larger of the two.
+        if mode(device).is_some_and(|own| Some(own).max(mode("all")) == Some(b'1'))
+            && let Err(error) = fs::write(file(device), "2")
+        {
+            tracing::warn!(device, %error, "failed to loosen reverse path filtering");
+        }
+    }
+}
+
+/// A machine that forwards packets ignores the routes of its router unless `accept_ra` is 2, and would lose its own
+/// default route.
+fn keep_router_advertisements() -> io::Result<()> {
+    for device in fs::read_dir("/proc/sys/net/ipv6/conf")? {
+        let file = device?.path().join("accept_ra");
+        if fs::read(&file).is_ok_and(|value| value.starts_with(b"1")) {
+            fs::write(file, "2")?;
+        }
+    }
+    Ok(())
+}
+
+fn bridge_filter(family: Family) -> &'static str {
+    match family {
+        Family::V4 => "/proc/sys/net/bridge/bridge-nf-call-iptables",
+        Family::V6 => "/proc/sys/net/bridge/bridge-nf-call-ip6tables",
+    }
+}
+
+fn is_on(file: &str) -> bool {
+    fs::read(file).is_ok_and(|value| value.starts_with(b"1"))
+}
+
+fn turn_on(file: &str) -> io::Result<()> {
+    fs::write(file, "1")
+        .map_err(|error| io::Error::new(error.kind(), format!("failed to set {file}: {error}")))
+}

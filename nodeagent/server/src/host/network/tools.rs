@@ -1,0 +1,119 @@
+//! Runs `ip`, `nft`, `iptables` and their like.
+
+use nodeagent_core::Links;
+use std::io;
+use std::process::Stdio;
+use std::time::Duration;
+use tokio::io::AsyncWriteExt as _;
+use tokio::process::Command;
+use tokio::time::timeout;
+
+/// A tool that takes longer hangs.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// What a tool printed.
+pub(super) struct Outcome {
+    program: String,
+    pub success: bool,
+    pub output: String,
+    errors: String,
+}
+
+impl Outcome {
+    /// The output of a tool that succeeded.
+    pub fn checked(self) -> io::Result<String> {
+        if self.success {
+            return Ok(self.output);
+        }
+        let text = self.errors.lines().next().unwrap_or("failed without a message");
+        Err(io::Error::other(format!("{}: {text}", self.program)))
+    }
+
+    /// The lines of a batch that failed, from 1, with the reason that stands before each.
+    pub fn refusals(&self) -> Vec<(usize, String)> {
+        let (mut found, mut reason) = (Vec::new(), String::new());
+        for line in self.errors.lines() {
+            match line.strip_prefix("Command failed -:") {
+                Some(number) => {
+                    let text = std::mem::take(&mut reason);
+                    found.push((number.trim().parse().unwrap_or(0), text));
+                }
+                None => line.clone_into(&mut reason),
+            }
+        }
+        found
+    }
+}
+
+/// Runs a command whose words are separated by spaces. A program that isn't installed gives `NotFound`.
+pub(super) async fn run(command: &str, input: &str) -> io::Result<Outcome> {
+    let mut words = command.split(' ');
+    let program = words.next().unwrap_or_default();
+    let mut child = Command::new(program)
+        .args(words)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()
+        .map_err(|error| io::Error::new(error.kind(), format!("failed to start {program}: {error}")))?;
+    let stdin = child.stdin.take();
+    let write = async {
+        if let Some(mut stdin) = stdin {
+            // The program may end early. Its own error message is more useful.
+            let _ = stdin.write_all(input.as_bytes()).await;
+        }
+    };
+    let ended = timeout(PATIENCE, async {
+        tokio::join!(child.wait_with_output(), write).0
+    })
+    .await;
+    let output =
+        ended.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, format!("{program} timed out")))??;
+    Ok(Outcome {
+        program: program.to_owned(),
+        success: output.status.success(),
+        output: String::from_utf8_lossy(&output.stdout).into_owned(),
+        errors: String::from_utf8_lossy(&output.stderr).into_owned(),
+    })
+}
+
+/// The output of a command that must succeed.
+pub(super) async fn read(command: &str) -> io::Result<String> {
+    run(command, "").await?.checked()
+}
+
+/// Gives commands to `ip` or `bridge`. One that fails doesn't stop the others.
+pub(super) async fn batch(program: &str, commands: &[String]) -> io::Result<()> {
+    if !commands.is_empty() {
+        let input = commands.join("\n") + "\n";
+        run(&format!("{program} -force -batch -"), &input)
+            .await?
+            .checked()?;
+    }
+    Ok(())
+}
+
+pub(super) async fn links() -> io::Result<Links> {
+    Ok(serde_json::from_str(&read("ip -json address show").await?)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Outcome;
+
+    #[test]
+    fn each_refusal_has_its_reason() {
+        let outcome = Outcome {
+            program: String::new(),
+            success: false,
+            output: String::new(),
+            errors: "Error: Nexthop has invalid gateway.\nCommand failed -:2\nRTNETLINK answers: File exists\nCommand failed -:5\n".to_owned(),
+        };
+        let expected = [
+            (2, "Error: Nexthop has invalid gateway.".to_owned()),
+            (5, "RTNETLINK answers: File exists".to_owned()),
+        ];
+        assert_eq!(outcome.refusals(), expected);
+    }
+}

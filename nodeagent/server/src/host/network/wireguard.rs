@@ -1,0 +1,66 @@
+//! The WireGuard device. Its private key exists only in the device, so each boot makes a new one.
+
+use super::RoutesSet;
+use super::tools::{links, read, run};
+use nodeagent_core::{Peer, PublicKey, TUNNEL, TunnelState};
+use std::collections::BTreeMap;
+use std::io;
+
+/// So many peers fit on a command line.
+const PEERS_AT_ONCE: usize = 500;
+
+/// Makes the device unless it exists. Like `wg-quick`, this uses `wireguard-go` if the kernel has no WireGuard.
+pub(super) async fn create() -> io::Result<()> {
+    let exists = async || io::Result::Ok(links().await?.get(TUNNEL).is_some());
+    if exists().await? {
+        return Ok(());
+    }
+    let Err(error) = read(&format!("ip link add {TUNNEL} type wireguard")).await else {
+        return Ok(());
+    };
+    if !exists().await? {
+        // It stays in the background, and would keep pipes open.
+        let mut command = tokio::process::Command::new("wireguard-go");
+        let null = std::process::Stdio::null;
+        let _not_installed = command
+            .arg(TUNNEL)
+            .stdin(null())
+            .stdout(null())
+            .stderr(null())
+            .status()
+            .await;
+    }
+    if exists().await? {
+        return Ok(());
+    }
+    Err(io::Error::other(format!(
+        "the kernel module wireguard is missing: {error}"
+    )))
+}
+
+/// Sets key, port and peers.
+pub(super) async fn configure(peers: &BTreeMap<PublicKey, Peer>, set: &mut RoutesSet) -> io::Result<()> {
+    let mut state = state().await?;
+    if state.key.is_none() {
+        let key = read("wg genkey").await?;
+        run(&format!("wg set {TUNNEL} private-key /dev/stdin"), &key)
+            .await?
+            .checked()?;
+        (state, set.is_new_key) = (self::state().await?, true);
+    }
+    set.key = state.key;
+    for changes in state.changes(peers).chunks(PEERS_AT_ONCE) {
+        read(&format!("wg set {TUNNEL} {}", changes.join(" "))).await?;
+    }
+    Ok(())
+}
+
+async fn state() -> io::Result<TunnelState> {
+    match read(&format!("wg show {TUNNEL} dump")).await {
+        Ok(dump) => Ok(TunnelState::parse(&dump)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Err(io::Error::other(
+            "the program wg is missing; install the package wireguard-tools",
+        )),
+        Err(error) => Err(error),
+    }
+}

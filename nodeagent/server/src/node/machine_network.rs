@@ -1,0 +1,91 @@
+//! Keeps what pods need of the machine besides rules and routes: forwarding, the DNS address, and a way through its
+//! firewall. Other programs change all of these.
+
+use crate::context::Context;
+use crate::host::network::{addresses, firewall, sysctls};
+use crate::network_rules::Rules;
+use crate::service_proxy::{Nft, RulesetSink as _};
+use kubeclient::EventKind;
+use nodeagent_core::{Openings, Watched};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use support::panics;
+use tokio::time::{Instant, sleep};
+
+/// How often the cheap checks run.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// How often all checks run, whatever the kernel has reported.
+const THOROUGH: Duration = Duration::from_secs(60);
+/// Firewalls are loaded in many steps.
+const GATHER: Duration = Duration::from_millis(200);
+/// A check that races with a reload of the firewall fails. That alone doesn't make a working node unready.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// Runs until dropped. The node isn't ready before the first check.
+pub(crate) fn keep_machine_network(context: Arc<Context>, nft: Nft) -> impl Future<Output = ()> {
+    Rules::Forwarding.set_pending(&context);
+    panics::supervise("network upkeep", move || keep(Arc::clone(&context), nft.clone()))
+}
+
+async fn keep(context: Arc<Context>, nft: Nft) {
+    let config = &context.config;
+    let openings = Openings {
+        pods: match config.network_plugin {
+            Some(_) => Vec::new(),
+            None => config.pod_ranges(),
+        },
+        dns: config
+            .own_dns
+            .iter()
+            .filter_map(|text| text.parse().ok())
+            .collect(),
+    };
+    let mut thorough_at: Option<Instant> = None;
+    let mut good_at: Option<Instant> = None;
+    loop {
+        let is_thorough = thorough_at.is_none_or(|at| at.elapsed() >= THOROUGH);
+        match repair(&context, &openings, is_thorough).await {
+            Ok(repaired) => {
+                if good_at.is_some() && !repaired.is_empty() {
+                    let message = format!("changed the machine's settings for pods: {}", repaired.join(", "));
+                    tracing::info!("{message}");
+                    context.node_event(EventKind::Normal, "NetworkRepaired", message);
+                }
+                Rules::Forwarding.report(&context, &Ok(()));
+                good_at = Some(Instant::now());
+                thorough_at = if is_thorough { good_at } else { thorough_at };
+            }
+            Err(error) => {
+                thorough_at = None;
+                if good_at.is_none_or(|at| at.elapsed() >= PATIENCE) {
+                    Rules::Forwarding.report(&context, &Err(error.to_string()));
+                }
+            }
+        }
+        tokio::select! {
+            biased;
+            _ = nft.interference(Watched::Firewall) => {
+                thorough_at = None;
+                sleep(GATHER).await;
+            }
+            () = sleep(INTERVAL) => {}
+        }
+    }
+}
+
+/// Returns what had to be changed.
+async fn repair(context: &Context, openings: &Openings, is_thorough: bool) -> io::Result<Vec<&'static str>> {
+    let mut repaired = sysctls::enable_forwarding(&context.config.families())?;
+    let is_lost = openings.dns.iter().copied().any(addresses::is_lost);
+    if (is_thorough || is_lost) && addresses::claim(&openings.dns).await? {
+        repaired.push("the address of cluster DNS");
+    }
+    if firewall::open_legacy(openings).await? {
+        repaired.push("iptables");
+    }
+    if is_thorough {
+        repaired.extend(firewall::open_nftables(openings).await?);
+    }
+    Ok(repaired)
+}

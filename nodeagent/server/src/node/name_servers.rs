@@ -1,0 +1,42 @@
+//! Follows the machine's name servers, which DHCP or a VPN can change at any time.
+
+use crate::context::Context;
+use crate::host::NodeHost;
+use nodeagent_core::ResolvConf;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The name servers as pods can reach them: behind a stub of systemd-resolved, the real ones. `None` if the file is missing or
+/// empty, as it is while some programs replace it.
+pub(crate) async fn name_servers(host: &dyn NodeHost) -> Option<ResolvConf> {
+    let read = async |path: &str| {
+        let text = host
+            .read_file(Path::new(path))
+            .await
+            .ok()
+            .filter(|text| !text.is_empty())?;
+        Some(ResolvConf::parse(&String::from_utf8_lossy(&text)))
+    };
+    let own = read("/etc/resolv.conf").await?;
+    if !own.is_stub() {
+        return Some(own);
+    }
+    let real = read("/run/systemd/resolve/resolv.conf").await;
+    Some(real.filter(|real| !real.servers.is_empty()).unwrap_or(own))
+}
+
+/// Runs until dropped.
+pub(crate) async fn follow_name_servers(context: Arc<Context>) {
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        if let Some(conf) = name_servers(context.host.as_ref()).await
+            && conf != context.dns.borrow().node
+        {
+            tracing::info!(servers = ?conf.servers, "the machine's name servers have changed");
+            context.dns.send_modify(|settings| settings.node = conf);
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! Keeps a machine's routes to pods equal to the cluster's nodes. Agents and API servers both use it.
+
+use super::server_keys::ServerKeys;
+use crate::host::RouteTable;
+use ipnet::IpNet;
+use k8s_openapi::api::core::v1::Node;
+use kube::Client;
+use kubeclient::{Changes, Store};
+use nodeagent_core::{PodRoutes, PublicKey, RouteOrigin, encrypt, plan_pod_routes};
+use std::collections::BTreeMap;
+use std::io;
+use std::net::Ipv4Addr;
+use std::time::Duration;
+use support::Env;
+use tokio::time::{Instant, sleep_until, timeout};
+
+/// How often the kernel's state is compared although nothing was reported.
+const RECHECK: Duration = Duration::from_secs(30);
+const RETRY: Duration = Duration::from_secs(1);
+/// The least time between a pass and one that the kernel asks for. A program that undoes each pass can't keep us busy.
+const REST: Duration = Duration::from_millis(500);
+/// Routes don't wait longer for a write to the API.
+const API_PATIENCE: Duration = Duration::from_secs(5);
+
+pub(crate) struct RouteSettings {
+    /// `None` in an API server.
+    pub node_name: Option<String>,
+    pub address: Ipv4Addr,
+    pub cluster: Vec<IpNet>,
+    pub encrypts: bool,
+}
+
+/// The result of one comparison with the kernel.
+pub(crate) struct Pass {
+    /// The ranges of this machine's pods.
+    pub own: Vec<IpNet>,
+    pub pod_mtu: u32,
+    /// The machine's WireGuard key.
+    pub key: Option<PublicKey>,
+    /// Nodes that were reached before, or weren't for another reason.
+    pub newly_unreachable: BTreeMap<String, String>,
+}
+
+pub(crate) struct Keeper<'a> {
+    settings: RouteSettings,
+    table: &'a dyn RouteTable,
+    nodes: &'a Store<Node>,
+    changes: Changes<Node>,
+    servers: Option<ServerKeys>,
+    applied: Option<(RouteOrigin, PodRoutes)>,
+    unreachable: BTreeMap<String, String>,
+    passed_at: Instant,
+    due_at: Instant,
+}
+
+impl<'a> Keeper<'a> {
+    /// Waits until the cluster's machines are known. Until then, the routes of an earlier process stay.
+    pub async fn new(
+        settings: RouteSettings,
+        table: &'a dyn RouteTable,
+        nodes: &'a Store<Node>,
+        client: &Client,
+        env: &Env,
+    ) -> Self {
+        let changes = nodes.subscribe();
+        nodes.synced().await;
+        let servers = if settings.encrypts {
+            Some(ServerKeys::watch(client, env).await)
+        } else {
+            None
+        };
+        Self {
+            settings,
+            table,
+            nodes,
+            changes,
+            servers,
+            applied: None,
+            unreachable: BTreeMap::new(),
+            passed_at: Instant::now(),
+            due_at: Instant::now(),
+        }
+    }
+
+    /// Waits until the plan or the kernel has changed, and brings the kernel in line.
+    pub async fn next(&mut self) -> io::Result<Pass> {
+        self.wait().await;
+        let pass = self.pass().await;
+        self.passed_at = Instant::now();
+        self.due_at = self.passed_at + RECHECK;
+        if !matches!(pass, Ok((_, false))) {
+            self.retry();
+        }
+        pass.map(|(pass, _)| pass)
+    }
+
+    /// Makes the next pass come soon.
+    pub fn retry(&mut self) {
+        self.due_at = Instant::now() + RETRY;
+    }
+
+    /// Does that unless `write` succeeds.
+    pub async fn retry_unless(&mut self, what: &str, write: impl Future<Output = kube::Result<()>>) {
+        let error = match timeout(API_PATIENCE, write).await {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => error.to_string(),
+            Err(late) => late.to_string(),
+        };
+        tracing::warn!(error, "failed to {what}");
+        self.retry();
+    }
+
+    /// The key that the cluster has for an API server on this machine.
+    pub fn server_key(&self) -> Option<PublicKey> {
+        self.servers.as_ref()?.published(self.settings.address)
+    }
+
+    async fn wait(&mut self) {
+        loop {
+            let servers = async {
+                match &mut self.servers {
+                    Some(servers) => servers.changed().await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                biased;
+                () = sleep_until(self.due_at) => return,
+                () = self.table.changed() => return sleep_until(self.passed_at + REST).await,
+                () = self.changes.ready() => {}
+                () = servers => {}
+            }
+            while self.changes.try_recv().is_some() {}
+            let is_same = |(origin, plan): &(RouteOrigin, PodRoutes)| self.plan(origin) == *plan;
+            if self.applied.as_ref().is_some_and(|applied| !is_same(applied)) {
+                return;
+            }
+        }
+    }
+
+    /// Also returns whether the pass must be repeated.
+    async fn pass(&mut self) -> io::Result<(Pass, bool)> {
+        self.applied = None;
+        let origin = RouteOrigin {
+            node_name: self.settings.node_name.clone(),
+            address: self.settings.address,
+            uplink: self.table.uplink(self.settings.address).await?,
+            cluster: self.settings.cluster.clone(),
+        };
+        let plan = self.plan(&origin);
+        let set = self.table.set(&origin, &plan).await?;
+        let mut unreachable = plan.unreachable.clone();
+        unreachable.extend(set.refused);
+        let before = std::mem::replace(&mut self.unreachable, unreachable.clone());
+        unreachable.retain(|node, reason| before.get(node) != Some(reason));
+        for (node, reason) in &unreachable {
+            tracing::warn!(node, reason, "failed to route to the pods of a node");
+        }
+        let pass = Pass {
+            own: plan.own_ranges(),
+            pod_mtu: plan.pod_mtu(&origin),
+            key: set.key,
+            newly_unreachable: unreachable,
+        };
+        self.applied = Some((origin, plan));
+        Ok((pass, set.is_new_key))
+    }
+
+    fn plan(&self, origin: &RouteOrigin) -> PodRoutes {
+        let nodes = self.nodes.list();
+        let plan = plan_pod_routes(&nodes, origin);
+        match &self.servers {
+            Some(servers) => encrypt(plan, &nodes, &servers.others(origin.address)),
+            None => plan,
+        }
+    }
+}
