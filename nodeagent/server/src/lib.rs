@@ -44,6 +44,7 @@ pub use containerd::{Containerd, import_image};
 pub use dns_server::{DNS_PORT, DnsServer, DnsServerConfig};
 pub use host::{EmptyDirOptions, HostFacts, HostLoad, LinuxHost, NodeHost, Ownership, PodNetwork};
 pub use host::{RouteTable, RoutesSet, remove_network};
+pub use nodeagent_core::{OVERLAY_PORT, WIREGUARD_PORT};
 pub use pod_routes::{PodRoutesConfig, keep_pod_routes};
 pub use runtime::{
     ContainerUsage, CriRuntime, ExecOutput, ImageInfo, PodSummary, RegistryAuth, Runtime, RuntimeError,
