@@ -4,6 +4,7 @@ use crate::local::profile::Profile;
 use crate::pki::{Holder, Pki};
 use crate::roles::cli::Server;
 use anyhow::{Context as _, bail};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::{Api, DeleteParams, ListParams};
@@ -81,12 +82,28 @@ pub async fn healthy(client: &kube::Client) -> anyhow::Result<()> {
 /// # Errors
 /// When the API server doesn't answer.
 pub async fn node_ready(client: &kube::Client, name: &str) -> anyhow::Result<Result<(), String>> {
-    Ok(ready_condition(client, name).await?.and_then(|condition| {
-        if condition.status == "True" {
-            return Ok(());
-        }
-        Err(condition.message.or(condition.reason).unwrap_or(condition.status))
-    }))
+    Ok(ready_condition(client, name).await?.and_then(is_true))
+}
+
+/// Whether a condition holds, and the reason if it doesn't.
+pub fn is_true(condition: NodeCondition) -> Result<(), String> {
+    if condition.status == "True" {
+        return Ok(());
+    }
+    Err(condition.message.or(condition.reason).unwrap_or(condition.status))
+}
+
+/// Whether an agent with this machine's clock has reported the condition between `since` and `now`. A report from the
+/// future was made before the clock was set back.
+pub fn is_reported(condition: &NodeCondition, since: Timestamp, now: Timestamp) -> bool {
+    let time = condition.last_heartbeat_time.as_ref();
+    time.is_some_and(|time| (since.as_second()..=now.as_second()).contains(&time.0.as_second()))
+}
+
+/// The address at which the cluster reaches a node.
+pub fn internal_address(node: &Node) -> Option<&str> {
+    let mut addresses = node.status.as_ref()?.addresses.iter().flatten();
+    Some(&addresses.find(|address| address.type_ == "InternalIP")?.address)
 }
 
 /// Whether the node has joined and reported its state, ready or not.
@@ -98,7 +115,13 @@ pub async fn node_joined(client: &kube::Client, name: &str) -> anyhow::Result<Re
 }
 
 /// The node's condition `Ready`, or why it has none.
-async fn ready_condition(client: &kube::Client, name: &str) -> anyhow::Result<Result<NodeCondition, String>> {
+///
+/// # Errors
+/// When the API server doesn't answer.
+pub async fn ready_condition(
+    client: &kube::Client,
+    name: &str,
+) -> anyhow::Result<Result<NodeCondition, String>> {
     let nodes: Api<Node> = Api::all(client.clone());
     let Some(node) = bounded(nodes.get_opt(name)).await? else {
         return Ok(Err("it has not joined".to_owned()));

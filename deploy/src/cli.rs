@@ -1,7 +1,8 @@
 //! The command line: each part of the program declares its own commands.
 
-use crate::{dashboard, debug, founding, local, manual, minikube, operations, roles};
-use clap::{CommandFactory as _, Parser, Subcommand};
+use crate::founding::flags::Given;
+use crate::{dashboard, debug, doctor, founding, local, manual, minikube, operations, roles};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use std::ffi::OsString;
 use std::time::Duration;
 
@@ -27,6 +28,8 @@ pub enum Command {
     Dashboard(dashboard::Dashboard),
     #[command(flatten)]
     Founding(founding::cli::Command),
+    /// Check this machine and its cluster, and say how to repair each problem; exits with 4 if there are errors
+    Doctor(Box<doctor::Doctor>),
     #[command(flatten)]
     Operations(operations::cli::Command),
     #[command(flatten)]
@@ -49,7 +52,20 @@ impl Cli {
     pub fn read(arguments: impl Iterator<Item = OsString>) -> anyhow::Result<Self> {
         let arguments = roles::config_file::expand(&Self::command(), arguments.collect())?;
         let arguments = minikube::defaults::expand(arguments)?;
-        Ok(Self::parse_from(arguments))
+        let mut program = Self::command();
+        let matches = program
+            .try_get_matches_from_mut(arguments)
+            .unwrap_or_else(|error| error.exit());
+        let mut cli =
+            Self::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut program).exit());
+        if let Command::Founding(command) = &mut cli.command
+            && let Some(machine) = command.machine_mut()
+            && let Some((name, matches)) = matches.subcommand()
+            && let Some(command) = program.find_subcommand(name)
+        {
+            machine.given = Given::of(command, matches);
+        }
+        Ok(cli)
     }
 }
 

@@ -1,5 +1,9 @@
 //! Writes files atomically and durably, with their final permissions from the start.
 
+mod theirs;
+
+pub use theirs::write_theirs;
+
 use anyhow::Context as _;
 use std::fs::{File, OpenOptions};
 use std::io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};

@@ -1,8 +1,11 @@
 //! How machines become a cluster: `trireme init` founds one, `trireme join` never does.
 
+pub mod address;
+mod again;
 pub mod bundle;
 pub mod cli;
-mod discovery;
+pub mod discovery;
+pub mod flags;
 mod foreground;
 pub mod init;
 pub mod join;
@@ -12,7 +15,6 @@ pub mod machine;
 pub mod members;
 pub mod named_files;
 pub mod past;
-pub mod ports;
 pub mod processes;
 pub mod quorum;
 pub mod rights;
@@ -24,7 +26,10 @@ pub mod tokens;
 pub mod upkeep;
 
 pub use foreground::follow_parent;
-pub use setup::{as_node, node_is_ready, prepare_node_of_server, write_kubeconfig};
+pub use leaving::refuse_unfinished as refuse_leaving;
+pub use setup::{
+    CONTROL_PLANE, as_node, node_is_ready, node_reports, prepare_node_of_server, write_kubeconfig,
+};
 
 use crate::api;
 use crate::files;

@@ -1,9 +1,10 @@
 //! Adds and removes one context, cluster and user in the user's kubeconfig.
 //!
-//! - Entries that aren't ours stay as they are; the file is replaced atomically, with mode 0600.
-//! - The file is the first of `$KUBECONFIG`, else `~/.kube/config`, as kubectl writes it.
+//! - Everything else stays as it is: other entries, comments, and what the user has added to ours, such as a namespace.
+//! - The file is the first of `$KUBECONFIG`, else `~/.kube/config`, as kubectl writes it. With `sudo`, that of the user who has
+//!   typed it is changed too.
 
-use crate::{files, yaml_edit};
+use crate::{files, sudo, yaml_edit};
 use anyhow::{Context as _, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -13,6 +14,7 @@ use serde_json::{Map, Value};
 use std::path::{Path, PathBuf};
 use support::tls::Identity;
 
+const IN_HOME: &str = ".kube/config";
 /// The keys of a kubeconfig whose values aren't made of strings.
 const TYPED_KEYS: [&str; 5] = [
     "colors",
@@ -20,6 +22,20 @@ const TYPED_KEYS: [&str; 5] = [
     "extension",
     "insecure-skip-tls-verify",
     "provideClusterInfo",
+];
+
+/// Keys that contradict the CA and the credentials that we write.
+const REPLACED_KEYS: [&str; 10] = [
+    "auth-provider",
+    "certificate-authority",
+    "client-certificate",
+    "client-key",
+    "exec",
+    "insecure-skip-tls-verify",
+    "password",
+    "token",
+    "tokenFile",
+    "username",
 ];
 
 type Mapping = Map<String, Value>;
@@ -47,8 +63,23 @@ pub struct Access {
 /// # Errors
 /// When the file can't be read or has other contents.
 pub fn read(path: &Path) -> anyhow::Result<Access> {
-    let config = Kubeconfig::parse(files::read(path)?.as_bytes())
+    read_any(path, None)
+}
+
+/// The same for the context with this name.
+///
+/// # Errors
+/// As [`read`].
+pub fn read_context(path: &Path, context: &str) -> anyhow::Result<Access> {
+    read_any(path, Some(context))
+}
+
+fn read_any(path: &Path, context: Option<&str>) -> anyhow::Result<Access> {
+    let mut config = Kubeconfig::parse(files::read(path)?.as_bytes())
         .with_context(|| format!("{} is not a kubeconfig", path.display()))?;
+    if let Some(context) = context {
+        context.clone_into(&mut config.current_context);
+    }
     access(config, path.parent().unwrap_or(Path::new("."))).with_context(|| format!("in {}", path.display()))
 }
 
@@ -81,7 +112,16 @@ fn access(config: Kubeconfig, folder: &Path) -> anyhow::Result<Access> {
     let credentials = match (text(user.certificate(folder)?)?, text(user.key(folder)?)?) {
         (Some(cert_pem), Some(key_pem)) => Credentials::Certificate(Identity { cert_pem, key_pem }),
         _ if !user.token.is_empty() => Credentials::Token(user.token),
+        _ if !user.token_file.is_empty() => {
+            Credentials::Token(files::read(&folder.join(&user.token_file))?.trim().to_owned())
+        }
         _ => bail!("the user has neither a certificate nor a token"),
+    };
+    let without_ca = if cluster.insecure_skip_tls_verify {
+        "trireme always verifies servers: replace insecure-skip-tls-verify by certificate-authority, with a copy of \
+         /etc/trireme/ca.crt"
+    } else {
+        "the cluster has no certificate authority"
     };
     Ok(Access {
         server: if has_port {
@@ -89,21 +129,36 @@ fn access(config: Kubeconfig, folder: &Path) -> anyhow::Result<Access> {
         } else {
             format!("{server}:443")
         },
-        ca_pem: text(cluster.ca(folder)?)?.context("the cluster has no certificate authority")?,
+        ca_pem: text(cluster.ca(folder)?)?.context(without_ca)?,
         credentials,
     })
 }
 
+/// The file that kubectl reads in this process.
+///
 /// # Errors
 /// When no home folder is known.
 pub fn path() -> anyhow::Result<PathBuf> {
-    if let Some(list) = std::env::var_os("KUBECONFIG")
-        && let Some(first) = std::env::split_paths(&list).find(|path| !path.as_os_str().is_empty())
-    {
-        return Ok(first);
-    }
-    let home = std::env::var_os("HOME").context("neither KUBECONFIG nor HOME is set")?;
-    Ok(PathBuf::from(home).join(".kube/config"))
+    let home = || Some(Path::new(&std::env::var_os("HOME")?).join(IN_HOME));
+    named()
+        .or_else(home)
+        .context("neither KUBECONFIG nor HOME is set")
+}
+
+/// The files to change: with `sudo`, first that of the user who has typed it.
+///
+/// # Errors
+/// As [`path`].
+pub fn paths() -> anyhow::Result<Vec<PathBuf>> {
+    let of_user = named().is_none().then(sudo::home).flatten();
+    let mut paths = Vec::from_iter(of_user.map(|home| home.join(IN_HOME)));
+    paths.push(path()?);
+    paths.dedup();
+    Ok(paths)
+}
+
+fn named() -> Option<PathBuf> {
+    std::env::split_paths(&std::env::var_os("KUBECONFIG")?).find(|path| !path.as_os_str().is_empty())
 }
 
 /// Adds or replaces the entry and makes it the current context.
@@ -158,17 +213,12 @@ pub fn remove(path: &Path, name: &str) -> anyhow::Result<()> {
 }
 
 fn change(path: &Path, edit: impl FnOnce(&mut Mapping) -> anyhow::Result<()>) -> anyhow::Result<()> {
-    // Never overwrite a file that can't be parsed.
-    let mut config = yaml_edit::load(path, &|key| TYPED_KEYS.contains(&key))
-        .context("failed to read the kubeconfig; it stays as it is")?;
-    if config.is_empty() {
-        config = mapping([("apiVersion", "v1".into()), ("kind", "Config".into())]);
-    }
-    edit(&mut config).with_context(|| format!("changing {}", path.display()))?;
-    if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder).with_context(|| format!("making {}", folder.display()))?;
-    }
-    files::write(path, yaml::to_string(&config)?.as_bytes(), files::SECRET)
+    yaml_edit::change(path, &|key| TYPED_KEYS.contains(&key), |config| {
+        if config.is_empty() {
+            *config = mapping([("apiVersion", "v1".into()), ("kind", "Config".into())]);
+        }
+        edit(config)
+    })
 }
 
 fn put(config: &mut Mapping, list: &str, key: &str, name: &str, value: Mapping) -> anyhow::Result<()> {
@@ -179,10 +229,15 @@ fn put(config: &mut Mapping, list: &str, key: &str, name: &str, value: Mapping) 
     let Value::Array(entries) = entries else {
         bail!("`{list}` is not a list")
     };
-    let entry = mapping([("name", name.into()), (key, value.into())]).into();
     match entries.iter_mut().find(|entry| entry["name"] == *name) {
-        Some(old) => *old = entry,
-        None => entries.push(entry),
+        Some(old) => match &mut old[key] {
+            Value::Object(old) => {
+                old.retain(|key, _| !REPLACED_KEYS.contains(&key.as_str()));
+                old.extend(value);
+            }
+            other => *other = value.into(),
+        },
+        None => entries.push(mapping([("name", name.into()), (key, value.into())]).into()),
     }
     Ok(())
 }
@@ -244,6 +299,32 @@ mod tests {
         let config = load(&path);
         assert_eq!(config["clusters"].as_array().expect("a list").len(), 1);
         assert_eq!(config["current-context"], "");
+    }
+
+    #[test]
+    fn comments_and_a_namespace_in_our_context_stay() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("config");
+        let theirs = "# Mine\nkind: Config\nclusters:\n  # Careful\n  - name: prod  # Frankfurt\n    cluster: {server: 'https://p'}\n\n\
+                      users:\n- name: prod\n  user: {exec: {command: login}}\ncontexts:\n- name: prod\n  context: {cluster: prod}\n\
+                      current-context: \"\"\nmy-key: [1]\n";
+        let ours = "- name: trireme\n  context: {namespace: shop}\ncurrent-context";
+        std::fs::write(&path, theirs.replace("current-context", ours)).expect("written");
+        let identity = Identity {
+            cert_pem: "cert".to_owned(),
+            key_pem: "key".to_owned(),
+        };
+        let entry = Entry {
+            name: "trireme",
+            server: "10.200.0.1:6443",
+            ca_pem: "ca",
+            identity: &identity,
+        };
+        add(&path, &entry).expect("added");
+        assert_eq!(load(&path)["contexts"][1]["context"]["namespace"], "shop");
+        assert_eq!(super::read(&path).expect("readable").server, entry.server);
+        remove(&path, "trireme").expect("removed");
+        assert_eq!(std::fs::read_to_string(&path).expect("a file"), theirs);
     }
 
     #[test]

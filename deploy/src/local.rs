@@ -18,6 +18,7 @@ pub mod process;
 pub mod profile;
 mod regions;
 mod service;
+pub mod visitor;
 
 use crate::commands;
 use crate::founding::cli::{Cluster as Which, Target};

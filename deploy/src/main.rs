@@ -9,6 +9,7 @@ mod cli;
 mod command;
 mod dashboard;
 mod debug;
+mod doctor;
 mod files;
 mod founding;
 mod kubeconfig;
@@ -22,6 +23,7 @@ mod roles;
 mod rotation;
 mod steps;
 mod store;
+mod sudo;
 mod yaml_edit;
 
 use anyhow::Context as _;
@@ -52,7 +54,7 @@ fn main() -> ExitCode {
     match done {
         Ok(code) => code,
         Err(error) => {
-            eprintln!("trireme: {}", output::explain(&error));
+            eprintln!("trireme: {}{}", output::explain(&error), sudo::hint(&error));
             ExitCode::FAILURE
         }
     }
@@ -67,6 +69,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Dashboard(options) => commands()?
             .block_on(dashboard::open(&options))
             .map(|()| ExitCode::SUCCESS),
+        Command::Doctor(options) => commands()?.block_on(doctor::run(&options)),
         Command::Founding(command) => founding::run(command).map(|()| ExitCode::SUCCESS),
         Command::Operations(command) => operations::run(command).map(|()| ExitCode::SUCCESS),
         Command::Minikube(command) => minikube::run(command).map(|()| ExitCode::SUCCESS),

@@ -15,7 +15,7 @@ mod traces;
 pub use configuration::{API_PORT, api_servers, store_tls};
 
 use crate::balancer;
-use crate::founding::{self, machine, members, past, upkeep};
+use crate::founding::{self, address, machine, members, past, upkeep};
 use crate::operations::backup::schedule;
 use crate::operations::restore;
 use crate::output::explain;
@@ -127,6 +127,7 @@ where
     let _traces = traces?
         .map(|traces| traces.start(&Env::production()))
         .transpose()?;
+    tokio::spawn(readiness::at_last());
     runtime.block_on(async { role(support::asked_to_stop()?).await })
 }
 
@@ -136,6 +137,7 @@ where
 /// That of the first role that fails.
 pub async fn server(options: Server, cancel: CancellationToken) -> anyhow::Result<()> {
     restore::refuse_unfinished(&options.keys.pki)?;
+    readiness::refresh_unit(machine::Part::Server, &options.file);
     rotation::machine::finish(&options)?;
     let mut together = Together::default();
     let known = members::known(&options.keys.pki)?;
@@ -407,23 +409,49 @@ pub async fn controllers(
     Ok(())
 }
 
+/// # Errors
+/// When an agent would refuse to start with these flags. Its CA and its token need not exist yet.
+pub fn check_agent(options: &Agent) -> anyhow::Result<()> {
+    let without_files = Agent {
+        ca: "/dev/null".into(),
+        token_file: None,
+        ..options.clone()
+    };
+    configuration::agent(&without_files).map(drop)
+}
+
 /// A node agent.
 ///
 /// # Errors
 /// When it can't start or its runtime fails for good.
 pub async fn agent(options: Agent, cancel: CancellationToken) -> anyhow::Result<()> {
+    readiness::refresh_unit(machine::Part::Agent, &options.file);
+    if address::is_lost(&options) {
+        let found = cancel.run_until_cancelled(address::follow(&options)).await;
+        return found.map_or(Ok(()), |anew| Err(anew.into()));
+    }
     let config = configuration::agent(&options)?;
-    let agent = options.clone();
-    tokio::spawn(supervise("readiness check", move || {
-        readiness::of_agent(agent.clone())
-    }));
     let (env, stop) = (Env::production(), cancel.child_token());
+    let (agent, since) = (options.clone(), env.clock.now());
+    tokio::spawn(supervise("readiness check", move || {
+        readiness::of_agent(agent.clone(), since)
+    }));
+    tokio::spawn(readiness::extend_stop(
+        options.pods.shutdown_grace_period,
+        cancel.clone(),
+    ));
+    let restart = async {
+        tokio::select! {
+            anew = supervise("upkeep task", || rotation::node::follow(&env, &options)) => anew,
+            anew = supervise("upkeep task", || address::follow(&options)) => anew,
+        }
+    };
     let mut running = nodeagent_server::run_on_linux(config, env.clone(), stop.clone());
     tokio::select! {
         biased;
         ended = &mut running => ended,
         never = supervise("upkeep task", || server_label::apply(&env, &options)) => match never {},
-        anew = supervise("upkeep task", || rotation::node::follow(&env, &options)) => {
+        anew = restart => {
             stop.cancel();
             running.await?;
             Err(anew.into())

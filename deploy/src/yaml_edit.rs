@@ -1,4 +1,6 @@
-//! Loads a user's YAML file so that it can be changed and written again with the same meaning.
+//! Changes a user's YAML file. Everything else in it keeps its meaning, and in block style also its text and comments.
+
+mod splice;
 
 use crate::files;
 use anyhow::Context as _;
@@ -13,15 +15,61 @@ use yaml::{Content, Document, Node};
 /// # Errors
 /// When the file can't be read, isn't a map, or has a second document, which would be lost.
 pub fn load(path: &Path, is_typed: &dyn Fn(&str) -> bool) -> anyhow::Result<Map<String, Value>> {
-    if matches!(path.try_exists(), Ok(false)) {
-        return Ok(Map::new());
+    parse(&read(path)?, is_typed).with_context(|| format!("in {}", path.display()))
+}
+
+/// Changes the map in a file. The file isn't written if nothing changes.
+///
+/// # Errors
+/// As [`load`], those of `change`, or when the file can't be written.
+pub fn change(
+    path: &Path,
+    is_typed: &dyn Fn(&str) -> bool,
+    change: impl FnOnce(&mut Map<String, Value>) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let text = read(path)?;
+    let edited = edit(&text, is_typed, change);
+    let edited = edited.with_context(|| format!("failed to change {}; it stays as it is", path.display()))?;
+    if edited == text {
+        return Ok(());
     }
-    let loaded = Document::parse(files::read(path)?.as_bytes()).and_then(|mut document| {
-        // The earlier value of a repeated key has no meaning that could be lost.
-        document.repeated_keys.clear();
-        map(&document.into_strict()?, is_typed)
-    });
-    loaded.with_context(|| format!("in {}", path.display()))
+    files::write_theirs(path, edited.as_bytes())
+}
+
+/// The same for a text.
+///
+/// # Errors
+/// When it isn't a single map, or those of `change`.
+pub fn edit(
+    text: &str,
+    is_typed: &dyn Fn(&str) -> bool,
+    change: impl FnOnce(&mut Map<String, Value>) -> anyhow::Result<()>,
+) -> anyhow::Result<String> {
+    let before = parse(text, is_typed)?;
+    let mut after = before.clone();
+    change(&mut after)?;
+    if after == before {
+        return Ok(text.to_owned());
+    }
+    let is_right = |spliced: &String| parse(spliced, is_typed).is_ok_and(|meaning| meaning == after);
+    match splice::splice(text, &before, &after).filter(is_right) {
+        Some(spliced) => Ok(spliced),
+        None => Ok(yaml::to_string(&after)?),
+    }
+}
+
+fn read(path: &Path) -> anyhow::Result<String> {
+    match path.try_exists() {
+        Ok(false) => Ok(String::new()),
+        _ => files::read(path),
+    }
+}
+
+fn parse(text: &str, is_typed: &dyn Fn(&str) -> bool) -> Result<Map<String, Value>, yaml::Error> {
+    let mut document = Document::parse(text.as_bytes())?;
+    // The earlier value of a repeated key has no meaning that could be lost.
+    document.repeated_keys.clear();
+    map(&document.into_strict()?, is_typed)
 }
 
 fn map(node: &Node, is_typed: &dyn Fn(&str) -> bool) -> Result<Map<String, Value>, yaml::Error> {

@@ -8,12 +8,15 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 /// The folders that each machine has for itself.
-const FOLDERS: [&str; 5] = [
+const FOLDERS: [&str; 8] = [
     "/etc/trireme",
     "/var/lib/trireme-server",
     "/var/lib/trireme-agent",
     "/run/trireme-agent",
     "/var/log",
+    "/var/lib/kubelet",
+    "/var/lib/cni",
+    "/var/backups",
 ];
 /// Enough for unoptimised code on a busy machine with two cores.
 const PATIENCE: Duration = Duration::from_secs(180);
@@ -86,6 +89,28 @@ impl Machine {
     /// The host name of the machine and name of its node.
     pub fn name(&self) -> &str {
         &self.namespace
+    }
+
+    /// Gives the machine its own `/etc/hosts`, with these names and addresses.
+    ///
+    /// # Panics
+    /// When it can't be mounted.
+    pub fn resolves(&self, hosts: &[(&str, &str)]) {
+        let lines = hosts.iter().map(|(name, address)| format!("{address} {name}\n"));
+        let file = self.folder.join("hosts");
+        std::fs::write(
+            &file,
+            format!("127.0.0.1 localhost\n{}", lines.collect::<String>()),
+        )
+        .expect("written");
+        self.run("mount", &["--bind", &file.to_string_lossy(), "/etc/hosts"]);
+    }
+
+    /// Replaces the machine's address, as DHCP would.
+    pub fn move_to(&mut self, address: &str) {
+        let script = "ip address del $0/24 dev eth0; ip address add $1/24 dev eth0; ip route replace default via 10.77.0.254";
+        self.run("sh", &["-ec", script, &self.address, address]);
+        address.clone_into(&mut self.address);
     }
 
     pub fn command(&self, program: &str, args: &[&str]) -> Command {

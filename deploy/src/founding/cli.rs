@@ -1,7 +1,8 @@
 //! The commands that turn machines into a cluster.
 
+use super::flags::Given;
 use super::machine::Folders;
-use super::token::Token;
+use super::token::{Token, TokenParser};
 use crate::cli::duration;
 use crate::local::profile;
 use crate::roles::cli::{
@@ -26,6 +27,15 @@ pub enum Command {
     /// Manage the tokens with which machines join
     #[command(subcommand)]
     Token(TokenCommand),
+}
+
+impl Command {
+    pub fn machine_mut(&mut self) -> Option<&mut Machine> {
+        match self {
+            Self::Init(Init { machine, .. }) | Self::Join(Join { machine, .. }) => Some(machine),
+            Self::Leave(_) | Self::Token(_) => None,
+        }
+    }
 }
 
 /// What `init` and `join` have in common.
@@ -53,6 +63,8 @@ pub struct Machine {
     pub folders: Folders,
     #[command(flatten)]
     pub runtime: AgentRuntime,
+    #[arg(skip)]
+    pub given: Given,
 }
 
 #[derive(Debug, Clone, Args)]
@@ -80,11 +92,11 @@ pub struct Init {
 
 #[derive(Debug, Clone, Args)]
 pub struct Join {
-    /// Address of a server or load balancer of the cluster: `ADDRESS` or `ADDRESS:PORT`
+    /// Name or address of a server or load balancer of the cluster, optionally with `:PORT`
     #[arg(value_name = "ADDRESS")]
     pub server: String,
     /// Token printed by `trireme init` or `trireme token create`
-    #[arg(long, env = "TRIREME_TOKEN", hide_env_values = true)]
+    #[arg(long, env = "TRIREME_TOKEN", hide_env_values = true, value_parser = TokenParser)]
     pub token: Option<Token>,
     /// Join as a server: API server, scheduler, controllers, and a store member unless the store is external
     #[arg(long = "server")]
@@ -100,7 +112,7 @@ pub struct Join {
 pub struct Leave {
     #[command(flatten)]
     pub folders: Folders,
-    /// Leave even if this machine has the only copy of the cluster's data
+    /// Leave even if this machine may have the only copy of the cluster's data
     #[arg(long)]
     pub delete_cluster: bool,
     /// Leave without telling the cluster, for example because it has no quorum or was recovered without this machine
@@ -109,6 +121,9 @@ pub struct Leave {
     /// Keep the folders of the node's persistent volumes
     #[arg(long)]
     pub keep_volumes: bool,
+    /// Delete the node's persistent volumes, whatever their reclaim policy is
+    #[arg(long, conflicts_with = "keep_volumes")]
+    pub delete_volumes: bool,
 }
 
 /// Commands for the servers of this machine's cluster.
@@ -190,7 +205,8 @@ impl Target {
         match (&self.kubeconfig, &self.profile) {
             (Some(file), _) => Cluster::Any(file.clone()),
             (None, Some(profile)) => Cluster::Local(profile.clone()),
-            (None, None) if own.exists() => Cluster::Any(own),
+            // A user who may not look is told so, instead of being told about local clusters.
+            (None, None) if own.try_exists().unwrap_or(true) => Cluster::Any(own),
             (None, None) => Cluster::Local(profile::DEFAULT.to_owned()),
         }
     }

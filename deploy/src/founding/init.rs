@@ -2,24 +2,24 @@
 //!
 //! - Only this command founds a store, before anything else runs. The configuration of the server only lets it join one,
 //!   so a server that has lost its data can't start an empty cluster.
-//! - `server.yaml` is written last. If it exists, all earlier steps are complete, and the same command only starts the
-//!   server.
+//! - `server.yaml` is written last. If it exists, all earlier steps are complete, and the same command applies the flags
+//!   that differ ([`again`]) and starts the server.
 
 use super::cli::{Init, Machine};
 use super::machine::{self, Part};
-use super::ports;
-use super::rights;
 use super::setup::{self, Started};
 use super::token::{Token, authority_hash};
 use super::tokens::{self, Right, Source};
+use super::{address, again, rights};
+use crate::doctor::{self, Subject};
 use crate::files;
 use crate::local::preflight;
 use crate::operations::{restore, upgrade};
 use crate::pki::Pki;
 use crate::roles::cli::{Agent, AgentPods, ConfigFile, ExternalStore, Keys, Server, StoreState};
-use crate::roles::{found_store, store_tls};
+use crate::roles::{check_agent, found_store, store_tls};
 use crate::steps::Steps;
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
 use proto::etcdserverpb::RangeRequest;
 use proto::etcdserverpb::kv_client::KvClient;
@@ -30,7 +30,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 /// An address outside of this machine, to find out which local address is used for it. Nothing is sent.
-const ELSEWHERE: &str = "192.0.2.1:9";
+pub const ELSEWHERE: &str = "192.0.2.1:9";
 /// One question to an external store.
 const ANSWER: Duration = Duration::from_secs(5);
 const NODE_HOURS: u32 = 24;
@@ -43,18 +43,41 @@ const SERVER_HOURS: u32 = 1;
 pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<()> {
     let machine = &options.machine;
     preflight::root()?;
-    if !machine.no_node {
-        preflight::check()?;
-    }
     let env = Env::production();
     let folders = &machine.folders;
     restore::refuse_unfinished(&folders.pki)?;
+    super::refuse_leaving(&folders.pki)?;
     let steps;
     if folders.config(Part::Server).exists() {
+        let server = folders.server()?;
+        ensure!(
+            !server.store_only,
+            "this machine is a store member; `trireme join ADDRESS --store` starts it"
+        );
+        let store_files = changed_files(&options.external, &server)?;
         steps = Steps::begin("this machine is already a server; starting it:");
+        again::apply(&env, machine, &machine.given).await?;
+        for (path, text, mode) in store_files {
+            files::write(&path, text.as_bytes(), mode)?;
+            println!("  {} is replaced", path.display());
+        }
     } else {
+        ensure!(
+            !folders.config(Part::Agent).exists() || folders.node()?.token_file.is_none(),
+            "this machine is a node of a cluster; run `trireme leave` first"
+        );
         let server = plan(options)?;
-        ports::check(&listeners(&server, machine.no_node))?;
+        let agent = agent(machine, &server);
+        server.timers.check()?;
+        check_agent(&agent)?;
+        doctor::require(&Subject::planned(
+            Some(&server),
+            (!machine.no_node).then_some(&agent),
+        ))
+        .await?;
+        if machine.no_node {
+            machine.given.warn_of_unused(&[Part::Server]);
+        }
         steps = Steps::begin(&format!(
             "creating a cluster with {} as its first server:",
             server.name
@@ -71,11 +94,12 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
 pub async fn start(steps: &Steps, options: &Init, cancel: CancellationToken) -> anyhow::Result<()> {
     let (env, machine) = (Env::production(), &options.machine);
     let server = machine.folders.server()?;
+    let since = env.clock.now();
     let started = Started::new(machine)?;
     let result = tokio::select! {
         biased;
         () = cancel.cancelled() => Err(anyhow::anyhow!("stopped before the server was ready")),
-        result = get_ready(&env, steps, options, &server) => result,
+        result = get_ready(&env, steps, options, &server, since) => result,
     };
     if let Err(error) = result {
         started.abandon().await;
@@ -83,18 +107,6 @@ pub async fn start(steps: &Steps, options: &Init, cancel: CancellationToken) -> 
     }
     started.stay(cancel).await;
     Ok(())
-}
-
-/// The ports that a new server needs.
-pub fn listeners(server: &Server, no_node: bool) -> Vec<ports::Listener> {
-    let mut listeners = ports::of_server();
-    if server.external.urls.is_empty() {
-        listeners.extend(ports::of_store(server.address));
-    }
-    if !no_node {
-        listeners.extend(ports::of_node(server.address));
-    }
-    listeners
 }
 
 /// The configuration of a server with these flags.
@@ -110,7 +122,7 @@ pub fn plan(options: &Init) -> anyhow::Result<Server> {
     machine::check_name(&name)?;
     let address = match machine.address {
         Some(address) => address,
-        None => machine::own_address(ELSEWHERE)?,
+        None => address::towards(ELSEWHERE)?,
     };
     let external = &options.external;
     if !external.urls.is_empty() && !external.is_plain() && external.store_ca.is_none() {
@@ -153,7 +165,7 @@ async fn found(env: &Env, steps: &Steps, options: &Init, server: &Server) -> any
     }
     let mut server = server.clone();
     let keys = async {
-        pki.ensure_named(&server.names()?, &env.random, Timestamp::now())?;
+        pki.ensure_named(&machine::names(&server)?, &env.random, Timestamp::now())?;
         server.external = keep_files(&server.external, &folders.pki)?;
         setup::write_kubeconfig(&folders.pki, &server)
     };
@@ -216,6 +228,33 @@ fn keep_files(external: &ExternalStore, pki: &std::path::Path) -> anyhow::Result
     })
 }
 
+/// The copies of [`keep_files`] that differ from what the flags name now, with their new content and their mode.
+fn changed_files(given: &ExternalStore, server: &Server) -> anyhow::Result<Vec<(PathBuf, String, u32)>> {
+    let (kept, mut changed) = (&server.external, Vec::new());
+    for (flag, given, kept, mode) in [
+        ("--store-ca", &given.store_ca, &kept.store_ca, files::PUBLIC),
+        ("--store-cert", &given.store_cert, &kept.store_cert, files::PUBLIC),
+        ("--store-key", &given.store_key, &kept.store_key, files::SECRET),
+    ] {
+        let Some(given) = given else { continue };
+        let kept = kept
+            .as_ref()
+            .with_context(|| format!("{flag}: this server was set up without it; edit server.yaml"))?;
+        if !given.exists() {
+            println!(
+                "warning: {flag}: {} doesn't exist, so its copy stays in use",
+                given.display()
+            );
+            continue;
+        }
+        let text = files::read(given)?;
+        if !files::read(kept).is_ok_and(|old| old == text) {
+            changed.push((kept.clone(), text, mode));
+        }
+    }
+    Ok(changed)
+}
+
 /// The agent of a machine that is a server.
 pub fn agent(machine: &Machine, server: &Server) -> Agent {
     Agent {
@@ -235,7 +274,13 @@ pub fn agent(machine: &Machine, server: &Server) -> Agent {
     }
 }
 
-async fn get_ready(env: &Env, steps: &Steps, options: &Init, server: &Server) -> anyhow::Result<()> {
+async fn get_ready(
+    env: &Env,
+    steps: &Steps,
+    options: &Init,
+    server: &Server,
+    since: Timestamp,
+) -> anyhow::Result<()> {
     if server.external.urls.is_empty() {
         setup::wait_for_member(env, steps, server).await?;
     }
@@ -273,7 +318,7 @@ async fn get_ready(env: &Env, steps: &Steps, options: &Init, server: &Server) ->
     let tokens = steps.step("allowing machines to join", letting).await?;
     if folders.config(Part::Agent).exists() {
         let agent = folders.node()?;
-        setup::wait_for_node(env, steps, &agent).await?;
+        setup::wait_for_node(env, steps, &agent, since).await?;
         setup::mark_server(&client, &agent.name)
             .await
             .context("marking the node")?;

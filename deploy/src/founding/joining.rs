@@ -1,28 +1,28 @@
 //! `trireme join`: adds a machine to a cluster.
 //!
-//! This never founds a cluster. The machine's configuration is written last: if it exists, the same command only starts
-//! the machine's parts, without token or network. All earlier steps can be repeated after a crash.
+//! This never founds a cluster. The machine's configuration is written last: if it exists, the same command applies the
+//! flags that differ ([`again`]) and starts the machine's parts, without token or network. All earlier steps can be repeated after a crash.
 
 use super::cli::{Join, Machine};
-use super::discovery;
-use super::init;
+use super::discovery::{self, Stranger};
 use super::machine::{self, Part};
 use super::members::{self, DEDICATED, Known, Members};
-use super::ports;
-use super::rights;
+use super::rights::{self, Settings};
 use super::setup::{self, Started};
-use super::token::Token;
+use super::token::{Token, hash_of};
 use super::tokens::{self, Right};
+use super::{address, again, init};
 use crate::api;
+use crate::doctor::{self, Subject};
 use crate::files;
 use crate::local::preflight;
 use crate::operations::restore;
+use crate::output::explain;
 use crate::pki::{OF_STORES, Pki};
-use crate::roles::cli::{
-    Agent, AgentPods, ClusterNetwork, ConfigFile, ExternalStore, Keys, Server, StoreState,
-};
+use crate::roles::cli::{Agent, AgentPods, ConfigFile, ExternalStore, Keys, Server, StoreState};
+use crate::roles::{api_servers, check_agent};
 use crate::steps::Steps;
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
 use kubeclient::Credentials;
 use std::net::IpAddr;
@@ -36,10 +36,12 @@ use tokio_util::sync::CancellationToken;
 pub async fn join(options: &Join, cancel: CancellationToken) -> anyhow::Result<()> {
     let machine = &options.machine;
     preflight::root()?;
-    if !(options.as_store || options.as_server && machine.no_node) {
-        preflight::check()?;
-    }
     restore::refuse_unfinished(&machine.folders.pki)?;
+    super::refuse_leaving(&machine.folders.pki)?;
+    ensure!(
+        !machine.no_node || options.as_server || options.as_store,
+        "--no-node needs --server: a machine without either would have nothing to do"
+    );
     let env = Env::production();
     let steps;
     let last = if options.as_server || options.as_store {
@@ -60,15 +62,14 @@ pub async fn join(options: &Join, cancel: CancellationToken) -> anyhow::Result<(
         }
     } else {
         steps = Steps::begin("this machine has already joined; starting it:");
-        if let Some(token) = &options.token {
-            renew_token(machine, token)?;
-        }
+        repeat(&env, options).await?;
     }
+    let since = env.clock.now();
     let started = Started::new(machine)?;
     let result = tokio::select! {
         biased;
         () = cancel.cancelled() => Err(anyhow::anyhow!("stopped before the machine was ready")),
-        result = get_ready(&env, &steps, machine) => result,
+        result = get_ready(&env, &steps, machine, since) => result,
     };
     if let Err(error) = result {
         started.abandon().await;
@@ -78,16 +79,74 @@ pub async fn join(options: &Join, cancel: CancellationToken) -> anyhow::Result<(
     Ok(())
 }
 
-/// A node that never got a certificate may need a newer token than that of its first attempt.
-fn renew_token(machine: &Machine, token: &Token) -> anyhow::Result<()> {
-    let folders = &machine.folders;
-    if !folders.config(Part::Agent).exists() {
-        return Ok(());
+/// Applies the arguments to a machine that has joined.
+async fn repeat(env: &Env, options: &Join) -> anyhow::Result<()> {
+    let (machine, folders) = (&options.machine, &options.machine.folders);
+    let server = folders
+        .config(Part::Server)
+        .exists()
+        .then(|| folders.server())
+        .transpose()?;
+    if let Some(server) = &server {
+        let role = if server.store_only {
+            "store member"
+        } else {
+            "server"
+        };
+        let differs = if server.store_only {
+            options.as_server
+        } else {
+            options.as_store
+        };
+        ensure!(
+            !differs,
+            "this machine has joined as a {role}; run `trireme leave` to join in another role"
+        );
     }
-    match folders.node()?.token_file {
-        Some(file) => files::write(&file, token.bootstrap().as_bytes(), files::SECRET),
-        None => Ok(()),
+    let ca_pem = files::read(&folders.pki.join("ca.crt"))?;
+    let is_ours = |token: &Token| {
+        let authorities = pem::parse_many(&ca_pem).unwrap_or_default();
+        authorities
+            .iter()
+            .any(|ca| hash_of(ca.contents()).is_ok_and(|hash| hash == token.authority))
+    };
+    let worker = server.is_none().then(|| folders.node()).transpose()?;
+    let (first, mut given) = (discovery::with_port(&options.server), machine.given.clone());
+    let is_new_address = worker
+        .as_ref()
+        .is_some_and(|agent| !api_servers(agent).contains(&first));
+    // A token from before the keys were replaced is foreign too, so the server decides.
+    if is_new_address || options.token.as_ref().is_some_and(|token| !is_ours(token)) {
+        match Stranger::at(&first).await {
+            Ok(stranger) => {
+                let address = stranger.verify(&ca_pem).with_context(|| {
+                    format!("{first} isn't a server of this machine's cluster; run `trireme leave` to join another one")
+                })?;
+                if worker
+                    .as_ref()
+                    .is_some_and(|agent| !api_servers(agent).contains(&address))
+                {
+                    given.insert("server", vec![address].into());
+                }
+            }
+            Err(error) => println!("warning: going on with the known servers: {}", explain(&error)),
+        }
     }
+    again::apply(env, machine, &given).await?;
+    // A node that never got a certificate may need a newer token than that of its first attempt.
+    match (&options.token, worker.and_then(|agent| agent.token_file)) {
+        (Some(token), Some(file)) => files::write(&file, token.bootstrap().as_bytes(), files::SECRET),
+        _ => Ok(()),
+    }
+}
+
+/// What a server has told a machine that is about to join.
+struct Contact {
+    /// `host:port` for which the server's certificate is valid.
+    address: String,
+    ca_pem: String,
+    client: kube::Client,
+    settings: Settings,
 }
 
 /// A machine that is about to join.
@@ -108,17 +167,7 @@ impl<'a> Joining<'a> {
         let token = options.token.as_ref().context(
             "--token is missing; `trireme init` prints one, and `trireme token create` on a server creates others",
         )?;
-        let first = match options
-            .server
-            .trim_start_matches("https://")
-            .trim_end_matches('/')
-        {
-            ip if ip.parse::<IpAddr>().is_ok_and(|ip| ip.is_ipv6()) => {
-                format!("[{ip}]:{}", crate::roles::API_PORT)
-            }
-            host if host.contains(':') => host.to_owned(),
-            host => format!("{host}:{}", crate::roles::API_PORT),
-        };
+        let first = discovery::with_port(&options.server);
         let name = match &machine.name {
             Some(name) => name.clone(),
             None => machine::host_name()?,
@@ -126,7 +175,7 @@ impl<'a> Joining<'a> {
         machine::check_name(&name)?;
         let address = match machine.address {
             Some(address) => address,
-            None => machine::own_address(&first)?,
+            None => address::towards(&first)?,
         };
         let right = match (options.as_server, options.as_store) {
             (true, _) => Right::Server,
@@ -140,16 +189,6 @@ impl<'a> Joining<'a> {
         }
         // A member that was added and can't start would count against the quorum.
         machine.timers.check()?;
-        let mut listeners = match right {
-            Right::Server => ports::of_server(),
-            // Whether a server has a member depends on the cluster.
-            Right::Store => ports::of_store(address),
-            Right::Node => Vec::new(),
-        };
-        if right != Right::Store && !machine.no_node {
-            listeners.extend(ports::of_node(address));
-        }
-        ports::check(&listeners)?;
         Ok(Self {
             env,
             machine,
@@ -161,43 +200,104 @@ impl<'a> Joining<'a> {
         })
     }
 
-    /// Creates all files; the configuration is the last one.
+    /// Checks the machine, then creates all files; the configuration is the last one.
     async fn prepare(&self, steps: &Steps) -> anyhow::Result<()> {
-        let finding = discovery::authority(self.env, &self.first, &self.token.authority);
-        let ca_pem = steps.step("checking the cluster's authority", finding).await?;
-        let credentials = Credentials::Token(self.token.bootstrap());
-        let client = api::client(self.env, std::slice::from_ref(&self.first), &ca_pem, credentials)?;
-        let asking = rights::settings(&client);
-        let settings = steps.step("asking for the cluster's settings", asking).await?;
+        let contact = self.contact(steps).await;
+        // The checks may know why there is no contact.
+        let checked = doctor::require(&self.subject(contact.as_ref().ok())).await;
+        let contact = match (contact, checked) {
+            (Err(error), Err(found)) => bail!("{}\n{found}", explain(&error)),
+            (contact, checked) => checked.and(contact)?,
+        };
+        let agent = self.agent(&contact);
+        check_agent(&agent)?;
+        if !self.has_node() {
+            self.machine.given.warn_of_unused(&[Part::Server]);
+        }
+        let (client, store) = (&contact.client, contact.settings.store.clone());
         match self.right {
-            Right::Node => self.prepare_node(settings.network, &ca_pem),
-            Right::Server => self.prepare_server(steps, &client, settings.store).await,
-            Right::Store => self.prepare_store(steps, &client, settings.store, &ca_pem).await,
+            Right::Node => self.prepare_node(&agent, &contact.ca_pem),
+            Right::Server => self.prepare_server(steps, client, store).await,
+            Right::Store => self.prepare_store(steps, client, store, &contact.ca_pem).await,
         }
     }
 
-    fn prepare_node(&self, network: ClusterNetwork, ca_pem: &str) -> anyhow::Result<()> {
+    async fn contact(&self, steps: &Steps) -> anyhow::Result<Contact> {
+        let finding = async {
+            let stranger = Stranger::at(&self.first).await?;
+            let ca_pem = stranger.authority(&self.token.authority)?;
+            Ok((stranger.verify(&ca_pem)?, ca_pem))
+        };
+        let (address, ca_pem) = steps.step("checking the cluster's authority", finding).await?;
+        let credentials = Credentials::Token(self.token.bootstrap());
+        let client = api::client(self.env, std::slice::from_ref(&address), &ca_pem, credentials)?;
+        let asking = rights::settings(&client);
+        let settings = steps.step("asking for the cluster's settings", asking).await?;
+        Ok(Contact {
+            address,
+            ca_pem,
+            client,
+            settings,
+        })
+    }
+
+    fn has_node(&self) -> bool {
+        self.right != Right::Store && !self.machine.no_node
+    }
+
+    fn subject(&self, contact: Option<&Contact>) -> Subject {
         let folders = &self.machine.folders;
-        files::private_folder(&folders.pki)?;
-        let (ca, token_file) = (folders.pki.join("ca.crt"), folders.pki.join("join-token"));
-        files::write(&ca, ca_pem.as_bytes(), files::PUBLIC)?;
-        files::write(&token_file, self.token.bootstrap().as_bytes(), files::SECRET)?;
-        let agent = Agent {
+        let store = contact.map_or(&[][..], |contact| &contact.settings.store);
+        // The cluster lists no members if its store is external.
+        let has_member = self.right == Right::Store || self.right == Right::Server && !store.is_empty();
+        let mut subject = Subject {
+            address: Some(self.address),
+            listen: Subject::default_listen(self.right == Right::Server),
+            member: has_member.then(|| folders.server_data.clone()),
+            node: self.has_node().then(|| doctor::Node {
+                data: folders.agent_data.clone(),
+                runtime: self.machine.runtime.clone(),
+            }),
+            network: contact.map(|contact| contact.settings.network.clone()),
+            servers: vec![contact.map_or(&self.first, |contact| &contact.address).clone()],
+            ..Subject::default()
+        };
+        if has_member {
+            subject.add_members(store);
+        }
+        subject
+    }
+
+    /// The agent of a worker.
+    fn agent(&self, contact: &Contact) -> Agent {
+        let folders = &self.machine.folders;
+        Agent {
             file: ConfigFile::default(),
             name: self.name.clone(),
             address: self.address,
-            servers: vec![self.first.clone()],
-            ca,
-            token_file: Some(token_file),
+            servers: vec![contact.address.clone()],
+            ca: folders.pki.join("ca.crt"),
+            token_file: Some(folders.pki.join("join-token")),
             place: self.machine.place.clone(),
             folders: folders.agent(),
             runtime: self.machine.runtime.clone(),
             pods: AgentPods::default(),
             node_lease_duration_seconds: 12,
             node_status_update_frequency: std::time::Duration::from_secs(5),
-            network,
-        };
-        folders.write(Part::Agent, &agent)
+            network: contact.settings.network.clone(),
+        }
+    }
+
+    fn prepare_node(&self, agent: &Agent, ca_pem: &str) -> anyhow::Result<()> {
+        let folders = &self.machine.folders;
+        files::private_folder(&folders.pki)?;
+        files::write(&agent.ca, ca_pem.as_bytes(), files::PUBLIC)?;
+        if let Some(file) = &agent.token_file {
+            files::write(file, self.token.bootstrap().as_bytes(), files::SECRET)?;
+        }
+        let follows = self.machine.address.is_none() && !folders.config(Part::Server).exists();
+        address::note_detected(&folders.pki, follows.then_some(self.address))?;
+        folders.write(Part::Agent, agent)
     }
 
     async fn prepare_server(
@@ -222,7 +322,7 @@ impl<'a> Joining<'a> {
             for remark in bundle.named.put_back(&server)? {
                 eprintln!("{remark}");
             }
-            pki.ensure_named(&server.names()?, &self.env.random, Timestamp::now())?;
+            pki.ensure_named(&machine::names(&server)?, &self.env.random, Timestamp::now())?;
             setup::write_kubeconfig(&folders.pki, &server)?;
             anyhow::Ok(server)
         };
@@ -233,13 +333,12 @@ impl<'a> Joining<'a> {
             )
             .await?;
         if server.external.is_ours() {
-            if server.external.urls.is_empty() {
-                ports::check(&ports::of_store(self.address))?;
-            }
             let joining = self.join_store(&pki, &server, store);
             server.external.urls = steps.step("joining the store", joining).await?;
         }
         if !self.machine.no_node {
+            // It may have been a worker.
+            address::note_detected(&folders.pki, None)?;
             let agent = init::agent(self.machine, &server);
             setup::prepare_node_of_server(self.machine, &server, &agent)?;
         }
@@ -356,7 +455,7 @@ impl<'a> Joining<'a> {
     }
 }
 
-async fn get_ready(env: &Env, steps: &Steps, machine: &Machine) -> anyhow::Result<()> {
+async fn get_ready(env: &Env, steps: &Steps, machine: &Machine, since: Timestamp) -> anyhow::Result<()> {
     let (folders, parts) = (&machine.folders, machine.folders.parts());
     let mut admin = None;
     if parts.contains(&Part::Server) {
@@ -372,7 +471,7 @@ async fn get_ready(env: &Env, steps: &Steps, machine: &Machine) -> anyhow::Resul
     }
     if parts.contains(&Part::Agent) {
         let agent = folders.node()?;
-        setup::wait_for_node(env, steps, &agent).await?;
+        setup::wait_for_node(env, steps, &agent, since).await?;
         if let Some(client) = &admin {
             setup::mark_server(client, &agent.name)
                 .await

@@ -1,83 +1,113 @@
 //! `trireme leave`: removes this machine from its cluster.
 //!
-//! First the node is removed, then the store's member, then all files. If a step fails, the same command continues there.
-//! With `--force`, the cluster isn't asked or told.
+//! 1. Everything that can refuse comes first ([`verdict`]), and the store's removal of the member last of that. A refusal
+//!    changes nothing.
+//! 2. A marker is written. From here on, the command needs nothing of the cluster, and `init` and `join` refuse.
+//! 3. The machine's parts and pods are stopped. Only then is the Node deleted, because a running agent registers it again.
+//! 4. Everything is removed ([`traces`]); the configuration and the marker are last.
+
+mod traces;
+mod verdict;
 
 use super::cli::Leave;
 use super::machine::{Folders, Part};
-use super::members;
-use super::processes::{self, STOP};
-use super::servers;
-use super::systemd;
+use super::members::{self, Known, Members};
 use super::upkeep::records;
-use crate::api;
-use crate::files;
-use crate::local::leftovers;
+use super::{processes, servers, systemd};
 use crate::local::preflight;
-use crate::local::process::{self, Identity};
+use crate::output::explain;
+use crate::pki::{Holder, Pki};
+use crate::roles::cli::{Agent, Server};
+use crate::roles::{API_PORT, api_servers};
 use crate::steps::Steps;
-use anyhow::{Context as _, bail, ensure};
-use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use crate::store::Notes;
+use crate::{api, files};
+use anyhow::{Context as _, ensure};
+use apiserver_server::store_health::host;
+use futures::future::join_all;
+use k8s_openapi::api::core::v1::Node;
+use kubeclient::Credentials;
+use std::path::Path;
 use std::time::Duration;
 use support::Env;
+use tokio::time::timeout;
+use verdict::{Copies, Membership};
 
-/// Containers get this long to end.
-const CONTAINERS: Duration = Duration::from_secs(30);
-/// The folder of a node's persistent volumes, in its data folder.
-const VOLUMES: &str = "volumes";
-const ONLY_COPY: &str =
-    "this machine has the only copy of the cluster's data; use --delete-cluster to delete it";
-const FORCE: &str = "`trireme leave --force` leaves without the cluster and deletes this machine's copy of its data; if the other \
-     servers are lost for good, use `trireme server reset-quorum` instead";
+/// File beside the keys that exists while the machine is being cleaned.
+const MARKER: &str = "leave-unfinished";
+/// The administrator's settings for registries, beside the keys. They stay.
+const REGISTRIES: &str = "registries.yaml";
+/// How long to wait for another server to accept a connection.
+const CONNECTING: Duration = Duration::from_secs(5);
+/// The remaining servers may have to elect a leader first.
+const FORGETTING: Duration = Duration::from_secs(20);
+
+/// # Errors
+/// When `trireme leave` has begun to clean this machine, and hasn't finished.
+pub fn refuse_unfinished(pki: &Path) -> anyhow::Result<()> {
+    ensure!(
+        !pki.join(MARKER).exists(),
+        "`trireme leave` was interrupted on this machine; run it again"
+    );
+    Ok(())
+}
 
 /// Leaves the cluster.
 ///
 /// # Errors
-/// What failed.
+/// A refusal, or the step that failed.
 pub async fn leave(options: &Leave) -> anyhow::Result<()> {
     preflight::root()?;
-    let (env, folders) = (Env::production(), &options.folders);
-    let parts = folders.parts();
-    if parts.is_empty() {
-        bail!(
-            "this machine isn't part of a cluster: {} has no configuration",
-            folders.pki.display()
+    let pki = &options.folders.pki;
+    let is_continued = pki.join(MARKER).exists();
+    if options.folders.parts().is_empty() && !is_continued {
+        if !pki.join("ca.crt").exists() {
+            println!(
+                "this machine isn't part of a cluster: {} has no configuration",
+                pki.display()
+            );
+            return Ok(());
+        }
+        ensure!(
+            options.force,
+            "{} has keys, but no configuration. If `init` or `join` was interrupted, run it again, or remove what it left \
+             with --force",
+            pki.display()
         );
     }
+    let machine = Leaving::read(options, is_continued)?;
+    let folders = &machine.folders;
+    verdict::of_volumes(options, &traces::volumes(folders)?)?;
     let steps = Steps::begin("leaving the cluster:");
-    let node = parts.contains(&Part::Agent).then(|| folders.node()).transpose()?;
-    let node = node.map(|agent| agent.name);
-    if options.force {
-        check_forced(options, &parts)?;
+    let mut tells = !options.force && !options.delete_cluster;
+    if !is_continued {
+        let checking = async { verdict::of_data(options, &machine.copies(options).await) };
+        let departure = steps
+            .step("looking for other copies of the data", checking)
+            .await?;
+        if let (Some(id), Some(server)) = (departure.member, &machine.server) {
+            let store = servers::store(&machine.env, server)?;
+            steps.step("leaving the store", store.remove(id)).await?;
+        }
+        tells = departure.tells_cluster;
+        files::write(&pki.join(MARKER), b"", files::PUBLIC)?;
+    }
+    steps
+        .step("stopping everything that runs here", machine.stop())
+        .await?;
+    if tells {
+        machine.tell_cluster(&steps).await;
+    } else if !options.delete_cluster {
         println!(
             "  the cluster isn't told; if it still lists this machine, use `trireme server remove` or `kubectl delete node`"
         );
-    } else {
-        tell_cluster(&env, &steps, options, node.as_deref()).await?;
     }
-    steps
-        .step(
-            "stopping everything that runs here",
-            end(folders, &parts, node.as_deref()),
-        )
-        .await?;
-    if !options.force && parts.contains(&Part::Server) {
-        records::withdraw(&env, &folders.server()?).await;
+    if machine.agent.is_some() || machine.server.as_ref().is_some_and(|server| !server.store_only) {
+        let node = machine.agent.as_ref().map(|agent| agent.name.as_str());
+        let removing = async { Ok(nodeagent_server::remove_network(node).await?) };
+        steps.step("removing the pod network", removing).await?;
     }
-    let volumes = folders.agent_data.join(VOLUMES);
-    let kept = options.keep_volumes.then_some(volumes.as_path());
-    let removing = async {
-        for folder in [
-            &folders.agent_run,
-            &folders.agent_data,
-            &folders.server_data,
-            &folders.pki,
-        ] {
-            empty(folder, kept)?;
-        }
-        anyhow::Ok(())
-    };
+    let removing = async { machine.remove_files(options.keep_volumes) };
     steps
         .step("removing keys, data and configuration", removing)
         .await?;
@@ -85,127 +115,188 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Without the cluster, only the saved list says whether other machines have its data.
-fn check_forced(options: &Leave, parts: &[Part]) -> anyhow::Result<()> {
-    if options.delete_cluster || !parts.contains(&Part::Server) {
-        return Ok(());
-    }
-    let server = options.folders.server()?;
-    let (own, known) = (server.peer_url(), members::known(&server.keys.pki)?);
-    let is_alone = known.iter().all(|member| member.peer_urls.contains(&own));
-    ensure!(!(is_alone && server.external.urls.is_empty()), ONLY_COPY);
-    Ok(())
+/// The machine as its configuration describes it.
+struct Leaving {
+    env: Env,
+    folders: Folders,
+    server: Option<Server>,
+    agent: Option<Agent>,
 }
 
-/// Removes the machine's node and its member from the cluster.
-async fn tell_cluster(env: &Env, steps: &Steps, options: &Leave, node: Option<&str>) -> anyhow::Result<()> {
-    let folders = &options.folders;
-    if let Some(node) = node {
-        let admin = folders.admin();
-        if admin.exists() {
-            let client = super::client_of(env, &admin)?;
-            let forgetting = async { api::forget_node(&client, node).await.context(FORCE) };
-            steps.step("removing the node", forgetting).await?;
-        } else {
-            println!("  an administrator may remove its entry: kubectl delete node {node}");
+impl Leaving {
+    fn read(options: &Leave, is_continued: bool) -> anyhow::Result<Self> {
+        fn usable<T>(read: Option<anyhow::Result<T>>, may_lack: bool) -> anyhow::Result<Option<T>> {
+            match read.transpose() {
+                Err(error) if may_lack => {
+                    println!("warning: going on without a configuration: {}", explain(&error));
+                    Ok(None)
+                }
+                read => read.context("correct the file, or leave with --force"),
+            }
+        }
+        let (given, may_lack) = (&options.folders, options.force || is_continued);
+        let has = |part| given.config(part).exists();
+        let server = usable(has(Part::Server).then(|| given.server()), may_lack)?;
+        let agent = usable(has(Part::Agent).then(|| given.node()), may_lack)?;
+        Ok(Self {
+            env: Env::production(),
+            folders: given.as_saved(server.as_ref(), agent.as_ref())?,
+            server,
+            agent,
+        })
+    }
+
+    /// Finds out who else has the cluster's data. With `--force`, no quorum is asked.
+    async fn copies(&self, options: &Leave) -> Copies {
+        let has_store = self.folders.server_data.join("CURRENT").exists();
+        let Some(server) = &self.server else {
+            // On a worker, that folder isn't ours unless `init` or `join --server` has been tried.
+            let was_server = self.folders.pki.join("store-ca.key").exists();
+            return Copies::unasked(has_store && was_server);
+        };
+        if !server.external.urls.is_empty() {
+            return Copies::OfKeys {
+                elsewhere: self.other_server_answers(server).await,
+            };
+        }
+        let known = members::known(&server.keys.pki).unwrap_or_default();
+        let endpoints = server.store_endpoints(&known);
+        let Ok(store) = Members::new(&self.env, &Pki::new(&server.keys.pki), endpoints.clone()) else {
+            return Copies::unasked(has_store);
+        };
+        let own = store.own(server, &known).await;
+        let is_own = |endpoint: &str| own.is_at_its_address && host(endpoint) == server.address.to_string();
+        let others = endpoints.iter().filter(|endpoint| !is_own(endpoint));
+        let answers = join_all(others.map(|endpoint| store.status(endpoint)));
+        let listing = async {
+            if options.force {
+                return Membership::Unasked;
+            }
+            match store.list().await {
+                Ok(members) => match own.among(&members) {
+                    None => Membership::Gone,
+                    Some(own)
+                        if members
+                            .iter()
+                            .any(|other| other.id != own.id && !other.is_learner) =>
+                    {
+                        Membership::OneOfSeveral(own.id)
+                    }
+                    Some(_) => Membership::Alone,
+                },
+                Err(error) => Membership::NoQuorum(explain(&error)),
+            }
+        };
+        let (answers, membership) = tokio::join!(answers, listing);
+        let elsewhere = answers.into_iter().flatten().any(|status| {
+            !status.is_learner
+                && status
+                    .header
+                    .is_some_and(|header| Some(header.member_id) != own.id)
+        });
+        Copies::OfData {
+            here: has_store,
+            elsewhere,
+            knows_others: known.iter().any(|member| !member.is_of(server)),
+            membership,
         }
     }
-    if !folders.config(Part::Server).exists() {
-        return Ok(());
-    }
-    let server = folders.server()?;
-    if !server.external.is_ours() {
-        return Ok(());
-    }
-    let leaving = async {
-        let store = servers::store(env, &server)?;
-        let members = store
-            .list()
+
+    async fn other_server_answers(&self, server: &Server) -> bool {
+        let listed = async { records::all(&Notes::new(&self.env, server)?).await };
+        let machines = listed.await.unwrap_or_default();
+        let others = machines.iter().filter(|other| other.name != server.name);
+        let addresses = others.filter_map(|other| other.api.as_deref());
+        let attempts = addresses.map(|address| timeout(CONNECTING, self.env.net.connect(address)));
+        join_all(attempts)
             .await
-            .context(format!("the store has no quorum; {FORCE}"))?;
-        let own = server.peer_url();
-        let own = members.iter().find(|member| member.peer_ur_ls.contains(&own));
-        match own {
-            None => Ok(()),
-            Some(_) if members.len() == 1 && !options.delete_cluster => bail!(ONLY_COPY),
-            Some(_) if members.len() == 1 => Ok(()),
-            Some(own) => store.remove(own.id).await,
-        }
-    };
-    steps.step("leaving the store", leaving).await
-}
+            .iter()
+            .any(|attempt| matches!(attempt, Ok(Ok(_))))
+    }
 
-async fn end(folders: &Folders, parts: &[Part], node: Option<&str>) -> anyhow::Result<()> {
-    if systemd::is_running() {
-        for part in parts.iter().rev() {
-            systemd::remove(*part)?;
+    async fn stop(&self) -> anyhow::Result<()> {
+        let pki = &self.folders.pki;
+        for part in [Part::Agent, Part::Server] {
+            if systemd::is_installed(pki, part) {
+                systemd::remove(part)?;
+            }
+        }
+        processes::stop(pki).await?;
+        traces::end_pods(&self.folders, self.agent.as_ref()).await
+    }
+
+    /// Removes the Node and the server's record. The machine is cleaned even if that fails.
+    async fn tell_cluster(&self, steps: &Steps) {
+        if let Some(agent) = &self.agent {
+            let is_removed = match &self.server {
+                Some(server) => {
+                    let removed = steps
+                        .step("removing the node", self.forget_node(server, agent))
+                        .await;
+                    removed
+                        .inspect_err(|error| println!("  {}", explain(error)))
+                        .is_ok()
+                }
+                // A node has no right to delete itself.
+                None => false,
+            };
+            if !is_removed {
+                println!(
+                    "  an administrator may remove its entry: kubectl delete node {}",
+                    agent.name
+                );
+            }
+        }
+        if let Some(server) = &self.server {
+            records::withdraw(&self.env, server).await;
         }
     }
-    processes::stop(&folders.pki).await?;
-    let Some(node) = node else { return Ok(()) };
-    let group = format!("trireme-{node}");
-    process::end(&members_of_cgroup(&group), CONTAINERS).await?;
-    // Only the containers' shims are left.
-    process::end(&with_argument(&folders.agent_run.join("containerd.sock")), STOP).await?;
-    leftovers::remove_cgroups(&group);
-    Ok(())
-}
 
-/// Removes what is in a folder, and the folder unless something is mounted or `kept` there.
-fn empty(folder: &Path, kept: Option<&Path>) -> anyhow::Result<()> {
-    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
-        let path = entry.path();
-        if Some(path.as_path()) == kept {
-            continue;
-        }
-        leftovers::unmount_below(&path)?;
-        if entry.file_type()?.is_dir() {
-            files::remove_folder(&path)?;
-        } else {
-            std::fs::remove_file(&path).with_context(|| format!("removing {}", path.display()))?;
-        }
+    /// Asks the other servers, because this machine's has stopped.
+    async fn forget_node(&self, server: &Server, agent: &Agent) -> anyhow::Result<()> {
+        let known = members::known(&server.keys.pki)?;
+        let beside_members = known.iter().filter(|member| !member.is_dedicated());
+        let beside_members = beside_members.filter_map(Known::endpoint);
+        let mut others = api_servers(agent);
+        others.extend(beside_members.map(|endpoint| format!("{}:{API_PORT}", host(&endpoint))));
+        others.retain(|other| *other != server.api_address());
+        ensure!(!others.is_empty(), "no other server is known");
+        let pki = Pki::new(&server.keys.pki);
+        let admin = Credentials::Certificate(pki.identity(Holder::Admin)?);
+        let client = api::client(&self.env, &others, &pki.ca()?, admin)?;
+        let forget = async || {
+            let nodes = kube::Api::<Node>::all(client.clone());
+            let node = api::bounded(nodes.get_opt(&agent.name)).await?;
+            // A machine that has replaced this one may have its name.
+            let address = node.as_ref().and_then(api::internal_address);
+            if address.is_none_or(|address| address == agent.address.to_string()) {
+                api::forget_node(&client, &agent.name).await?;
+            }
+            anyhow::Ok(())
+        };
+        api::wait_for(FORGETTING, || async {
+            Ok(forget().await.map_err(|error| explain(&error)))
+        })
+        .await
     }
-    let _mounted = std::fs::remove_dir(folder);
-    Ok(())
-}
 
-/// Processes in this machine's network namespace that were started from this path.
-fn with_argument(path: &Path) -> Vec<Identity> {
-    let network = |pid: &str| std::fs::read_link(format!("/proc/{pid}/ns/net")).ok();
-    let own = network("self");
-    let path = path.as_os_str().as_encoded_bytes();
-    let is_ours = |pid: &i32| {
-        let words = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        words.split(|byte| *byte == 0).any(|word| word == path) && network(&pid.to_string()) == own
-    };
-    processes::pids()
-        .filter(is_ours)
-        .filter_map(Identity::of)
-        .collect()
-}
-
-/// Every process in a top-level control group and those below it: the pods of a node.
-fn members_of_cgroup(name: &str) -> Vec<Identity> {
-    let root = Path::new("/sys/fs/cgroup");
-    let hierarchies = std::fs::read_dir(root)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .map(|entry| entry.path());
-    let mut folders: Vec<PathBuf> = hierarchies
-        .chain([root.to_owned()])
-        .map(|path| path.join(name))
-        .collect();
-    let mut found = BTreeSet::new();
-    while let Some(folder) = folders.pop() {
-        let members = std::fs::read_to_string(folder.join("cgroup.procs")).unwrap_or_default();
-        found.extend(members.lines().filter_map(|pid| Identity::of(pid.parse().ok()?)));
-        let below = std::fs::read_dir(&folder).into_iter().flatten().flatten();
-        folders.extend(
-            below
-                .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
-                .map(|entry| entry.path()),
-        );
+    fn remove_files(&self, keep_volumes: bool) -> anyhow::Result<()> {
+        let folders = &self.folders;
+        if self.agent.is_some() || folders.config(Part::Agent).exists() {
+            traces::remove_node_files(folders, keep_volumes)?;
+        }
+        // The store goes before its keys, which show that it is ours.
+        if folders.config(Part::Server).exists() || folders.pki.join("store-ca.key").exists() {
+            traces::empty(&folders.server_data, &[])?;
+        }
+        let last = [
+            folders.config(Part::Agent),
+            folders.config(Part::Server),
+            folders.pki.join(MARKER),
+        ];
+        let names = last.iter().filter_map(|file| file.file_name()?.to_str());
+        traces::empty(&folders.pki, &names.chain([REGISTRIES]).collect::<Vec<_>>())?;
+        last.iter().try_for_each(|file| files::remove(file))?;
+        traces::empty(&folders.pki, &[REGISTRIES])
     }
-    found.into_iter().collect()
 }

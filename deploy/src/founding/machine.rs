@@ -2,28 +2,36 @@
 
 use crate::cli::{self, Cli};
 use crate::files;
+use crate::pki::Names;
 use crate::roles::cli::{Agent, AgentFolders, Command, Server, ServerRole};
 use crate::roles::config_file;
 use anyhow::{Context as _, bail, ensure};
 use clap::{Args, CommandFactory as _, Parser as _, ValueEnum};
-use std::net::{IpAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
-/// The folders of a machine.
+const SERVER_DATA: &str = "/var/lib/trireme-server";
+const AGENT_DATA: &str = "/var/lib/trireme-agent";
+const AGENT_RUN: &str = "/run/trireme-agent";
+
+/// The folders of a machine. They are absolute, because units don't run in the user's folder.
 #[derive(Debug, Clone, Args)]
 pub struct Folders {
     /// Folder for keys, certificates and configuration
-    #[arg(long, value_name = "FOLDER", default_value = "/etc/trireme")]
+    #[arg(long, value_name = "FOLDER", default_value = "/etc/trireme", value_parser = absolute)]
     pub pki: PathBuf,
     /// Folder for the store
-    #[arg(long, value_name = "FOLDER", default_value = "/var/lib/trireme-server")]
+    #[arg(long, value_name = "FOLDER", default_value = SERVER_DATA, value_parser = absolute)]
     pub server_data: PathBuf,
     /// Folder for a node's persistent data: images, volumes, certificates
-    #[arg(long, value_name = "FOLDER", default_value = "/var/lib/trireme-agent")]
+    #[arg(long, value_name = "FOLDER", default_value = AGENT_DATA, value_parser = absolute)]
     pub agent_data: PathBuf,
     /// Folder for sockets and the state of a node's runtime
-    #[arg(long, value_name = "FOLDER", default_value = "/run/trireme-agent")]
+    #[arg(long, value_name = "FOLDER", default_value = AGENT_RUN, value_parser = absolute)]
     pub agent_run: PathBuf,
+}
+
+fn absolute(path: &str) -> std::io::Result<PathBuf> {
+    std::path::absolute(path)
 }
 
 /// The parts of a machine; each is a process or systemd unit.
@@ -63,6 +71,43 @@ impl Folders {
             data: self.agent_data.clone(),
             run: self.agent_run.clone(),
         }
+    }
+
+    /// The folders that the machine's configuration names.
+    ///
+    /// # Errors
+    /// When a flag names another one.
+    pub fn as_saved(&self, server: Option<&Server>, agent: Option<&Agent>) -> anyhow::Result<Self> {
+        let choose = |flag: &str, given: &PathBuf, default: &str, saved: Option<&PathBuf>| {
+            let saved = saved.unwrap_or(given);
+            ensure!(
+                given == saved || given == Path::new(default),
+                "--{flag} is {}, but this machine uses {}",
+                given.display(),
+                saved.display()
+            );
+            Ok(saved.clone())
+        };
+        let (store, node) = (
+            server.map(|server| &server.data),
+            agent.map(|agent| &agent.folders),
+        );
+        Ok(Self {
+            pki: self.pki.clone(),
+            server_data: choose("server-data", &self.server_data, SERVER_DATA, store)?,
+            agent_data: choose(
+                "agent-data",
+                &self.agent_data,
+                AGENT_DATA,
+                node.map(|node| &node.data),
+            )?,
+            agent_run: choose(
+                "agent-run",
+                &self.agent_run,
+                AGENT_RUN,
+                node.map(|node| &node.run),
+            )?,
+        })
     }
 
     /// The parts that were set up here, in the order in which they are started.
@@ -122,6 +167,18 @@ pub fn write_config(pki: &Path, part: Part, options: &impl serde::Serialize) -> 
         yaml::to_string(options)?
     );
     files::write(&config(pki, part), text.as_bytes(), files::SECRET)
+}
+
+/// What the certificates of a new server name: also the machine, as with kubeadm.
+///
+/// # Errors
+/// When the range of Services has no address.
+pub fn names(server: &Server) -> anyhow::Result<Names> {
+    let mut names = server.names()?;
+    if check_name(&server.name).is_ok() && !names.own.contains(&server.name) {
+        names.own.push(server.name.clone());
+    }
+    Ok(names)
 }
 
 /// A server's flags from its configuration file.
@@ -190,19 +247,6 @@ pub fn check_name(name: &str) -> anyhow::Result<()> {
         );
     }
     Ok(())
-}
-
-/// The address from which this machine reaches `other` (`host:port`); nothing is sent.
-///
-/// # Errors
-/// When it has no way there.
-pub fn own_address(other: &str) -> anyhow::Result<IpAddr> {
-    let find = || -> std::io::Result<IpAddr> {
-        let socket = UdpSocket::bind("0.0.0.0:0")?;
-        socket.connect(other)?;
-        Ok(socket.local_addr()?.ip())
-    };
-    find().with_context(|| format!("this machine has no route to {other}; choose its address with --address"))
 }
 
 #[cfg(test)]

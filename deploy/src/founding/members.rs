@@ -1,14 +1,17 @@
 //! Queries, adds and removes members of the store. The list is also saved in a file, so that a member that lost its folder
 //! finds the others.
 
+use super::address;
 use crate::files;
 use crate::pki::{Holder, Pki};
+use crate::roles::cli::Server;
 use anyhow::{Context as _, bail};
 use apiserver_server::store_health::{StoreHealth, judge, observe};
 use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::{
-    Member, MemberAddRequest, MemberListRequest, MemberRemoveRequest, StatusRequest, StatusResponse,
+    Member, MemberAddRequest, MemberListRequest, MemberRemoveRequest, MemberUpdateRequest, StatusRequest,
+    StatusResponse,
 };
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -85,6 +88,42 @@ impl Members {
         Ok(timeout(ANSWER, client.status(StatusRequest {}))
             .await??
             .into_inner())
+    }
+
+    /// Finds out which member is that of `server`. `known` is its saved list.
+    pub async fn own(&self, server: &Server, known: &[Known]) -> Own {
+        let is_at_its_address = address::is_local(server.address);
+        let saved = known.iter().find(|member| member.is_of(server));
+        let mut id = saved.and_then(|member| member.id);
+        // Another server may have got its former address.
+        if is_at_its_address
+            && let Ok(status) = self.status(&format!("{}:{CLIENT_PORT}", server.address)).await
+        {
+            id = status.header.map(|header| header.member_id).or(id);
+        }
+        let saved = saved.filter(|member| member.id.is_none());
+        let mut peer_urls = saved.map(|member| member.peer_urls.clone()).unwrap_or_default();
+        peer_urls.extend(is_at_its_address.then(|| server.peer_url()));
+        Own {
+            id,
+            peer_urls,
+            is_at_its_address,
+        }
+    }
+
+    /// Gives a member another peer URL.
+    ///
+    /// # Errors
+    /// When the store refuses, or no member answers.
+    pub async fn update(&self, id: u64, peer_url: &str) -> anyhow::Result<()> {
+        let answer = self.ask(|channel| {
+            let peer_ur_ls = vec![peer_url.to_owned()];
+            async move {
+                let request = MemberUpdateRequest { id, peer_ur_ls };
+                ClusterClient::new(channel).member_update(request).await
+            }
+        });
+        answer.await.map(drop).context("changing the member's address")
     }
 
     /// Makes sure that there is a member with this peer URL; gives all members.
@@ -176,9 +215,29 @@ impl Members {
     }
 }
 
+/// How this machine's member is recognised. Its address may have changed, and its name may have passed to a replacement.
+pub struct Own {
+    pub id: Option<u64>,
+    /// For a member that has never run, or whose list was saved by an earlier release.
+    peer_urls: Vec<String>,
+    /// Whether the machine still has the address in its configuration.
+    pub is_at_its_address: bool,
+}
+
+impl Own {
+    pub fn among<'a>(&self, members: &'a [Member]) -> Option<&'a Member> {
+        let has_url = |member: &&Member| member.peer_ur_ls.iter().any(|url| self.peer_urls.contains(url));
+        let by_id = members.iter().find(|member| Some(member.id) == self.id);
+        by_id.or_else(|| members.iter().find(has_url))
+    }
+}
+
 /// A member in the saved list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Known {
+    /// Earlier releases didn't save it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<u64>,
     pub name: String,
     pub peer_urls: Vec<String>,
     pub client_urls: Vec<String>,
@@ -195,6 +254,11 @@ impl Known {
         )
     }
 
+    /// Whether it is the member of the server that saved the list.
+    pub fn is_of(&self, server: &Server) -> bool {
+        self.name == server.name || self.name.is_empty() && self.peer_urls.contains(&server.peer_url())
+    }
+
     pub fn is_dedicated(&self) -> bool {
         self.name.starts_with(DEDICATED)
     }
@@ -203,6 +267,7 @@ impl Known {
 impl From<&Member> for Known {
     fn from(member: &Member) -> Self {
         Self {
+            id: Some(member.id),
             name: member.name.clone(),
             peer_urls: member.peer_ur_ls.clone(),
             client_urls: member.client_ur_ls.clone(),
@@ -235,4 +300,28 @@ pub fn remember(pki: &Path, members: &[Known]) -> anyhow::Result<()> {
 
 fn file(pki: &Path) -> PathBuf {
     pki.join("store-members.json")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Member, Own};
+
+    #[test]
+    fn a_member_is_recognised_by_its_id_and_not_by_its_name() {
+        let member = |id, address: &str| Member {
+            id,
+            name: "m1".to_owned(),
+            peer_ur_ls: vec![address.to_owned()],
+            ..Member::default()
+        };
+        let own = Own {
+            id: Some(7),
+            peer_urls: vec!["new".to_owned()],
+            is_at_its_address: true,
+        };
+        let found = |members: &[Member]| own.among(members).map(|member| member.id);
+        assert_eq!(found(&[member(8, "new"), member(7, "old")]), Some(7));
+        assert_eq!(found(&[member(8, "replacement")]), None);
+        assert_eq!(found(&[member(9, "new")]), Some(9));
+    }
 }

@@ -3,7 +3,7 @@
 use super::cli::Machine;
 use super::foreground::Children;
 use super::machine::{Part, admin_conf};
-use super::members::{CLIENT_PORT, Members};
+use super::members::{self, CLIENT_PORT, Members};
 use super::systemd;
 use super::upkeep::PENDING;
 use crate::api;
@@ -134,39 +134,49 @@ pub async fn wait_for_server(env: &Env, steps: &Steps, server: &Server) -> anyho
     Ok(client)
 }
 
-/// Waits until this machine's store member is a voter.
+/// Waits until this machine's store member is a voter. If the store knows it by a former address, that is corrected.
 ///
 /// # Errors
 /// When it doesn't in time.
 pub async fn wait_for_member(env: &Env, steps: &Steps, server: &Server) -> anyhow::Result<()> {
-    let endpoint = format!("{}:{CLIENT_PORT}", server.address);
-    let members = Members::new(env, &Pki::new(&server.keys.pki), vec![endpoint])?;
+    let (pki, peer_url) = (Pki::new(&server.keys.pki), server.peer_url());
+    let known = members::known(&server.keys.pki)?;
+    let itself = Members::new(env, &pki, vec![format!("{}:{CLIENT_PORT}", server.address)])?;
+    let all = Members::new(env, &pki, server.store_endpoints(&known))?;
+    let saved = known.iter().find(|member| member.is_of(server));
+    let has_moved = saved.is_some_and(|member| !member.peer_urls.contains(&peer_url));
+    let attempt = async || {
+        // A member that the others can't reach has no quorum, so they are asked too.
+        let store = if has_moved { &all } else { &itself };
+        let members = store.list().await?;
+        let own = store.own(server, &known).await;
+        let own = own.among(&members).context("it isn't a member yet")?;
+        if !own.peer_ur_ls.contains(&peer_url) {
+            store.update(own.id, &peer_url).await?;
+        }
+        let is_voter =
+            !own.name.is_empty() && !own.is_learner && own.client_ur_ls.contains(&server.client_url());
+        anyhow::ensure!(is_voter, "it isn't a member yet");
+        if has_moved {
+            itself.list().await?;
+        }
+        anyhow::Ok(())
+    };
     let waiting = api::wait_for(PATIENCE, || async {
-        let own = server.peer_url();
-        Ok(match members.list().await {
-            Ok(members) => match members.iter().find(|member| member.peer_ur_ls.contains(&own)) {
-                Some(member) if !member.name.is_empty() && !member.is_learner => Ok(()),
-                _ => Err("it isn't a member yet".to_owned()),
-            },
-            Err(error) => Err(explain(&error)),
-        })
+        Ok(attempt().await.map_err(|error| explain(&error)))
     });
     steps
         .step("waiting for the store member to take part", waiting)
         .await
 }
 
-/// Waits for the machine's node, with a line for the user.
+/// Waits for the machine's node, with a line for the user. Its agent was started at `since`.
 ///
 /// # Errors
 /// When it isn't ready in time.
-pub async fn wait_for_node(env: &Env, steps: &Steps, agent: &Agent) -> anyhow::Result<()> {
-    steps
-        .step(
-            &format!("waiting for node {} to be ready", agent.name),
-            node_is_ready(env, agent),
-        )
-        .await
+pub async fn wait_for_node(env: &Env, steps: &Steps, agent: &Agent, since: Timestamp) -> anyhow::Result<()> {
+    let what = format!("waiting for node {} to be ready", agent.name);
+    steps.step(&what, node_reports(env, agent, Some(since))).await
 }
 
 /// Waits for the agent's node, as that node.
@@ -174,19 +184,34 @@ pub async fn wait_for_node(env: &Env, steps: &Steps, agent: &Agent) -> anyhow::R
 /// # Errors
 /// When it isn't ready in time.
 pub async fn node_is_ready(env: &Env, agent: &Agent) -> anyhow::Result<()> {
+    node_reports(env, agent, None).await
+}
+
+/// The same, but a condition from before `since` doesn't count: an earlier agent has written it.
+///
+/// # Errors
+/// When it isn't ready in time.
+pub async fn node_reports(env: &Env, agent: &Agent, since: Option<Timestamp>) -> anyhow::Result<()> {
     let client = api::wait_for(PATIENCE, || async {
         let client = as_node(env, agent)?;
         Ok(client.ok_or_else(|| "the cluster hasn't admitted it".to_owned()))
     });
     let client = client.await?;
     api::wait_for(PATIENCE, || async {
-        // A network plugin can only be installed after this.
-        let state = if agent.network.cni.is_built_in() {
-            api::node_ready(&client, &agent.name).await
-        } else {
-            api::node_joined(&client, &agent.name).await
-        };
-        Ok(state.unwrap_or_else(|error| Err(explain(&error))))
+        let condition = api::ready_condition(&client, &agent.name).await;
+        Ok(condition
+            .unwrap_or_else(|error| Err(explain(&error)))
+            .and_then(|condition| {
+                if since.is_some_and(|since| !api::is_reported(&condition, since, env.clock.now())) {
+                    return Err("its agent hasn't reported since it was started".to_owned());
+                }
+                // A network plugin can only be installed after this.
+                if agent.network.cni.is_built_in() {
+                    api::is_true(condition)
+                } else {
+                    Ok(())
+                }
+            }))
     })
     .await
 }

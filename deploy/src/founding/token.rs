@@ -6,7 +6,10 @@
 //! - `KEY` decrypts the files that servers share. The cluster doesn't store it, so reading all Secrets isn't enough.
 
 use anyhow::{Context as _, bail};
+use clap::builder::TypedValueParser;
+use clap::error::ErrorKind;
 use sha2::{Digest as _, Sha256};
+use std::ffi::OsStr;
 use std::str::FromStr;
 use support::Random;
 
@@ -61,7 +64,9 @@ impl FromStr for Token {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> anyhow::Result<Self> {
-        let parts: Vec<&str> = text.trim().split('.').collect();
+        // Editors, terminals and files of variables add these.
+        let text = text.replace(|c: char| c.is_whitespace() || c == '\u{feff}', "");
+        let parts: Vec<&str> = text.trim_matches(['"', '\'']).split('.').collect();
         let plain = |part: &str, length: usize| {
             part.len() == length && part.bytes().all(|byte| ALPHABET.contains(&byte))
         };
@@ -83,6 +88,24 @@ impl FromStr for Token {
             authority: (*authority).to_owned(),
             key: key.map(|key| (*key).to_owned()),
         })
+    }
+}
+
+/// Parses a flag. Unlike clap's own parsers, it doesn't repeat the value in its error.
+#[derive(Clone)]
+pub struct TokenParser;
+
+impl TypedValueParser for TokenParser {
+    type Value = Token;
+
+    fn parse_ref(
+        &self,
+        _: &clap::Command,
+        _: Option<&clap::Arg>,
+        value: &OsStr,
+    ) -> Result<Token, clap::Error> {
+        let token = value.to_string_lossy().parse();
+        token.map_err(|why| clap::Error::raw(ErrorKind::ValueValidation, format!("--token: {why}\n")))
     }
 }
 
@@ -113,6 +136,7 @@ pub fn hash_of(der: &[u8]) -> anyhow::Result<String> {
 #[cfg(test)]
 mod tests {
     use super::{Token, for_nodes};
+    use clap::Parser as _;
     use support::Random;
 
     #[test]
@@ -124,6 +148,22 @@ mod tests {
             let shown = format!("{token:?}");
             assert!(!shown.contains(&token.secret), "{shown}");
         }
+    }
+
+    #[test]
+    fn a_token_survives_quotes_and_line_breaks_and_is_never_shown() {
+        let token = Token::new(&Random::seeded(1), "a".repeat(64), true);
+        let text = token.text();
+        let wrapped = format!("\u{feff}\"{}\r\n  {}\"\n", &text[..40], &text[40..]);
+        assert_eq!(wrapped.parse::<Token>().expect("a token"), token);
+        let line = ["trireme", "join", "m1", "--token", &format!("{text}!")];
+        let error = crate::cli::Cli::try_parse_from(line)
+            .expect_err("refused")
+            .to_string();
+        assert!(
+            error.contains("incomplete") && !error.contains(&token.secret),
+            "{error}"
+        );
     }
 
     #[test]

@@ -157,9 +157,10 @@ impl Cluster {
         }
         crate::operations::leaders::wait(&self.client()?, START_PATIENCE).await?;
         steps.finish(&format!(
-            "cluster `{}` is ready; kubectl uses it as context `{}`",
+            "cluster `{}` is ready; kubectl uses it as context `{}` of {}",
             self.profile.name,
-            self.profile.context()
+            self.profile.context(),
+            kubeconfig::paths()?[0].display()
         ));
         if self.profile.with_runtime().any(|node| !self.has_network(node)) {
             println!(
@@ -205,7 +206,9 @@ impl Cluster {
             ca_pem: &pki.ca()?,
             identity: &pki.identity(Holder::Admin)?,
         };
-        kubeconfig::add(&kubeconfig::path()?, &entry)
+        kubeconfig::paths()?
+            .iter()
+            .try_for_each(|path| kubeconfig::add(path, &entry))
     }
 
     /// A token with which nodes can join.
@@ -570,7 +573,9 @@ pub async fn delete(name: &str) -> anyhow::Result<()> {
     for machine in cluster.profile.machines() {
         cluster.forget_machine(machine)?;
     }
-    kubeconfig::remove(&kubeconfig::path()?, &cluster.profile.context())?;
+    for path in kubeconfig::paths()? {
+        kubeconfig::remove(&path, &cluster.profile.context())?;
+    }
     for folder in [cluster.profile.run_folder(), cluster.profile.folder()] {
         leftovers::unmount_below(&folder)?;
         files::remove_folder(&folder)?;

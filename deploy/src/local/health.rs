@@ -5,6 +5,7 @@ use crate::local::cli::{Output, Status};
 use crate::local::cluster::Cluster;
 use crate::local::fault;
 use crate::local::profile::{self, Machine, Profile, Role};
+use crate::local::visitor::Visitor;
 use crate::minikube::pause;
 use crate::operations::access::Access;
 use crate::operations::overview::{self, Overview, Section};
@@ -76,8 +77,9 @@ pub async fn status(options: &Status) -> anyhow::Result<ExitCode> {
         Which::Any(_) => return elsewhere(options).await,
     };
     let name = &*name;
-    let report = match Profile::load(name)? {
-        None => Report {
+    let report = match Visitor::of(name)? {
+        Some(visitor) => visit(name, &visitor).await?,
+        None if Profile::load(name)?.is_none() => Report {
             profile: name,
             state: State::Absent,
             server: None,
@@ -86,13 +88,35 @@ pub async fn status(options: &Status) -> anyhow::Result<ExitCode> {
             faults: Vec::new(),
             cluster: None,
         },
-        Some(_) => examine(name, &Cluster::open(name)?).await,
+        None => examine(name, &Cluster::open(name)?).await,
     };
     match options.output {
         Output::Json => println!("{}", serde_json::to_string_pretty(&report)?),
         Output::Text => print(&report),
     }
     Ok(report.state.into())
+}
+
+/// What a user without root can see: no processes and no faults.
+async fn visit<'a>(name: &'a str, visitor: &Visitor) -> anyhow::Result<Report<'a>> {
+    let overview = if visitor.is_stopped() {
+        None
+    } else {
+        Some(Overview::for_status(&visitor.access()?, &[]).await)
+    };
+    Ok(Report {
+        profile: name,
+        state: match &overview {
+            None => State::Stopped,
+            Some(overview) if overview.is_healthy() => State::Healthy,
+            Some(_) => State::Unhealthy,
+        },
+        server: Some(format!("https://{}", visitor.entry.server)),
+        context: Some(visitor.context.clone()),
+        components: Vec::new(),
+        faults: Vec::new(),
+        cluster: overview,
+    })
 }
 
 /// The same for a cluster that isn't a local one.

@@ -254,7 +254,7 @@ fn remove_namespace(name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn namespace_exists(name: &str) -> bool {
+pub fn namespace_exists(name: &str) -> bool {
     machine::is_namespace(&Path::new("/run/netns").join(name))
 }
 

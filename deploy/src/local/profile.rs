@@ -423,7 +423,7 @@ impl Profile {
 
     /// Name of the network namespace of the control plane and the switch.
     pub fn lan_namespace(&self) -> String {
-        format!("trireme-{}-lan", self.name)
+        lan_namespace(&self.name)
     }
 
     pub fn namespace_of(&self, node: &Machine) -> String {
@@ -432,11 +432,7 @@ impl Profile {
 
     /// Name of the kubeconfig context, cluster and user.
     pub fn context(&self) -> String {
-        if self.name == DEFAULT {
-            DEFAULT.to_owned()
-        } else {
-            format!("{DEFAULT}-{}", self.name)
-        }
+        context(&self.name)
     }
 
     fn address(&self, last: u8) -> Ipv4Addr {
@@ -490,6 +486,26 @@ pub fn list() -> anyhow::Result<Vec<Profile>> {
         profiles.extend(Profile::load(&name)?);
     }
     Ok(profiles)
+}
+
+/// Name of the kubeconfig context of a profile.
+pub fn context(name: &str) -> String {
+    if name == DEFAULT {
+        DEFAULT.to_owned()
+    } else {
+        format!("{DEFAULT}-{name}")
+    }
+}
+
+/// Name of the network namespace of a profile's switch.
+pub fn lan_namespace(name: &str) -> String {
+    format!("trireme-{name}-lan")
+}
+
+/// Whether this user may not read the files of a profile.
+pub fn is_hidden(name: &str) -> bool {
+    let found = folder(name).join("profile.json").try_exists();
+    found.is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
 }
 
 /// What to type for a cluster that doesn't exist.

@@ -3,6 +3,7 @@
 use crate::api;
 use crate::local::cli;
 use crate::local::cluster::Cluster;
+use crate::local::visitor::{self, Visitor};
 use anyhow::bail;
 use k8s_openapi::api::core::v1::Service;
 use std::io::IsTerminal as _;
@@ -21,8 +22,11 @@ const CONNECT: Duration = Duration::from_secs(1);
 /// # Errors
 /// When the Service doesn't exist, has no node ports, or nothing behind it gets ready.
 pub async fn show(options: &cli::Service) -> anyhow::Result<()> {
-    let cluster = Cluster::open(&options.selected.profile)?;
-    let client = cluster.client()?;
+    let profile = &options.selected.profile;
+    let client = match Visitor::of(profile)? {
+        Some(visitor) => visitor.access()?.client,
+        None => Cluster::open(profile)?.client()?,
+    };
     let (namespace, name) = (&options.namespace, &options.name);
     let service = api::service(&client, namespace, name).await?;
     let ports = node_ports(&service);
@@ -41,9 +45,7 @@ pub async fn show(options: &cli::Service) -> anyhow::Result<()> {
         })
     })
     .await?;
-    let profile = &cluster.profile;
-    let nodes = profile.nodes.iter().chain(&profile.servers);
-    let nodes: Vec<Ipv4Addr> = nodes.map(|node| profile.address_of(node)).collect();
+    let nodes = visitor::node_addresses(&client).await?;
     let Some(first) = nodes.first() else {
         bail!("the cluster has no node")
     };

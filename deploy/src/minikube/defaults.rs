@@ -125,19 +125,23 @@ fn path() -> anyhow::Result<PathBuf> {
 }
 
 fn load(path: &Path) -> anyhow::Result<Map<String, Value>> {
+    yaml_edit::load(path, &is_switch)
+}
+
+fn is_switch(key: &str) -> bool {
     let program = Cli::command();
-    let up = program.find_subcommand(UP).context("there is no command `up`")?;
-    yaml_edit::load(path, &|key| {
-        up.get_arguments()
-            .any(|flag| flag.get_long() == Some(key) && !flag.get_action().takes_values())
-    })
+    let mut flags = program
+        .find_subcommand(UP)
+        .into_iter()
+        .flat_map(clap::Command::get_arguments);
+    flags.any(|flag| flag.get_long() == Some(key) && !flag.get_action().takes_values())
 }
 
 fn save(path: &Path, defaults: &Map<String, Value>) -> anyhow::Result<()> {
-    if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder).with_context(|| format!("making {}", folder.display()))?;
-    }
-    files::write(path, yaml::to_string(defaults)?.as_bytes(), files::PUBLIC)
+    yaml_edit::change(path, &is_switch, |saved| {
+        saved.clone_from(defaults);
+        Ok(())
+    })
 }
 
 #[cfg(test)]

@@ -2,6 +2,8 @@
 
 use super::Kubectl;
 use crate::local::cluster::Cluster;
+use crate::local::profile;
+use crate::local::visitor::Visitor;
 use anyhow::anyhow;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -11,10 +13,13 @@ use std::process::Command;
 /// # Errors
 /// When there is no such cluster, or kubectl can't be started.
 pub fn run(options: &Kubectl) -> anyhow::Result<()> {
-    let cluster = Cluster::open(&options.selected.profile)?;
-    cluster.ensure_serving()?;
+    let name = &options.selected.profile;
+    match Visitor::of(name)? {
+        Some(visitor) => visitor.ensure_started()?,
+        None => Cluster::open(name)?.ensure_serving()?,
+    }
     let mut kubectl = Command::new("kubectl");
-    kubectl.arg("--context").arg(cluster.profile.context());
+    kubectl.arg("--context").arg(profile::context(name));
     kubectl.args(&options.arguments);
     Err(anyhow!(kubectl.exec()).context("starting kubectl"))
 }

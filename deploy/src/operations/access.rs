@@ -7,6 +7,7 @@ use crate::founding::machine::server_of;
 use crate::founding::members::{self, Members};
 use crate::kubeconfig;
 use crate::local::cluster;
+use crate::local::visitor::Visitor;
 use crate::pki::{Holder, Pki};
 use anyhow::Context as _;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -31,7 +32,10 @@ impl Access {
     /// When there is no such cluster, or its keys can't be read.
     pub fn open(target: &Target) -> anyhow::Result<Self> {
         match target.cluster() {
-            Cluster::Local(profile) => Self::local(&cluster::Cluster::open(&profile)?),
+            Cluster::Local(profile) => match Visitor::of(&profile)? {
+                Some(visitor) => visitor.access(),
+                None => Self::local(&cluster::Cluster::open(&profile)?),
+            },
             Cluster::Any(file) => Self::by_kubeconfig(&file),
         }
     }
@@ -55,16 +59,33 @@ impl Access {
     }
 
     fn by_kubeconfig(file: &Path) -> anyhow::Result<Self> {
-        let (env, access) = (Env::production(), kubeconfig::read(file)?);
+        let remote = Self::remote(&kubeconfig::read(file)?)?;
         let folder = file.parent().unwrap_or(Path::new("."));
-        let keys = folder.join("server.yaml").exists().then(|| folder.to_owned());
         Ok(Self {
-            client: api::client(&env, &[access.server], &access.ca_pem, access.credentials.clone())?,
-            env,
-            ca_pem: access.ca_pem,
-            credentials: access.credentials,
             stores: stores(folder)?.unwrap_or_default(),
-            keys,
+            keys: folder.join("server.yaml").exists().then(|| folder.to_owned()),
+            ..remote
+        })
+    }
+
+    /// Access through the API alone.
+    ///
+    /// # Errors
+    /// When the credentials can't be used.
+    pub fn remote(entry: &kubeconfig::Access) -> anyhow::Result<Self> {
+        let (env, credentials) = (Env::production(), entry.credentials.clone());
+        Ok(Self {
+            client: api::client(
+                &env,
+                std::slice::from_ref(&entry.server),
+                &entry.ca_pem,
+                credentials.clone(),
+            )?,
+            env,
+            ca_pem: entry.ca_pem.clone(),
+            credentials,
+            stores: Vec::new(),
+            keys: None,
         })
     }
 

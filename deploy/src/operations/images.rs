@@ -1,10 +1,11 @@
 //! `trireme image load` for any cluster: each node's agent imports the archive and keeps it. The server on which the command is run
-//! also keeps it, for nodes that join later (`founding/upkeep/images.rs`).
+//! also keeps it, for nodes that are down or join later (`founding/upkeep/images.rs`).
 
 use super::access::Access;
 use crate::api;
 use crate::files;
 use crate::founding::machine::{Part, config, server_of};
+use crate::output::explain;
 use anyhow::{Context as _, bail};
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, ListParams};
@@ -16,24 +17,52 @@ use tokio::time::timeout;
 /// Some gigabytes over a slow network.
 const PATIENCE: Duration = Duration::from_secs(1800);
 
-/// Sends an image archive to every node; gives the images' names.
+/// Sends an image archive to every node that can be reached; gives the images' names.
 ///
 /// # Errors
-/// When a node isn't reached from here, or its runtime refuses the archive; those before it have it.
+/// After all nodes were tried: when a runtime has refused the archive, or a node will never get it.
 pub async fn load(access: &Access, archive: &[u8]) -> anyhow::Result<Vec<String>> {
     let nodes: Api<Node> = Api::all(access.client.clone());
-    let mut names = Vec::new();
-    for node in api::bounded(nodes.list(&ListParams::default())).await?.items {
+    let nodes = api::bounded(nodes.list(&ListParams::default())).await?.items;
+    let kept = access
+        .keys
+        .as_deref()
+        .map(|keys| keep(keys, archive))
+        .transpose()?;
+    let (mut names, mut refusals, mut missed) = (None, Vec::new(), Vec::new());
+    for node in nodes {
         let name = node.metadata.name.clone().unwrap_or_default();
-        names = send(&agent_of(access, &node)?, archive)
-            .await
-            .with_context(|| format!("node {name}"))?;
-        println!("{name}: loaded");
+        match async { send(&agent_of(access, &node)?, archive).await }.await {
+            Ok(loaded) => {
+                println!("{name}: loaded");
+                names = Some(loaded);
+            }
+            Err(error) if matches!(error.downcast_ref(), Some(kube::Error::Api(_))) => {
+                refusals.push(format!("node {name}: {}", explain(&error)));
+            }
+            Err(error) => {
+                println!("{name}: not reached: {}", explain(&error));
+                missed.push(name);
+            }
+        }
     }
-    if let Some(keys) = &access.keys {
-        keep(keys, archive)?;
+    if !refusals.is_empty() {
+        // Otherwise the server would offer a damaged archive for ever.
+        if let (Some(file), None) = (&kept, &names) {
+            files::remove(file)?;
+        }
+        bail!("{}", refusals.join("; "));
     }
-    Ok(names)
+    match (missed.join(", "), kept) {
+        (missed, _) if missed.is_empty() => {}
+        (missed, Some(_)) => {
+            println!("this server sends the archive to these nodes when they are back: {missed}")
+        }
+        (missed, None) => bail!(
+            "these nodes lack the archive: {missed}; run the command on a server, which keeps it for them"
+        ),
+    }
+    Ok(names.unwrap_or_default())
 }
 
 /// A client of the node's agent.
@@ -41,13 +70,8 @@ pub async fn load(access: &Access, archive: &[u8]) -> anyhow::Result<Vec<String>
 /// # Errors
 /// When the node has no address.
 pub fn agent_of(access: &Access, node: &Node) -> anyhow::Result<kube::Client> {
-    let addresses = node.status.as_ref().and_then(|status| status.addresses.as_ref());
-    let mut addresses = addresses.into_iter().flatten();
-    let internal = addresses.find(|address| address.type_ == "InternalIP");
-    access.client_of(&format!(
-        "{}:10250",
-        internal.context("it has no address")?.address
-    ))
+    let address = api::internal_address(node).context("it has no address")?;
+    access.client_of(&format!("{address}:10250"))
 }
 
 /// Has an agent import an archive; gives the images' names.
@@ -67,10 +91,11 @@ pub fn kept(server_data: &Path) -> PathBuf {
     server_data.join("images")
 }
 
-fn keep(keys: &Path, archive: &[u8]) -> anyhow::Result<()> {
+fn keep(keys: &Path, archive: &[u8]) -> anyhow::Result<PathBuf> {
     let server = server_of(&files::read(&config(keys, Part::Server))?)?;
     let folder = kept(&server.data);
     files::private_folder(&folder)?;
-    let name = format!("{}.tar", hex::encode(Sha256::digest(archive)));
-    files::write(&folder.join(name), archive, files::PUBLIC)
+    let file = folder.join(format!("{}.tar", hex::encode(Sha256::digest(archive))));
+    files::write(&file, archive, files::PUBLIC)?;
+    Ok(file)
 }

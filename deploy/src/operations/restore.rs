@@ -10,10 +10,11 @@ mod settings;
 
 use super::backup::archive::Contents;
 use super::cli::Restore;
+use crate::doctor::{self, Subject};
 use crate::files;
 use crate::founding::machine::{Folders, Part};
 use crate::founding::members::{self, Known};
-use crate::founding::{self, init, ports, processes, quorum, systemd};
+use crate::founding::{self, init, processes, quorum, systemd};
 use crate::local::preflight;
 use crate::pki::{Pki, SHARED};
 use crate::roles::cli::{Keys, Server};
@@ -35,6 +36,7 @@ pub use exchange::refuse_unfinished;
 /// When it would replace a cluster without `--replace`, the backup can't be used, or the server doesn't get ready.
 pub async fn restore(options: &Restore) -> anyhow::Result<()> {
     preflight::root()?;
+    founding::refuse_leaving(&options.machine.folders.pki)?;
     let env = Env::production();
     let former = Former::read(&options.machine.folders)?;
     let machine = former.machine(&options.machine);
@@ -44,9 +46,6 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
     if !may_replace {
         refuse_used(folders)?;
     }
-    if !machine.no_node {
-        preflight::check()?;
-    }
     let passphrase = options.passphrase.read(false)?;
     let steps = Steps::begin("restoring a cluster:");
     let snapshot = files::nameless(&exchange.store().with_extension("snapshot"))?;
@@ -54,9 +53,11 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
     let contents = steps.step("opening the backup", opening).await?;
     let settings = Settings::new(options, machine.clone(), &contents, &former)?;
     let server = &settings.server;
-    let listeners = init::listeners(server, machine.no_node);
+    let subject = Subject::planned(Some(server), settings.agent.as_ref());
     if folders.parts().is_empty() {
-        ports::check(&listeners)?;
+        doctor::require(&subject).await?;
+    } else {
+        doctor::require_to_start(&subject).await?;
     }
     let staging = async { stage(&env, &exchange, server, &contents, snapshot) };
     steps.step("restoring the store", staging).await?;
@@ -71,7 +72,7 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
         steps
             .step("stopping this machine's server and agent", stopping)
             .await?;
-        ports::check(&listeners)?;
+        doctor::require_ports(&subject)?;
     }
     let installing = install(exchange, &settings, &contents);
     let remarks = steps
@@ -120,7 +121,7 @@ fn stage(
         files::write(&staged.keys.pki.join(name), text.as_bytes(), mode)?;
     }
     let pki = Pki::new(&staged.keys.pki).with_validity(server.certificate_validity);
-    pki.ensure_named(&server.names()?, &env.random, env.clock.now())?;
+    pki.ensure_named(&founding::machine::names(server)?, &env.random, env.clock.now())?;
     kvstore_backup_cli::restore(&RestoreOptions {
         file: format!("/proc/self/fd/{}", snapshot.as_raw_fd()).into(),
         data_dir: staged.data.clone(),
@@ -204,6 +205,7 @@ async fn install(
     if let Some(plan) = &settings.schedule {
         plan.install(&folders.pki)?;
     }
+    founding::address::note_detected(&folders.pki, None)?;
     if let Some(agent) = &settings.agent {
         founding::prepare_node_of_server(machine, server, agent)?;
     } else {

@@ -1,6 +1,8 @@
 //! A cluster outlives its processes.
 
-use crate::world::{World, exists, get, wait};
+use crate::world::{World, exists, get, succeed, wait};
+use std::path::Path;
+use std::process::Command;
 
 #[test]
 fn everything_is_as_it_was_after_all_processes_were_killed_at_once() {
@@ -15,6 +17,7 @@ fn everything_is_as_it_was_after_all_processes_were_killed_at_once() {
     world.kubectl(&["expose", "deployment", "hw", "--type=NodePort"]);
     world.kubectl(&["create", "configmap", "kept", "--from-literal=key=value"]);
     let url = world.url("hw");
+    the_user_of_sudo_needs_no_root_afterwards(&world, &url);
     let uid = |what: &[&str]| world.kubectl(&[&["get", "-o", "jsonpath={.metadata.uid}"], what].concat());
     let before = [
         uid(&["configmap", "kept"]),
@@ -77,4 +80,39 @@ pub fn kill_everything(world: &World) {
         .status()
         .expect("sh");
     assert!(status.success(), "killing failed: {status}");
+}
+
+fn the_user_of_sudo_needs_no_root_afterwards(world: &World, url: &str) {
+    const USER: u32 = 65534;
+    let [home, of_root] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
+    std::os::unix::fs::chown(home.path(), Some(USER), Some(USER)).expect("the user's");
+    let mut sudo = world.trireme_command(&["update-context"]);
+    sudo.env_remove("KUBECONFIG")
+        .env("HOME", of_root.path())
+        .env("SUDO_HOME", home.path());
+    sudo.envs(["SUDO_UID", "SUDO_GID"].map(|name| (name, USER.to_string())));
+    succeed(sudo);
+    assert!(of_root.path().join(".kube/config").exists());
+    let types = |line: &str| {
+        let mut command = Command::new("setpriv");
+        command.args([
+            &format!("--reuid={USER}"),
+            &format!("--regid={USER}"),
+            "--clear-groups",
+        ]);
+        command.args(line.split(' ')).env_remove("KUBECONFIG");
+        command
+            .env("HOME", home.path())
+            .env("TRIREME_PROFILE", &world.profile);
+        // The user may have no access to the folders above the program.
+        command.current_dir(
+            Path::new(env!("CARGO_BIN_EXE_trireme"))
+                .parent()
+                .expect("a folder"),
+        );
+        succeed(command)
+    };
+    assert_eq!(types("./trireme service hw --url").trim(), url);
+    assert!(types("./trireme status").contains("nodes: 1 of 1 ready"));
+    assert_eq!(types("./trireme kubectl get service hw -o name"), "service/hw\n");
 }

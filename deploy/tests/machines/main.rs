@@ -3,6 +3,7 @@
 //! A machine here is a set of namespaces (see `test-machines`). Needs root, and what `cargo xtask setup` installs; without
 //! them these tests fail.
 
+mod changes;
 mod day_two;
 mod external_store;
 mod founding;

@@ -1,5 +1,5 @@
-//! Runs the commands in `docs/operations.md` and `docs/recovery.md` as they are written there. These machines have no resolvable names and
-//! no systemd, so names are replaced with addresses, and `systemctl` with signals.
+//! Runs the commands in `docs/operations.md` and `docs/recovery.md` as they are written there. Only placeholders are filled in.
+//! These machines have no systemd, so a signal stands for `systemctl stop`, and the tests are root without `sudo`.
 
 use crate::founding::{Tokens, init, lan};
 use std::collections::BTreeMap;
@@ -10,9 +10,6 @@ use test_machines::{Lan, Machine, wait};
 /// The names on the page, with the last byte of their address.
 const MACHINES: [(&str, u8); 5] = [("m1", 1), ("m2", 2), ("m3", 3), ("w1", 4), ("w2", 5)];
 
-/// The folder for backups on the page, and one that each machine has for itself here.
-const BACKUPS: (&str, &str) = ("/var/backups", "/var/log");
-
 /// The commands of a section: the machine, and what is typed there.
 fn commands(page: &str, heading: &str) -> Vec<(String, String)> {
     let folder = std::env::var_os("CARGO_MANIFEST_DIR").expect("set by cargo");
@@ -22,12 +19,12 @@ fn commands(page: &str, heading: &str) -> Vec<(String, String)> {
     let blocks = section.expect(heading).split("```console\n").skip(1);
     let lines = blocks.flat_map(|block| block.split("```").next().unwrap_or_default().lines());
     let typed = lines.filter_map(|line| {
-        let (machine, command) = line.split_once("# ")?;
+        let (machine, command) = line.split_once("$ sudo ")?;
         let command = command.split("  #").next()?.trim();
         MACHINES
             .iter()
             .any(|(name, _)| *name == machine)
-            .then(|| (machine.to_owned(), command.replace(BACKUPS.0, BACKUPS.1)))
+            .then(|| (machine.to_owned(), command.to_owned()))
     });
     typed.collect()
 }
@@ -43,11 +40,12 @@ struct Cluster {
 
 impl Cluster {
     fn types(&mut self, name: &str, command: &str) {
-        println!("{name}# {command}");
-        let first = self.machines.get("m1").map(|machine| machine.address.clone());
+        println!("{name}$ sudo {command}");
         let machine = self.machines.entry(name.to_owned()).or_insert_with(|| {
             let (_, number) = MACHINES.iter().find(|(known, _)| *known == name).expect(name);
-            self.lan.machine(*number)
+            let machine = self.lan.machine(*number);
+            machine.resolves(&[("m1", "10.77.0.1")]);
+            machine
         });
         let Some(line) = command.strip_prefix("trireme ") else {
             self.said = if command == "systemctl stop trireme-server" {
@@ -67,12 +65,7 @@ impl Cluster {
             } else {
                 &tokens.node
             };
-            let first = first.expect("`init` comes first");
-            machine.start_until_ready(
-                &line
-                    .replace(" m1 ", &format!(" {first} "))
-                    .replace("TOKEN", token),
-            );
+            machine.start_until_ready(&line.replace("TOKEN", token));
         } else if line.starts_with("restore ") {
             machine.start_until_ready(line);
         } else {
@@ -131,7 +124,7 @@ fn the_pages_about_operations_and_recovery_can_be_followed() {
     let reset = revision(cluster.machine("m1"));
     // Together, they are a majority of the former cluster.
     for name in ["m2", "m3"] {
-        cluster.machine(name).start("join 10.77.0.1 --server");
+        cluster.machine(name).start("join m1 --server");
     }
     for name in ["m2", "m3"] {
         stops(cluster.machine(name));

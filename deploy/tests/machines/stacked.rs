@@ -51,12 +51,31 @@ fn five_commands_make_a_cluster_that_survives_its_machines() {
         .collect();
     assert!(uids.iter().all(|uid| *uid == uids[1]), "two clusters: {uids:?}");
 
+    // A server gets another address, and keeps its member.
+    machines[2].kill();
+    machines[2].move_to("10.77.0.13");
+    machines[2].start_until_ready("join 10.77.0.1 --server --address 10.77.0.13");
+    let servers = machines[0].trireme("server list");
+    let is_moved = |line: &str| line.contains("10.77.0.13 ") && !line.contains(" down ");
+    assert!(servers.lines().any(is_moved), "{servers}");
+
     // A server that is gone is removed by another one.
     let name = machines[2].name().to_owned();
     machines[2].kill();
     let removed = machines[1].trireme(&format!("server remove {name}"));
     assert!(removed.contains("has left the store"), "{removed}");
     machines[1].kubectl("create configmap after-removal");
+    // It is cleaned without a flag, although its own server doesn't run.
+    machines[2].trireme("leave");
+    assert_eq!(machines[2].run("ls", &["-A", "/etc/trireme"]), "");
+
+    // A server that works takes its member and its node with it.
+    machines[0].trireme("leave");
+    let (nodes, servers) = (
+        machines[1].kubectl("get nodes"),
+        machines[1].trireme("server list"),
+    );
+    assert!(!(nodes + &servers).contains(machines[0].name()), "{servers}");
 }
 
 #[test]
@@ -140,7 +159,9 @@ fn one_machine_is_a_cluster_and_a_lost_store_is_not_founded_again() {
         ],
     );
     assert!(
-        names.contains("api.example.com") && names.contains("10.43.0.1"),
+        ["api.example.com", "10.43.0.1", machine.name()]
+            .iter()
+            .all(|name| names.contains(name)),
         "{names}"
     );
 

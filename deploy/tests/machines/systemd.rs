@@ -21,6 +21,8 @@ fn systemd_looks_after_a_machine() {
     });
     // The machine's own copy, which the upgrade replaces.
     machine.run(&format!("cp {TRIREME} /usr/local/bin/trireme"));
+    // As on a real machine; systemd leaves this out in a container.
+    machine.run("mount --make-rshared /");
     // The command returns, and the units keep running.
     let said = machine.run("trireme init");
     assert!(said.contains("ready"), "{said}");
@@ -34,6 +36,12 @@ fn systemd_looks_after_a_machine() {
     let pids = "systemctl show --property MainPID --value trireme-server trireme-agent";
     let first = machine.run(pids);
     machine.run("systemctl restart trireme-agent");
+    // The server's unit is as the first release with units wrote it.
+    let unit = "/etc/systemd/system/trireme-server.service";
+    let current = machine.run(&format!("cat {unit}"));
+    machine.run(&format!(
+        "sed -i -e 1d -e '/^Condition/d;/^StartLimit/d;/^OOM/d' -e 's/^After=.*/After=network-online.target/' {unit}"
+    ));
     // The server has to notify systemd also if it refuses requests without credentials.
     machine.run("echo 'anonymous-auth: false' >> /etc/trireme/server.yaml");
     machine.run(&format!("strip -o /usr/local/bin/next {TRIREME}"));
@@ -48,6 +56,7 @@ fn systemd_looks_after_a_machine() {
             .all(|(a, b)| a != b),
         "{first}{second}"
     );
+    assert_eq!(machine.run(&format!("cat {unit}")), current);
     machine.run("cmp /usr/local/bin/trireme /usr/local/bin/next");
     // The pod has noticed nothing of it.
     assert_eq!(kubectl(&machine, container), before);
@@ -59,8 +68,25 @@ fn systemd_looks_after_a_machine() {
         "0"
     );
 
+    // The package is removed and installed again.
+    let scripts = std::env::var("CARGO_MANIFEST_DIR").expect("set by cargo") + "/packaging";
+    machine.run(&format!(
+        "sh {scripts}/prerm remove && sh {scripts}/postrm remove"
+    ));
+    assert_eq!(machine.output(units).stdout, b"inactive\ninactive\n");
+    machine.run(&format!("sh {scripts}/postinst configure"));
+    wait("the units after a new installation", || {
+        let states = String::from_utf8_lossy(&machine.output(units).stdout).into_owned();
+        (states == "active\nactive\n").then_some(()).ok_or(states)
+    });
+
+    // The pod still has its volumes.
     machine.run("trireme leave --delete-cluster");
-    let left = machine.output("systemctl list-unit-files --no-legend 'trireme*'; ls /etc/trireme");
+    let left = machine.output(&format!(
+        "systemctl list-unit-files --no-legend 'trireme*'; systemctl list-units --all --no-legend 'trireme*'; \
+         ls /etc/trireme /var/log/pods; findmnt -rno TARGET | grep -E '{DATA}/|/run/trireme|/var/lib/kubelet'; \
+         find /sys/fs/cgroup -name 'trireme-*'; pgrep -l 'containerd|pause'"
+    ));
     assert!(
         left.stdout.is_empty(),
         "{}",

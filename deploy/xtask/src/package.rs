@@ -21,7 +21,7 @@ const RECOMMENDS: &str =
     "containerd, runc, containernetworking-plugins, iptables, conntrack, kubernetes-client";
 const DEPENDS: &str = "iproute2, nftables, procps, util-linux";
 /// Scripts of the Debian package, in this folder.
-const SCRIPTS: [&str; 2] = ["prerm", "postrm"];
+const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 const PACKAGING: &str = "deploy/packaging";
 
 /// The input of a package.

@@ -1,4 +1,4 @@
-//! Sends loaded images to nodes that join later.
+//! Sends loaded images to nodes that join later, or were down.
 //!
 //! A server has archives if `trireme image load` was run on it, or if it is also a node. It asks each new node for its archives
 //! and sends the missing ones. Several servers may do this at the same time: an agent stores an archive only once.
@@ -23,10 +23,16 @@ const LOOK: Duration = Duration::from_secs(10);
 /// Servers look at different times, so that usually only one of them sends.
 const JITTER: f64 = 0.5;
 
+/// The nodes, by uid, that have all of these archives.
+#[derive(Default)]
+struct Complete {
+    archives: BTreeMap<String, PathBuf>,
+    nodes: BTreeSet<String>,
+}
+
 /// Runs until dropped.
 pub async fn spread(env: &Env, server: &Server) {
-    // Uids of nodes that have all archives.
-    let mut complete = BTreeSet::new();
+    let mut complete = Complete::default();
     loop {
         sleep(env.random.jitter(LOOK, JITTER)).await;
         if let Err(error) = look(server, &mut complete).await {
@@ -35,8 +41,12 @@ pub async fn spread(env: &Env, server: &Server) {
     }
 }
 
-async fn look(server: &Server, complete: &mut BTreeSet<String>) -> anyhow::Result<()> {
+async fn look(server: &Server, complete: &mut Complete) -> anyhow::Result<()> {
     let archives = archives(server)?;
+    if !archives.keys().eq(complete.archives.keys()) {
+        complete.archives.clone_from(&archives);
+        complete.nodes.clear();
+    }
     let keys = &server.keys.pki;
     if archives.is_empty() || !admin_conf(keys).exists() {
         return Ok(());
@@ -50,7 +60,7 @@ async fn look(server: &Server, complete: &mut BTreeSet<String>) -> anyhow::Resul
     // Full nodes are large, and most of them are complete.
     for node in bounded(nodes.list_metadata(&ListParams::default())).await?.items {
         let uid = node.metadata.uid.unwrap_or_default();
-        if complete.contains(&uid) {
+        if complete.nodes.contains(&uid) {
             continue;
         }
         let name = node.metadata.name.unwrap_or_default();
@@ -59,7 +69,7 @@ async fn look(server: &Server, complete: &mut BTreeSet<String>) -> anyhow::Resul
                 if sent > 0 {
                     tracing::info!(node = name, archives = sent, "sent the loaded images to the node");
                 }
-                complete.insert(uid);
+                complete.nodes.insert(uid);
             }
             Err(error) => {
                 tracing::debug!(

@@ -169,7 +169,9 @@ impl Cluster {
             }
             _ if founds => {
                 add(&["init", "--endpoint", &endpoint]);
-                for flag in profile.network_flags().into_iter().chain(profile.cni_flags()) {
+                // A restored cluster has the network of its backup.
+                let flags = profile.network_flags().into_iter().chain(profile.cni_flags());
+                for flag in flags.filter(|_| !self.is_made(machine)) {
                     add(&[&flag]);
                 }
             }
@@ -188,7 +190,11 @@ impl Cluster {
             // A region is one zone, so that the scheduler spreads pods over regions by default.
             add(&["--region", region, "--zone", region]);
         }
-        for mirror in &profile.registry_mirrors {
+        for mirror in profile
+            .registry_mirrors
+            .iter()
+            .filter(|_| machine.role != Role::Store)
+        {
             add(&["--registry-mirror", mirror]);
         }
         self.processes.start(&Launch {

@@ -1,7 +1,7 @@
 //! Regular backups: a server saves the cluster at the interval in `backup.yaml`, beside its keys.
 //!
 //! The time of the last backup is that of the newest file, so a restart neither skips nor repeats one. Without a quorum,
-//! nothing is saved and nothing is deleted.
+//! nothing is saved and nothing is deleted. A file dated in the future comes from a wrong clock: it neither counts nor is deleted.
 
 use super::super::access::Access;
 use super::super::cli::Schedule;
@@ -158,7 +158,8 @@ async fn look(keys: &Path) -> anyhow::Result<()> {
         publish(None, None);
         return Ok(());
     };
-    let (now, saved) = (Timestamp::now(), saved(&plan.folder));
+    let now = Timestamp::now();
+    let saved = saved(&plan.folder, now);
     let newest = saved.as_ref().ok().and_then(|saved| saved.last());
     publish(Some(&plan), newest.map(|(time, _)| *time));
     let mut saved = saved?;
@@ -187,12 +188,14 @@ async fn look(keys: &Path) -> anyhow::Result<()> {
     remember(&access.client, &path).await
 }
 
-/// The backups in the folder that a schedule has made, the oldest first.
-fn saved(folder: &Path) -> anyhow::Result<Vec<(Timestamp, PathBuf)>> {
+/// The backups in the folder that a schedule has made until `now`, the oldest first.
+fn saved(folder: &Path, now: Timestamp) -> anyhow::Result<Vec<(Timestamp, PathBuf)>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(folder).with_context(|| format!("reading {}", folder.display()))? {
         let entry = entry?;
-        if let Ok(time) = time_of(&entry.file_name().to_string_lossy()) {
+        if let Ok(time) = time_of(&entry.file_name().to_string_lossy())
+            && time <= now
+        {
             found.push((time, entry.path()));
         }
     }
@@ -211,15 +214,20 @@ mod tests {
     use jiff::Timestamp;
 
     #[test]
-    fn only_its_own_backups_are_counted() {
+    fn only_its_own_backups_of_the_past_are_counted() {
         let time = Timestamp::from_second(1_800_000_000).expect("a time");
         let name = time.strftime(NAME).to_string();
         assert_eq!(time_of(&name).expect("a name"), time);
         let folder = tempfile::tempdir().expect("a folder");
-        for other in ["mine.backup", &format!("{name}.new.part"), &name] {
+        for other in [
+            "mine.backup",
+            "trireme-20990101T000000Z.backup",
+            &format!("{name}.new.part"),
+            &name,
+        ] {
             std::fs::write(folder.path().join(other), "").expect("a file");
         }
-        let found = saved(folder.path()).expect("read");
+        let found = saved(folder.path(), time).expect("read");
         assert_eq!(found, [(time, folder.path().join(&name))]);
     }
 }

@@ -10,7 +10,7 @@
 
 use aes_gcm::aead::{Aead as _, KeyInit as _, Payload};
 use aes_gcm::{Aes256Gcm, Nonce};
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{bail, ensure};
 use argon2::{Algorithm, Argon2, Params, Version};
 use std::io::{self, Read, Write};
 use support::Random;
@@ -179,9 +179,12 @@ impl<R: Read> Opener<R> {
             ended: false,
         };
         opener.next = opener.fetch()?;
-        opener
-            .open_chunk()
-            .context("wrong passphrase, or the backup is damaged")?;
+        // The two causes can't be told apart.
+        ensure!(
+            opener.open_chunk().is_ok(),
+            "wrong passphrase{}; less likely, the beginning of the backup was changed",
+            invisible(passphrase)
+        );
         Ok(opener)
     }
 
@@ -207,6 +210,18 @@ impl<R: Read> Opener<R> {
         let damaged = |_| io::Error::new(io::ErrorKind::InvalidData, "the backup is damaged or incomplete");
         (self.chunk, self.read) = (opened.map_err(damaged)?, 0);
         Ok(())
+    }
+}
+
+/// Names what an editor may have changed in a passphrase without the user seeing it.
+fn invisible(passphrase: &[u8]) -> &'static str {
+    match passphrase {
+        [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => " (it begins with a byte order mark)",
+        [b' ' | b'\t', ..] | [.., b' ' | b'\t'] => " (it begins or ends with a blank)",
+        _ if !passphrase.is_ascii() => {
+            " (it has characters that can be encoded in several ways, such as accents)"
+        }
+        _ => "",
     }
 }
 
@@ -257,7 +272,17 @@ mod tests {
         let content = vec![7; 2 * CHUNK + 5];
         let whole = sealed(&content);
         assert!(!whole.windows(9).any(|window| window == [7; 9]));
-        assert!(opened(&whole, b"other").is_err());
+        for (passphrase, hint) in [
+            ("other", "passphrase;"),
+            ("open ", "a blank"),
+            ("\u{feff}open", "byte order mark"),
+        ] {
+            let error = format!(
+                "{:#}",
+                opened(&whole, passphrase.as_bytes()).expect_err("refused")
+            );
+            assert!(error.contains(hint) && !error.contains("damaged"), "{error}");
+        }
         assert!(opened(b"PK", b"open").is_err());
         let chunk = CHUNK + TAG;
         // Truncated between two chunks, without the last chunk, with two chunks swapped, and with one flipped bit.

@@ -1,0 +1,166 @@
+//! Free space, and how long the store's disk takes to sync.
+
+use super::Subject;
+use super::finding::{Check, Finding};
+use rustix::fs::{Mode, OFlags};
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+const SPACE: Check = Check("disk-space");
+const SYNC: Check = Check("disk-sync");
+const MIB: u64 = 1 << 20;
+/// With less, a store can't be created and no image can be unpacked.
+const NEEDED_BYTES: u64 = 32 * MIB;
+const GOOD_BYTES: u64 = 2048 * MIB;
+/// Below this percentage of space or inodes, a node evicts pods.
+const EVICTION_PERCENT: u64 = 5;
+/// etcd's recommendation for the syncs of its log.
+const GOOD_SYNC: Duration = Duration::from_millis(10);
+/// The measurement ends after so many syncs, or after this time.
+const SYNCS: usize = 20;
+const MEASURING: Duration = Duration::from_millis(500);
+/// `f_type` in statfs(2).
+const TMPFS: rustix::fs::FsWord = 0x0102_1994;
+
+struct Space {
+    free_bytes: u64,
+    bytes: u64,
+    free_inodes: u64,
+    /// 0 if the file system has no limit.
+    inodes: u64,
+}
+
+pub fn examine(subject: &Subject) -> Vec<Finding> {
+    let folders = subject
+        .member
+        .iter()
+        .chain(subject.node.iter().map(|node| &node.data));
+    let mut findings: Vec<_> = folders
+        .map(|folder| space(folder, measure_space(existing(folder))))
+        .collect();
+    if let Some(folder) = &subject.member {
+        let is_memory = rustix::fs::statfs(existing(folder)).is_ok_and(|found| found.f_type == TMPFS);
+        findings.push(if is_memory {
+            SYNC.warning(
+                format!("{} is in memory, so a reboot loses the store", folder.display()),
+                "choose a folder on a disk with --server-data",
+            )
+        } else {
+            sync(folder, measure_syncs(existing(folder)))
+        });
+    }
+    findings
+}
+
+/// The folder, or the one in which it would be created.
+fn existing(folder: &Path) -> &Path {
+    folder
+        .ancestors()
+        .find(|folder| folder.exists())
+        .unwrap_or(folder)
+}
+
+fn measure_space(folder: &Path) -> io::Result<Space> {
+    let found = rustix::fs::statvfs(folder)?;
+    Ok(Space {
+        free_bytes: found.f_bavail.saturating_mul(found.f_frsize),
+        bytes: found.f_blocks.saturating_mul(found.f_frsize),
+        free_inodes: found.f_favail,
+        inodes: found.f_files,
+    })
+}
+
+/// Appends to a file without a name, as the store appends to its log.
+fn measure_syncs(folder: &Path) -> io::Result<Vec<Duration>> {
+    let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
+    let mut file = File::from(rustix::fs::open(folder, flags, Mode::RUSR | Mode::WUSR)?);
+    let (began, mut times) = (Instant::now(), Vec::new());
+    while times.len() < SYNCS && began.elapsed() < MEASURING {
+        file.write_all(&[1; 2048])?;
+        let start = Instant::now();
+        file.sync_data()?;
+        times.push(start.elapsed());
+    }
+    Ok(times)
+}
+
+fn space(folder: &Path, measured: io::Result<Space>) -> Finding {
+    let folder = folder.display();
+    let space = match measured {
+        Ok(space) => space,
+        Err(error) => return SPACE.unknown(format!("{folder}: {error}")),
+    };
+    let message = format!("{} MiB are free for {folder}", space.free_bytes / MIB);
+    let repair = "delete files there, or mount a larger disk";
+    let is_low = |free: u64, all: u64| free < all / 100 * EVICTION_PERCENT;
+    if space.free_bytes < NEEDED_BYTES {
+        SPACE.error(message, repair)
+    } else if space.free_bytes < GOOD_BYTES || is_low(space.free_bytes, space.bytes) {
+        SPACE.warning(format!("only {message}"), repair)
+    } else if is_low(space.free_inodes, space.inodes) {
+        SPACE.warning(
+            format!("only {} inodes are free for {folder}", space.free_inodes),
+            repair,
+        )
+    } else {
+        SPACE.ok(message)
+    }
+}
+
+fn sync(folder: &Path, measured: io::Result<Vec<Duration>>) -> Finding {
+    let folder = folder.display();
+    let mut times = match measured {
+        Ok(times) => times,
+        Err(error) => return SYNC.unknown(format!("failed to write to {folder}: {error}")),
+    };
+    times.sort_unstable();
+    let (Some(median), Some(slowest)) = (times.get(times.len() / 2), times.last()) else {
+        return SYNC.unknown("no sync was measured");
+    };
+    let message = format!("a sync in {folder} takes {median:.1?}, at most {slowest:.1?}");
+    if *median <= GOOD_SYNC {
+        return SYNC.ok(message);
+    }
+    SYNC.warning(
+        format!("{message}; every write to the cluster waits for one"),
+        "put the store on an SSD that it has for itself, with --server-data",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::finding::Verdict::{Error, Ok, Unknown, Warning};
+    use super::{MIB, Space, space, sync};
+    use std::io;
+    use std::path::Path;
+    use std::time::Duration;
+
+    #[test]
+    fn disks_are_judged_by_space_inodes_and_the_median_sync() {
+        let folder = Path::new("/d");
+        let disk = |free_mib, mib, free_inodes, inodes| {
+            let measured = Space {
+                free_bytes: free_mib * MIB,
+                bytes: mib * MIB,
+                free_inodes,
+                inodes,
+            };
+            space(folder, io::Result::Ok(measured))
+        };
+        let syncs = |times: [u64; 3]| sync(folder, io::Result::Ok(times.map(Duration::from_millis).into()));
+        for (finding, verdict) in [
+            (disk(5000, 10_000, 0, 0), Ok),
+            (disk(10, 10_000, 0, 0), Error),
+            (disk(500, 1000, 0, 0), Warning),
+            (disk(5000, 1_000_000, 0, 0), Warning),
+            (disk(5000, 10_000, 10, 1000), Warning),
+            (syncs([90, 1, 2]), Ok),
+            (syncs([30, 1, 20]), Warning),
+            (sync(folder, Err(io::ErrorKind::PermissionDenied.into())), Unknown),
+        ] {
+            assert_eq!(finding.verdict, verdict, "{finding}");
+        }
+    }
+}

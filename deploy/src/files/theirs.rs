@@ -1,0 +1,180 @@
+//! Writes a file that belongs to the user. It keeps its owner, its mode, its extended attributes and its links.
+
+use super::{SECRET, STICKY, rename};
+use crate::sudo::{self, Owner};
+use anyhow::Context as _;
+use rustix::fs::{XattrFlags, fsetxattr, getxattr, listxattr};
+use std::fs::{File, Metadata};
+use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, fchown, lchown};
+use std::path::{Path, PathBuf};
+
+/// As many as the kernel follows.
+const MOST_LINKS: usize = 40;
+/// The largest list or value of extended attributes (xattr(7)).
+const ATTRIBUTE_BYTES: usize = 64 << 10;
+
+/// Replaces the content of `path`, atomically where its links and its owner allow that. A new file is private, and belongs to
+/// the owner of its folder.
+///
+/// # Errors
+/// When it can't be written.
+pub fn write_theirs(path: &Path, content: &[u8]) -> anyhow::Result<()> {
+    let attempt = || {
+        let target = behind_links(path)?;
+        match target.metadata() {
+            Ok(old) if old.nlink() > 1 || !old.is_file() => overwrite(&target, content),
+            Ok(old) => match replace(&target, content, Some(&old), None) {
+                // It is a mount point, or we may write it without owning it or its folder.
+                Err(error)
+                    if matches!(
+                        error.kind(),
+                        ErrorKind::ResourceBusy | ErrorKind::PermissionDenied
+                    ) =>
+                {
+                    overwrite(&target, content)
+                }
+                replaced => replaced,
+            },
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                replace(&target, content, None, make_folders(&target)?)
+            }
+            Err(error) => Err(error),
+        }
+    };
+    attempt().with_context(|| format!("writing {}", path.display()))
+}
+
+/// Where symbolic links lead, even if nothing is there yet.
+fn behind_links(path: &Path) -> io::Result<PathBuf> {
+    let mut path = std::path::absolute(path)?;
+    for _ in 0..MOST_LINKS {
+        let Ok(target) = path.read_link() else {
+            return Ok(path);
+        };
+        path.pop();
+        path.push(target);
+    }
+    Err(rustix::io::Errno::LOOP.into())
+}
+
+/// Creates the folders above a new file. Gives the owner of what is new, unless that is this process's user.
+fn make_folders(file: &Path) -> io::Result<Option<Owner>> {
+    let missing: Vec<&Path> = file
+        .ancestors()
+        .skip(1)
+        .take_while(|folder| !folder.exists())
+        .collect();
+    let existing = file
+        .ancestors()
+        .nth(missing.len() + 1)
+        .unwrap_or(Path::new("/"))
+        .metadata()?;
+    let owner = match existing.uid() {
+        _ if !rustix::process::geteuid().is_root() => None,
+        _ if existing.mode() & STICKY != 0 => sudo::user(),
+        0 => None,
+        uid => Some(Owner {
+            uid,
+            gid: existing.gid(),
+        }),
+    };
+    for folder in missing.iter().rev() {
+        std::fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o750)
+            .create(folder)?;
+        if let Some(owner) = owner {
+            lchown(folder, Some(owner.uid), Some(owner.gid))?;
+        }
+    }
+    Ok(owner)
+}
+
+fn replace(path: &Path, content: &[u8], old: Option<&Metadata>, owner: Option<Owner>) -> io::Result<()> {
+    let mut beside = path.as_os_str().to_owned();
+    // The user may have a file with a plainer name.
+    beside.push(format!(".trireme-{}", std::process::id()));
+    let beside = Path::new(&beside);
+    let _none_is_left = std::fs::remove_file(beside);
+    let mut file = File::options()
+        .write(true)
+        .create_new(true)
+        .mode(SECRET)
+        .open(beside)?;
+    let mut fill = || {
+        if let Some(old) = old {
+            fchown(&file, Some(old.uid()), Some(old.gid()))?;
+            file.set_permissions(old.permissions())?;
+            copy_attributes(path, &file);
+        } else if let Some(owner) = owner {
+            fchown(&file, Some(owner.uid), Some(owner.gid))?;
+        }
+        file.write_all(content)?;
+        file.sync_all()?;
+        rename(beside, path)
+    };
+    fill().inspect_err(|_| {
+        let _it_may_be_renamed = std::fs::remove_file(beside);
+    })
+}
+
+/// Access control lists and security labels are extended attributes. Many file systems have none.
+fn copy_attributes(from: &Path, to: &File) {
+    let (mut names, mut value) = (vec![0; ATTRIBUTE_BYTES], vec![0; ATTRIBUTE_BYTES]);
+    let length = listxattr(from, &mut names[..]).unwrap_or(0);
+    for name in names[..length].split(|byte| *byte == 0) {
+        if let Ok(length) = getxattr(from, name, &mut value[..]) {
+            let _not_allowed = fsetxattr(to, name, &value[..length], XattrFlags::empty());
+        }
+    }
+}
+
+fn overwrite(path: &Path, content: &[u8]) -> io::Result<()> {
+    let mut file = File::options().write(true).open(path)?;
+    file.write_all(content)?;
+    if !file.metadata()?.is_file() {
+        return Ok(());
+    }
+    file.set_len(content.len() as u64)?;
+    file.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::write_theirs;
+    use std::fs;
+    use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
+    use std::path::Path;
+
+    fn rights(path: &Path) -> (u32, u32, u32) {
+        let found = path.metadata().expect("it exists");
+        (found.uid(), found.gid(), found.mode() & 0o777)
+    }
+
+    #[test]
+    fn a_file_keeps_owner_mode_and_links() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let [file, soft, hard] = ["file", "soft", "hard"].map(|name| folder.path().join(name));
+        fs::write(&file, "the first text").expect("written");
+        chown(&file, Some(1234), Some(5678)).expect("this test needs root");
+        fs::set_permissions(&file, fs::Permissions::from_mode(0o640)).expect("changed");
+        symlink("file", &soft).expect("a link");
+        write_theirs(&soft, b"the second").expect("written");
+        assert!(soft.is_symlink());
+        assert_eq!(rights(&file), (1234, 5678, 0o640));
+        fs::hard_link(&file, &hard).expect("a link");
+        write_theirs(&soft, b"third").expect("written");
+        assert_eq!(fs::read(hard).expect("read"), b"third");
+        assert_eq!(fs::read_dir(folder.path()).expect("listed").count(), 3);
+    }
+
+    #[test]
+    fn new_files_and_folders_belong_to_the_owner_of_the_home() {
+        let home = tempfile::tempdir().expect("a folder");
+        chown(home.path(), Some(1234), Some(5678)).expect("this test needs root");
+        write_theirs(&home.path().join(".kube/config"), b"text").expect("written");
+        assert_eq!(rights(&home.path().join(".kube/config")), (1234, 5678, 0o600));
+        assert_eq!(rights(&home.path().join(".kube")).0, 1234);
+    }
+}
