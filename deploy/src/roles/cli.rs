@@ -1,9 +1,11 @@
 //! The flags of the roles.
 
 pub mod place;
+mod runtime;
 mod timers;
 
 pub use place::Place;
+pub use runtime::AgentRuntime;
 pub use timers::StoreTimers;
 
 use super::protection::Protection;
@@ -453,16 +455,6 @@ pub struct AgentFolders {
     /// Folder for sockets and the state of the container runtime
     #[arg(long, value_name = "FOLDER", default_value = "/run/trireme-agent")]
     pub run: PathBuf,
-}
-
-/// How an agent's container runtime works.
-#[derive(Debug, Clone, Default, Args, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct AgentRuntime {
-    /// Pull the images of a registry from a mirror; `_default` stands for all other registries; repeatable
-    #[arg(long = "registry-mirror", value_name = "REGISTRY=URL")]
-    #[serde(rename = "registry-mirror", skip_serializing_if = "Vec::is_empty")]
-    pub registry_mirrors: Vec<String>,
 }
 
 #[derive(Debug, Clone, Args)]

@@ -1,6 +1,7 @@
 //! Converts flags and the key folder to the components' configurations.
 
 use crate::files;
+use crate::founding::machine::{self, Part};
 use crate::founding::members::{self, CLIENT_PORT, Known, PEER_PORT};
 use crate::founding::token;
 use crate::pki::{Holder, Names, Pki};
@@ -34,6 +35,9 @@ const SIGNING_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
 const LEASE_RENEWALS: u32 = 4;
 /// File of an agent with the API servers that it has learned, one a line.
 const LEARNED: &str = "servers";
+/// What the node of a server keeps from pods for that server, without `--kube-reserved`.
+const SERVER_MEMORY_BYTES: i64 = 256 << 20;
+const AGENT_PORT: u16 = 10250;
 const ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
 
 impl ClusterNetwork {
@@ -413,14 +417,17 @@ pub fn agent(options: &Agent) -> anyhow::Result<NodeAgentConfig> {
     {
         config.bootstrap_token = Some(token::for_nodes(&files::read(file)?));
     }
-    for mirror in &options.runtime.registry_mirrors {
-        let (registry, url) = mirror
-            .split_once('=')
-            .with_context(|| format!("--registry-mirror {mirror}: not REGISTRY=URL"))?;
-        config
-            .containerd
-            .registry_mirrors
-            .insert(registry.to_owned(), url.to_owned());
+    options.runtime.apply(&mut config)?;
+    let has_server = options
+        .ca
+        .parent()
+        .is_some_and(|pki| machine::config(pki, Part::Server).exists());
+    if has_server && options.runtime.kube_reserved.is_empty() {
+        config.reserved.memory_bytes = config.reserved.memory_bytes.saturating_add(SERVER_MEMORY_BYTES);
+    }
+    if config.has_cloud_provider {
+        // The cloud may know the machine by an address that it translates.
+        config.listen = format!("0.0.0.0:{AGENT_PORT}");
     }
     config.lease_renewal = Duration::from_secs(options.node_lease_duration_seconds.into()) / LEASE_RENEWALS;
     config.status_interval = options.node_status_update_frequency;

@@ -16,7 +16,9 @@ pub use downward::field_value;
 pub(crate) use downward::resource_value;
 pub use environment::{EnvironmentSources, environment, service_environment};
 pub use references::{References, VolumeReferences, environment_files, references, volume_references};
-pub use resources::{ClassShares, PodCgroups, QosClass, cgroup_resources, class_shares, qos_class};
+pub use resources::{
+    ClassShares, PodCgroups, QosClass, cgroup_resources, class_shares, cpu_shares, qos_class,
+};
 pub(crate) use resources::{limited, requested, together};
 pub use security::{has_se_linux_options, has_strict_groups};
 pub use variables::expand;

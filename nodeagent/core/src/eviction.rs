@@ -1,9 +1,10 @@
-//! Selects the pod to evict when the node runs out of memory or disk space, or when a pod exceeds its own disk limit.
+//! Selects the pod to evict when the node runs out of a resource, or when a pod exceeds its own disk limit.
 //!
 //! Follows kubelet `pkg/kubelet/eviction` of Kubernetes 1.36: first the pods that use more than they requested, then
 //! by priority, then by how far they exceed their requests. Critical pods stay.
 
 use crate::container::{requested, together};
+use crate::settings::Signal;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use quantity::whole;
 use std::cmp::Reverse;
@@ -12,26 +13,11 @@ use std::collections::BTreeMap;
 /// Of `system-cluster-critical` and above.
 const CRITICAL_PRIORITY: i32 = 2_000_000_000;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Scarce {
-    Memory,
-    Disk,
-}
-
-impl Scarce {
-    pub fn resource(self) -> &'static str {
-        match self {
-            Self::Memory => "memory",
-            Self::Disk => "ephemeral-storage",
-        }
-    }
-}
-
-/// A pod that runs, with what it uses of the scarce thing.
+/// A pod that hasn't ended, with what it uses of the scarce resource: bytes, inodes or processes.
 #[derive(Debug, Clone, Copy)]
 pub struct Candidate<'a> {
     pub pod: &'a Pod,
-    pub used_bytes: i64,
+    pub used: i64,
 }
 
 fn priority(pod: &Pod) -> i32 {
@@ -44,19 +30,19 @@ pub fn is_critical(pod: &Pod) -> bool {
 }
 
 /// The one pod to evict, with the message for its status.
-pub fn victim<'a>(candidates: &[Candidate<'a>], scarce: Scarce) -> Option<(&'a Pod, String)> {
-    let above = |c: &Candidate<'_>| c.used_bytes.saturating_sub(request(c.pod, scarce.resource()));
+pub fn victim<'a>(candidates: &[Candidate<'a>], scarce: Signal) -> Option<(&'a Pod, String)> {
+    let resource = scarce.resource();
+    let above = |c: &Candidate<'_>| c.used.saturating_sub(request(c.pod, resource));
     let chosen = candidates
         .iter()
-        .filter(|c| !is_critical(c.pod) && c.used_bytes > 0)
+        .filter(|c| !is_critical(c.pod) && c.used > 0)
         .min_by_key(|c| (above(c) <= 0, priority(c.pod), Reverse(above(c))))?;
-    let (used, request) = (chosen.used_bytes, request(chosen.pod, scarce.resource()));
-    let resource = scarce.resource();
-    let message = format!(
-        "The node was low on resource: {resource}. Pod was using {}Ki, request is {}Ki.",
-        used >> 10,
-        request >> 10
-    );
+    let (used, request) = (chosen.used, request(chosen.pod, resource));
+    let usage = match scarce {
+        Signal::NodeFsInodes | Signal::ImageFsInodes | Signal::Pids => used.to_string(),
+        _ => format!("{}Ki, request is {}Ki", used >> 10, request >> 10),
+    };
+    let message = format!("The node was low on resource: {resource}. Pod was using {usage}.");
     Some((chosen.pod, message))
 }
 
@@ -141,7 +127,7 @@ fn request(pod: &Pod, resource: &str) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{Candidate, PodDiskUse, Scarce, over_limit, victim};
+    use super::{Candidate, PodDiskUse, Signal, over_limit, victim};
     use k8s_openapi::api::core::v1::Pod;
     use serde_json::json;
 
@@ -163,18 +149,31 @@ mod tests {
         ];
         let mut left: Vec<Candidate<'_>> = pods
             .iter()
-            .map(|(pod, used_bytes)| Candidate {
-                pod,
-                used_bytes: *used_bytes,
-            })
+            .map(|(pod, used)| Candidate { pod, used: *used })
             .collect();
         let mut order = Vec::new();
-        while let Some((chosen, _)) = victim(&left, Scarce::Memory) {
+        while let Some((chosen, _)) = victim(&left, Signal::Memory) {
             let name = chosen.metadata.name.clone().expect("a name");
             left.retain(|c| c.pod.metadata.name.as_ref() != Some(&name));
             order.push(name);
         }
         assert_eq!(order, ["greedier", "greedy", "important", "modest"]);
+    }
+
+    /// Nothing can be requested of them, so priority decides first (`rankPIDPressure`).
+    #[test]
+    fn processes_and_inodes_are_taken_from_the_largest_user_of_the_lowest_priority() {
+        let pods = [
+            pod("small", 0, "1Mi"),
+            pod("large", 0, "1Gi"),
+            pod("important", 1, "1Mi"),
+        ];
+        let candidates = pods.iter().zip([2, 50, 900]);
+        let candidates: Vec<_> = candidates.map(|(pod, used)| Candidate { pod, used }).collect();
+        for (signal, name) in [(Signal::Pids, "pids"), (Signal::NodeFsInodes, "inodes")] {
+            let message = format!("The node was low on resource: {name}. Pod was using 50.");
+            assert_eq!(victim(&candidates, signal), Some((&pods[1], message)));
+        }
     }
 
     #[test]

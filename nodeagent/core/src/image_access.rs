@@ -39,6 +39,9 @@ pub struct ImageAccess {
     /// The credentials that a registry accepted, by image id.
     private: BTreeMap<String, Vec<CredentialId>>,
     pulls: BTreeMap<PullId, Pull>,
+    /// In a runtime that others use too, the ids of the images that the agent has brought there.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    own: BTreeSet<String>,
 }
 
 /// A pull with credentials whose result isn't known.
@@ -66,8 +69,8 @@ impl ImageAccess {
     /// Replaces records that can't be read: every image from a registry is private.
     pub fn unknown() -> Self {
         Self {
-            private: BTreeMap::new(),
             pulls: BTreeMap::from([(PullId(0), Pull::default())]),
+            ..Self::default()
         }
     }
 
@@ -122,10 +125,20 @@ impl ImageAccess {
         }
     }
 
+    /// Records that a pull of the agent has brought the image, so that the agent may remove it.
+    pub fn adopt(&mut self, image_id: &str) {
+        self.own.insert(image_id.to_owned());
+    }
+
+    pub fn own(&self) -> &BTreeSet<String> {
+        &self.own
+    }
+
     /// Forgets removed images and interrupted pulls. Images that these pulls may have brought stay private.
     pub fn tidy(&mut self, present: &[NamedImage<'_>], is_running: impl Fn(PullId) -> bool) {
         self.private
             .retain(|id, _| present.iter().any(|image| image.id == id));
+        self.own.retain(|id| present.iter().any(|image| image.id == id));
         for (_, pull) in self.pulls.iter().filter(|(id, _)| !is_running(**id)) {
             for image in present.iter().filter(|image| pull.may_have_brought(**image)) {
                 self.private.entry(image.id.to_owned()).or_default();

@@ -11,6 +11,7 @@
 
 mod admission;
 mod cdi;
+mod cgroup_driver;
 mod container;
 mod cri_log;
 mod csi;
@@ -24,6 +25,7 @@ mod host_ports;
 mod image_access;
 mod image_cleanup;
 mod kernel_events;
+mod keyring;
 mod lifecycle;
 mod limits;
 mod name_resolution;
@@ -34,17 +36,20 @@ mod pod_routes;
 mod probe;
 mod proxy;
 mod ranges;
+mod registries;
 mod runtime_spec;
+mod settings;
 mod status;
 mod volumes;
 
 pub use admission::{ResizePending, asks_the_same, foreign_os, rejection, resize_pending};
 pub use cdi::{CdiSpec, add_devices, knows_cdi};
+pub use cgroup_driver::CgroupDriver;
 pub use container::{
     ClassShares, ConfigError, EnvironmentSources, NodeFacts, PodCgroups, QosClass, References, VolumePaths,
-    VolumeReferences, cgroup_resources, class_shares, container_config, environment, environment_files,
-    expand, field_value, has_se_linux_options, has_strict_groups, linux_resources, qos_class, references,
-    sandbox_config, service_environment, volume_references,
+    VolumeReferences, cgroup_resources, class_shares, container_config, cpu_shares, environment,
+    environment_files, expand, field_value, has_se_linux_options, has_strict_groups, linux_resources,
+    qos_class, references, sandbox_config, service_environment, volume_references,
 };
 pub use cri_log::{LogLine, LogOptions, LogSelector, parse_line, parse_stream, tail_offset};
 pub use csi::{CsiRecord, CsiVolume};
@@ -58,16 +63,17 @@ pub use dns::{
     DnsCache, DnsOutcome, DnsZone, Forwarding, ForwardingError, MAX_UDP_MESSAGE, finish_chase, question_name,
     respond, server_failure,
 };
-pub use eviction::{Candidate, PodDiskUse, Scarce, has_disk_limit, is_critical, over_limit, victim};
+pub use eviction::{Candidate, PodDiskUse, has_disk_limit, is_critical, over_limit, victim};
 pub use family::Family;
 pub use host_firewall::{BaseChain, Openings, accepts_nothing_new, firewall_changes, host_ports_removal};
 pub use host_ports::{HostPort, SocketTable, host_ports, reserved_ports};
 pub use image_access::{CredentialId, ImageAccess, NamedImage, PullId};
 pub use image_cleanup::{DiskUse, ImageHistory, StoredImage};
 pub use kernel_events::{Watched, changed_tables, may_affect_routes, table_request};
+pub use keyring::{CredentialsError, DockerFormat, Keyring, RegistryAuth, registry_of};
 pub use lifecycle::{
-    Action, ContainerMemory, CrashBackoff, Plan, PodMemory, StopCause, TerminationCause, WHOLE_POD, Waiting,
-    plan,
+    Action, ContainerMemory, CrashBackoff, Plan, PodMemory, SHUT_DOWN, StopCause, TerminationCause,
+    WHOLE_POD, Waiting, plan,
 };
 pub use limits::{Budget, MAX_GRACE_SECONDS, TooLarge};
 pub use name_resolution::{DnsSettings, ResolvConf, hostname, hosts_file, resolv_conf};
@@ -91,10 +97,12 @@ pub use proxy::{
     HealthCheck, ProxySettings, Ruleset, RulesetChange, ServiceRefusal, StaleFlow, TABLE as PROXY_TABLE,
     health_checks, netlink_outcome,
 };
+pub use registries::{Registries, RegistriesError, RegistriesFile, toml_string};
 pub use runtime_spec::{
     CapabilitySet, ContainerConfig, Device, LinuxResources, Mount, MountPropagation, NamespaceMode,
     Namespaces, PortMapping, SandboxConfig, SecurityContext, SecurityProfile, UserRange, annotation, label,
 };
+pub use settings::{Headroom, NodeResources, SettingError, Signal, Thresholds, node_labels, node_taints};
 pub use status::{StatusInputs, is_own_condition};
 pub use volumes::{
     BindingError, FileEntry, MountedVolume, NfsShare, TokenProjection, VolumeError, VolumePlan, VolumeTable,

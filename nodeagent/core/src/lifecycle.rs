@@ -10,7 +10,7 @@ mod starting;
 mod stopping;
 
 pub use backoff::CrashBackoff;
-pub use memory::{ContainerMemory, PodMemory, TerminationCause, WHOLE_POD, Waiting};
+pub use memory::{ContainerMemory, PodMemory, SHUT_DOWN, TerminationCause, WHOLE_POD, Waiting};
 pub(crate) use restart_all::is_due as restarts_all;
 
 use crate::observation::PodObservation;

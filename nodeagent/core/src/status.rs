@@ -10,7 +10,7 @@ mod phase;
 pub use conditions::is_own_condition;
 
 use crate::container::qos_class;
-use crate::lifecycle::{PodMemory, WHOLE_POD, restarts_all};
+use crate::lifecycle::{PodMemory, SHUT_DOWN, WHOLE_POD, restarts_all};
 use crate::observation::PodObservation;
 use crate::pod_model::{ContainerKind, PodModel};
 use jiff::Timestamp;
@@ -59,11 +59,11 @@ pub(crate) fn pod_status(
         model.api_phase()
     } else if starts_over {
         model.api_phase()
-    } else if memory.cause.is_some() {
+    } else if memory.cause.as_ref().is_some_and(|c| c.reason != SHUT_DOWN) {
         "Failed"
     } else {
-        // A pod that stopped with the machine starts again with it.
-        let ended = terminating && !still && memory.resting.is_none();
+        // Without a cause, a pod that stopped with the machine starts again with it.
+        let ended = terminating && !still && (memory.resting.is_none() || memory.cause.is_some());
         phase::phase(model, &init, &regular, ended)
     };
     let ips = pod_ips(model, observed, inputs, &api);

@@ -607,7 +607,7 @@ fn an_init_container_that_may_not_restart_fails_the_pod() {
 fn a_pod_rests_while_its_machine_is_down_and_goes_on_after() {
     let mut story = Story::new(one(json!({"terminationGracePeriodSeconds": 60})));
     story.settle();
-    story.memory.resting = Some(35);
+    story.memory.shut_down(&story.model(), 35);
     assert_eq!(story.settle(), ["stop c-0 35", "stop sandbox s0"]);
     assert_eq!((story.phase(), story.condition("Ready")), ("Running", "False"));
     // The agent that starts with the machine remembers nothing.
@@ -615,6 +615,44 @@ fn a_pod_rests_while_its_machine_is_down_and_goes_on_after() {
     let actions = story.settle();
     assert!(actions.contains(&"start c 1".to_owned()), "{actions:?}");
     assert_eq!(story.phase(), "Running");
+}
+
+/// `killPods` in the kubelet's `nodeshutdown` leaves the phase `Succeeded` alone.
+#[test]
+fn a_pod_that_runs_to_completion_ends_with_its_machine_as_disrupted() {
+    for (code, phase) in [(143, "Failed"), (0, "Succeeded")] {
+        let mut story = Story::new(one(json!({"restartPolicy": "OnFailure"})));
+        story.settle();
+        story.memory.shut_down(&story.model(), 35);
+        story.step();
+        assert_eq!(
+            (story.phase(), story.condition("DisruptionTarget")),
+            ("Running", "True")
+        );
+        story.exit("c-0", code);
+        story.settle();
+        assert_eq!(
+            (story.phase(), story.status.reason.as_deref()),
+            (phase, Some("Terminated"))
+        );
+    }
+}
+
+#[test]
+fn a_clock_that_is_set_back_prolongs_no_wait() {
+    let mut story = Story::new(one(json!({})));
+    story.settle();
+    story.exit("c-0", 1);
+    story.settle();
+    story.exit("c-1", 1);
+    story.memory.container("c").waiting = Some(Waiting {
+        reason: "ErrImagePull".to_owned(),
+        message: String::new(),
+        retry_at: story.now + SignedDuration::from_secs(10),
+    });
+    assert!(!story.settle().contains(&"start c 2".to_owned()));
+    story.pass(-3600);
+    assert!(story.settle().contains(&"start c 2".to_owned()));
 }
 
 fn restarts_all(name: &str) -> Value {

@@ -12,7 +12,8 @@ use std::io::Write as _;
 
 /// Compiled from `hello` by the build script; a static program.
 const HELLO_PROGRAM: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/hello"));
-const PROGRAM_PATH: &str = "hello";
+/// Where each image has the program.
+pub const PROGRAM_PATH: &str = "hello";
 /// The image of every pod's sandbox.
 pub const PAUSE: &str = "localhost/trireme/pause:1";
 /// Two versions that differ in what they answer, so that a rolling update can be watched.

@@ -2,13 +2,13 @@
 
 use crate::NodeAgentConfig;
 use crate::cluster_dns;
-use crate::containerd::{self, Containerd, Preload};
+use crate::containerd::Preload;
 use crate::context::Context;
 use crate::csi::{self, Drivers};
 use crate::device_claims::DeviceClaims;
 use crate::device_plugins::{self, DevicePlugins};
 use crate::endpoints;
-use crate::host::{LinuxHost, NodeHost, protect_directories};
+use crate::host::NodeHost;
 use crate::image_records::ImageRecords;
 use crate::network_policy::{self, OwnPods};
 use crate::network_rules::{self, NetworkRules};
@@ -16,7 +16,7 @@ use crate::node::{self, Certificates, Purpose};
 use crate::objects::Objects;
 use crate::pod::{self, PodManager, ProbeCounts};
 use crate::pod_resources;
-use crate::runtime::{CriRuntime, Runtime};
+use crate::runtime::Runtime;
 use crate::service_proxy::{Nft, RulesetSink};
 use crate::shutdown;
 use crate::tasks::supervised;
@@ -27,7 +27,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::Api;
 use kube::runtime::watcher;
 use kubeclient::{ClientConfig, Credentials, EventKind, EventRecorder, Informer, Servers, Store};
-use nodeagent_core::DnsSettings;
+use nodeagent_core::{DnsSettings, Registries};
 use std::sync::Arc;
 use std::time::Duration;
 use support::{Env, panics};
@@ -35,7 +35,6 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::AbortOnDropHandle;
 
 const RUNTIME_POLL: Duration = Duration::from_millis(200);
 
@@ -52,6 +51,7 @@ pub struct NodeAgent {
     /// Set on a real machine, whose network the agent keeps in order and where it answers cluster DNS.
     machine_network: Option<Nft>,
     images: watch::Receiver<Preload>,
+    registries: watch::Receiver<Registries>,
 }
 
 impl NodeAgent {
@@ -69,13 +69,21 @@ impl NodeAgent {
             service_rules: None,
             machine_network: None,
             images: watch::channel(Preload::Complete).1,
+            registries: watch::channel(Registries::default()).1,
         }
     }
 
     /// Waits for images that are being imported before it reports them as missing.
     #[must_use]
-    fn with_preload(mut self, images: watch::Receiver<Preload>) -> Self {
+    pub(crate) fn with_preload(mut self, images: watch::Receiver<Preload>) -> Self {
         self.images = images;
+        self
+    }
+
+    /// Pulls with the node's credentials in these settings.
+    #[must_use]
+    pub(crate) fn with_registries(mut self, registries: watch::Receiver<Registries>) -> Self {
+        self.registries = registries;
         self
     }
 
@@ -88,7 +96,7 @@ impl NodeAgent {
 
     /// Also looks after the network of the real machine: rules, the kernel's settings, the firewall and cluster DNS.
     #[must_use]
-    fn with_machine_network(mut self) -> Self {
+    pub(crate) fn with_machine_network(mut self) -> Self {
         let nft = Nft::default();
         self.machine_network = Some(nft.clone());
         self.with_service_rules(Arc::new(nft))
@@ -133,6 +141,7 @@ impl NodeAgent {
             service_rules,
             machine_network,
             images,
+            registries,
         } = self;
         host.prepare().await.context("preparing the machine")?;
         // Names of the runtime are in every status: nothing is said before it is known.
@@ -190,18 +199,16 @@ impl NodeAgent {
             network_rules: NetworkRules::default(),
             zone: watch::Sender::new(None),
             images,
+            registries,
             runtime,
             host,
             client: client.clone(),
             config,
             env: env.clone(),
         });
-        let memory = context.host_facts.memory_bytes - context.config.reserved_memory_bytes;
         let root = &context.config.cgroup_root;
-        if memory > 0
-            && let Err(error) = context.host.limit_pods(root, memory).await
-        {
-            tracing::warn!(%error, "pods can use the memory that is reserved for the machine");
+        if let Err(error) = context.host.limit_pods(root, context.room_for_pods()).await {
+            tracing::warn!(%error, "pods can use what is reserved for the machine");
         }
         let mut tasks: JoinSet<anyhow::Result<()>> = JoinSet::new();
         let rotated = context.config.identity.is_none() && secure;
@@ -343,7 +350,7 @@ async fn follow_servers(context: Arc<Context>, servers: Servers, slices: Arc<Inf
         let path = context.config.data_dir.join("servers");
         while list.changed().await.is_ok() {
             let text = list.borrow_and_update().join("\n");
-            if let Err(error) = context.host.write_file(&path, text.as_bytes(), 0o644).await {
+            if let Err(error) = context.host.replace_file(&path, text.as_bytes()).await {
                 tracing::warn!(%error, "the list of API servers can't be kept");
             }
         }
@@ -357,59 +364,4 @@ async fn follow_servers(context: Arc<Context>, servers: Servers, slices: Arc<Inf
 async fn forever(task: impl Future<Output = ()>) -> anyhow::Result<()> {
     task.await;
     Ok(())
-}
-
-/// A whole node on this machine: private containerd, Linux, agent. Runs in the network namespace that the
-/// process was started in.
-///
-/// # Errors
-/// When containerd cannot be started, or as [`NodeAgent::run`], boxed as that.
-pub fn run_on_linux(
-    config: NodeAgentConfig,
-    env: Env,
-    cancel: CancellationToken,
-) -> BoxFuture<'static, anyhow::Result<()>> {
-    Box::pin(live_on_linux(config, env, cancel))
-}
-
-async fn live_on_linux(config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> anyhow::Result<()> {
-    protect_directories(&config).context("setting the modes of the agent's directories")?;
-    let containerd = Containerd::new(&config).context("configuring containerd")?;
-    let runtime = Arc::new(CriRuntime::new(containerd.socket()));
-    let host = Arc::new(LinuxHost::new(&config, &env));
-    let (loaded, images) = watch::channel(Preload::Nothing);
-    let (socket, folder) = (config.runtime_socket(), config.images_dir());
-    let agent = NodeAgent::new(config, env, runtime, host)
-        .with_machine_network()
-        .with_preload(images);
-    let ready = Arc::new(Notify::new());
-    let serving = Arc::clone(&ready);
-    let preloading = AbortOnDropHandle::new(tokio::spawn(async move {
-        serving.notified().await;
-        panics::supervise("image import", || containerd::preload(&socket, &folder, &loaded)).await;
-    }));
-    // The runtime outlives the agent's work and is stopped after it.
-    let supervised = CancellationToken::new();
-    let supervisor = {
-        let stop = supervised.clone();
-        tokio::spawn(async move {
-            let run = || containerd.supervise(stop.clone(), || ready.notify_one());
-            panics::supervise("runtime supervisor", run).await
-        })
-    };
-    let mut supervisor = supervisor;
-    let result = tokio::select! {
-        biased;
-        ended = &mut supervisor => {
-            return ended.context("containerd's supervisor ended")?.context("running containerd");
-        }
-        result = agent.run(cancel) => result,
-    };
-    drop(preloading);
-    supervised.cancel();
-    supervisor
-        .await
-        .context("containerd's supervisor ended")?
-        .context("stopping containerd")?;
-    result
 }

@@ -1,8 +1,9 @@
 //! The configuration of a node agent.
 
+use crate::{ExternalRuntime, RegistrySources, RuntimeHandler};
 use ipnet::{IpNet, Ipv6Net};
 use k8s_openapi::api::core::v1::Taint;
-use nodeagent_core::Family;
+use nodeagent_core::{CgroupDriver, Family, NodeResources, Thresholds};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -60,10 +61,15 @@ pub struct NodeAgentConfig {
     /// Labels of the node object, in addition to the well-known ones.
     pub labels: BTreeMap<String, String>,
     pub taints: Vec<Taint>,
-    /// Memory kept back from pods, in bytes.
-    pub reserved_memory_bytes: i64,
-    /// Processor time kept back from pods, in thousandths of a core.
-    pub reserved_cpu_milli: i64,
+    /// A cloud controller manager initialises the node and writes its addresses.
+    pub has_cloud_provider: bool,
+    /// The machine's id in its cloud.
+    pub provider_id: Option<String>,
+    /// What is kept back from pods for the system and for Trireme together.
+    pub reserved: NodeResources,
+    pub eviction: Thresholds,
+    /// How often the thresholds are checked.
+    pub eviction_interval: Duration,
     /// How often the node's Lease is renewed: a quarter of its duration (upstream's `nodeLeaseDurationSeconds`, there
     /// 40 s). Detection takes about four times this long, and 5,000 nodes make 1,667 small writes a second at 3 s, 500
     /// at upstream's 10 s.
@@ -76,7 +82,12 @@ pub struct NodeAgentConfig {
     pub volume_refresh: Duration,
     /// The root of the node's cgroups: an absolute path, different for each node on a machine.
     pub cgroup_root: String,
+    /// A runtime that tells its own driver overrides this one.
+    pub cgroup_driver: CgroupDriver,
     pub containerd: ContainerdConfig,
+    /// Set if the machine's own runtime is used instead of a private containerd.
+    pub external_runtime: Option<ExternalRuntime>,
+    pub registries: RegistrySources,
     /// Set if pods are connected by a network plugin of the cluster's own choice, such as Calico, and not by this agent.
     pub network_plugin: Option<NetworkPlugin>,
 }
@@ -104,8 +115,8 @@ pub struct ContainerdConfig {
     pub cni_bin_dir: PathBuf,
     /// The image that holds a pod's namespaces; never pulled.
     pub pause_image: String,
-    /// Host of an image name (`docker.io`, or `_default`) → base address of its mirror.
-    pub registry_mirrors: BTreeMap<String, String>,
+    /// Those beside runc.
+    pub handlers: Vec<RuntimeHandler>,
 }
 
 impl NodeAgentConfig {
@@ -139,14 +150,20 @@ impl NodeAgentConfig {
             max_pods: 110,
             labels: BTreeMap::new(),
             taints: Vec::new(),
-            reserved_memory_bytes: 100 << 20,
-            reserved_cpu_milli: 0,
+            has_cloud_provider: false,
+            provider_id: None,
+            reserved: NodeResources::default(),
+            eviction: Thresholds::default(),
+            eviction_interval: Duration::from_secs(10),
             lease_renewal: Duration::from_secs(3),
             status_interval: Duration::from_secs(5),
             observe_interval: Duration::from_secs(1),
             volume_refresh: Duration::from_secs(20),
             cgroup_root: format!("/trireme-{node_name}"),
+            cgroup_driver: CgroupDriver::default(),
             containerd: ContainerdConfig::default(),
+            external_runtime: None,
+            registries: RegistrySources::default(),
             network_plugin: None,
         }
     }
@@ -183,9 +200,10 @@ impl NodeAgentConfig {
 
     /// Where the runtime finds the configuration of the pod network.
     pub fn cni_conf_dir(&self) -> PathBuf {
-        match &self.network_plugin {
-            Some(plugin) => plugin.conf_dir.clone(),
-            None => self.run_dir.join("cni/net.d"),
+        match (&self.external_runtime, &self.network_plugin) {
+            (Some(runtime), _) => runtime.cni_conf_dir.clone(),
+            (None, Some(plugin)) => plugin.conf_dir.clone(),
+            (None, None) => self.run_dir.join("cni/net.d"),
         }
     }
 
@@ -197,9 +215,19 @@ impl NodeAgentConfig {
         }
     }
 
-    /// Where the private runtime serves the CRI.
+    /// Where the runtime serves the CRI.
     pub fn runtime_socket(&self) -> PathBuf {
-        self.run_dir.join("containerd.sock")
+        match &self.external_runtime {
+            Some(runtime) => runtime.socket.clone(),
+            None => self.run_dir.join("containerd.sock"),
+        }
+    }
+
+    /// Where the runtime keeps images and the files that containers write.
+    pub fn runtime_dir(&self) -> PathBuf {
+        let external = self.external_runtime.as_ref();
+        let reported = external.and_then(|runtime| runtime.image_dir.clone());
+        reported.unwrap_or_else(|| self.data_dir.join("containerd"))
     }
 }
 
@@ -209,7 +237,7 @@ impl Default for ContainerdConfig {
             program: PathBuf::from("containerd"),
             cni_bin_dir: PathBuf::from("/usr/lib/cni"),
             pause_image: "localhost/trireme/pause:1".to_owned(),
-            registry_mirrors: BTreeMap::new(),
+            handlers: Vec::new(),
         }
     }
 }

@@ -3,24 +3,34 @@
 //! - It runs in the agent's network namespace with its own root, state and socket.
 //! - If it dies, it is started again. Pods aren't affected, because their shims keep running.
 //! - When the agent stops, so does containerd. Pods keep running, and the next containerd finds them.
+//! - Its warnings and errors go to the agent's log.
 
+mod builtin;
 mod configuration;
+mod handlers;
 mod images;
 
+pub use handlers::{HandlerError, RuntimeHandler};
 pub use images::import_image;
-pub(crate) use images::{Preload, import_archive, mount_image, preload};
+pub(crate) use images::{Preload, import_archive, mount_image, preload, sync_images};
 
 use crate::NodeAgentConfig;
 use crate::runtime::{CriRuntime, Runtime as _};
+use nodeagent_core::Registries;
 use std::fs;
 use std::io;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
-use tokio::process::{Child, Command};
+use support::panics;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::process::{Child, ChildStderr, Command};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
+
+/// Its name in the CRI.
+pub(crate) const NAME: &str = "containerd";
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,39 +41,42 @@ const RESTART_DELAY: Duration = Duration::from_millis(200);
 /// From https://github.com/containernetworking/plugins; containerd itself needs `loopback`.
 const STANDARD_PLUGINS: [&str; 5] = ["loopback", "bridge", "host-local", "portmap", "bandwidth"];
 
-pub struct Containerd {
+pub(crate) struct Containerd {
     program: PathBuf,
     config_file: PathBuf,
     pid_file: PathBuf,
-    log_file: PathBuf,
+    hosts_dir: PathBuf,
+    registries: watch::Receiver<Registries>,
     socket: PathBuf,
 }
 
 impl Containerd {
-    /// Writes the configuration; starts nothing.
+    /// Writes the configuration; starts nothing. `may_lower_scores`: the agent can protect processes from the OOM killer.
     ///
     /// # Errors
     /// When files cannot be written.
-    pub fn new(config: &NodeAgentConfig) -> io::Result<Self> {
+    pub fn new(
+        config: &NodeAgentConfig,
+        registries: watch::Receiver<Registries>,
+        may_lower_scores: bool,
+    ) -> io::Result<Self> {
         let config_file = config.run_dir.join("containerd.toml");
         fs::create_dir_all(&config.run_dir)?;
         fs::create_dir_all(config.cni_conf_dir())?;
         if let Some(plugin) = &config.network_plugin {
             copy_standard_plugins(&config.containerd.cni_bin_dir, &plugin.bin_dir)?;
         }
-        configuration::write_registries(config)?;
-        fs::write(&config_file, configuration::text(config))?;
+        fs::write(&config_file, configuration::text(config, may_lower_scores))?;
+        // Earlier releases let it grow there, in memory.
+        let _ = fs::remove_file(config.run_dir.join("containerd.log"));
         Ok(Self {
             program: config.containerd.program.clone(),
             config_file,
             pid_file: config.run_dir.join("containerd.pid"),
-            log_file: config.run_dir.join("containerd.log"),
+            hosts_dir: configuration::hosts_dir(config),
+            registries,
             socket: config.runtime_socket(),
         })
-    }
-
-    pub fn socket(&self) -> &Path {
-        &self.socket
     }
 
     /// Keeps it running until cancelled. `ready` is called once, when it serves for the first time.
@@ -72,43 +85,59 @@ impl Containerd {
     /// When it cannot be started at all.
     pub async fn supervise(&self, cancel: CancellationToken, ready: impl FnOnce()) -> io::Result<()> {
         self.stop_predecessor().await;
-        let mut child = self.start().await?;
+        let mut registries = self.registries.clone();
+        let mut settings = registries.borrow_and_update().clone();
+        configuration::write_hosts(&self.hosts_dir, &settings)?;
+        let mut child = self.start(&settings).await?;
         ready();
         loop {
-            let ended = tokio::select! {
+            tokio::select! {
                 biased;
-                () = cancel.cancelled() => None,
-                status = child.wait() => Some(status),
-            };
-            let Some(status) = ended else {
-                stop(&mut child).await;
-                return Ok(());
-            };
-            tracing::warn!(?status, "containerd ended, starting it again");
-            sleep(RESTART_DELAY).await;
-            match self.start().await {
+                () = cancel.cancelled() => {
+                    stop(&mut child).await;
+                    return Ok(());
+                }
+                status = child.wait() => {
+                    tracing::warn!(?status, "containerd ended, starting it again");
+                    sleep(RESTART_DELAY).await;
+                }
+                Ok(()) = registries.changed() => {
+                    let before = std::mem::replace(&mut settings, registries.borrow_and_update().clone());
+                    if let Err(error) = configuration::write_hosts(&self.hosts_dir, &settings) {
+                        tracing::error!(%error, "failed to write the settings for registries");
+                    }
+                    if before.proxy_variables() == settings.proxy_variables() {
+                        continue;
+                    }
+                    tracing::info!("restarting containerd with other proxy settings");
+                    stop(&mut child).await;
+                }
+            }
+            match self.start(&settings).await {
                 Ok(next) => child = next,
                 Err(error) => tracing::error!(%error, "containerd does not start"),
             }
         }
     }
 
-    async fn start(&self) -> io::Result<Child> {
-        let log = fs::OpenOptions::new()
-            .create(true)
-            .append(true)
-            .open(&self.log_file)?;
-        // The log contains the commands that are run in containers.
-        log.set_permissions(fs::Permissions::from_mode(0o600))?;
-        let mut child = Command::new(&self.program)
+    async fn start(&self, registries: &Registries) -> io::Result<Child> {
+        let mut command = Command::new(&self.program);
+        for (name, value) in registries.proxy_variables() {
+            command.env(name, value).env_remove(name.to_lowercase());
+        }
+        let mut child = command
             .arg("--config")
             .arg(&self.config_file)
+            // It would report its own readiness and end as the agent's.
+            .env_remove("NOTIFY_SOCKET")
             .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log)
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped())
             // A process group of its own, so that a signal to the agent's group doesn't stop it first.
             .process_group(0)
             .spawn()?;
+        let log = child.stderr.take().expect("it is piped");
+        let log = tokio::spawn(panics::contained("containerd log", forward(log)));
         if let Some(pid) = child.id() {
             fs::write(&self.pid_file, pid.to_string())?;
         }
@@ -119,16 +148,18 @@ impl Containerd {
                 return Ok(child);
             }
             if let Some(status) = child.try_wait()? {
-                let text = format!(
-                    "containerd ended at start: {status}, see {}",
-                    self.log_file.display()
-                );
-                return Err(io::Error::other(text));
+                let said = tokio::time::timeout(STOP_TIMEOUT, log).await;
+                let said = said.ok().and_then(|ended| ended.ok()?.ok()).unwrap_or_default();
+                return Err(io::Error::other(format!(
+                    "containerd ended at start ({status}): {said}"
+                )));
             }
             if Instant::now() > deadline {
                 stop(&mut child).await;
-                let text = format!("containerd does not serve, see {}", self.log_file.display());
-                return Err(io::Error::new(io::ErrorKind::TimedOut, text));
+                return Err(io::Error::new(
+                    io::ErrorKind::TimedOut,
+                    "containerd does not serve",
+                ));
             }
             sleep(POLL).await;
         }
@@ -164,6 +195,21 @@ impl Containerd {
         let config = self.config_file.as_os_str().as_encoded_bytes();
         words.split(|b| *b == 0).any(|word| word == config)
     }
+}
+
+/// Copies containerd's log to the agent's until it ends. Returns the last line.
+async fn forward(log: ChildStderr) -> String {
+    let (mut lines, mut last) = (BufReader::new(log).split(b'\n'), String::new());
+    while let Ok(Some(line)) = lines.next_segment().await {
+        last = String::from_utf8_lossy(&line).into_owned();
+        // Its shims ignore the configured level. It warns of each container that ends, so its levels say little.
+        if last.split(' ').nth(1) == Some("level=info") {
+            tracing::debug!("containerd: {last}");
+        } else {
+            tracing::info!("containerd: {last}");
+        }
+    }
+    last
 }
 
 /// Network plugins use these, and expect them beside their own. Copies, because installers write over files with the same

@@ -16,7 +16,9 @@ use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::{Client, Resource as _};
 use kubeclient::{EventKind, EventRecorder, Store};
-use nodeagent_core::{ContainerKind, DnsSettings, NodeFacts, PodModel, StatusInputs};
+use nodeagent_core::{
+    ContainerKind, DnsSettings, NodeFacts, NodeResources, PodModel, Registries, StatusInputs,
+};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -28,6 +30,8 @@ use tokio_util::sync::CancellationToken;
 const PARALLEL_PULLS: usize = 4;
 /// Events quote a pod's spec and output, and thousands of them are remembered. Longer messages are cut.
 const MAX_EVENT_BYTES: usize = 4096;
+/// The kernel keeps pods from this much memory even without a reservation, because eviction may come too late.
+const MIN_RESERVED_MEMORY_BYTES: i64 = 100 << 20;
 
 pub(crate) struct Context {
     pub config: NodeAgentConfig,
@@ -61,6 +65,7 @@ pub(crate) struct Context {
     pub zone: watch::Sender<Option<String>>,
     /// The progress of importing images that need no registry.
     pub images: watch::Receiver<Preload>,
+    pub registries: watch::Receiver<Registries>,
 }
 
 impl Context {
@@ -96,25 +101,32 @@ impl Context {
         NodeFacts {
             memory_bytes: self.host_facts.memory_bytes,
             cgroup_root: self.config.cgroup_root.clone(),
+            cgroup_driver: self.config.cgroup_driver,
             has_cgroup_v2: self.host_facts.has_cgroup_v2,
             masked_paths: self.host_facts.masked_paths.clone(),
         }
     }
 
+    /// The limits of all pods together.
+    pub fn room_for_pods(&self) -> NodeResources {
+        let mut reserved = self.config.reserved;
+        reserved.memory_bytes = reserved.memory_bytes.max(MIN_RESERVED_MEMORY_BYTES);
+        self.host_facts.capacity().minus(reserved)
+    }
+
     /// The node's allocatable resources.
     pub fn allocatable(&self) -> BTreeMap<String, Quantity> {
-        let facts = &self.host_facts;
-        let cpu = i64::from(facts.cpus) * 1000 - self.config.reserved_cpu_milli;
-        let memory = facts.memory_bytes - self.config.reserved_memory_bytes;
+        let (capacity, config) = (self.host_facts.capacity(), &self.config);
+        let left = capacity.allocatable(config.reserved, &config.eviction);
         BTreeMap::from([
-            ("cpu".to_owned(), cpu_quantity(cpu.max(0))),
+            ("cpu".to_owned(), cpu_quantity(left.cpu_milli)),
             (
                 "memory".to_owned(),
-                Quantity(format!("{}Ki", memory.max(0) >> 10)),
+                Quantity(format!("{}Ki", left.memory_bytes >> 10)),
             ),
             (
                 "ephemeral-storage".to_owned(),
-                Quantity((facts.disk_bytes / 10 * 9).to_string()),
+                Quantity(left.storage_bytes.to_string()),
             ),
             ("pods".to_owned(), Quantity(self.config.max_pods.to_string())),
             ("hugepages-2Mi".to_owned(), Quantity("0".to_owned())),

@@ -24,11 +24,16 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto;
 use std::convert::Infallible;
+use std::io::ErrorKind;
 use std::sync::Arc;
+use std::time::Duration;
 use support::panics;
 use support::tls::ServerTls;
 use tokio::task::JoinSet;
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+
+const ADDRESS_RETRY: Duration = Duration::from_secs(1);
 
 /// The state that handlers share.
 pub(crate) struct Endpoints {
@@ -44,12 +49,13 @@ pub(crate) async fn serve(
     cancel: CancellationToken,
 ) -> anyhow::Result<()> {
     let listen = context.config.listen.clone();
-    let listener = context
-        .env
-        .net
-        .listen(&listen)
-        .await
-        .with_context(|| format!("listening on {listen}"))?;
+    let listener = loop {
+        match context.env.net.listen(&listen).await {
+            // The node's status tells that its address is missing.
+            Err(error) if error.kind() == ErrorKind::AddrNotAvailable => sleep(ADDRESS_RETRY).await,
+            result => break result.with_context(|| format!("listening on {listen}"))?,
+        }
+    };
     let mut tasks = JoinSet::new();
     let tls = match context.config.ca_pem.clone() {
         None => None,

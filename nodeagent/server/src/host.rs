@@ -5,6 +5,7 @@
 mod atomic_files;
 mod cgroups;
 mod directories;
+mod disks;
 mod empty_dir;
 #[cfg(feature = "simulation")]
 mod fake;
@@ -22,13 +23,15 @@ pub use fake::FakeHost;
 pub use linux::LinuxHost;
 pub use network::{RouteTable, RoutesSet, remove_network};
 
+pub(crate) use cgroups::Cgroups;
 pub(crate) use directories::protect_directories;
 
 use async_trait::async_trait;
 use ipnet::IpNet;
-use nodeagent_core::{ClassShares, FileEntry, LinuxResources, NfsShare, PodCgroups};
-use std::collections::BTreeMap;
+use nodeagent_core::{ClassShares, FileEntry, Headroom, LinuxResources, NfsShare, NodeResources, PodCgroups};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use support::BoxedIo;
 
@@ -38,6 +41,7 @@ pub struct HostFacts {
     pub cpus: u32,
     pub memory_bytes: i64,
     pub disk_bytes: i64,
+    pub max_processes: i64,
     pub machine_id: String,
     pub boot_id: String,
     pub kernel_version: String,
@@ -51,17 +55,60 @@ pub struct HostFacts {
     pub masked_paths: Vec<String>,
 }
 
+impl HostFacts {
+    pub fn capacity(&self) -> NodeResources {
+        NodeResources {
+            cpu_milli: i64::from(self.cpus) * 1000,
+            memory_bytes: self.memory_bytes,
+            storage_bytes: self.disk_bytes,
+            pids: self.max_processes,
+        }
+    }
+}
+
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HostLoad {
     pub memory_available_bytes: i64,
-    pub disk_available_bytes: i64,
-    pub disk_total_bytes: i64,
-    /// Without what is reserved for root; the rest is used.
-    pub disk_free_bytes: i64,
+    /// The file systems of the agent's data and of the runtime's.
+    pub node_disk: DiskLoad,
+    pub image_disk: DiskLoad,
     /// CPU time of all processors since the machine was started.
     pub cpu_nanoseconds: u64,
-    pub processes: u64,
-    pub max_processes: u64,
+    pub pids: Headroom,
+}
+
+/// The state of a file system.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct DiskLoad {
+    pub device: u64,
+    /// In bytes.
+    pub space: Headroom,
+    /// Including what is reserved for root; the rest is used.
+    pub free_bytes: i64,
+    pub inodes: Headroom,
+}
+
+/// What some files take of a file system.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct DiskUsage {
+    pub bytes: i64,
+    pub inodes: i64,
+}
+
+impl std::iter::Sum for DiskUsage {
+    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
+        all.fold(Self::default(), |sum, next| Self {
+            bytes: sum.bytes.saturating_add(next.bytes),
+            inodes: sum.inodes.saturating_add(next.inodes),
+        })
+    }
+}
+
+/// What the processes in a cgroup use.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct GroupUsage {
+    pub working_set_bytes: i64,
+    pub processes: i64,
 }
 
 /// How an `emptyDir` is made.
@@ -112,6 +159,8 @@ pub enum PodNetwork {
 pub trait NodeHost: Send + Sync + 'static {
     async fn facts(&self) -> HostFacts;
     async fn load(&self) -> HostLoad;
+    /// Whether one of the machine's interfaces has the address.
+    async fn has_address(&self, address: IpAddr) -> bool;
     /// Whether the whole machine is shutting down, and not only this program.
     async fn is_shutting_down(&self) -> bool {
         false
@@ -160,8 +209,8 @@ pub trait NodeHost: Send + Sync + 'static {
     async fn make_volume_folder(&self, path: &Path) -> io::Result<()>;
     /// Lets a group read and write everything below `path`, and what will be made there.
     async fn give_to_group(&self, path: &Path, ownership: Ownership) -> io::Result<()>;
-    /// The size of all files below, or 0 if there is no such directory.
-    async fn directory_size(&self, path: &Path) -> i64;
+    /// What all files below take, or nothing if there is no such directory.
+    async fn directory_usage(&self, path: &Path) -> DiskUsage;
     /// The names in a directory. Empty if there is no such directory.
     async fn list_directory(&self, path: &Path) -> io::Result<Vec<String>>;
     /// The sockets in a directory, each with a number that changes when the socket is created again.
@@ -181,8 +230,12 @@ pub trait NodeHost: Send + Sync + 'static {
     /// Divides processor time among the classes of pods.
     async fn share_cpu(&self, cgroup_root: &str, shares: ClassShares) -> io::Result<()>;
 
-    /// Limits the memory of all pods together.
-    async fn limit_pods(&self, cgroup_root: &str, memory_bytes: i64) -> io::Result<()>;
+    /// Limits all pods together. An amount of 0 is no limit.
+    async fn limit_pods(&self, cgroup_root: &str, room: NodeResources) -> io::Result<()>;
+    /// The UIDs of the pods that have a cgroup.
+    async fn pod_cgroups(&self, cgroup_root: &str) -> BTreeSet<String>;
+    /// Nothing if there is no such cgroup.
+    async fn group_usage(&self, group: &str) -> GroupUsage;
     async fn remove_pod_cgroup(&self, cgroups: &PodCgroups) -> io::Result<()>;
 
     /// Connects to a port on the pod's own loopback.

@@ -1,9 +1,9 @@
 //! Pulls images, and keeps [`ImageAccess`] on disk: which of them are private, and for whom.
 
 use crate::context::Context;
-use crate::runtime::{ImageInfo, RegistryAuth, Result, RuntimeError};
-use nodeagent_core::{CredentialId, ImageAccess, NamedImage, PullId};
-use std::collections::BTreeMap;
+use crate::runtime::{ImageInfo, Result, RuntimeError};
+use nodeagent_core::{CredentialId, ImageAccess, NamedImage, PullId, RegistryAuth};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::sync::{Arc, Weak};
 use tokio::sync::{Mutex, MutexGuard};
@@ -44,8 +44,14 @@ impl ImageRecords {
             .allows(named(image), credentials))
     }
 
-    pub async fn pull_anonymously(&self, context: &Context, reference: &str) -> Result<ImageInfo> {
-        let id = context.runtime.pull_image(reference, None).await?;
+    /// Pulls with the node's credentials or with none, so the image is open to all pods.
+    pub async fn pull_for_all(
+        &self,
+        context: &Context,
+        reference: &str,
+        auth: Option<RegistryAuth>,
+    ) -> Result<ImageInfo> {
+        let id = context.runtime.pull_image(reference, auth).await?;
         let image = pulled(context, &id, reference).await?;
         self.open(context, &image).await?;
         Ok(image)
@@ -91,6 +97,18 @@ impl ImageRecords {
         let mut state = self.state(context).await?;
         state.access.open(&image.id);
         state.save(context).await
+    }
+
+    /// See [`ImageAccess::adopt`].
+    pub async fn adopt(&self, context: &Context, image: &ImageInfo) -> Result<()> {
+        let mut state = self.state(context).await?;
+        state.access.adopt(&image.id);
+        state.save(context).await
+    }
+
+    /// The ids of the adopted images.
+    pub async fn own(&self, context: &Context) -> Result<BTreeSet<String>> {
+        Ok(self.state(context).await?.access.own().clone())
     }
 
     /// See [`ImageAccess::tidy`].

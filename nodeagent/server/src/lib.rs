@@ -22,6 +22,7 @@ mod endpoints;
 mod grpc_health;
 mod host;
 mod image_records;
+mod linux_node;
 mod network_policy;
 mod network_rules;
 mod node;
@@ -29,6 +30,7 @@ mod objects;
 mod pod;
 mod pod_resources;
 mod pod_routes;
+mod registries;
 mod runtime;
 mod service_proxy;
 mod shutdown;
@@ -38,17 +40,26 @@ mod tls;
 mod unix_channel;
 mod unix_server;
 
-pub use agent::{NodeAgent, run_on_linux};
+pub use agent::NodeAgent;
 pub use config::{ContainerdConfig, NetworkPlugin, NodeAgentConfig};
-pub use containerd::{Containerd, import_image};
+pub use containerd::{HandlerError, RuntimeHandler, import_image};
 pub use dns_server::{DNS_PORT, DnsServer, DnsServerConfig};
-pub use host::{EmptyDirOptions, HostFacts, HostLoad, LinuxHost, NodeHost, Ownership, PodNetwork};
+pub use host::{
+    DiskLoad, DiskUsage, EmptyDirOptions, GroupUsage, HostFacts, HostLoad, LinuxHost, NodeHost, Ownership,
+    PodNetwork,
+};
 pub use host::{RouteTable, RoutesSet, remove_network};
+pub use linux_node::run_on_linux;
+pub use nodeagent_core::{
+    CgroupDriver, NodeResources, RegistryAuth, SettingError, Thresholds, node_labels, node_taints,
+};
 pub use nodeagent_core::{OVERLAY_PORT, WIREGUARD_PORT};
 pub use pod_routes::{PodRoutesConfig, keep_pod_routes};
+pub use registries::{RegistrySettingsError, RegistrySources};
+pub use runtime::external::{ExternalRuntime, remove_pods};
 pub use runtime::{
-    ContainerUsage, CriRuntime, ExecOutput, ImageInfo, PodSummary, RegistryAuth, Runtime, RuntimeError,
-    RuntimeHealth, StreamOptions,
+    ContainerUsage, CriRuntime, ExecOutput, ImageInfo, PodSummary, Runtime, RuntimeError, RuntimeHealth,
+    StreamOptions,
 };
 #[cfg(feature = "simulation")]
 pub use {

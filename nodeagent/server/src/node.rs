@@ -6,6 +6,7 @@ mod housekeeping;
 mod lease;
 mod machine_network;
 mod name_servers;
+mod pressure;
 mod registration;
 mod routes;
 mod status;

@@ -1,5 +1,6 @@
 //! Pods of this node: one worker task each, fed by the API server, the runtime and probes.
 
+mod credentials;
 mod handlers;
 mod images;
 mod log_files;
@@ -18,7 +19,7 @@ mod users;
 mod volumes;
 mod worker;
 
-pub(crate) use log_files::adopt as adopt_logs;
+pub(crate) use log_files::{adopt as adopt_logs, remove as remove_logs};
 pub(crate) use log_rotation::rotate_logs;
 pub(crate) use manager::PodManager;
 pub(crate) use manifests::follow_manifests;

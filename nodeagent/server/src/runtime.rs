@@ -1,10 +1,11 @@
 //! The container runtime behind a trait with the CRI's verbs.
 //!
-//! Two implementations: [`CriRuntime`] speaks to containerd, [`FakeRuntime`] keeps everything in memory and
+//! Two implementations: [`CriRuntime`] speaks to containerd or another runtime, [`FakeRuntime`] keeps everything in memory and
 //! obeys a seed, for simulations and tests.
 
 mod convert;
 mod cri;
+pub(crate) mod external;
 #[cfg(feature = "simulation")]
 mod fake;
 
@@ -13,7 +14,9 @@ pub use cri::CriRuntime;
 pub use fake::{FakeBehaviour, FakeRuntime};
 
 use async_trait::async_trait;
-use nodeagent_core::{ContainerConfig, ContainerState, LinuxResources, PodObservation, SandboxConfig};
+use nodeagent_core::{
+    ContainerConfig, ContainerState, LinuxResources, PodObservation, RegistryAuth, SandboxConfig,
+};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
@@ -74,19 +77,6 @@ pub struct ImageInfo {
     pub user: String,
 }
 
-#[derive(Clone, Default, PartialEq, Eq)]
-pub struct RegistryAuth {
-    pub username: String,
-    pub password: String,
-    pub identity_token: String,
-}
-
-impl std::fmt::Debug for RegistryAuth {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("RegistryAuth { .. }")
-    }
-}
-
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ExecOutput {
     pub stdout: Vec<u8>,
@@ -115,6 +105,7 @@ pub struct ContainerUsage {
     pub usage_bytes: u64,
     pub rss_bytes: u64,
     pub writable_bytes: u64,
+    pub writable_inodes: u64,
     pub timestamp_ns: i64,
 }
 

@@ -2,12 +2,12 @@
 //! last.
 //!
 //! If only the agent stops, pods keep running. It asks systemd which of the two is happening. The agent's unit delays
-//! the shutdown until all pods have ended, so that no inhibitor is needed. Pods aren't marked as failed: they
-//! continue when the machine is back, unless the cluster has replaced them by then.
+//! the shutdown until all pods have ended, so that no inhibitor is needed. Pods with `restartPolicy: Always`
+//! continue when the machine is back, unless the cluster has replaced them by then. Others end for good, as disrupted.
 
 use crate::context::Context;
 use crate::pod::{PodManager, PodView};
-use nodeagent_core::is_critical;
+use nodeagent_core::{SHUT_DOWN, is_critical};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -43,6 +43,16 @@ pub(crate) async fn end_pods(context: &Context, pods: &Arc<PodManager>) {
             sleep(POLL).await;
         }
     }
+    let deadline = Instant::now() + MARGIN;
+    while pods.views().iter().any(is_unreported) && Instant::now() < deadline {
+        sleep(POLL).await;
+    }
+}
+
+/// Whether the pod has ended for good, and the API server doesn't know yet.
+fn is_unreported(view: &PodView) -> bool {
+    let is_in_api = view.model.pod.metadata.resource_version.is_some();
+    is_in_api && view.status.reason.as_deref() == Some(SHUT_DOWN) && !view.model.api_phase_is_terminal()
 }
 
 fn is_running(view: &PodView) -> bool {

@@ -18,6 +18,8 @@ mod limits;
 mod privacy;
 #[path = "node/registry.rs"]
 mod registry;
+#[path = "on_containerd/runtimes.rs"]
+mod runtimes;
 
 use fake_api::FakeApi;
 use nodeagent_server::{NodeAgentConfig, run_on_linux};

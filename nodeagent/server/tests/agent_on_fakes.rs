@@ -9,6 +9,8 @@ mod wait;
 
 #[path = "on_fakes/guards.rs"]
 mod guards;
+#[path = "on_fakes/machine.rs"]
+mod machine;
 #[path = "on_fakes/panics.rs"]
 mod panics;
 #[path = "node/rigged_runtime.rs"]

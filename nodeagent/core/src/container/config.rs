@@ -7,6 +7,7 @@ use super::resources::{PodCgroups, container_resources, qos_class};
 use super::security::{ImageUser, has_strict_groups, seccomp, security_context};
 use super::variables::{MAX_PROCESS_BYTES, expand};
 use super::{ConfigError, QosClass};
+use crate::cgroup_driver::CgroupDriver;
 use crate::eviction::is_critical;
 use crate::limits::{Budget, TooLarge};
 use crate::name_resolution::{ResolvConf, hostname};
@@ -25,6 +26,7 @@ pub struct NodeFacts {
     pub memory_bytes: i64,
     /// Absolute, e.g. `/node1`; see `PodCgroups`.
     pub cgroup_root: String,
+    pub cgroup_driver: CgroupDriver,
     pub has_cgroup_v2: bool,
     /// Paths that only some machines have and that are hidden from containers.
     pub masked_paths: Vec<String>,
@@ -81,6 +83,7 @@ pub fn sandbox_config(
             })
         })
         .collect();
+    let cgroups = PodCgroups::new(&facts.cgroup_root, qos_class(&model.pod), &model.uid);
     SandboxConfig {
         name: model.name.clone(),
         namespace: model.namespace.clone(),
@@ -98,7 +101,7 @@ pub fn sandbox_config(
         port_mappings,
         labels,
         annotations: model.pod.metadata.annotations.clone().unwrap_or_default(),
-        cgroup_parent: PodCgroups::new(&facts.cgroup_root, qos_class(&model.pod), &model.uid).pod,
+        cgroup_parent: facts.cgroup_driver.path(&cgroups.pod),
         sysctls: security
             .sysctls
             .iter()

@@ -21,6 +21,8 @@ pub enum QosClass {
 }
 
 impl QosClass {
+    pub const ALL: [Self; 3] = [Self::Guaranteed, Self::Burstable, Self::BestEffort];
+
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Guaranteed => "Guaranteed",
@@ -104,7 +106,7 @@ pub(super) fn container_resources(
     let memory_limit = limited(resources, "memory").map_or(0, whole);
     let memory_request = requested(resources, "memory").map_or(memory_limit, whole);
     LinuxResources {
-        cpu_shares: shares(cpu_request),
+        cpu_shares: cpu_shares(cpu_request),
         cpu_quota_us: quota(cpu_limit),
         cpu_period_us: CPU_PERIOD_US,
         memory_limit_bytes: memory_limit,
@@ -172,7 +174,7 @@ pub fn cgroup_resources(pod: &Pod) -> LinuxResources {
         }
     };
     LinuxResources {
-        cpu_shares: shares(cpu_request),
+        cpu_shares: cpu_shares(cpu_request),
         cpu_quota_us: quota(limit_of("cpu", milli)),
         cpu_period_us: CPU_PERIOD_US,
         memory_limit_bytes: limit_of("memory", whole),
@@ -207,7 +209,8 @@ pub(crate) fn together(amounts: impl Iterator<Item = i64>) -> i64 {
     amounts.fold(0, i64::saturating_add)
 }
 
-fn shares(milli_cpu: i64) -> i64 {
+/// The share of a busy machine's CPU time that this request stands for.
+pub fn cpu_shares(milli_cpu: i64) -> i64 {
     (milli_cpu.saturating_mul(1024) / 1000).clamp(MIN_SHARES, MAX_SHARES)
 }
 

@@ -56,9 +56,12 @@ impl CrashBackoff {
         }
     }
 
-    /// When the container that ended may start again.
-    pub fn until(&self, container: &ObservedContainer) -> Timestamp {
+    /// When the container that ended may start again. At once if the clock has been set back before its end.
+    pub fn until(&self, container: &ObservedContainer, now: Timestamp) -> Timestamp {
         let from = container.finished_at.unwrap_or(container.created_at);
+        if from.duration_since(now).as_secs() > MAX_SECONDS {
+            return now;
+        }
         from.checked_add(self.delay()).unwrap_or(from)
     }
 }

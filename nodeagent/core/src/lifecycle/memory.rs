@@ -3,13 +3,17 @@
 use super::CrashBackoff;
 use crate::admission::ResizePending;
 use crate::observation::{ContainerState, ObservedContainer, PodObservation};
-use crate::pod_model::{ContainerKind, PodModel};
+use crate::pod_model::{ContainerKind, PodModel, RestartPolicy};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStatus, ResourceRequirements, ResourceStatus};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Stands for the pod itself where containers are named by their runtime ids.
 pub const WHOLE_POD: &str = "pod";
+/// The reason in the status of a pod that has ended with its machine.
+pub const SHUT_DOWN: &str = "Terminated";
+/// No failure delays the next attempt longer. A later time means that the clock has been set back.
+const MAX_WAIT: SignedDuration = SignedDuration::from_mins(6);
 
 /// Why a container does not run yet: the last failure to start it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -88,6 +92,20 @@ impl PodMemory {
         self.containers.entry(name.to_owned()).or_default()
     }
 
+    /// The machine shuts down. A pod that runs to completion ends for good, as disrupted; others start again with the
+    /// machine. Follows `killPods` in kubelet `pkg/kubelet/nodeshutdown`.
+    pub fn shut_down(&mut self, model: &PodModel, grace_seconds: i64) {
+        self.resting = Some(grace_seconds);
+        if model.restart_policy != RestartPolicy::Always && !self.is_terminating(model) {
+            self.cause.get_or_insert(TerminationCause {
+                reason: SHUT_DOWN.to_owned(),
+                message: "Pod was terminated in response to imminent node shutdown.".to_owned(),
+                is_disruption: true,
+                grace_seconds: None,
+            });
+        }
+    }
+
     /// Probe results of the attempt with this runtime id: (started, ready, live), `None` while unknown.
     pub fn probes(&self, name: &str, id: &str) -> (Option<bool>, Option<bool>, Option<bool>) {
         match self.containers.get(name) {
@@ -153,6 +171,13 @@ impl PodMemory {
                         (memory.startup, memory.ready) = reported(model, container.name(), &latest.id);
                     }
                 }
+            }
+        }
+        let of_containers = self.containers.values_mut().filter_map(|c| c.waiting.as_mut());
+        let waits = of_containers.chain(&mut self.sandbox_waiting);
+        for waiting in waits.chain(self.resize_waiting.values_mut()) {
+            if waiting.retry_at.duration_since(now) > MAX_WAIT {
+                waiting.retry_at = now;
             }
         }
         let alive: BTreeSet<&str> = observed.containers.iter().map(|c| c.id.as_str()).collect();

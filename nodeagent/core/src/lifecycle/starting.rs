@@ -172,7 +172,7 @@ impl Step<'_> {
                 .memory
                 .containers
                 .get(name)
-                .map_or(self.now, |m| m.crash.until(ended));
+                .map_or(self.now, |m| m.crash.until(ended, self.now));
             if until > self.now {
                 self.wake.at(until, self.now);
                 return;

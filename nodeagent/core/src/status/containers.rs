@@ -179,7 +179,7 @@ impl Builder<'_> {
         if let Some(w) = &memory.waiting {
             return Some((w.reason.clone(), w.message.clone()));
         }
-        (latest.state == Observed::Exited && memory.crash.until(latest) > self.now).then(|| {
+        (latest.state == Observed::Exited && memory.crash.until(latest, self.now) > self.now).then(|| {
             let message = format!(
                 "back-off {} restarting failed container={} pod={}_{}({})",
                 short_duration(memory.crash.delay().as_secs()),

@@ -60,9 +60,11 @@ impl VolumeTable {
 
     /// Volumes to set up now: those that aren't there, unless they failed just before.
     pub fn to_set_up<'a>(&self, model: &'a PodModel, now: Timestamp) -> Vec<&'a Volume> {
+        // A later time means that the clock has been set back.
+        let is_soon = |at: Timestamp| at > now && at.duration_since(now) <= RETRY_MAX;
         let waits = |volume: &Volume| {
             let state = self.states.get(&volume.name);
-            state.is_some_and(|s| s.mounted.is_some() || s.retry_at.is_some_and(|at| at > now))
+            state.is_some_and(|s| s.mounted.is_some() || s.retry_at.is_some_and(is_soon))
         };
         volumes(model).filter(|volume| !waits(volume)).collect()
     }

@@ -1,13 +1,21 @@
-//! containerd's configuration file (version 2, for containerd 1.6).
+//! containerd's configuration files (version 2, for containerd 1.6).
 
+use super::handlers::{DEFAULT, RuntimeHandler};
 use crate::NodeAgentConfig;
+use nodeagent_core::{CgroupDriver, Registries, toml_string};
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-pub(super) fn text(config: &NodeAgentConfig) -> String {
+const RUNTIMES: &str = r#"plugins."io.containerd.grpc.v1.cri".containerd.runtimes"#;
+
+/// `may_lower_scores`: the agent has the right to protect processes from the OOM killer.
+pub(super) fn text(config: &NodeAgentConfig, may_lower_scores: bool) -> String {
     let run = &config.run_dir;
     let own = &config.containerd;
+    let default = DEFAULT.parse().expect("a valid handler");
+    let is_replaced = own.handlers.iter().any(|handler| handler.name == DEFAULT);
+    let handlers = own.handlers.iter().chain((!is_replaced).then_some(&default));
     format!(
         r#"version = 2
 root = {root}
@@ -19,6 +27,9 @@ disabled_plugins = [
   "io.containerd.snapshotter.v1.zfs",
   "io.containerd.internal.v1.tracing",
 ]
+
+[debug]
+  level = "warn"
 
 [grpc]
   address = {socket}
@@ -32,13 +43,14 @@ disabled_plugins = [
   stream_server_port = "0"
   enable_selinux = false
   # Without CAP_SYS_RESOURCE the score cannot be lowered, and every pod would fail.
-  restrict_oom_score_adj = true
+  restrict_oom_score_adj = {restrict}
   netns_mounts_under_state_dir = true
   tolerate_missing_hugetlb_controller = true
   disable_tcp_service = true
   max_container_log_line_size = 16384
-  # Known since containerd 1.7.
+  # Both known since containerd 1.7.
   enable_cdi = true
+  image_pull_with_sync_fs = true
 
 [plugins."io.containerd.grpc.v1.cri".cni]
   bin_dir = {cni_bin}
@@ -47,46 +59,100 @@ disabled_plugins = [
 
 [plugins."io.containerd.grpc.v1.cri".containerd]
   snapshotter = "overlayfs"
-  default_runtime_name = "runc"
-
-[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
-  runtime_type = "io.containerd.runc.v2"
-
-[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
-  SystemdCgroup = false
-  Root = {runc}
-
+  default_runtime_name = "{DEFAULT}"
+{handlers}
 [plugins."io.containerd.grpc.v1.cri".registry]
   config_path = {certs}
 "#,
-        root = quoted(&config.data_dir.join("containerd")),
+        root = quoted(&config.runtime_dir()),
         state = quoted(&run.join("containerd")),
         socket = quoted(&config.runtime_socket()),
         opt = quoted(&config.data_dir.join("containerd-opt")),
-        pause = quoted(Path::new(&own.pause_image)),
+        pause = toml_string(&own.pause_image),
+        restrict = !may_lower_scores,
         cni_bin = quoted(&config.cni_bin_dir()),
         cni_conf = quoted(&config.cni_conf_dir()),
-        runc = quoted(&run.join("runc")),
-        certs = quoted(&run.join("certs.d")),
+        handlers = handlers.map(|h| handler(config, h)).collect::<String>(),
+        certs = quoted(&hosts_dir(config)),
     )
 }
 
-/// Mirrors of registries. `server` names the mirror itself: it is the fallback, and one that does not
-/// resolve costs ten seconds a pull.
-pub(super) fn write_registries(config: &NodeAgentConfig) -> io::Result<()> {
-    for (host, mirror) in &config.containerd.registry_mirrors {
-        let directory = config.run_dir.join("certs.d").join(host);
-        fs::create_dir_all(&directory)?;
-        let quoted = quoted(Path::new(mirror));
-        let text =
-            format!("server = {quoted}\n\n[host.{quoted}]\n  capabilities = [\"pull\", \"resolve\"]\n");
-        fs::write(directory.join("hosts.toml"), text)?;
+fn handler(config: &NodeAgentConfig, handler: &RuntimeHandler) -> String {
+    let (name, program) = (&handler.name, quoted(handler.program()));
+    if let Some(kind) = handler.shim_type() {
+        let mut text = format!("\n[{RUNTIMES}.{name}]\n  runtime_type = {}\n", toml_string(&kind));
+        if handler.program().is_absolute() {
+            text += &format!("  runtime_path = {program}\n");
+        }
+        return text;
     }
-    fs::create_dir_all(config.run_dir.join("certs.d"))
+    // Each runtime has its own format for the state of containers.
+    let root = match name.as_str() {
+        DEFAULT => config.run_dir.join(DEFAULT),
+        name => config.run_dir.join("handlers").join(name),
+    };
+    format!(
+        r#"
+[{RUNTIMES}.{name}]
+  runtime_type = "io.containerd.runc.v2"
+
+[{RUNTIMES}.{name}.options]
+  BinaryName = {program}
+  SystemdCgroup = {systemd}
+  Root = {root}
+"#,
+        systemd = config.cgroup_driver == CgroupDriver::Systemd,
+        root = quoted(&root),
+    )
 }
 
-/// A TOML string. Paths of ours hold no control characters.
+pub(super) fn hosts_dir(config: &NodeAgentConfig) -> PathBuf {
+    config.run_dir.join("certs.d")
+}
+
+/// Makes the folder hold exactly these registries. containerd reads it at each pull.
+pub(super) fn write_hosts(folder: &Path, registries: &Registries) -> io::Result<()> {
+    let files = registries.hosts_files();
+    fs::create_dir_all(folder)?;
+    for (host, text) in &files {
+        let directory = folder.join(host);
+        fs::create_dir_all(&directory)?;
+        fs::write(directory.join("hosts.next"), text)?;
+        fs::rename(directory.join("hosts.next"), directory.join("hosts.toml"))?;
+    }
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        if !files.contains_key(&*entry.file_name().to_string_lossy()) {
+            fs::remove_dir_all(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
 fn quoted(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
+    toml_string(&path.to_string_lossy())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{NodeAgentConfig, RuntimeHandler, text};
+
+    #[test]
+    fn a_handler_is_a_runtime_under_runcs_shim_or_a_shim_of_its_own() {
+        let mut config = NodeAgentConfig::new("n", [10, 0, 0, 1].into(), "/d".into(), "/r".into());
+        let handlers = ["runc=crun", "gvisor=/opt/containerd-shim-runsc-v1"];
+        config.containerd.handlers = handlers.map(|text| text.parse().expect("valid")).into();
+        let text = text(&config, true);
+        assert_eq!(text.matches("runtimes.runc]").count(), 1);
+        for line in [
+            "BinaryName = \"crun\"",
+            "runtime_type = \"io.containerd.runsc.v1\"\n  runtime_path = \"/opt/containerd-shim-runsc-v1\"",
+            "restrict_oom_score_adj = false",
+        ] {
+            assert!(text.contains(line), "{line} in {text}");
+        }
+        for bad in ["", "Crun", "a.b=crun", "-a", "a=", "a=bin/crun"] {
+            assert!(bad.parse::<RuntimeHandler>().is_err(), "{bad}");
+        }
+    }
 }

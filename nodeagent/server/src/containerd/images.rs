@@ -1,6 +1,9 @@
 //! Images that need no registry: the built-in ones, and archives in the agent's `images` folder.
 //! Images as folders, which the CRI offers only since containerd 2.
 
+use super::builtin;
+use crate::NodeAgentConfig;
+use crate::runtime::CriRuntime;
 use flate2::read::MultiGzDecoder;
 use std::io::{self, BufReader, Read as _, Seek as _};
 use std::path::{Path, PathBuf};
@@ -16,6 +19,8 @@ const NAMESPACE: &str = "k8s.io";
 /// What compressed files start with.
 const GZIP: [u8; 2] = [0x1f, 0x8b];
 const RETRY: Duration = Duration::from_secs(2);
+/// How often the built-in images are looked for.
+const RECHECK: Duration = Duration::from_secs(5);
 
 /// How much is imported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,15 +31,32 @@ pub(crate) enum Preload {
     Complete,
 }
 
-/// Imports the built-in images unless they are there, then every archive in `folder`, in the order of their names. An
-/// archive that can't be imported is logged and left out.
-pub(crate) async fn preload(socket: &Path, folder: &Path, progress: &watch::Sender<Preload>) {
-    while let Err(error) = import_builtin(socket).await {
-        tracing::warn!(%error, "the built-in images can't be imported yet: no pod can start");
-        sleep(RETRY).await;
+/// Imports the built-in images unless they are there, then every archive in the agent's folder, in the order of their
+/// names. An archive that can't be imported is logged and left out. Then keeps the built-in images, until dropped.
+pub(crate) async fn preload(
+    config: &NodeAgentConfig,
+    runtime: &CriRuntime,
+    progress: &watch::Sender<Preload>,
+) {
+    let is_private = config.external_runtime.is_none();
+    if is_private && let Err(error) = builtin::discard_damaged(runtime, &config.run_dir.join("pause")).await {
+        tracing::warn!(%error, "failed to check the pause image");
     }
+    let mut has_imported = loop {
+        match builtin::restore(runtime).await {
+            Ok(has_imported) => break has_imported,
+            Err(error) => tracing::warn!(%error, "failed to import the built-in images"),
+        }
+        if !is_private {
+            // The runtime has a pause image of its own, and the machine may have no `ctr`.
+            break false;
+        }
+        sleep(RETRY).await;
+    };
     progress.send_replace(Preload::BuiltIn);
-    for archive in archives(folder) {
+    let socket = runtime.socket();
+    for archive in archives(&config.images_dir()) {
+        has_imported = true;
         let started = Instant::now();
         match import_image(socket, &archive).await {
             Ok(()) => {
@@ -45,18 +67,22 @@ pub(crate) async fn preload(socket: &Path, folder: &Path, progress: &watch::Send
         }
     }
     progress.send_replace(Preload::Complete);
+    loop {
+        if has_imported && let Err(error) = sync_images(config).await {
+            tracing::warn!(%error, "failed to sync imported images");
+        }
+        sleep(RECHECK).await;
+        has_imported = builtin::restore(runtime).await.unwrap_or_else(|error| {
+            tracing::debug!(%error, "failed to restore the built-in images");
+            false
+        });
+    }
 }
 
-async fn import_builtin(socket: &Path) -> io::Result<()> {
-    let present = ctr(socket, &["images", "ls", "-q"], Vec::new()).await?;
-    if nodeagent_images::builtin_names()
-        .iter()
-        .all(|name| present.lines().any(|line| line == *name))
-    {
-        return Ok(());
-    }
-    let archive = nodeagent_images::builtin().map_err(|error| io::Error::other(format!("{error:#}")))?;
-    import(socket, "-", archive).await.map(drop)
+/// Makes imported images survive a power loss. containerd records an image without syncing its unpacked files.
+pub(crate) async fn sync_images(config: &NodeAgentConfig) -> io::Result<()> {
+    let folder = config.runtime_dir();
+    crate::tasks::blocking(move || Ok(rustix::fs::syncfs(std::fs::File::open(folder)?)?)).await
 }
 
 fn archives(folder: &Path) -> Vec<PathBuf> {
@@ -103,7 +129,7 @@ pub(crate) async fn import_archive(socket: &Path, archive: &Path) -> io::Result<
 }
 
 /// Imports from a file, or from `input` if `source` is `-`. Returns the output of `ctr`.
-async fn import(socket: &Path, source: &str, input: Vec<u8>) -> io::Result<String> {
+pub(super) async fn import(socket: &Path, source: &str, input: Vec<u8>) -> io::Result<String> {
     let version = ctr(socket, &["--version"], Vec::new()).await?;
     // From version 2 on, containerd imports the archive itself and doesn't report the names of the images.
     let words: &[&str] = if is_before_2(&version) {
@@ -156,7 +182,7 @@ fn imported(said: &str) -> Vec<String> {
         .collect()
 }
 
-async fn ctr(socket: &Path, words: &[&str], input: Vec<u8>) -> io::Result<String> {
+pub(super) async fn ctr(socket: &Path, words: &[&str], input: Vec<u8>) -> io::Result<String> {
     let mut child = Command::new("ctr")
         .arg("--address")
         .arg(socket)

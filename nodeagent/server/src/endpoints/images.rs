@@ -5,9 +5,8 @@
 
 use super::Endpoints;
 use super::response::{self, Response};
-use crate::containerd::import_archive;
+use crate::containerd::{self, import_archive, sync_images};
 use crate::context::Context;
-use crate::runtime;
 use http::StatusCode;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -23,6 +22,11 @@ static UPLOADS: AtomicU64 = AtomicU64::new(0);
 /// The names of the imported images as a JSON list.
 pub(super) async fn import(endpoints: &Endpoints, body: Incoming) -> Response {
     let config = &endpoints.context.config;
+    let name = &endpoints.context.runtime_name;
+    if config.external_runtime.is_some() && name != containerd::NAME {
+        let text = format!("images can be loaded only into containerd, not {name}; use a registry");
+        return response::text(StatusCode::NOT_IMPLEMENTED, text);
+    }
     // Each upload has its own number, so that concurrent ones don't collide.
     let upload = UPLOADS.fetch_add(1, Ordering::Relaxed);
     let archive = match receive(&config.images_dir(), upload, body).await {
@@ -33,7 +37,7 @@ pub(super) async fn import(endpoints: &Endpoints, body: Incoming) -> Response {
         }
     };
     match import_archive(&config.runtime_socket(), &archive).await {
-        Ok(names) => match open_to_all(&endpoints.context, &names).await {
+        Ok(names) => match publish(&endpoints.context, &names).await {
             Ok(()) => response::json(&names),
             Err(error) => response::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
         },
@@ -45,8 +49,10 @@ pub(super) async fn import(endpoints: &Endpoints, body: Incoming) -> Response {
     }
 }
 
-/// A loaded image is for all pods, even if one of them has pulled it with credentials before.
-async fn open_to_all(context: &Context, names: &[String]) -> runtime::Result<()> {
+/// A loaded image is for all pods, even if one of them has pulled it with credentials before. It is on
+/// the disk when the client hears of it.
+async fn publish(context: &Context, names: &[String]) -> anyhow::Result<()> {
+    sync_images(&context.config).await?;
     for name in names {
         if let Some(image) = context.runtime.image(name).await? {
             context.image_records.open(context, &image).await?;

@@ -45,9 +45,9 @@ pub(super) async fn summary(endpoints: &Endpoints) -> Response {
             "cpu": {"time": now, "usageCoreNanoSeconds": cpu},
             "memory": {"time": now, "availableBytes": load.memory_available_bytes,
                 "workingSetBytes": used, "usageBytes": used},
-            "fs": {"time": now, "availableBytes": load.disk_available_bytes,
-                "capacityBytes": load.disk_total_bytes,
-                "usedBytes": load.disk_total_bytes - load.disk_free_bytes},
+            "fs": {"time": now, "availableBytes": load.node_disk.space.available,
+                "capacityBytes": load.node_disk.space.capacity,
+                "usedBytes": load.node_disk.space.capacity - load.node_disk.free_bytes},
         },
         "pods": pods,
     }))

@@ -1,71 +1,162 @@
-//! Pod cgroups, on version 1 (also the hybrid form) and version 2.
+//! Pod cgroups, on version 1 (also the hybrid form) and version 2, with either cgroup driver.
 //!
 //! The runtime makes container cgroups below; the limits of the pod as a whole are ours.
 
-use nodeagent_core::{ClassShares, LinuxResources, PodCgroups, QosClass};
+mod slices;
+
+use super::GroupUsage;
+use nodeagent_core::{
+    CgroupDriver, ClassShares, LinuxResources, NodeResources, PodCgroups, QosClass, cpu_shares,
+};
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
 const ROOT: &str = "/sys/fs/cgroup";
 
-pub(super) fn create(cgroups: &PodCgroups, resources: &LinuxResources) -> io::Result<()> {
-    let root = Path::new(ROOT);
-    if is_v2(root) {
-        return create_v2(root, &cgroups.pod, resources);
-    }
-    let relative = cgroups.pod.trim_start_matches('/');
-    let cpu = root.join("cpu").join(relative);
-    if root.join("cpu").is_dir() {
-        fs::create_dir_all(&cpu)?;
-        write(&cpu, "cpu.shares", resources.cpu_shares)?;
-        if resources.cpu_quota_us > 0 {
-            write(&cpu, "cpu.cfs_period_us", resources.cpu_period_us)?;
-            write(&cpu, "cpu.cfs_quota_us", resources.cpu_quota_us)?;
-        }
-    }
-    let memory = root.join("memory").join(relative);
-    if root.join("memory").is_dir() {
-        fs::create_dir_all(&memory)?;
-        if resources.memory_limit_bytes > 0 {
-            write(&memory, "memory.limit_in_bytes", resources.memory_limit_bytes)?;
-        }
-    }
-    Ok(())
+/// Groups are named as in [`PodCgroups`], whatever the driver calls them.
+#[derive(Clone, Copy)]
+pub(crate) struct Cgroups(pub CgroupDriver);
+
+/// Settings of a group. `None` leaves one as it is.
+#[derive(Default)]
+struct Limits {
+    cpu_shares: Option<i64>,
+    /// Microseconds of CPU time, and the period for which they are.
+    cpu_quota: Option<(i64, i64)>,
+    memory_bytes: Option<i64>,
+    pids: Option<i64>,
+    no_swap: bool,
 }
 
-/// Creates the groups of burstable and best-effort pods and sets their shares.
-pub(super) fn share_cpu(cgroup_root: &str, shares: ClassShares) -> io::Result<()> {
-    let root = Path::new(ROOT);
-    let classes = [
-        (QosClass::Burstable, shares.burstable),
-        (QosClass::BestEffort, shares.best_effort),
-    ];
-    for (class, shares) in classes {
-        let group = PodCgroups::new(cgroup_root, class, "").qos_parent;
-        if has_v2() {
-            write(&make_v2(root, &group)?, "cpu.weight", weight(shares))?;
-        } else if root.join("cpu").is_dir() {
-            let path = root.join("cpu").join(group.trim_start_matches('/'));
-            fs::create_dir_all(&path)?;
-            write(&path, "cpu.shares", shares)?;
+impl Cgroups {
+    pub fn create(self, cgroups: &PodCgroups, resources: &LinuxResources) -> io::Result<()> {
+        let limits = Limits {
+            cpu_shares: Some(resources.cpu_shares),
+            cpu_quota: positive(resources.cpu_quota_us).map(|quota| (quota, resources.cpu_period_us)),
+            memory_bytes: positive(resources.memory_limit_bytes),
+            ..Limits::default()
+        };
+        self.set(&cgroups.pod, &limits)
+    }
+
+    /// Creates the groups of burstable and best-effort pods and sets their shares.
+    pub fn share_cpu(self, cgroup_root: &str, shares: ClassShares) -> io::Result<()> {
+        self.set(
+            &class_group(cgroup_root, QosClass::Burstable),
+            &weighing(shares.burstable),
+        )?;
+        self.set(
+            &class_group(cgroup_root, QosClass::BestEffort),
+            &weighing(shares.best_effort),
+        )
+    }
+
+    /// Keeps all pods together from what the machine needs itself, and from swap (upstream's `NoSwap`).
+    pub fn limit_pods(self, cgroup_root: &str, room: NodeResources) -> io::Result<()> {
+        // It is the root that competes with the machine's services.
+        let weight = weighing(cpu_shares(room.cpu_milli));
+        self.set(cgroup_root, &weight)?;
+        let limits = Limits {
+            memory_bytes: positive(room.memory_bytes),
+            pids: positive(room.pids),
+            no_swap: true,
+            ..weight
+        };
+        self.set(&class_group(cgroup_root, QosClass::Guaranteed), &limits)
+    }
+
+    /// Removes a group with all below it from every hierarchy. The runtime leaves those of pods behind.
+    pub fn remove(self, group: &str) -> io::Result<()> {
+        let folders = hierarchies(Path::new(ROOT)).into_iter();
+        let folders = folders.map(|hierarchy| hierarchy.join(self.relative(group)));
+        let folders: Vec<PathBuf> = folders.filter(|folder| folder.exists()).collect();
+        if self.0 == CgroupDriver::Systemd && !folders.is_empty() {
+            slices::stop(group)?;
+        }
+        let results: Vec<_> = folders.iter().map(|folder| remove_tree(folder)).collect();
+        results.into_iter().collect()
+    }
+
+    /// The UIDs of the pods that have a group.
+    pub fn pods(self, cgroup_root: &str) -> BTreeSet<String> {
+        let groups = QosClass::ALL.map(|class| self.folder("memory", &class_group(cgroup_root, class)));
+        let entries = groups.iter().filter_map(|group| fs::read_dir(group).ok());
+        let names = entries.flatten().flatten().map(|entry| entry.file_name());
+        names.filter_map(|name| self.0.pod_of(name.to_str()?)).collect()
+    }
+
+    /// The working set is the memory that the kernel can't simply drop, as cAdvisor defines it.
+    pub fn usage(self, group: &str) -> GroupUsage {
+        let read = |controller: &str, file: &str| {
+            fs::read_to_string(self.folder(controller, group).join(file)).unwrap_or_default()
+        };
+        let number = |text: &str| text.trim().parse::<i64>().unwrap_or(0);
+        let (current, inactive) = if has_v2() {
+            ("memory.current", "inactive_file ")
+        } else {
+            ("memory.usage_in_bytes", "total_inactive_file ")
+        };
+        let statistics = read("memory", "memory.stat");
+        let inactive = statistics.lines().find_map(|line| line.strip_prefix(inactive));
+        GroupUsage {
+            working_set_bytes: (number(&read("memory", current)) - inactive.map_or(0, number)).max(0),
+            processes: number(&read("pids", "pids.current")),
         }
     }
-    Ok(())
+
+    fn set(self, group: &str, limits: &Limits) -> io::Result<()> {
+        match (self.0, has_v2()) {
+            (CgroupDriver::Systemd, is_v2) => slices::set(group, limits, is_v2),
+            (CgroupDriver::Cgroupfs, true) => set_v2(&make_v2(Path::new(ROOT), group)?, limits),
+            (CgroupDriver::Cgroupfs, false) => self.set_v1(group, limits),
+        }
+    }
+
+    fn set_v1(self, group: &str, limits: &Limits) -> io::Result<()> {
+        let (quota, period) = limits.cpu_quota.unzip();
+        let files = [
+            ("cpu", "cpu.shares", limits.cpu_shares),
+            ("cpu", "cpu.cfs_period_us", period),
+            ("cpu", "cpu.cfs_quota_us", quota),
+            ("memory", "memory.limit_in_bytes", limits.memory_bytes),
+            ("memory", "memory.swappiness", limits.no_swap.then_some(0)),
+            ("pids", "pids.max", limits.pids),
+        ];
+        for (controller, file, value) in files {
+            if Path::new(ROOT).join(controller).is_dir() {
+                let folder = self.folder(controller, group);
+                fs::create_dir_all(&folder)?;
+                write(&folder, file, value)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn folder(self, controller: &str, group: &str) -> PathBuf {
+        let hierarchy = if has_v2() { "" } else { controller };
+        Path::new(ROOT).join(hierarchy).join(self.relative(group))
+    }
+
+    fn relative(self, group: &str) -> String {
+        self.0.path(group).trim_start_matches('/').to_owned()
+    }
 }
 
-/// Keeps all pods together from the memory that the machine needs itself.
-pub(super) fn limit_pods(cgroup_root: &str, memory_bytes: i64) -> io::Result<()> {
-    let root = Path::new(ROOT);
-    let group = PodCgroups::new(cgroup_root, QosClass::Guaranteed, "").qos_parent;
-    if has_v2() {
-        write(&make_v2(root, &group)?, "memory.max", memory_bytes)?;
-    } else if root.join("memory").is_dir() {
-        let path = root.join("memory").join(group.trim_start_matches('/'));
-        fs::create_dir_all(&path)?;
-        write(&path, "memory.limit_in_bytes", memory_bytes)?;
+fn class_group(cgroup_root: &str, class: QosClass) -> String {
+    PodCgroups::new(cgroup_root, class, "").qos_parent
+}
+
+fn weighing(shares: i64) -> Limits {
+    Limits {
+        cpu_shares: Some(shares),
+        ..Limits::default()
     }
-    Ok(())
+}
+
+fn positive(amount: i64) -> Option<i64> {
+    (amount > 0).then_some(amount)
 }
 
 /// cpu.weight is shares on another scale (runc `ConvertCPUSharesToCgroupV2Value`).
@@ -73,17 +164,17 @@ fn weight(shares: i64) -> i64 {
     1 + ((shares - 2).max(0) * 9999) / 262_142
 }
 
-fn create_v2(root: &Path, pod: &str, resources: &LinuxResources) -> io::Result<()> {
-    let path = make_v2(root, pod)?;
-    write(&path, "cpu.weight", weight(resources.cpu_shares))?;
-    if resources.cpu_quota_us > 0 {
-        let max = format!("{} {}", resources.cpu_quota_us, resources.cpu_period_us);
-        fs::write(path.join("cpu.max"), max)?;
+fn set_v2(folder: &Path, limits: &Limits) -> io::Result<()> {
+    write(folder, "memory.max", limits.memory_bytes)?;
+    write(folder, "cpu.weight", limits.cpu_shares.map(weight))?;
+    if let Some((quota, period)) = limits.cpu_quota {
+        fs::write(folder.join("cpu.max"), format!("{quota} {period}"))?;
     }
-    if resources.memory_limit_bytes > 0 {
-        write(&path, "memory.max", resources.memory_limit_bytes)?;
+    // A kernel without swap has no such file.
+    if limits.no_swap && folder.join("memory.swap.max").exists() {
+        write(folder, "memory.swap.max", Some(0))?;
     }
-    Ok(())
+    write(folder, "pids.max", limits.pids)
 }
 
 /// A group with all controllers that the kernel has.
@@ -103,19 +194,6 @@ fn make_v2(root: &Path, group: &str) -> io::Result<PathBuf> {
     Ok(path)
 }
 
-/// Removes the pod's cgroup from every hierarchy. The runtime leaves it behind.
-pub(super) fn remove(cgroups: &PodCgroups) -> io::Result<()> {
-    let root = Path::new(ROOT);
-    let relative = cgroups.pod.trim_start_matches('/');
-    let mut last_error = None;
-    for hierarchy in hierarchies(root) {
-        if let Err(error) = remove_tree(&hierarchy.join(relative)) {
-            last_error = Some(error);
-        }
-    }
-    last_error.map_or(Ok(()), Err)
-}
-
 /// Directories only: their files go with them and cannot be removed.
 fn remove_tree(path: &Path) -> io::Result<()> {
     let entries = match fs::read_dir(path) {
@@ -128,7 +206,11 @@ fn remove_tree(path: &Path) -> io::Result<()> {
             remove_tree(&entry.path())?;
         }
     }
-    fs::remove_dir(path)
+    match fs::remove_dir(path) {
+        // systemd removes the groups of a stopped slice too.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
 }
 
 fn hierarchies(root: &Path) -> Vec<PathBuf> {
@@ -147,6 +229,6 @@ fn is_v2(root: &Path) -> bool {
     root.join("cgroup.controllers").exists()
 }
 
-fn write(directory: &Path, file: &str, value: i64) -> io::Result<()> {
-    fs::write(directory.join(file), value.to_string())
+fn write(directory: &Path, file: &str, value: Option<i64>) -> io::Result<()> {
+    value.map_or(Ok(()), |value| fs::write(directory.join(file), value.to_string()))
 }

@@ -21,7 +21,7 @@ pub(crate) fn protect_directories(config: &NodeAgentConfig) -> io::Result<()> {
     for path in [config.data_dir.clone(), config.pods_dir(), config.volumes_dir()] {
         private_directory(&path)?;
     }
-    for name in RUNTIME_STATE {
+    for name in RUNTIME_STATE.iter().filter(|_| config.external_runtime.is_none()) {
         private_directory(&config.run_dir.join("containerd").join(name))?;
     }
     for path in [

@@ -1,23 +1,32 @@
 //! A machine in memory.
 
 use super::network::{RouteTable, RoutesSet};
-use super::{EmptyDirOptions, FilePart, HostFacts, HostLoad, NodeHost, Ownership, PodNetwork};
+use super::{
+    DiskLoad, DiskUsage, EmptyDirOptions, FilePart, GroupUsage, HostFacts, HostLoad, NodeHost, Ownership,
+    PodNetwork,
+};
 use async_trait::async_trait;
 use ipnet::{IpNet, Ipv4Net};
 use nodeagent_core::{
-    ClassShares, FileEntry, LinuxResources, NfsShare, PodCgroups, PodRoutes, RouteOrigin, Uplink,
+    ClassShares, FileEntry, Headroom, LinuxResources, NfsShare, NodeResources, PodCgroups, PodRoutes,
+    RouteOrigin, Uplink,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use support::BoxedIo;
 
+const INODES: i64 = 1_000_000;
+
 #[derive(Default)]
 struct State {
     files: BTreeMap<PathBuf, Vec<u8>>,
-    cgroups: BTreeSet<String>,
+    /// What pods have written, by folder.
+    filled: BTreeMap<PathBuf, DiskUsage>,
+    cgroups: BTreeMap<String, GroupUsage>,
+    has_lost_address: bool,
     routes: BTreeMap<String, String>,
     pod_cidr: Option<String>,
     refuse_connections: bool,
@@ -38,6 +47,7 @@ impl FakeHost {
                 cpus,
                 memory_bytes,
                 disk_bytes: 100 << 30,
+                max_processes: 32768,
                 machine_id: "fake".to_owned(),
                 boot_id: "fake".to_owned(),
                 kernel_version: "0.0".to_owned(),
@@ -69,6 +79,21 @@ impl FakeHost {
     /// Files and directories that are left.
     pub fn paths(&self) -> Vec<PathBuf> {
         self.locked().files.keys().cloned().collect()
+    }
+
+    /// A pod writes into a folder. The disk has 100 GiB and a million inodes.
+    pub fn fill(&self, folder: &Path, usage: DiskUsage) {
+        self.locked().filled.insert(folder.to_owned(), usage);
+    }
+
+    /// Sets what the processes in a cgroup use.
+    pub fn occupy(&self, group: &str, usage: GroupUsage) {
+        self.locked().cgroups.insert(group.to_owned(), usage);
+    }
+
+    /// Sets whether the node's address is gone from the machine.
+    pub fn lose_address(&self, is_lost: bool) {
+        self.locked().has_lost_address = is_lost;
     }
 
     /// Sets whether the machine is shutting down.
@@ -125,15 +150,31 @@ impl NodeHost for FakeHost {
     }
 
     async fn load(&self) -> HostLoad {
+        let (files, pods) = (
+            self.directory_usage(Path::new("")).await,
+            self.group_usage("").await,
+        );
+        let left = |capacity: i64, used: i64| Headroom {
+            available: capacity - used,
+            capacity,
+        };
+        let disk = DiskLoad {
+            device: 0,
+            space: left(self.facts.disk_bytes, files.bytes),
+            free_bytes: self.facts.disk_bytes - files.bytes,
+            inodes: left(INODES, files.inodes),
+        };
         HostLoad {
-            memory_available_bytes: self.facts.memory_bytes,
-            disk_available_bytes: self.facts.disk_bytes,
-            disk_total_bytes: self.facts.disk_bytes,
-            disk_free_bytes: self.facts.disk_bytes,
+            memory_available_bytes: self.facts.memory_bytes - pods.working_set_bytes,
+            node_disk: disk,
+            image_disk: disk,
             cpu_nanoseconds: 0,
-            processes: 10,
-            max_processes: 32768,
+            pids: left(self.facts.max_processes, pods.processes),
         }
+    }
+
+    async fn has_address(&self, _address: IpAddr) -> bool {
+        !self.locked().has_lost_address
     }
 
     async fn is_shutting_down(&self) -> bool {
@@ -227,8 +268,10 @@ impl NodeHost for FakeHost {
         Ok(())
     }
 
-    async fn directory_size(&self, _path: &Path) -> i64 {
-        0
+    async fn directory_usage(&self, path: &Path) -> DiskUsage {
+        let state = self.locked();
+        let below = state.filled.iter().filter(|(folder, _)| folder.starts_with(path));
+        below.map(|(_, usage)| *usage).sum()
     }
 
     async fn list_directory(&self, path: &Path) -> io::Result<Vec<String>> {
@@ -270,12 +313,14 @@ impl NodeHost for FakeHost {
     }
 
     async fn remove_tree(&self, path: &Path) -> io::Result<()> {
-        self.locked().files.retain(|file, _| !file.starts_with(path));
+        let mut state = self.locked();
+        state.files.retain(|file, _| !file.starts_with(path));
+        state.filled.retain(|folder, _| !folder.starts_with(path));
         Ok(())
     }
 
     async fn create_pod_cgroup(&self, cgroups: &PodCgroups, _resources: &LinuxResources) -> io::Result<()> {
-        self.locked().cgroups.insert(cgroups.pod.clone());
+        self.locked().cgroups.entry(cgroups.pod.clone()).or_default();
         Ok(())
     }
 
@@ -283,8 +328,26 @@ impl NodeHost for FakeHost {
         Ok(())
     }
 
-    async fn limit_pods(&self, _cgroup_root: &str, _memory_bytes: i64) -> io::Result<()> {
+    async fn limit_pods(&self, _cgroup_root: &str, _room: NodeResources) -> io::Result<()> {
         Ok(())
+    }
+
+    async fn pod_cgroups(&self, _cgroup_root: &str) -> BTreeSet<String> {
+        let state = self.locked();
+        let uids = state.cgroups.keys().filter_map(|group| group.rsplit_once("/pod"));
+        uids.map(|(_, uid)| uid.to_owned()).collect()
+    }
+
+    async fn group_usage(&self, group: &str) -> GroupUsage {
+        let state = self.locked();
+        let below = state
+            .cgroups
+            .iter()
+            .filter(|(path, _)| Path::new(path).starts_with(group));
+        below.fold(GroupUsage::default(), |sum, (_, usage)| GroupUsage {
+            working_set_bytes: sum.working_set_bytes + usage.working_set_bytes,
+            processes: sum.processes + usage.processes,
+        })
     }
 
     async fn remove_pod_cgroup(&self, cgroups: &PodCgroups) -> io::Result<()> {

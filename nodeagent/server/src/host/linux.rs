@@ -2,17 +2,19 @@
 
 use super::network::{KernelRoutes, PodNetworkFiles, RouteTable};
 use super::{
-    EmptyDirOptions, FilePart, HostFacts, HostLoad, NodeHost, Ownership, PodNetwork, atomic_files, cgroups,
-    empty_dir, mounts, network, nfs, ownership, pod_dialer, rotated, sub_path, tree,
+    Cgroups, DiskUsage, EmptyDirOptions, FilePart, GroupUsage, HostFacts, HostLoad, NodeHost, Ownership,
+    PodNetwork, atomic_files, cgroups, disks, empty_dir, mounts, network, nfs, ownership, pod_dialer,
+    rotated, sub_path, tree,
 };
 use crate::NodeAgentConfig;
 use crate::tasks::blocking;
 use async_trait::async_trait;
 use ipnet::IpNet;
-use nodeagent_core::{ClassShares, FileEntry, LinuxResources, NfsShare, PodCgroups};
-use std::collections::BTreeMap;
+use nodeagent_core::{ClassShares, FileEntry, Headroom, LinuxResources, NfsShare, NodeResources, PodCgroups};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
+use std::net::{IpAddr, UdpSocket};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,6 +29,8 @@ pub struct LinuxHost {
     kubelet_dir: PathBuf,
     data_dir: PathBuf,
     routes: KernelRoutes,
+    runtime_dir: PathBuf,
+    cgroups: Cgroups,
     network: PodNetworkFiles,
     env: Env,
     /// Held until a file is replaced, even if the caller is cancelled.
@@ -40,13 +44,25 @@ impl LinuxHost {
             kubelet_dir: config.kubelet_dir.clone(),
             data_dir: config.data_dir.clone(),
             routes: KernelRoutes::default(),
+            runtime_dir: config.runtime_dir(),
+            cgroups: Cgroups(config.cgroup_driver),
             network: PodNetworkFiles {
                 node_name: config.node_name.clone(),
-                conf_dir: config.run_dir.join("cni/net.d"),
+                conf_dir: config.cni_conf_dir(),
                 leases_dir: config.run_dir.join("cni/leases"),
             },
             env: env.clone(),
             replacing: Arc::default(),
+        }
+    }
+
+    /// What this machine has, except for its disk.
+    pub fn capacity() -> NodeResources {
+        NodeResources {
+            cpu_milli: i64::from(cpus()) * 1000,
+            memory_bytes: meminfo("MemTotal"),
+            storage_bytes: 0,
+            pids: max_processes(),
         }
     }
 }
@@ -62,14 +78,11 @@ impl NodeHost for LinuxHost {
             .unwrap_or("Linux")
             .trim_matches('"')
             .to_owned();
-        let disk = rustix::fs::statvfs(&self.data_dir).ok();
         HostFacts {
-            cpus: std::thread::available_parallelism()
-                .ok()
-                .and_then(|n| u32::try_from(n.get()).ok())
-                .unwrap_or(1),
+            cpus: cpus(),
             memory_bytes: meminfo("MemTotal"),
-            disk_bytes: disk.map_or(0, |d| bytes(d.f_blocks, d.f_frsize)),
+            disk_bytes: disks::load(&self.data_dir).space.capacity,
+            max_processes: max_processes(),
             machine_id: read("/etc/machine-id"),
             boot_id: read("/proc/sys/kernel/random/boot_id"),
             kernel_version: read("/proc/sys/kernel/osrelease"),
@@ -87,27 +100,33 @@ impl NodeHost for LinuxHost {
     }
 
     async fn load(&self) -> HostLoad {
-        let number = |path: &str| -> u64 {
-            let text = fs::read_to_string(path).unwrap_or_default();
-            text.trim().parse().unwrap_or(0)
-        };
         // `loadavg`: "0.1 0.2 0.3 1/234 5678", where 234 is the number of threads.
         let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
-        let threads = load
+        let threads: i64 = load
             .split_whitespace()
             .nth(3)
             .and_then(|field| field.split('/').nth(1)?.parse().ok())
             .unwrap_or(0);
-        let disk = rustix::fs::statvfs(&self.data_dir).ok();
+        let capacity = max_processes();
         HostLoad {
             memory_available_bytes: meminfo("MemAvailable"),
-            disk_available_bytes: disk.as_ref().map_or(0, |d| bytes(d.f_bavail, d.f_frsize)),
-            disk_total_bytes: disk.as_ref().map_or(0, |d| bytes(d.f_blocks, d.f_frsize)),
-            disk_free_bytes: disk.as_ref().map_or(0, |d| bytes(d.f_bfree, d.f_frsize)),
+            node_disk: disks::load(&self.data_dir),
+            image_disk: disks::load(&self.runtime_dir),
             cpu_nanoseconds: cpu_nanoseconds(),
-            processes: threads,
-            max_processes: number("/proc/sys/kernel/pid_max"),
+            pids: Headroom {
+                available: capacity - threads,
+                capacity,
+            },
         }
+    }
+
+    async fn has_address(&self, address: IpAddr) -> bool {
+        // With `ip_nonlocal_bind` any address can be bound, but no route starts at a foreign one. Nothing is sent.
+        let used = UdpSocket::bind((address, 0)).and_then(|socket| socket.connect(socket.local_addr()?));
+        !used.is_err_and(|error| {
+            use io::ErrorKind::{AddrNotAvailable, InvalidInput, NetworkUnreachable};
+            matches!(error.kind(), AddrNotAvailable | InvalidInput | NetworkUnreachable)
+        })
     }
 
     async fn is_shutting_down(&self) -> bool {
@@ -294,9 +313,9 @@ impl NodeHost for LinuxHost {
         blocking(move || ownership::give(&path, ownership)).await
     }
 
-    async fn directory_size(&self, path: &Path) -> i64 {
+    async fn directory_usage(&self, path: &Path) -> DiskUsage {
         let path = path.to_owned();
-        blocking(move || Ok(tree::size(&path))).await.unwrap_or(0)
+        blocking(move || Ok(tree::usage(&path))).await.unwrap_or_default()
     }
 
     async fn list_directory(&self, path: &Path) -> io::Result<Vec<String>> {
@@ -375,19 +394,31 @@ impl NodeHost for LinuxHost {
     }
 
     async fn create_pod_cgroup(&self, cgroups: &PodCgroups, resources: &LinuxResources) -> io::Result<()> {
-        cgroups::create(cgroups, resources)
+        let (all, cgroups, resources) = (self.cgroups, cgroups.clone(), resources.clone());
+        blocking(move || all.create(&cgroups, &resources)).await
     }
 
     async fn share_cpu(&self, cgroup_root: &str, shares: ClassShares) -> io::Result<()> {
-        cgroups::share_cpu(cgroup_root, shares)
+        let (all, root) = (self.cgroups, cgroup_root.to_owned());
+        blocking(move || all.share_cpu(&root, shares)).await
     }
 
-    async fn limit_pods(&self, cgroup_root: &str, memory_bytes: i64) -> io::Result<()> {
-        cgroups::limit_pods(cgroup_root, memory_bytes)
+    async fn limit_pods(&self, cgroup_root: &str, room: NodeResources) -> io::Result<()> {
+        let (all, root) = (self.cgroups, cgroup_root.to_owned());
+        blocking(move || all.limit_pods(&root, room)).await
+    }
+
+    async fn pod_cgroups(&self, cgroup_root: &str) -> BTreeSet<String> {
+        self.cgroups.pods(cgroup_root)
+    }
+
+    async fn group_usage(&self, group: &str) -> GroupUsage {
+        self.cgroups.usage(group)
     }
 
     async fn remove_pod_cgroup(&self, cgroups: &PodCgroups) -> io::Result<()> {
-        cgroups::remove(cgroups)
+        let (all, group) = (self.cgroups, cgroups.pod.clone());
+        blocking(move || all.remove(&group)).await
     }
 
     async fn dial_pod(&self, network: &PodNetwork, port: u16) -> io::Result<BoxedIo> {
@@ -443,8 +474,16 @@ fn thermal_counters(cpus: &Path) -> Vec<String> {
         .collect()
 }
 
-fn bytes(blocks: u64, size: u64) -> i64 {
-    i64::try_from(blocks.saturating_mul(size)).unwrap_or(i64::MAX)
+fn cpus() -> u32 {
+    let count = std::thread::available_parallelism().ok();
+    count.and_then(|n| u32::try_from(n.get()).ok()).unwrap_or(1)
+}
+
+/// Each thread needs an id, and the kernel limits both.
+fn max_processes() -> i64 {
+    let files = ["/proc/sys/kernel/pid_max", "/proc/sys/kernel/threads-max"].into_iter();
+    let limits = files.filter_map(|path| fs::read_to_string(path).ok()?.trim().parse().ok());
+    limits.min().unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -29,10 +29,16 @@ pub(super) fn tmpfs(path: &Path, size_bytes: Option<i64>, options: &str) -> io::
         return Ok(());
     }
     let size = size_bytes.map_or_else(String::new, |size| format!(",size={size}"));
-    let options = CString::new(format!("{options}{size}")).map_err(io::Error::other)?;
-    let flags = MountFlags::NOSUID | MountFlags::NODEV;
-    mount("tmpfs", path, "tmpfs", flags, options.as_c_str())?;
-    Ok(())
+    let attempt = |more: &str| -> io::Result<()> {
+        let options = CString::new(format!("{options}{size}{more}")).map_err(io::Error::other)?;
+        let flags = MountFlags::NOSUID | MountFlags::NODEV;
+        Ok(mount("tmpfs", path, "tmpfs", flags, options.as_c_str())?)
+    };
+    // Secrets must not reach a disk. Linux knows the option since 6.4.
+    match attempt(",noswap") {
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => attempt(""),
+        result => result,
+    }
 }
 
 pub(super) fn bind(source: &Path, target: &Path) -> io::Result<()> {

@@ -5,6 +5,7 @@
 //! - A tree of any depth needs a fixed amount of stack and descriptors. `std::fs::remove_dir_all` recurses, and a
 //!   stack overflow ends the process.
 
+use super::DiskUsage;
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, openat, statat, unlinkat};
 use rustix::io::Errno;
 use std::ffi::{CStr, CString};
@@ -75,17 +76,21 @@ pub(super) fn remove(root: &Path) -> io::Result<()> {
     fs::remove_dir(root)
 }
 
-/// The disk usage of everything below `root` in bytes, as far as it can be read.
-pub(super) fn size(root: &Path) -> i64 {
-    let mut blocks = 0_i128;
+/// The disk usage of everything below `root`, as far as it can be read.
+pub(super) fn usage(root: &Path) -> DiskUsage {
+    let (mut blocks, mut inodes) = (0_i128, 0);
     let walked = walk(root, |directory, name| {
         blocks += i128::from(statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)?.st_blocks);
+        inodes += 1;
         Ok(())
     });
     if let Err(error) = walked {
         tracing::debug!(path = %root.display(), %error, "failed to measure a directory");
     }
-    i64::try_from(blocks * 512).unwrap_or(i64::MAX)
+    DiskUsage {
+        bytes: i64::try_from(blocks * 512).unwrap_or(i64::MAX),
+        inodes,
+    }
 }
 
 /// Returns the entries that may be directories, and visits the others.
@@ -120,7 +125,7 @@ fn identity(file: &File) -> io::Result<(u64, u64)> {
 
 #[cfg(test)]
 mod tests {
-    use super::{CWD, DIRECTORY, Mode, OPEN_LEVELS, openat, size, walk};
+    use super::{CWD, DIRECTORY, Mode, OPEN_LEVELS, openat, usage, walk};
     use crate::host::{Ownership, mounts, ownership};
     use std::fs;
     use std::os::fd::AsRawFd as _;
@@ -137,9 +142,10 @@ mod tests {
         }
         let work = move || {
             let file = format!("/proc/self/fd/{}/file", deepest.as_raw_fd());
-            let empty = size(&root);
+            let empty = usage(&root);
             fs::write(&file, [1; 1 << 14]).expect("a file");
-            assert!(size(&root) > empty);
+            assert!(usage(&root).bytes > empty.bytes);
+            assert_eq!(usage(&root).inodes, 3001);
             let metadata = || fs::metadata(&file).expect("metadata");
             let ownership = Ownership {
                 group: metadata().gid().into(),

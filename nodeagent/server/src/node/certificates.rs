@@ -2,6 +2,8 @@
 //!
 //! Follows kubelet `pkg/kubelet/certificate`: keys are made here and never leave; renewal starts at a random
 //! point between 70 and 90 % of a certificate's life, or at once when the cluster has a new authority.
+//!
+//! The wall clock may be wrong for a while, so no single reading of it decides anything for good.
 
 use crate::NodeAgentConfig;
 use anyhow::{Context as _, bail};
@@ -13,12 +15,14 @@ use kube::Client;
 use kube::api::{Api, PostParams};
 use kubeclient::{ClientConfig, Credentials};
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
+use std::net::IpAddr;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::PathBuf;
 use std::time::Duration;
 use support::tls::Identity;
 use support::{Backoff, Env};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
+use x509_parser::extensions::GeneralName;
 
 const POLL: Duration = Duration::from_millis(250);
 /// An unanswered request is repeated after this time; upstream waits 15 minutes.
@@ -27,6 +31,8 @@ const RETRY_INITIAL: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(10);
 /// While the previous authority still issues, the next request follows after twice this time, then after four times, and so on.
 const REISSUE: Duration = Duration::from_secs(2);
+/// How often the wall clock is read while a renewal is waited for.
+const CLOCK_CHECK: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
@@ -63,7 +69,7 @@ pub(crate) struct Certificates {
     purpose: Purpose,
     path: PathBuf,
     node_name: String,
-    node_ip: String,
+    node_ip: IpAddr,
     /// Subject of the authority that should issue certificates: the first of those that are trusted.
     authority: Option<Vec<u8>>,
     env: Env,
@@ -81,7 +87,7 @@ impl Certificates {
             purpose,
             path: config.pki_dir().join(purpose.file()),
             node_name: config.node_name.clone(),
-            node_ip: config.node_ip.to_string(),
+            node_ip: config.node_ip,
             authority: config
                 .ca_pem
                 .as_deref()
@@ -90,13 +96,34 @@ impl Certificates {
         }
     }
 
-    /// The one on disk, while it is good.
+    /// The one on disk, unless it has expired or is for another address. One that isn't valid yet only shows that the
+    /// clock is behind (`isClientConfigStillValid` in the kubelet).
     pub fn load(&self) -> Option<Identity> {
-        let text = std::fs::read_to_string(&self.path).ok()?;
-        let (cert_pem, key_pem) = split(&text)?;
-        let valid = validity(&cert_pem)?;
+        let (identity, valid) = self.read()?;
         let now = self.env.clock.now();
-        (valid.from <= now && now < valid.until).then_some(Identity { cert_pem, key_pem })
+        if now < valid.from {
+            tracing::warn!(%now, valid_from = %valid.from, "the node's certificate isn't valid yet; check the clock");
+        }
+        let fits = self.purpose == Purpose::Client || names_address(&identity.cert_pem, self.node_ip);
+        (fits && now < valid.until).then_some(identity)
+    }
+
+    fn read(&self) -> Option<(Identity, Validity)> {
+        let (cert_pem, key_pem) = split(&std::fs::read_to_string(&self.path).ok()?)?;
+        let valid = validity(&cert_pem)?;
+        Some((Identity { cert_pem, key_pem }, valid))
+    }
+
+    /// Why [`Self::load`] found no client certificate.
+    fn absence(&self) -> String {
+        match self.read() {
+            Some((_, valid)) => format!(
+                "its certificate expired at {}, and the clock says {}",
+                valid.until,
+                self.env.clock.now()
+            ),
+            None => format!("it has no certificate in {}", self.path.display()),
+        }
     }
 
     /// Asks the cluster for a new one and keeps it.
@@ -134,7 +161,7 @@ impl Certificates {
     fn request_text(&self, key: &KeyPair) -> anyhow::Result<String> {
         let names = match self.purpose {
             Purpose::Client => Vec::new(),
-            Purpose::Serving => vec![self.node_name.clone(), self.node_ip.clone()],
+            Purpose::Serving => vec![self.node_name.clone(), self.node_ip.to_string()],
         };
         let mut params = CertificateParams::new(names)?;
         let mut subject = DistinguishedName::new();
@@ -150,7 +177,7 @@ impl Certificates {
     /// When no key can be made.
     pub fn self_signed(&self) -> anyhow::Result<Identity> {
         let key = KeyPair::generate()?;
-        let mut params = CertificateParams::new(vec![self.node_name.clone(), self.node_ip.clone()])?;
+        let mut params = CertificateParams::new(vec![self.node_name.clone(), self.node_ip.to_string()])?;
         let mut subject = DistinguishedName::new();
         subject.push(DnType::CommonName, format!("{}@self-signed", self.node_name));
         params.distinguished_name = subject;
@@ -178,6 +205,9 @@ impl Certificates {
         // A power loss must not leave half a key under the final name.
         file.sync_all()?;
         std::fs::rename(fresh, &self.path)?;
+        if let Some(parent) = self.path.parent() {
+            std::fs::File::open(parent)?.sync_all()?;
+        }
         Ok(())
     }
 
@@ -191,29 +221,33 @@ impl Certificates {
     ) {
         let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, self.env.random.fork());
         let mut again = REISSUE;
-        let mut wait = match &current {
-            Some(current) if self.is_of_authority(current) => self.renew_in(current),
-            _ => Duration::ZERO,
-        };
+        if let Some(current) = current.filter(|current| self.is_of_authority(current)) {
+            self.until_due(&current).await;
+        }
         loop {
-            sleep(wait).await;
             match self.request(client).await {
                 Ok(identity) => {
                     tracing::info!(purpose = ?self.purpose, "new certificate");
                     use_it(&identity);
-                    backoff.reset();
-                    wait = self.renew_in(&identity);
-                    if !self.is_of_authority(&identity) {
+                    let started = Instant::now();
+                    if self.is_of_authority(&identity) {
+                        self.until_due(&identity).await;
+                    } else {
                         // Some servers still use the previous authority, or an external signer issues certificates.
                         again *= 2;
-                        wait = wait.min(again);
+                        let _elapsed = timeout(again, self.until_due(&identity)).await;
                     }
+                    if started.elapsed() >= REISSUE {
+                        backoff.reset();
+                        continue;
+                    }
+                    tracing::warn!(purpose = ?self.purpose, "a new certificate is due already; check the clock");
                 }
                 Err(error) => {
                     tracing::warn!(purpose = ?self.purpose, error = %format!("{error:#}"), "no new certificate");
-                    wait = backoff.delay();
                 }
             }
+            sleep(backoff.delay()).await;
         }
     }
 
@@ -221,14 +255,18 @@ impl Certificates {
         self.authority.is_none() || name_in(&identity.cert_pem, Name::Issuer) == self.authority
     }
 
-    fn renew_in(&self, identity: &Identity) -> Duration {
+    /// Waits for the time of renewal.
+    async fn until_due(&self, identity: &Identity) {
         let Some(valid) = validity(&identity.cert_pem) else {
-            return Duration::ZERO;
+            return;
         };
         let life = valid.until.duration_since(valid.from);
         let share = 0.7 + 0.2 * (self.env.random.below(0..1000) as f64 / 1000.0);
         let at = valid.from.checked_add(life.mul_f64(share)).unwrap_or(valid.until);
-        Duration::try_from(at.duration_since(self.env.clock.now())).unwrap_or(Duration::ZERO)
+        let left = || Duration::try_from(at.duration_since(self.env.clock.now())).unwrap_or_default();
+        while !left().is_zero() {
+            sleep(left().min(CLOCK_CHECK)).await;
+        }
     }
 }
 
@@ -247,9 +285,9 @@ pub(crate) async fn client_identity(config: &NodeAgentConfig, env: &Env) -> anyh
     }
     let Some(token) = &config.bootstrap_token else {
         bail!(
-            "node {} has no certificate in {} and no token to ask for one",
+            "node {} has no token to join with: {}",
             config.node_name,
-            certificates.path.display()
+            certificates.absence()
         );
     };
     let client = kubeclient::client(
@@ -266,9 +304,14 @@ pub(crate) async fn client_identity(config: &NodeAgentConfig, env: &Env) -> anyh
         match certificates.request(&client).await {
             Ok(identity) => return Ok(identity),
             Err(error) => {
-                tracing::warn!(error = %format!("{error:#}"), "the node cannot join yet");
+                let why = certificates.absence();
+                tracing::warn!(error = %format!("{error:#}"), "the node cannot join yet; {why}");
                 sleep(backoff.delay()).await;
             }
+        }
+        // The clock may have been ahead.
+        if let Some(identity) = certificates.load() {
+            return Ok(identity);
         }
     }
 }
@@ -320,6 +363,20 @@ fn name_in(pem: &str, name: Name) -> Option<Vec<u8>> {
     Some(name.as_raw().to_vec())
 }
 
+fn names_address(cert_pem: &str, address: IpAddr) -> bool {
+    let octets = match address {
+        IpAddr::V4(address) => address.octets().to_vec(),
+        IpAddr::V6(address) => address.octets().to_vec(),
+    };
+    let names = || {
+        let (_, pem) = x509_parser::pem::parse_x509_pem(cert_pem.as_bytes()).ok()?;
+        let certificate = pem.parse_x509().ok()?;
+        let names = &certificate.subject_alternative_name().ok()??.value.general_names;
+        Some(names.contains(&GeneralName::IPAddress(&octets)))
+    };
+    names().unwrap_or(false)
+}
+
 fn validity(cert_pem: &str) -> Option<Validity> {
     let (_, pem) = x509_parser::pem::parse_x509_pem(cert_pem.as_bytes()).ok()?;
     let certificate = pem.parse_x509().ok()?;
@@ -329,3 +386,6 @@ fn validity(cert_pem: &str) -> Option<Validity> {
         until: Timestamp::from_second(valid.not_after.timestamp()).ok()?,
     })
 }
+
+#[cfg(test)]
+mod tests;

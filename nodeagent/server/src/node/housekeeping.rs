@@ -1,52 +1,56 @@
-//! Keeps the node from running out of disk space and memory: removes unused images, then evicts pods.
+//! Keeps the node from running out of memory, disk space, inodes and process ids: removes what nothing uses, then evicts
+//! pods.
 
-use super::status;
+mod usage;
+
+use super::pressure::Pressure;
 use crate::context::Context;
-use crate::pod::{PodManager, PodView};
-use crate::runtime::ContainerUsage;
+use crate::host::HostLoad;
+use crate::pod::{PodManager, PodView, remove_logs};
 use kubeclient::EventKind;
 use nodeagent_core::{
-    Candidate, DiskUse, ImageHistory, PodDiskUse, Scarce, StoredImage, has_disk_limit, over_limit, victim,
+    Candidate, DiskUse, ImageHistory, Signal, StoredImage, has_disk_limit, over_limit, victim,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval};
+use usage::PodFiles;
 
-/// How often memory and disk usage are checked (kubelet: 10 s).
-const CHECK: Duration = Duration::from_secs(10);
-/// How often images are, and what pods with limits have on disk: both cost something.
-const THOROUGH_CHECK: Duration = Duration::from_secs(60);
-/// After an eviction the pod has this long to free what it used.
-const RESPITE: Duration = Duration::from_secs(30);
+/// Images, and what pods with limits have on disk, are looked at in every so many checks: both cost something.
+const THOROUGH_CHECKS: u32 = 6;
+/// After an eviction the pod has this many checks to free what it used.
+const RESPITE_CHECKS: u32 = 3;
 
 /// Runs until dropped.
 pub(crate) async fn keep_house(context: Arc<Context>, pods: Arc<PodManager>) {
+    let period = context.config.eviction_interval;
     let mut house = House {
         context,
         pods,
         images: ImageHistory::default(),
         evicted_at: None,
     };
-    let mut thorough_at = Instant::now() + THOROUGH_CHECK;
-    let mut ticks = interval(CHECK);
+    let mut thorough_at = Instant::now() + period * THOROUGH_CHECKS;
+    let mut ticks = interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let load = house.context.host.load().await;
+        let pressure = Pressure::measure(&house.context).await;
+        let is_disk_short = pressure.is_on_disk();
         let is_thorough = Instant::now() >= thorough_at;
         if is_thorough {
-            thorough_at = Instant::now() + THOROUGH_CHECK;
+            thorough_at = Instant::now() + period * THOROUGH_CHECKS;
             house.enforce_limits().await;
         }
-        if is_thorough || status::is_short_of_disk(load) {
-            house.clean_images().await;
+        if is_disk_short {
+            house.remove_ended_containers().await;
         }
-        let load = house.context.host.load().await;
-        if status::is_short_of_memory(load) {
-            house.evict(Scarce::Memory).await;
-        } else if status::is_short_of_disk(load) {
-            house.evict(Scarce::Disk).await;
+        if is_thorough || is_disk_short {
+            house.clean_images(pressure.is_on_image_disk()).await;
+        }
+        let pressure = Pressure::measure(&house.context).await;
+        for signal in pressure.short {
+            house.evict(signal, &pressure.load).await;
         }
     }
 }
@@ -59,7 +63,27 @@ struct House {
 }
 
 impl House {
-    async fn clean_images(&mut self) {
+    /// Frees the root file systems and logs of pods that have ended. Those of an evicted pod are often the cause.
+    async fn remove_ended_containers(&self) {
+        let context = &self.context;
+        for view in self.pods.views() {
+            let containers = &view.observed.containers;
+            if !is_reported_as_ended(&view) || containers.iter().any(|c| c.is_running()) {
+                continue;
+            }
+            for container in containers {
+                match context.runtime.remove_container(&container.id).await {
+                    Ok(()) => remove_logs(context, &view.model, container).await,
+                    Err(error) => {
+                        tracing::warn!(pod = %view.model.name, %error, "failed to remove a container")
+                    }
+                }
+            }
+        }
+    }
+
+    /// `is_disk_short`: all unused images go, because otherwise a pod would.
+    async fn clean_images(&mut self, is_disk_short: bool) {
         let context = &self.context;
         if let Err(error) = context.image_records.tidy(context).await {
             tracing::warn!(%error, "failed to update the records of private images");
@@ -67,12 +91,14 @@ impl House {
         let Ok(images) = context.runtime.list_images().await else {
             return;
         };
+        let own = context.image_records.own(context).await.unwrap_or_default();
+        let is_ours = |id: &String| context.config.external_runtime.is_none() || own.contains(id);
         let images: Vec<StoredImage> = images
             .into_iter()
             .map(|image| StoredImage {
                 size_bytes: i64::try_from(image.size_bytes).unwrap_or(i64::MAX),
                 // An archive brings names, a registry digests.
-                was_pulled: !image.digests.is_empty(),
+                was_pulled: !image.digests.is_empty() && is_ours(&image.id),
                 id: image.id,
             })
             .collect();
@@ -87,10 +113,10 @@ impl House {
         let used: BTreeSet<String> = resolve(context, used).await;
         let now = context.env.clock.now();
         self.images.note(&images, &used, now);
-        let load = context.host.load().await;
+        let space = context.host.load().await.image_disk.space;
         let disk = DiskUse {
-            total_bytes: load.disk_total_bytes,
-            available_bytes: load.disk_available_bytes,
+            total_bytes: space.capacity,
+            available_bytes: if is_disk_short { 0 } else { space.available },
         };
         for id in self.images.to_remove(&images, &used, disk, now) {
             match context.runtime.remove_image(&id).await {
@@ -100,32 +126,31 @@ impl House {
         }
     }
 
-    async fn evict(&mut self, scarce: Scarce) {
-        if self.evicted_at.is_some_and(|at| at.elapsed() < RESPITE) {
+    async fn evict(&mut self, scarce: Signal, load: &HostLoad) {
+        let context = &self.context;
+        let respite = context.config.eviction_interval * RESPITE_CHECKS;
+        if self.evicted_at.is_some_and(|at| at.elapsed() < respite) {
             return;
         }
-        let Ok(usage) = self.context.runtime.usage().await else {
-            return;
-        };
-        let running = self.running();
-        let mut used = Vec::new();
-        for view in &running {
-            used.push(match scarce {
-                Scarce::Memory => sum(&usage, view, |c| c.working_set_bytes),
-                Scarce::Disk => self.disk_use(view, &usage).await.total,
+        // Without memory or processes the runtime may not answer, and isn't needed.
+        let mut containers = Vec::new();
+        if scarce.is_of_disk() {
+            let Ok(usage) = context.runtime.usage().await else {
+                return;
+            };
+            containers = usage;
+        }
+        let active = self.active();
+        let mut candidates = Vec::new();
+        for view in &active {
+            candidates.push(Candidate {
+                pod: &view.model.pod,
+                used: usage::of(context, view, &containers, scarce, load).await,
             });
         }
-        let candidates: Vec<Candidate<'_>> = running
-            .iter()
-            .zip(used)
-            .map(|(view, used_bytes)| Candidate {
-                pod: &view.model.pod,
-                used_bytes,
-            })
-            .collect();
         if let Some((pod, message)) = victim(&candidates, scarce) {
             let uid = pod.metadata.uid.clone().unwrap_or_default();
-            if let Some(view) = running.iter().find(|view| view.model.uid == uid) {
+            if let Some(view) = active.iter().find(|view| view.model.uid == uid) {
                 self.evicted_at = Some(Instant::now());
                 self.end(view, message, true).await;
             }
@@ -133,7 +158,7 @@ impl House {
     }
 
     async fn enforce_limits(&mut self) {
-        let limited: Vec<PodView> = self.running();
+        let limited: Vec<PodView> = self.active();
         let limited: Vec<&PodView> = limited.iter().filter(|v| has_disk_limit(&v.model.pod)).collect();
         if limited.is_empty() {
             return;
@@ -142,7 +167,7 @@ impl House {
             return;
         };
         for view in limited {
-            let used = self.disk_use(view, &usage).await;
+            let used = PodFiles::measure(&self.context, view, &usage).await.bytes();
             if let Some(message) = over_limit(&view.model.pod, &used) {
                 self.end(view, message, false).await;
             }
@@ -160,57 +185,23 @@ impl House {
             .await;
     }
 
-    fn running(&self) -> Vec<PodView> {
-        let views = self.pods.views().into_iter();
-        views
-            .filter(|view| {
-                view.observed.containers.iter().any(|c| c.is_running()) && !view.model.is_deleted()
-            })
+    /// The pods that haven't ended. One that is waiting for a restart, or being deleted, still holds its files.
+    fn active(&self) -> Vec<PodView> {
+        let has_ended = |view: &PodView| matches!(view.status.phase.as_deref(), Some("Succeeded" | "Failed"));
+        self.pods
+            .views()
+            .into_iter()
+            .filter(|view| !has_ended(view))
             .collect()
-    }
-
-    /// Volumes in memory aren't counted.
-    async fn disk_use(&self, view: &PodView, usage: &[ContainerUsage]) -> PodDiskUse {
-        let host = &self.context.host;
-        let folder = self
-            .context
-            .pod_dir(&view.model.uid)
-            .join("volumes/kubernetes.io~empty-dir");
-        let volumes = view
-            .model
-            .pod
-            .spec
-            .iter()
-            .flat_map(|s| s.volumes.iter().flatten());
-        let on_disk = volumes.filter(|volume| {
-            let empty = volume.empty_dir.as_ref();
-            empty.is_some_and(|empty| empty.medium.as_deref() != Some("Memory"))
-        });
-        let mut used = PodDiskUse::default();
-        for volume in on_disk {
-            let size = host.directory_size(&folder.join(&volume.name)).await;
-            used.volumes.insert(volume.name.clone(), size);
-        }
-        let logs = self.context.log_dir(&view.model);
-        for container in &view.model.containers {
-            let name = container.name();
-            let logs = host.directory_size(&logs.join(name)).await;
-            let own = usage
-                .iter()
-                .filter(|c| c.pod_uid == view.model.uid && c.name == name);
-            let written: u64 = own.map(|c| c.writable_bytes).sum();
-            let bytes = i64::try_from(written).unwrap_or(i64::MAX).saturating_add(logs);
-            used.containers.insert(name.to_owned(), bytes);
-        }
-        let sizes = used.volumes.values().chain(used.containers.values());
-        used.total = sizes.copied().fold(0, i64::saturating_add);
-        used
     }
 }
 
-fn sum(usage: &[ContainerUsage], view: &PodView, bytes: fn(&ContainerUsage) -> u64) -> i64 {
-    let own = usage.iter().filter(|c| c.pod_uid == view.model.uid);
-    i64::try_from(own.map(bytes).sum::<u64>()).unwrap_or(i64::MAX)
+/// Whether the API server knows how the pod's containers ended. Once they are removed, nobody else does.
+fn is_reported_as_ended(view: &PodView) -> bool {
+    let status = view.model.pod.status.iter();
+    let lists = status.flat_map(|status| [&status.init_container_statuses, &status.container_statuses]);
+    let mut states = lists.flatten().flatten().filter_map(|c| c.state.as_ref());
+    view.model.api_phase_is_terminal() && states.all(|state| state.running.is_none())
 }
 
 async fn resolve(context: &Context, names: BTreeSet<String>) -> BTreeSet<String> {

@@ -6,7 +6,7 @@ use crate::context::Context;
 use k8s_openapi::api::core::v1::{Node, NodeSpec, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{Api, Patch, PatchParams, PostParams};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use support::Backoff;
@@ -17,6 +17,10 @@ const RETRY_MAX: Duration = Duration::from_secs(7);
 
 /// The folder in which provisioners of local volumes create them; see `pod/volumes/provisioned.rs`.
 const VOLUMES_FOLDER: &str = "trireme.io/volumes-folder";
+/// Tells a cloud controller manager which of the machine's addresses the node uses.
+const PROVIDED_ADDRESS: &str = "alpha.kubernetes.io/provided-node-ip";
+/// Keeps pods away until the cloud controller manager has initialised the node.
+const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized";
 
 /// Tries until the API server has the node.
 pub(crate) async fn register(context: &Context) {
@@ -30,9 +34,25 @@ pub(crate) async fn register(context: &Context) {
 async fn try_register(context: &Context) -> kube::Result<()> {
     let nodes: Api<Node> = Api::all(context.client.clone());
     let name = &context.config.node_name;
-    if nodes.get_opt(name).await?.is_some() {
-        let patch =
+    let config = &context.config;
+    if let Some(known) = nodes.get_opt(name).await? {
+        let mut patch =
             json!({"metadata": {"labels": labels(context), "annotations": annotations(context).await}});
+        let mut annotated = known.metadata.annotations.iter();
+        if !config.has_cloud_provider && annotated.any(|all| all.contains_key(PROVIDED_ADDRESS)) {
+            patch["metadata"]["annotations"][PROVIDED_ADDRESS] = Value::Null;
+        }
+        let known_id = known.spec.and_then(|spec| spec.provider_id);
+        match (known_id.filter(|id| !id.is_empty()), &config.provider_id) {
+            (None, Some(id)) => patch["spec"] = json!({"providerID": id}),
+            (Some(known), Some(id)) if known != *id => {
+                tracing::warn!(
+                    known,
+                    "the node's provider id can't be changed; delete the Node to set another"
+                );
+            }
+            _ => {}
+        }
         nodes
             .patch(name, &PatchParams::default(), &Patch::Merge(patch))
             .await?;
@@ -49,6 +69,7 @@ async fn try_register(context: &Context) -> kube::Result<()> {
             // Prevents scheduling until the first status reports that the node is ready. With upstream, admission
             // adds this taint (`TaintNodesByCondition`). Adding it here too does no harm.
             taints: Some(taints(context)),
+            provider_id: config.provider_id.clone(),
             ..NodeSpec::default()
         }),
         status: Some(status::compute(context, None).await),
@@ -64,7 +85,7 @@ async fn try_register(context: &Context) -> kube::Result<()> {
 }
 
 async fn annotations(context: &Context) -> BTreeMap<String, String> {
-    BTreeMap::from([
+    let mut all = BTreeMap::from([
         (
             "volumes.kubernetes.io/controller-managed-attach-detach".to_owned(),
             "true".to_owned(),
@@ -74,7 +95,11 @@ async fn annotations(context: &Context) -> BTreeMap<String, String> {
             context.config.volumes_dir().to_string_lossy().into_owned(),
         ),
         (HOST_PORTS.to_owned(), used_ports(context).await),
-    ])
+    ]);
+    if context.config.has_cloud_provider {
+        all.insert(PROVIDED_ADDRESS.to_owned(), context.config.node_ip.to_string());
+    }
+    all
 }
 
 fn labels(context: &Context) -> BTreeMap<String, String> {
@@ -93,13 +118,19 @@ fn labels(context: &Context) -> BTreeMap<String, String> {
 
 fn taints(context: &Context) -> Vec<Taint> {
     let mut taints = context.config.taints.clone();
-    let key = "node.kubernetes.io/not-ready";
-    if !taints.iter().any(|t| t.key == key) {
-        taints.push(Taint {
-            key: key.to_owned(),
-            effect: "NoSchedule".to_owned(),
-            ..Taint::default()
-        });
+    let mut add = |key: &str, value: Option<&str>| {
+        if !taints.iter().any(|t| t.key == key) {
+            taints.push(Taint {
+                key: key.to_owned(),
+                value: value.map(str::to_owned),
+                effect: "NoSchedule".to_owned(),
+                ..Taint::default()
+            });
+        }
+    };
+    add("node.kubernetes.io/not-ready", None);
+    if context.config.has_cloud_provider {
+        add(UNINITIALIZED, Some("true"));
     }
     taints
 }

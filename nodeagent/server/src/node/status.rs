@@ -3,10 +3,10 @@
 //! Follows kubelet `pkg/kubelet/nodestatus/setters.go`. It is written when it has changed, when the cluster has a
 //! different one (a silent node is marked as `Unknown`), and every five minutes.
 
+use super::pressure::Pressure;
 use crate::context::Context;
-use crate::host::HostLoad;
 use crate::pod::volumes_in_use;
-use crate::runtime::{HandlerFeatures, RuntimeHealth};
+use crate::runtime::{HandlerFeatures, RuntimeHealth, external};
 use k8s_openapi::api::core::v1::{
     ContainerImage, DaemonEndpoint, Node, NodeAddress, NodeCondition, NodeDaemonEndpoints, NodeFeatures,
     NodeRuntimeHandler, NodeRuntimeHandlerFeatures, NodeStatus, NodeSystemInfo,
@@ -15,6 +15,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{Api, PostParams};
 use kubeclient::{EventKind, Store};
+use nodeagent_core::Signal;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,10 +35,6 @@ const FEATURES: [&str; 3] = [
 ];
 const MAX_ATTEMPTS: usize = 5;
 const MAX_IMAGES: usize = 50;
-/// Below this much available memory the node is under pressure (upstream's default eviction threshold).
-const MIN_MEMORY_BYTES: i64 = 100 << 20;
-/// Below this share of free disk; upstream's 10 % would keep large, well filled disks out.
-const MIN_DISK_SHARE: i64 = 20;
 
 /// Reports until dropped. `nodes` is the cluster's view.
 pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
@@ -125,7 +122,13 @@ async fn try_write(context: &Context, status: &NodeStatus) -> kube::Result<()> {
         super::register(context).await;
         return Ok(());
     };
-    node.status = Some(merged(status.clone(), node.status.unwrap_or_default()));
+    let old = node.status.take().unwrap_or_default();
+    let mut next = status.clone();
+    // The cloud controller manager writes them, once the node has any.
+    if context.config.has_cloud_provider && old.addresses.as_ref().is_some_and(|all| !all.is_empty()) {
+        next.addresses.clone_from(&old.addresses);
+    }
+    node.status = Some(merged(next, old));
     nodes
         .replace_status(&context.config.node_name, &PostParams::default(), &node)
         .await?;
@@ -219,7 +222,8 @@ fn differs(old: &NodeStatus, new: &NodeStatus) -> bool {
 const OWNED: [&str; 4] = ["MemoryPressure", "DiskPressure", "PIDPressure", "Ready"];
 
 pub(super) async fn compute(context: &Context, old: Option<&NodeStatus>) -> NodeStatus {
-    let load = context.host.load().await;
+    let pressure = Pressure::measure(context).await;
+    let problem = machine_problem(context).await;
     let health = context.runtime.health().await;
     let (ready, message, version) = match &health {
         Ok(health) if context.shutting_down.is_cancelled() => {
@@ -227,7 +231,7 @@ pub(super) async fn compute(context: &Context, old: Option<&NodeStatus>) -> Node
             (false, "node is shutting down".to_owned(), version)
         }
         Ok(health) if health.network_ready => {
-            let problem = context.network_rules.problem();
+            let problem = problem.or_else(|| context.network_rules.problem());
             let ready = problem.is_none();
             let text = problem.unwrap_or_else(|| "kubelet is posting ready status".to_owned());
             (ready, text, format!("{}://{}", health.name, health.version))
@@ -266,7 +270,7 @@ pub(super) async fn compute(context: &Context, old: Option<&NodeStatus>) -> Node
         capacity: Some(capacity),
         declared_features: Some(FEATURES.map(str::to_owned).to_vec()),
         allocatable: Some(allocatable),
-        conditions: Some(conditions(load, ready, &message, &now)),
+        conditions: Some(conditions(&pressure, ready, &message, &now)),
         daemon_endpoints: Some(NodeDaemonEndpoints {
             kubelet_endpoint: Some(DaemonEndpoint {
                 port: port.and_then(|p| p.parse().ok()).unwrap_or(10250),
@@ -308,17 +312,20 @@ fn runtime_handlers(health: &RuntimeHealth) -> Vec<NodeRuntimeHandler> {
     handlers.map(handler).collect()
 }
 
-pub(super) fn is_short_of_memory(load: HostLoad) -> bool {
-    load.memory_available_bytes < MIN_MEMORY_BYTES
+/// Why the machine can't take pods although its runtime works.
+async fn machine_problem(context: &Context) -> Option<String> {
+    let address = context.config.node_ip;
+    if !context.config.has_cloud_provider && !context.host.has_address(address).await {
+        return Some(format!(
+            "the node's address {address} isn't on this machine; restore it, or give the agent another --address"
+        ));
+    }
+    external::network_problem(context).await
 }
 
-pub(super) fn is_short_of_disk(load: HostLoad) -> bool {
-    load.disk_total_bytes > 0 && load.disk_available_bytes < load.disk_total_bytes / MIN_DISK_SHARE
-}
-
-fn conditions(load: HostLoad, ready: bool, message: &str, now: &Time) -> Vec<NodeCondition> {
-    let (memory, disk) = (is_short_of_memory(load), is_short_of_disk(load));
-    let pids = load.max_processes > 0 && load.processes > load.max_processes / 10 * 9;
+fn conditions(pressure: &Pressure, ready: bool, message: &str, now: &Time) -> Vec<NodeCondition> {
+    let (memory, disk) = (pressure.short.contains(&Signal::Memory), pressure.is_on_disk());
+    let pids = pressure.short.contains(&Signal::Pids);
     let condition = |type_: &str, status: bool, reason: &str, message: &str| NodeCondition {
         type_: type_.to_owned(),
         status: if status { "True" } else { "False" }.to_owned(),

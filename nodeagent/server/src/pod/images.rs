@@ -1,16 +1,12 @@
-//! Images of containers and of volumes: pull policies, back-off, credentials.
+//! Images of containers and of volumes: pull policies and back-off.
 
+use super::credentials;
 use super::steps::Failure;
 use crate::containerd::Preload;
 use crate::context::Context;
-use crate::image_records::PullCredentials;
-use crate::runtime::{ImageInfo, RegistryAuth, RuntimeError};
-use base64::Engine as _;
-use k8s_openapi::api::core::v1::Secret;
+use crate::runtime::{ImageInfo, RuntimeError};
 use kubeclient::EventKind;
-use nodeagent_core::{CredentialId, PodModel, references};
-use serde::Deserialize;
-use sha2::{Digest as _, Sha256};
+use nodeagent_core::{CredentialId, PodModel};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -19,8 +15,6 @@ use tokio_util::sync::CancellationToken;
 
 const BACKOFF_INITIAL: Duration = Duration::from_secs(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(300);
-/// Credentials of one pod for one registry. Further ones aren't tried.
-const MAX_CREDENTIALS: usize = 32;
 
 /// An image that a pod needs.
 #[derive(Clone, Copy)]
@@ -34,12 +28,18 @@ pub(super) struct Wanted<'a> {
 /// What is remembered about the pulls of a pod.
 #[derive(Default)]
 pub(super) struct Pulls {
-    /// For each image, the number of consecutive failures and the end of the back-off.
-    failed: Mutex<BTreeMap<String, (u32, Instant)>>,
+    failed: Mutex<BTreeMap<String, FailedPulls>>,
     /// The ids of images that the pod was allowed to use. Its containers can restart while Secrets can't be read.
     allowed: Mutex<BTreeSet<String>>,
     /// The pod is on its way out: nothing is waited for any more.
     pub ending: CancellationToken,
+}
+
+/// The consecutive failures for one image.
+struct FailedPulls {
+    count: u32,
+    back_off_until: Instant,
+    last_error: String,
 }
 
 /// The image is there when this returns. A pod that ends doesn't wait for a pull.
@@ -106,11 +106,15 @@ async fn fetch(
             return Err(Failure::new("ErrImageNeverPull", text, 10));
         }
     }
-    if let Some(left) = pulls.backing_off(image) {
+    if let Some((left, error)) = pulls.backing_off(image) {
         let text = format!("Back-off pulling image \"{image}\"");
         context.event(model, container, EventKind::Normal, "BackOff", text.clone());
         let seconds = i64::try_from(left.as_secs()).unwrap_or(300) + 1;
-        return Err(Failure::new("ImagePullBackOff", text, seconds));
+        return Err(Failure::new(
+            "ImagePullBackOff",
+            format!("{text}: ErrImagePull: {error}"),
+            seconds,
+        ));
     }
     match pull(context, model, wanted).await {
         Ok(info) => {
@@ -118,7 +122,7 @@ async fn fetch(
             Ok(info)
         }
         Err(error) => {
-            pulls.note_failure(image);
+            pulls.note_failure(image, &error);
             let text = format!("Failed to pull image \"{image}\": {error}");
             context.event(model, container, EventKind::Warning, "Failed", text.clone());
             let short = "Error: ErrImagePull".to_owned();
@@ -141,7 +145,7 @@ async fn may_use(
     if was_allowed || context.image_records.allows(context, image, &[]).await? {
         return Ok(true);
     }
-    let own = credentials(context, model, reference).await;
+    let own = credentials::of_pod(context, model, reference).await;
     let own: Vec<CredentialId> = own.into_iter().map(|found| found.id).collect();
     context.image_records.allows(context, image, &own).await
 }
@@ -151,22 +155,28 @@ impl Pulls {
         self.allowed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn locked(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, (u32, Instant)>> {
+    fn locked(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, FailedPulls>> {
         self.failed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn backing_off(&self, image: &str) -> Option<Duration> {
-        let until = self.locked().get(image).map(|(_, until)| *until)?;
-        until
-            .checked_duration_since(Instant::now())
-            .filter(|left| !left.is_zero())
+    /// The time that is left, and the error that began it.
+    fn backing_off(&self, image: &str) -> Option<(Duration, String)> {
+        let all = self.locked();
+        let failed = all.get(image)?;
+        let left = failed.back_off_until.saturating_duration_since(Instant::now());
+        (!left.is_zero()).then(|| (left, failed.last_error.clone()))
     }
 
-    fn note_failure(&self, image: &str) {
-        let mut failed = self.locked();
-        let failures = failed.get(image).map_or(0, |(n, _)| *n);
-        let delay = (BACKOFF_INITIAL * 2_u32.pow(failures.min(5))).min(BACKOFF_MAX);
-        failed.insert(image.to_owned(), (failures + 1, Instant::now() + delay));
+    fn note_failure(&self, image: &str, error: &RuntimeError) {
+        let mut all = self.locked();
+        let count = all.get(image).map_or(0, |failed| failed.count);
+        let delay = (BACKOFF_INITIAL * 2_u32.pow(count.min(5))).min(BACKOFF_MAX);
+        let failed = FailedPulls {
+            count: count + 1,
+            back_off_until: Instant::now() + delay,
+            last_error: error.to_string(),
+        };
+        all.insert(image.to_owned(), failed);
     }
 }
 
@@ -178,7 +188,14 @@ async fn pull(context: &Context, model: &PodModel, wanted: Wanted<'_>) -> Result
     let text = format!("Pulling image \"{image}\"");
     context.event(model, container, EventKind::Normal, "Pulling", text);
     let started = Instant::now();
+    let before = match context.config.external_runtime {
+        Some(_) => Some(context.runtime.list_images().await?),
+        None => None,
+    };
     let info = pull_with_any_credentials(context, model, image).await?;
+    if before.is_some_and(|images| images.iter().all(|other| other.id != info.id)) {
+        context.image_records.adopt(context, &info).await?;
+    }
     let text = format!(
         "Successfully pulled image \"{image}\" in {:.3}s ({:.3}s including waiting). Image size: {} bytes.",
         started.elapsed().as_secs_f64(),
@@ -189,21 +206,39 @@ async fn pull(context: &Context, model: &PodModel, wanted: Wanted<'_>) -> Result
     Ok(info)
 }
 
-/// Tries the pod's credentials, then none. The first error is reported.
+/// Tries the pod's credentials, the node's, then none. Reports the errors of all credentials, as the kubelet does.
 async fn pull_with_any_credentials(
     context: &Context,
     model: &PodModel,
     image: &str,
 ) -> Result<ImageInfo, RuntimeError> {
-    let mut first_error = None;
-    for credentials in credentials(context, model, image).await {
-        match context.image_records.pull(context, image, credentials).await {
+    let records = &context.image_records;
+    let mut errors = Vec::new();
+    for credentials in credentials::of_pod(context, model, image).await {
+        match records.pull(context, image, credentials).await {
             Ok(info) => return Ok(info),
-            Err(error) => first_error = first_error.or(Some(error)),
+            Err(error) => errors.push(error),
         }
     }
-    let pulled = context.image_records.pull_anonymously(context, image).await;
-    pulled.map_err(|error| first_error.unwrap_or(error))
+    for auth in credentials::of_node(context, image).await {
+        match records.pull_for_all(context, image, Some(auth)).await {
+            Ok(info) => return Ok(info),
+            Err(error) => errors.push(error),
+        }
+    }
+    let pulled = records.pull_for_all(context, image, None).await;
+    pulled.map_err(|error| aggregate(&errors).map_or(error, RuntimeError::Failed))
+}
+
+/// The different messages, in the form of upstream's `Aggregate`.
+fn aggregate(errors: &[RuntimeError]) -> Option<String> {
+    let mut seen = BTreeSet::new();
+    let texts = errors.iter().map(ToString::to_string);
+    let mut texts: Vec<String> = texts.filter(|text| seen.insert(text.clone())).collect();
+    if texts.len() > 1 {
+        return Some(format!("[{}]", texts.join(", ")));
+    }
+    texts.pop()
 }
 
 /// No tag, or the tag `latest`, and no digest.
@@ -215,127 +250,20 @@ fn is_latest(image: &str) -> bool {
     name.split_once(':').is_none_or(|(_, tag)| tag == "latest")
 }
 
-#[derive(Deserialize)]
-struct DockerConfig {
-    #[serde(default)]
-    auths: BTreeMap<String, DockerAuth>,
-}
-
-#[derive(Deserialize)]
-struct DockerAuth {
-    #[serde(default)]
-    username: String,
-    #[serde(default)]
-    password: String,
-    #[serde(default)]
-    auth: String,
-    #[serde(default, rename = "identitytoken")]
-    identity_token: String,
-}
-
-async fn credentials(context: &Context, model: &PodModel, image: &str) -> Vec<PullCredentials> {
-    let mut found = Vec::new();
-    let mut seen = BTreeSet::new();
-    for name in references(model).pull_secrets {
-        if !seen.insert(name.clone()) {
-            continue;
-        }
-        match context.objects.secret(&model.namespace, &name).await {
-            Ok(Some(secret)) => found.extend(from_secret(&secret, image)),
-            Ok(None) => {
-                let text = format!("Unable to retrieve some image pull secrets ({name})");
-                let reason = "FailedToRetrieveImagePullSecret";
-                context.event(model, None, EventKind::Warning, reason, text);
-            }
-            Err(error) => tracing::warn!(%error, secret = %name, "pull secret cannot be read"),
-        }
-        found.truncate(MAX_CREDENTIALS);
-    }
-    found
-}
-
-fn from_secret(secret: &Secret, image: &str) -> Vec<PullCredentials> {
-    let data = secret.data.as_ref();
-    let auths = if let Some(bytes) = data.and_then(|d| d.get(".dockerconfigjson")) {
-        serde_json::from_slice::<DockerConfig>(&bytes.0)
-            .map(|c| c.auths)
-            .ok()
-    } else {
-        let bytes = data.and_then(|d| d.get(".dockercfg"));
-        bytes.and_then(|b| serde_json::from_slice(&b.0).ok())
-    };
-    let host = registry_host(image);
-    auths
-        .into_iter()
-        .flatten()
-        .filter(|(server, _)| server_host(server) == host)
-        .map(|(_, auth)| decode(auth))
-        .map(|auth| PullCredentials {
-            id: CredentialId {
-                secret_uid: secret.metadata.uid.clone(),
-                hash: hash(host, &auth),
-            },
-            auth,
-        })
-        .collect()
-}
-
-fn hash(registry: &str, auth: &RegistryAuth) -> String {
-    let mut hash = Sha256::new();
-    for part in [registry, &auth.username, &auth.password, &auth.identity_token] {
-        hash.update(Sha256::digest(part));
-    }
-    hex::encode(hash.finalize())
-}
-
-fn decode(auth: DockerAuth) -> RegistryAuth {
-    let (mut username, mut password) = (auth.username, auth.password);
-    let decoded = base64::engine::general_purpose::STANDARD
-        .decode(auth.auth.trim())
-        .ok()
-        .and_then(|bytes| String::from_utf8(bytes).ok());
-    if let Some((user, pass)) = decoded.as_deref().and_then(|text| text.split_once(':'))
-        && username.is_empty()
-    {
-        (username, password) = (user.to_owned(), pass.to_owned());
-    }
-    RegistryAuth {
-        username,
-        password,
-        identity_token: auth.identity_token,
-    }
-}
-
-/// `docker.io` for names without a host.
-fn registry_host(image: &str) -> &str {
-    match image.split_once('/') {
-        Some((host, _)) if host.contains('.') || host.contains(':') || host == "localhost" => host,
-        _ => "docker.io",
-    }
-}
-
-fn server_host(server: &str) -> &str {
-    let host = server
-        .trim_start_matches("https://")
-        .trim_start_matches("http://");
-    let host = host.split('/').next().unwrap_or(host);
-    if host == "index.docker.io" {
-        "docker.io"
-    } else {
-        host
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{is_latest, registry_host, server_host};
+    use super::{RuntimeError, aggregate, is_latest};
 
     #[test]
-    fn names_say_their_registry_and_whether_they_move() {
+    fn names_say_whether_they_move() {
         assert!(is_latest("busybox") && is_latest("host:5000/a/b:latest"));
         assert!(!is_latest("busybox:1") && !is_latest("a@sha256:00"));
-        assert_eq!(registry_host("library/nginx"), "docker.io");
-        assert_eq!(registry_host("host:5000/nginx"), "host:5000");
-        assert_eq!(server_host("https://index.docker.io/v1/"), "docker.io");
+    }
+
+    #[test]
+    fn each_different_error_is_shown_once() {
+        let errors = ["401", "401", "403"].map(|text| RuntimeError::Failed(text.to_owned()));
+        assert_eq!(aggregate(&errors[..2]).as_deref(), Some("401"));
+        assert_eq!(aggregate(&errors).as_deref(), Some("[401, 403]"));
     }
 }

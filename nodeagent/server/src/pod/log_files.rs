@@ -58,7 +58,7 @@ pub(super) async fn announce(context: &Context, model: &PodModel, name: &str, at
 }
 
 /// Removes the log files of a container that is gone from the runtime.
-pub(super) async fn remove(context: &Context, model: &PodModel, container: &ObservedContainer) {
+pub(crate) async fn remove(context: &Context, model: &PodModel, container: &ObservedContainer) {
     let newest = file(context, model, &container.name, container.attempt);
     let older = (1..=ROTATED).map(|n| rotated(&newest, n));
     let link = link(context, model, &container.name, &container.id);

@@ -15,10 +15,11 @@ use nodeagent_core::{
 };
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 use support::panics;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 /// Commands that wait for one worker. A worker is slow only while the runtime is; then its manager waits
@@ -26,6 +27,8 @@ use tokio_util::sync::CancellationToken;
 const COMMAND_BACKLOG: usize = 64;
 /// The name under which panics in calculations about one pod are counted.
 const ADMISSION: &str = "pod admission";
+/// How often folders and cgroups without a pod are looked for.
+const SWEEP: Duration = Duration::from_secs(60);
 
 struct Handle {
     /// The pod with the resources for which the node has room. They may be less than its current requests.
@@ -100,6 +103,7 @@ impl PodManager {
         let mut static_changes = statics.subscribe();
         let mut overview: BTreeMap<String, PodSummary> = BTreeMap::new();
         let mut shares = None;
+        let mut sweep_at = Instant::now();
         let mut ticks = interval(self.context.config.observe_interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -127,6 +131,10 @@ impl PodManager {
                     // Orphans can only be recognized when all pods are known.
                     let complete = knows_services && pods.store().is_synced() && statics.is_synced();
                     self.compare(&mut overview, complete, &mut tasks).await;
+                    if complete && Instant::now() >= sweep_at {
+                        sweep_at = Instant::now() + SWEEP;
+                        self.sweep(&mut tasks).await;
+                    }
                     self.retry_resizes(&mut tasks).await;
                 }
             }
@@ -344,6 +352,41 @@ impl PodManager {
         if complete {
             *overview = present;
             self.take_back_devices(tasks).await;
+        }
+    }
+
+    /// Treats the folders and cgroups of unknown pods as orphans. A crash leaves them without any container.
+    async fn sweep(&self, tasks: &mut JoinSet<String>) {
+        let (host, config) = (&self.context.host, &self.context.config);
+        let mut uids = host.pod_cgroups(&config.cgroup_root).await;
+        uids.extend(host.list_directory(&config.pods_dir()).await.unwrap_or_default());
+        {
+            let workers = self.workers.lock().unwrap_or_else(PoisonError::into_inner);
+            let is_uid =
+                |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
+            uids.retain(|uid| is_uid(uid) && !workers.contains_key(uid));
+        }
+        if uids.is_empty() {
+            return;
+        }
+        let logs = host
+            .list_directory(&config.logs_dir.join("pods"))
+            .await
+            .unwrap_or_default();
+        for uid in uids {
+            tracing::info!(%uid, "removing what is left of a pod that no longer exists");
+            // `NAMESPACE_NAME_UID` is the only trace of the names by which its logs are found.
+            let mut names = logs
+                .iter()
+                .filter_map(|log| log.strip_suffix(&format!("_{uid}"))?.split_once('_'));
+            let (namespace, name) = names.next().unwrap_or_default();
+            let summary = PodSummary {
+                namespace: namespace.to_owned(),
+                name: name.to_owned(),
+                ..PodSummary::default()
+            };
+            let pod = orphan(&uid, &summary);
+            self.spawn(uid, Arc::new(pod), Some(Command::Gone), tasks);
         }
     }
 

@@ -1,7 +1,8 @@
 //! Static pods: manifests in a folder of the machine, which run independently of the cluster.
 //!
 //! Invariants:
-//! - A changed manifest is a different pod. The old one has ended before the new one starts.
+//! - A manifest that describes something else is a different pod; comments and layout don't count. The old one has
+//!   ended before the new one starts.
 //! - If the folder can't be read for a moment, nothing changes.
 //!
 //! Follows kubelet `pkg/kubelet/config/{file.go,common.go}` (1.36).
@@ -18,7 +19,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval, sleep};
 
 /// How often the folder is read.
 const CHECK: Duration = Duration::from_secs(1);
@@ -33,12 +34,18 @@ pub(crate) async fn follow_manifests(context: Arc<Context>, manager: Arc<PodMana
         pods.replace(Vec::new());
         return std::future::pending().await;
     };
+    let existing = loop {
+        match context.runtime.list_pods().await {
+            Ok(pods) => break pods.into_keys().collect(),
+            Err(_) => sleep(CHECK).await,
+        }
+    };
     let mut refused = BTreeSet::new();
     let mut ticks = interval(CHECK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let read = match read(&context, &folder).await {
+        let read = match read(&context, &folder, &existing).await {
             Ok(read) => read,
             Err(error) if error.kind() == io::ErrorKind::NotFound => Manifests::default(),
             Err(error) => {
@@ -79,7 +86,7 @@ struct Manifests {
     refused: BTreeSet<String>,
 }
 
-async fn read(context: &Context, folder: &Path) -> io::Result<Manifests> {
+async fn read(context: &Context, folder: &Path, existing: &BTreeSet<String>) -> io::Result<Manifests> {
     let mut found = Manifests::default();
     let mut names = context.host.list_directory(folder).await?;
     names.sort();
@@ -89,7 +96,7 @@ async fn read(context: &Context, folder: &Path) -> io::Result<Manifests> {
         let Ok(text) = context.host.read_file(&path).await else {
             continue;
         };
-        match pod(&text, &path, &context.config.node_name) {
+        match pod(&text, &path, &context.config.node_name, existing) {
             Ok(yaml::Object { value: pod, ignored }) => {
                 let ignored = ignored
                     .iter()
@@ -121,26 +128,40 @@ struct TypeMeta {
     kind: String,
 }
 
-/// The pod of a manifest as it runs on this node.
-fn pod(text: &[u8], path: &Path, node: &str) -> Result<yaml::Object<Pod>, String> {
+/// The pod of a manifest as it runs on this node. `existing` are the UIDs of the pods that the agent found at its start.
+fn pod(
+    text: &[u8],
+    path: &Path,
+    node: &str,
+    existing: &BTreeSet<String>,
+) -> Result<yaml::Object<Pod>, String> {
     let TypeMeta { api_version, kind } = yaml::from_slice(text).map_err(|error| error.to_string())?;
     if kind != "Pod" || api_version != "v1" {
         return Err("not a Pod of v1".to_owned());
     }
     let mut manifest = yaml::object_from_slice::<Pod>(text).map_err(|error| error.to_string())?;
     let pod = &mut manifest.value;
+    let uid_of = |content: &[u8]| {
+        let mut hash = Sha256::new();
+        for part in [node.as_bytes(), path.as_os_str().as_encoded_bytes(), content] {
+            hash.update(part);
+            hash.update([0_u8]);
+        }
+        hex::encode(&hash.finalize()[..16])
+    };
+    // Earlier releases hashed the text, and an upgrade must not replace their pods.
+    let mut uid = uid_of(text);
+    if !existing.contains(&uid) {
+        uid = uid_of(&serde_json::to_vec(pod).map_err(|error| error.to_string())?);
+    }
     let meta = &mut pod.metadata;
     let name = meta.name.as_deref().filter(|name| !name.is_empty());
     let name = name.ok_or("metadata.name is missing")?;
     // Nodes share their manifests, and the cluster has one name for each pod.
     meta.name = Some(format!("{name}-{}", node.to_ascii_lowercase()));
-    meta.namespace.get_or_insert_with(|| "default".to_owned());
-    let mut hash = Sha256::new();
-    for part in [node.as_bytes(), path.as_os_str().as_encoded_bytes(), text] {
-        hash.update(part);
-        hash.update([0_u8]);
+    if meta.namespace.as_deref().is_none_or(str::is_empty) {
+        meta.namespace = Some("default".to_owned());
     }
-    let uid = hex::encode(&hash.finalize()[..16]);
     let annotations = meta.annotations.get_or_insert_default();
     annotations.insert(SOURCE.to_owned(), "file".to_owned());
     annotations.insert(HASH.to_owned(), uid.clone());
@@ -172,6 +193,7 @@ pub(super) fn is_static(pod: &Pod) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{is_static, pod};
+    use std::collections::BTreeSet;
     use std::path::Path;
 
     const MANIFEST: &str = "apiVersion: v1\nkind: Pod\nmetadata: {name: vip}\n\
@@ -180,7 +202,13 @@ mod tests {
     #[test]
     fn a_manifest_is_a_pod_of_its_node_and_another_one_when_it_changes() {
         let read = |text: &str| {
-            pod(text.as_bytes(), Path::new("/m/vip.yaml"), "Node-1").map(|manifest| manifest.value)
+            pod(
+                text.as_bytes(),
+                Path::new("/m/vip.yaml"),
+                "Node-1",
+                &BTreeSet::new(),
+            )
+            .map(|manifest| manifest.value)
         };
         let first = read(MANIFEST).expect("a pod");
         assert_eq!(first.metadata.name.as_deref(), Some("vip-node-1"));
@@ -189,6 +217,25 @@ mod tests {
         assert_eq!(read(MANIFEST).as_ref(), Ok(&first));
         let changed = read(&MANIFEST.replace("vip:1", "vip:2")).expect("a pod");
         assert_ne!(changed.metadata.uid, first.metadata.uid);
+        let rewritten = format!(
+            "# A comment.\n{}",
+            MANIFEST.replace("{name: vip}", "\n  name: 'vip'")
+        );
+        assert_eq!(read(&rewritten), Ok(first));
+        let odd = MANIFEST.replace(
+            "{name: vip}",
+            "\n  name: vip\n  namespace: ''\n  annotations:\n    a:",
+        );
+        let odd = read(&odd).expect("a pod").metadata;
+        assert_eq!(odd.namespace.as_deref(), Some("default"));
+        assert_eq!(odd.annotations.expect("annotations")["a"], "");
+    }
+
+    #[test]
+    fn a_pod_that_an_earlier_release_started_keeps_its_uid() {
+        let uid = "1cc53866e5ec2a5151ca2fbcf105471f".to_owned();
+        let read = pod(MANIFEST.as_bytes(), Path::new("/m/p"), "n", &[uid.clone()].into());
+        assert_eq!(read.expect("a pod").value.metadata.uid, Some(uid));
     }
 
     #[test]
@@ -206,7 +253,7 @@ mod tests {
                 "line 4: spec.containers[0].args: expected a list, found a string",
             ),
         ] {
-            let error = pod(text.as_bytes(), Path::new("/m/x"), "n").expect_err("refused");
+            let error = pod(text.as_bytes(), Path::new("/m/x"), "n", &BTreeSet::new()).expect_err("refused");
             assert!(error.contains(said), "{error}");
         }
     }
@@ -228,7 +275,7 @@ spec:
             Vec::from(text),
             text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
         ] {
-            let manifest = pod(&bytes, Path::new("/m/p"), "n").expect("a pod");
+            let manifest = pod(&bytes, Path::new("/m/p"), "n", &BTreeSet::new()).expect("a pod");
             assert_eq!(manifest.ignored, []);
             let spec = serde_json::json!(manifest.value.spec);
             let (first, second) = (&spec["containers"][0], &spec["containers"][1]);

@@ -18,9 +18,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{Api, DeleteParams, Preconditions};
 use kubeclient::EventKind;
 use nodeagent_core::{
-    LogOptions, ObservedContainer, PodCgroups, PodModel, PodObservation, SandboxConfig, StopCause, UserRange,
-    Waiting, cgroup_resources, handler_target, has_strict_groups, linux_resources, parse_stream, qos_class,
-    resolv_conf, sandbox_config,
+    LogOptions, ObservedContainer, PodCgroups, PodModel, PodObservation, QosClass, SandboxConfig, StopCause,
+    UserRange, Waiting, cgroup_resources, handler_target, has_strict_groups, linux_resources, parse_stream,
+    qos_class, resolv_conf, sandbox_config,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
@@ -539,7 +539,6 @@ pub(super) async fn finalize(
 ) -> Result<(), Duration> {
     release_volumes(context, model, shared).await?;
     let host = &context.host;
-    let cgroups = PodCgroups::new(&context.config.cgroup_root, qos_class(&model.pod), &model.uid);
     if let Err(error) = host.remove_tree(&context.pod_dir(&model.uid)).await {
         tracing::warn!(pod = %model.name, %error, "its folder cannot be removed yet");
         return Err(RETRY);
@@ -547,8 +546,12 @@ pub(super) async fn finalize(
     if let Err(error) = log_files::remove_all(context, model).await {
         tracing::warn!(pod = %model.name, %error, "logs cannot be removed");
     }
-    if let Err(error) = host.remove_pod_cgroup(&cgroups).await {
-        tracing::debug!(pod = %model.name, %error, "cgroup cannot be removed yet");
+    // The class of an orphan is unknown.
+    for class in QosClass::ALL {
+        let cgroups = PodCgroups::new(&context.config.cgroup_root, class, &model.uid);
+        if let Err(error) = host.remove_pod_cgroup(&cgroups).await {
+            tracing::debug!(pod = %model.name, %error, "cgroup cannot be removed yet");
+        }
     }
     if removed {
         return Ok(());

@@ -214,7 +214,7 @@ impl Worker {
                     grace_seconds: Some(0),
                 });
             }
-            Command::Rest { grace_seconds } => self.memory.resting = Some(grace_seconds),
+            Command::Rest { grace_seconds } => self.memory.shut_down(&self.model, grace_seconds),
         }
     }
 

@@ -346,6 +346,7 @@ pub(super) fn usage(stats: cri::ContainerStats) -> ContainerUsage {
     let value = |v: Option<cri::UInt64Value>| v.map_or(0, |v| v.value);
     let cpu = stats.cpu.unwrap_or_default();
     let memory = stats.memory.unwrap_or_default();
+    let layer = stats.writable_layer.unwrap_or_default();
     ContainerUsage {
         name: get(label::CONTAINER_NAME),
         pod_uid: get(label::POD_UID),
@@ -356,7 +357,8 @@ pub(super) fn usage(stats: cri::ContainerStats) -> ContainerUsage {
         working_set_bytes: value(memory.working_set_bytes),
         usage_bytes: value(memory.usage_bytes),
         rss_bytes: value(memory.rss_bytes),
-        writable_bytes: value(stats.writable_layer.unwrap_or_default().used_bytes),
+        writable_bytes: value(layer.used_bytes),
+        writable_inodes: value(layer.inodes_used),
         timestamp_ns: cpu.timestamp,
     }
 }

@@ -1,5 +1,6 @@
 //! The CRI over a unix socket.
 
+use super::external::RuntimeSettings;
 use super::{
     ContainerUsage, ExecOutput, HandlerFeatures, ImageInfo, PodSummary, RegistryAuth, Result, Runtime,
     RuntimeError, RuntimeHealth, StreamOptions, convert,
@@ -7,14 +8,16 @@ use super::{
 use crate::unix_channel::unix_channel;
 use async_trait::async_trait;
 use nodeagent_core::{
-    ContainerConfig, LinuxResources, MAX_GRACE_SECONDS, PodObservation, SandboxConfig, label,
+    CgroupDriver, ContainerConfig, LinuxResources, MAX_GRACE_SECONDS, PodObservation, SandboxConfig, label,
 };
 use proto::cri;
 use proto::cri::image_service_client::ImageServiceClient;
 use proto::cri::runtime_service_client::RuntimeServiceClient;
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Mutex;
 use tonic::transport::Channel;
 
 /// Log entries of `ExecSync` and image lists may be large; upstream allows 16 MiB.
@@ -22,11 +25,17 @@ const MAX_MESSAGE: usize = 16 << 20;
 /// For what is not expected to take long. Pulls and stops have their own.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 const PULL_TIMEOUT: Duration = Duration::from_secs(1800);
+/// Marks the sandboxes and containers of a node in a runtime that others use too.
+const NODE_LABEL: &str = "trireme.io/node";
 
 /// A runtime that serves the CRI.
 #[derive(Clone)]
 pub struct CriRuntime {
     socket: PathBuf,
+    /// The labels that all of our sandboxes and containers have.
+    own: HashMap<String, String>,
+    /// The handlers of a runtime that doesn't report them in its status. Forgotten while it is down.
+    configured: Arc<Mutex<Option<Vec<String>>>>,
     runtime: RuntimeServiceClient<Channel>,
     images: ImageServiceClient<Channel>,
 }
@@ -37,9 +46,97 @@ impl CriRuntime {
         let channel = unix_channel(socket);
         Self {
             socket: socket.to_owned(),
+            own: HashMap::new(),
+            configured: Arc::default(),
             runtime: RuntimeServiceClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE),
             images: ImageServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE),
         }
+    }
+
+    /// Sees and changes only the pods of this node.
+    pub fn shared(socket: &Path, node: &str) -> Self {
+        Self {
+            own: HashMap::from([(NODE_LABEL.to_owned(), node.to_owned())]),
+            ..Self::new(socket)
+        }
+    }
+
+    pub(crate) fn socket(&self) -> &Path {
+        &self.socket
+    }
+
+    pub(crate) async fn settings(&self) -> Result<RuntimeSettings> {
+        let mut settings = self.verbose_settings().await?;
+        let version = self.runtime().version(soon(cri::VersionRequest::default())).await;
+        settings.name = version.map_err(error)?.into_inner().runtime_name;
+        match self
+            .runtime()
+            .runtime_config(soon(cri::RuntimeConfigRequest::default()))
+            .await
+        {
+            Ok(response) => {
+                let driver = response
+                    .into_inner()
+                    .linux
+                    .map(|linux| match linux.cgroup_driver() {
+                        cri::CgroupDriver::Systemd => CgroupDriver::Systemd,
+                        cri::CgroupDriver::Cgroupfs => CgroupDriver::Cgroupfs,
+                    });
+                settings.cgroup_driver = driver.or(settings.cgroup_driver);
+            }
+            Err(status) if status.code() == tonic::Code::Unimplemented => {}
+            Err(status) => return Err(error(status)),
+        }
+        let disks = self
+            .images
+            .clone()
+            .image_fs_info(soon(cri::ImageFsInfoRequest::default()))
+            .await;
+        let mut disks = disks.map_err(error)?.into_inner().image_filesystems.into_iter();
+        settings.image_dir = disks.find_map(|disk| Some(disk.fs_id?.mountpoint.into()));
+        Ok(settings)
+    }
+
+    /// Stops and removes all our sandboxes, and with them their containers.
+    pub(crate) async fn remove_sandboxes(&self) -> Result<()> {
+        for id in self
+            .list_pods()
+            .await?
+            .values()
+            .flat_map(|pod| pod.sandboxes.keys())
+        {
+            self.stop_sandbox(id).await?;
+            self.remove_sandbox(id).await?;
+        }
+        Ok(())
+    }
+
+    async fn verbose_settings(&self) -> Result<RuntimeSettings> {
+        let status = self
+            .runtime()
+            .status(soon(cri::StatusRequest { verbose: true }))
+            .await;
+        let info = status.map_err(error)?.into_inner().info;
+        let config = info
+            .get("config")
+            .and_then(|text| serde_json::from_str(text).ok());
+        Ok(RuntimeSettings::of_containerd(&config.unwrap_or_default()))
+    }
+
+    /// With the empty name of the default handler, as newer runtimes list it.
+    async fn configured_handlers(&self) -> Result<Vec<String>> {
+        let mut known = self.configured.lock().await;
+        if known.is_none() {
+            let names = self.verbose_settings().await?.handlers;
+            *known = Some(names.into_iter().chain([String::new()]).collect());
+        }
+        Ok(known.clone().unwrap_or_default())
+    }
+
+    fn sandbox_config(&self, config: &SandboxConfig) -> cri::PodSandboxConfig {
+        let mut config = convert::sandbox_config(config);
+        config.labels.extend(self.own.clone());
+        config
     }
 
     fn runtime(&self) -> RuntimeServiceClient<Channel> {
@@ -68,6 +165,12 @@ fn error(status: tonic::Status) -> RuntimeError {
     }
 }
 
+/// The process in the verbose status of a sandbox or container.
+fn pid_in(info: &HashMap<String, String>) -> Option<u32> {
+    let info: serde_json::Value = serde_json::from_str(info.get("info")?).ok()?;
+    u32::try_from(info["pid"].as_u64()?).ok().filter(|pid| *pid > 0)
+}
+
 /// Fine when the thing is gone already.
 fn gone_is_fine<T>(result: std::result::Result<T, tonic::Status>) -> Result<()> {
     match result {
@@ -80,12 +183,11 @@ fn gone_is_fine<T>(result: std::result::Result<T, tonic::Status>) -> Result<()> 
 #[async_trait]
 impl Runtime for CriRuntime {
     async fn health(&self) -> Result<RuntimeHealth> {
-        let version = self
-            .runtime()
-            .version(soon(cri::VersionRequest::default()))
-            .await
-            .map_err(error)?
-            .into_inner();
+        let version = self.runtime().version(soon(cri::VersionRequest::default())).await;
+        if version.is_err() {
+            *self.configured.lock().await = None;
+        }
+        let version = version.map_err(error)?.into_inner();
         let status = self
             .runtime()
             .status(soon(cri::StatusRequest::default()))
@@ -100,7 +202,11 @@ impl Runtime for CriRuntime {
             };
             (handler.name, features)
         });
-        let handlers = handlers.collect();
+        let mut handlers: BTreeMap<_, _> = handlers.collect();
+        if handlers.is_empty() {
+            let names = self.configured_handlers().await?.into_iter();
+            handlers = names.map(|name| (name, HandlerFeatures::default())).collect();
+        }
         let conditions = status.status.unwrap_or_default().conditions;
         let find = |name: &str| conditions.iter().find(|c| c.r#type == name);
         if let Some(bad) = find("RuntimeReady").filter(|c| !c.status) {
@@ -128,14 +234,24 @@ impl Runtime for CriRuntime {
     async fn list_pods(&self) -> Result<BTreeMap<String, PodSummary>> {
         let sandboxes = self
             .runtime()
-            .list_pod_sandbox(soon(cri::ListPodSandboxRequest::default()))
+            .list_pod_sandbox(soon(cri::ListPodSandboxRequest {
+                filter: Some(cri::PodSandboxFilter {
+                    label_selector: self.own.clone(),
+                    ..Default::default()
+                }),
+            }))
             .await
             .map_err(error)?
             .into_inner()
             .items;
         let containers = self
             .runtime()
-            .list_containers(soon(cri::ListContainersRequest::default()))
+            .list_containers(soon(cri::ListContainersRequest {
+                filter: Some(cri::ContainerFilter {
+                    label_selector: self.own.clone(),
+                    ..Default::default()
+                }),
+            }))
             .await
             .map_err(error)?
             .into_inner()
@@ -170,7 +286,8 @@ impl Runtime for CriRuntime {
     }
 
     async fn observe(&self, pod_uid: &str) -> Result<PodObservation> {
-        let selector = HashMap::from([(label::POD_UID.to_owned(), pod_uid.to_owned())]);
+        let mut selector = self.own.clone();
+        selector.insert(label::POD_UID.to_owned(), pod_uid.to_owned());
         let mut observation = PodObservation::default();
         let sandboxes = self
             .runtime()
@@ -233,7 +350,7 @@ impl Runtime for CriRuntime {
 
     async fn run_sandbox(&self, config: &SandboxConfig) -> Result<String> {
         let message = cri::RunPodSandboxRequest {
-            config: Some(convert::sandbox_config(config)),
+            config: Some(self.sandbox_config(config)),
             runtime_handler: config.runtime_handler.clone(),
         };
         let answer = self.runtime().run_pod_sandbox(soon(message)).await;
@@ -258,13 +375,32 @@ impl Runtime for CriRuntime {
             verbose: true,
         };
         let answer = self.runtime().pod_sandbox_status(soon(message)).await;
-        let info = answer.map_err(error)?.into_inner().info;
-        info.get("info")
-            .and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok())
-            .and_then(|value| value["pid"].as_u64())
-            .and_then(|pid| u32::try_from(pid).ok())
-            .filter(|pid| *pid > 0)
-            .ok_or_else(|| RuntimeError::NotFound(format!("sandbox {id} has no process")))
+        if let Some(pid) = pid_in(&answer.map_err(error)?.into_inner().info) {
+            return Ok(pid);
+        }
+        // CRI-O starts no pause process for most pods. Their containers are in the same network namespace.
+        let filter = Some(cri::ContainerFilter {
+            pod_sandbox_id: id.to_owned(),
+            state: Some(cri::ContainerStateValue {
+                state: cri::ContainerState::ContainerRunning.into(),
+            }),
+            ..Default::default()
+        });
+        let running = self
+            .runtime()
+            .list_containers(soon(cri::ListContainersRequest { filter }))
+            .await;
+        for container in running.map_err(error)?.into_inner().containers {
+            let message = cri::ContainerStatusRequest {
+                container_id: container.id,
+                verbose: true,
+            };
+            let status = self.runtime().container_status(soon(message)).await;
+            if let Some(pid) = status.ok().and_then(|status| pid_in(&status.into_inner().info)) {
+                return Ok(pid);
+            }
+        }
+        Err(RuntimeError::NotFound(format!("sandbox {id} has no process")))
     }
 
     async fn create_container(
@@ -273,10 +409,12 @@ impl Runtime for CriRuntime {
         config: &ContainerConfig,
         sandbox: &SandboxConfig,
     ) -> Result<String> {
+        let mut config = convert::container_config(config);
+        config.labels.extend(self.own.clone());
         let message = cri::CreateContainerRequest {
             pod_sandbox_id: sandbox_id.to_owned(),
-            config: Some(convert::container_config(config)),
-            sandbox_config: Some(convert::sandbox_config(sandbox)),
+            config: Some(config),
+            sandbox_config: Some(self.sandbox_config(sandbox)),
         };
         let answer = self.runtime().create_container(soon(message)).await;
         Ok(answer.map_err(error)?.into_inner().container_id)
@@ -399,6 +537,7 @@ impl Runtime for CriRuntime {
                 username: auth.username,
                 password: auth.password,
                 identity_token: auth.identity_token,
+                server_address: auth.server,
                 ..Default::default()
             }),
             sandbox_config: None,
@@ -434,6 +573,12 @@ impl Runtime for CriRuntime {
     }
 
     async fn mount_image(&self, id: &str, folder: &Path) -> Result<()> {
+        let name = self.health().await?.name;
+        if name != crate::containerd::NAME {
+            return Err(RuntimeError::Failed(format!(
+                "image volumes need containerd, not {name}"
+            )));
+        }
         let mounted = crate::containerd::mount_image(&self.socket, id, folder).await;
         mounted.map_err(|error| RuntimeError::Failed(error.to_string()))
     }
@@ -441,7 +586,12 @@ impl Runtime for CriRuntime {
     async fn usage(&self) -> Result<Vec<ContainerUsage>> {
         let answer = self
             .runtime()
-            .list_container_stats(soon(cri::ListContainerStatsRequest::default()))
+            .list_container_stats(soon(cri::ListContainerStatsRequest {
+                filter: Some(cri::ContainerStatsFilter {
+                    label_selector: self.own.clone(),
+                    ..Default::default()
+                }),
+            }))
             .await
             .map_err(error)?;
         Ok(answer

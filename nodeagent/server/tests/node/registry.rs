@@ -3,7 +3,8 @@
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
 use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto;
 use std::path::{Path, PathBuf};
 
 /// `user:password` in base64.
@@ -26,11 +27,58 @@ pub async fn serve(archive: &Path) -> (String, String) {
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let server = hyper::server::conn::http1::Builder::new();
-            tokio::spawn(server.serve_connection(TokioIo::new(stream), service.clone()));
+            let (server, service) = (auto::Builder::new(TokioExecutor::new()), service.clone());
+            tokio::spawn(async move { server.serve_connection(TokioIo::new(stream), service).await });
         }
     });
     (url, digest.to_owned())
+}
+
+/// Puts TLS in front of a registry, and returns its `host:port`. Clients need a certificate. Writes `ca.pem`, `cert.pem`
+/// and `key.pem` for them into the folder.
+pub async fn behind_tls(url: &str, folder: &Path) -> String {
+    let mut params = rcgen::CertificateParams::default();
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    params.distinguished_name.push(rcgen::DnType::CommonName, "CA");
+    let key = || rcgen::KeyPair::generate().expect("a key");
+    let ca = rcgen::CertifiedIssuer::self_signed(params, key()).expect("a CA");
+    let (params, key) = (rcgen::CertificateParams::new(["127.0.0.1".to_owned()]), key());
+    let identity = support::tls::Identity {
+        cert_pem: params
+            .expect("a name")
+            .signed_by(&key, &ca)
+            .expect("a certificate")
+            .pem(),
+        key_pem: key.serialize_pem(),
+    };
+    let ca = ca.pem();
+    for (name, text) in [
+        ("ca.pem", &ca),
+        ("cert.pem", &identity.cert_pem),
+        ("key.pem", &identity.key_pem),
+    ] {
+        std::fs::write(folder.join(name), text).expect("a file");
+    }
+    // The test has a network namespace of its own.
+    let address = "127.0.0.1:5443";
+    let listener = support::Env::production()
+        .net
+        .listen(address)
+        .await
+        .expect("a port");
+    let tls = support::tls::ServerTls::new(&identity, Some(&ca), true).expect("TLS");
+    let mut incoming = support::incoming(listener, Some(tls));
+    let plain = url.trim_start_matches("http://").to_owned();
+    tokio::spawn(async move {
+        while let Some(accepted) = incoming.recv().await {
+            let Ok(mut client) = accepted else { continue };
+            let mut server = tokio::net::TcpStream::connect(&plain)
+                .await
+                .expect("the registry");
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
+        }
+    });
+    address.to_owned()
 }
 
 fn respond(root: &Path, manifest: &str, request: &Request<Incoming>) -> http::Result<Response<Full<Bytes>>> {

@@ -58,7 +58,7 @@ async fn a_private_image_needs_credentials_under_every_name_also_after_a_restart
     let archive = directory.path().join("image.tar");
     image::write_busybox(&archive);
     let (url, digest) = registry::serve(&archive).await;
-    world.config.containerd.registry_mirrors = [("registry.test".to_owned(), url)].into();
+    world.config.registries.mirrors = [("registry.test".to_owned(), url)].into();
     pull_secret(&world, "right", registry::AUTH);
     pull_secret(&world, "copy", registry::AUTH);
     pull_secret(&world, "wrong", "dXNlcjp4");
@@ -141,7 +141,6 @@ async fn local_users_cannot_read_tokens_and_logs_even_in_directories_of_an_earli
             .join(uid)
             .join("volumes/kubernetes.io~projected/t/token"),
         logs.join(format!("default_p_{uid}/c/0.log")),
-        config.run_dir.join("containerd.log"),
     ];
     for path in directories.into_iter().chain(&files) {
         assert!(!user_nobody_reads(path), "{}", path.display());

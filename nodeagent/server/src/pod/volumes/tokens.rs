@@ -88,11 +88,13 @@ async fn request(context: &Context, model: &PodModel, wanted: &TokenProjection) 
     let text = status
         .token
         .ok_or_else(|| MountError::Text("the answer holds none".to_owned()))?;
+    let asked = Duration::from_secs(u64::try_from(seconds).unwrap_or(3600));
     let life = status
         .expiration_timestamp
         .map(|t| t.0.duration_since(context.env.clock.now()))
         .and_then(|life| Duration::try_from(life).ok())
-        .unwrap_or_else(|| Duration::from_secs(u64::try_from(seconds).unwrap_or(3600)));
+        // A clock that is behind must not make the token seem to live longer than was asked for.
+        .map_or(asked, |life| life.min(asked));
     let rotate_at = Instant::now() + life.mul_f64(ROTATE_AFTER).min(ROTATE_MAX);
     Ok(Token { text, rotate_at })
 }

@@ -1,0 +1,81 @@
+//! Who creates the cgroups of pods, and what they are called then.
+//!
+//! Follows `CgroupName.ToSystemd` in kubelet `pkg/kubelet/cm/cgroup_manager_linux.go` (1.36).
+
+use std::str::FromStr;
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum CgroupDriver {
+    /// The agent and the runtime write to the cgroup file system.
+    #[default]
+    Cgroupfs,
+    /// They ask systemd for slices and scopes.
+    Systemd,
+}
+
+impl CgroupDriver {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Cgroupfs => "cgroupfs",
+            Self::Systemd => "systemd",
+        }
+    }
+
+    /// Where a group like `/node/kubepods/pod1` is in the cgroup file system.
+    pub fn path(self, group: &str) -> String {
+        if self == Self::Cgroupfs {
+            return group.to_owned();
+        }
+        let ends = group.match_indices('/').skip(1).map(|(at, _)| at);
+        let ancestors = ends.chain([group.len()]).map(|end| &group[..end]);
+        ancestors
+            .map(|group| format!("/{}", Self::slice(group)))
+            .collect()
+    }
+
+    /// The systemd unit of such a group.
+    pub fn slice(group: &str) -> String {
+        let name = group.trim_matches('/').replace('-', "_").replace('/', "-");
+        format!("{name}.slice")
+    }
+
+    /// The UID of the pod whose cgroup has this folder.
+    pub fn pod_of(self, folder: &str) -> Option<String> {
+        match self {
+            Self::Cgroupfs => folder.strip_prefix("pod").map(str::to_owned),
+            Self::Systemd => {
+                let (_, last) = folder.strip_suffix(".slice")?.rsplit_once('-')?;
+                Some(last.strip_prefix("pod")?.replace('_', "-"))
+            }
+        }
+    }
+}
+
+impl FromStr for CgroupDriver {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let mut all = [Self::Cgroupfs, Self::Systemd].into_iter();
+        all.find(|driver| driver.name() == text)
+            .ok_or("expected cgroupfs or systemd")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::CgroupDriver::{Cgroupfs, Systemd};
+
+    #[test]
+    fn systemd_has_a_slice_for_each_level() {
+        let group = "/kubepods/burstable/pod1234-abcd-5678-efgh";
+        let last = "kubepods-burstable-pod1234_abcd_5678_efgh.slice";
+        assert_eq!(
+            Systemd.path(group),
+            format!("/kubepods.slice/kubepods-burstable.slice/{last}")
+        );
+        assert_eq!(Cgroupfs.path(group), group);
+        assert_eq!(Systemd.pod_of(last).as_deref(), Some("1234-abcd-5678-efgh"));
+        assert_eq!(Systemd.pod_of("kubepods-burstable.slice"), None);
+        assert_eq!(Cgroupfs.pod_of("burstable"), None);
+    }
+}

@@ -1,0 +1,371 @@
+//! `registries.yaml`: mirrors, CAs, client certificates, credentials of the node, and proxies.
+//!
+//! `mirrors` and `configs` have the form that k3s documents. Mirrors and TLS settings become containerd's `hosts.toml`
+//! files. Credentials go with each pull instead, so that they are in no second file.
+
+#[cfg(test)]
+mod tests;
+
+use crate::keyring::{DOCKER_HUB, RegistryAuth, registry_of};
+use serde::Deserialize;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+
+/// Stands for all registries without an entry of their own.
+const ANY: &str = "*";
+/// containerd's name for the same.
+const ANY_FOLDER: &str = "_default";
+const DOCKER_HUB_HOST: &str = "registry-1.docker.io";
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{place}: {problem}")]
+pub struct RegistriesError {
+    place: String,
+    problem: String,
+}
+
+/// The file as it is written.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct RegistriesFile {
+    mirrors: BTreeMap<String, MirrorEntry>,
+    configs: BTreeMap<String, ConfigEntry>,
+    proxy: Proxy,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct MirrorEntry {
+    endpoint: Vec<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct ConfigEntry {
+    auth: Option<AuthEntry>,
+    tls: Option<Tls>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct AuthEntry {
+    username: String,
+    password: String,
+    auth: String,
+    identity_token: String,
+}
+
+#[derive(Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Tls {
+    ca_file: Option<String>,
+    cert_file: Option<String>,
+    key_file: Option<String>,
+    insecure_skip_verify: bool,
+}
+
+#[derive(Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Proxy {
+    http_proxy: Option<String>,
+    https_proxy: Option<String>,
+    no_proxy: Vec<String>,
+}
+
+/// Checked settings. They have no `Debug`, because the URL of a proxy may hold a password.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Registries {
+    mirrors: BTreeMap<String, Mirrors>,
+    /// Both by the host that is connected to.
+    tls: BTreeMap<String, Tls>,
+    auth: BTreeMap<String, RegistryAuth>,
+    proxy: Proxy,
+}
+
+#[derive(Clone, Default, PartialEq, Eq)]
+struct Mirrors {
+    endpoints: Vec<Endpoint>,
+    /// The registry itself is never asked.
+    are_final: bool,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+struct Endpoint {
+    url: String,
+    host: String,
+    /// The URL is the root of the registry's API, so containerd must not append `/v2`.
+    is_api_root: bool,
+}
+
+impl Registries {
+    /// `flags` are the mirrors of `--registry-mirror`. They replace the file's mirrors of the same registry.
+    ///
+    /// # Errors
+    /// When a host, URL or path is malformed.
+    pub fn new(file: RegistriesFile, flags: &BTreeMap<String, String>) -> Result<Self, RegistriesError> {
+        let mut all = Self {
+            proxy: file.proxy,
+            ..Self::default()
+        };
+        all.proxy.check().map_err(at("proxy"))?;
+        for (name, entry) in file.mirrors {
+            let endpoints = entry.endpoint.iter().map(|url| Endpoint::parse(url));
+            let added = endpoints.collect::<Result<_, _>>();
+            let added = added.and_then(|endpoints| all.add_mirrors(&name, endpoints, false));
+            added.map_err(at(&format!("mirrors.{name}")))?;
+        }
+        for (name, url) in flags {
+            let added = Endpoint::parse(url).and_then(|mut endpoint| {
+                endpoint.is_api_root = false;
+                all.add_mirrors(name, vec![endpoint], true)
+            });
+            added.map_err(at(&format!("--registry-mirror {name}")))?;
+        }
+        for (name, entry) in file.configs {
+            let added = all.add_config(&name, entry);
+            added.map_err(at(&format!("configs.{name}")))?;
+        }
+        Ok(all)
+    }
+
+    /// Whether there are settings that must be written into the runtime's own configuration.
+    pub fn configure_the_runtime(&self) -> bool {
+        !self.mirrors.is_empty() || !self.tls.is_empty() || self.proxy != Proxy::default()
+    }
+
+    /// The certificates and keys that the settings name.
+    pub fn files(&self) -> impl Iterator<Item = &String> {
+        self.tls.values().flat_map(Tls::files)
+    }
+
+    /// The node's credentials for the hosts that are asked for an image, in their order.
+    pub fn credentials(&self, image: &str) -> Vec<RegistryAuth> {
+        let hosts = self.endpoints(registry_of(image)).into_iter();
+        hosts.filter_map(|e| self.auth.get(&e.host).cloned()).collect()
+    }
+
+    /// Variables for containerd. If there are any, they replace all of the agent's own proxy variables.
+    pub fn proxy_variables(&self) -> Vec<(&'static str, String)> {
+        if self.proxy == Proxy::default() {
+            return Vec::new();
+        }
+        let proxy = self.proxy.clone();
+        vec![
+            ("HTTP_PROXY", proxy.http_proxy.unwrap_or_default()),
+            ("HTTPS_PROXY", proxy.https_proxy.unwrap_or_default()),
+            ("NO_PROXY", proxy.no_proxy.join(",")),
+        ]
+    }
+
+    /// The text of `hosts.toml` by the name of its folder.
+    pub fn hosts_files(&self) -> BTreeMap<String, String> {
+        let hosts = self.tls.keys().map(|host| match host.as_str() {
+            DOCKER_HUB_HOST => DOCKER_HUB,
+            host => host,
+        });
+        let names: BTreeSet<&str> = self.mirrors.keys().map(String::as_str).chain(hosts).collect();
+        let file = |name: &str| {
+            let folder = if name == ANY { ANY_FOLDER } else { name };
+            (folder.to_owned(), self.hosts_file(name))
+        };
+        names.into_iter().map(file).collect()
+    }
+
+    /// The top of the file describes the last host to ask.
+    fn hosts_file(&self, registry: &str) -> String {
+        let mut endpoints = self.endpoints(registry);
+        let last = endpoints.pop().expect("there is a mirror or the registry itself");
+        let mut text = String::new();
+        if last.host != ANY {
+            let _ = writeln!(text, "server = {}", toml_string(&last.url));
+        }
+        text += &self.host_settings(&last);
+        // containerd 1.6 ignores a file without this table.
+        text += "\n[host]\n";
+        for endpoint in &endpoints {
+            let (url, settings) = (toml_string(&endpoint.url), self.host_settings(endpoint));
+            let _ = write!(text, "\n[host.{url}]\n{settings}");
+        }
+        text
+    }
+
+    fn host_settings(&self, endpoint: &Endpoint) -> String {
+        let mut text = "capabilities = [\"pull\", \"resolve\"]\n".to_owned();
+        if endpoint.is_api_root {
+            text += "override_path = true\n";
+        }
+        let Some(tls) = self.tls.get(&endpoint.host).or_else(|| self.tls.get(ANY)) else {
+            return text;
+        };
+        if let Some(ca) = &tls.ca_file {
+            let _ = writeln!(text, "ca = {}", toml_string(ca));
+        }
+        if let (Some(cert), Some(key)) = (&tls.cert_file, &tls.key_file) {
+            let _ = writeln!(text, "client = [[{}, {}]]", toml_string(cert), toml_string(key));
+        }
+        if tls.insecure_skip_verify {
+            text += "skip_verify = true\n";
+        }
+        text
+    }
+
+    /// The hosts that are asked for a registry's images, in order. There is at least one.
+    fn endpoints(&self, registry: &str) -> Vec<Endpoint> {
+        let mirrors = self.mirrors.get(registry).or_else(|| self.mirrors.get(ANY));
+        let mut mirrors = mirrors.cloned().unwrap_or_default();
+        let own = Endpoint::of_host(real_host(registry));
+        if !mirrors.are_final && !mirrors.endpoints.iter().any(|e| e.host == own.host) {
+            mirrors.endpoints.push(own);
+        }
+        mirrors.endpoints
+    }
+
+    fn add_mirrors(
+        &mut self,
+        name: &str,
+        mut endpoints: Vec<Endpoint>,
+        are_final: bool,
+    ) -> Result<(), String> {
+        let name = if name == ANY_FOLDER { ANY } else { name };
+        check_name(name)?;
+        // TOML refuses a table that is there twice.
+        let mut seen = BTreeSet::new();
+        endpoints.retain(|endpoint| seen.insert(endpoint.url.clone()));
+        self.mirrors
+            .insert(name.to_owned(), Mirrors { endpoints, are_final });
+        Ok(())
+    }
+
+    fn add_config(&mut self, name: &str, entry: ConfigEntry) -> Result<(), String> {
+        check_name(name)?;
+        let host = real_host(name);
+        if let Some(tls) = entry.tls {
+            if tls.cert_file.is_some() != tls.key_file.is_some() {
+                return Err("cert_file and key_file must be given together".to_owned());
+            }
+            if let Some(path) = tls.files().find(|path| !path.starts_with('/')) {
+                return Err(format!("the path `{path}` must be absolute"));
+            }
+            self.tls.insert(host.to_owned(), tls);
+        }
+        let Some(entry) = entry.auth else { return Ok(()) };
+        if name == ANY {
+            return Err(
+                "credentials need a host; otherwise any pod could have them sent anywhere".to_owned(),
+            );
+        }
+        let plain = RegistryAuth {
+            username: entry.username,
+            password: entry.password,
+            identity_token: entry.identity_token,
+            server: format!("https://{host}"),
+        };
+        let auth = plain
+            .with_encoded(&entry.auth)
+            .map_err(|error| error.to_string())?;
+        if auth.username.is_empty() && auth.identity_token.is_empty() {
+            return Err("auth needs a username and a password, `auth`, or an identity_token".to_owned());
+        }
+        self.auth.insert(host.to_owned(), auth);
+        Ok(())
+    }
+}
+
+impl Endpoint {
+    /// Errors don't quote the URL, because it may hold a password.
+    fn parse(url: &str) -> Result<Self, String> {
+        let (scheme, rest) = url.split_once("://").unwrap_or(("https", url));
+        let rest = rest.trim_end_matches('/');
+        let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        if host.contains('@') {
+            return Err("a URL can't have credentials; put them under `configs`".to_owned());
+        }
+        if !matches!(scheme, "http" | "https") || !is_host(host) || !is_plain(path) {
+            return Err("expected a URL like https://mirror.example.com:5000".to_owned());
+        }
+        Ok(Self {
+            url: format!("{scheme}://{rest}"),
+            host: host.to_owned(),
+            is_api_root: !path.is_empty(),
+        })
+    }
+
+    fn of_host(host: &str) -> Self {
+        Self {
+            url: format!("https://{host}"),
+            host: host.to_owned(),
+            is_api_root: false,
+        }
+    }
+}
+
+impl Tls {
+    fn files(&self) -> impl Iterator<Item = &String> {
+        [&self.ca_file, &self.cert_file, &self.key_file]
+            .into_iter()
+            .flatten()
+    }
+}
+
+impl Proxy {
+    fn check(&self) -> Result<(), String> {
+        for url in self.http_proxy.iter().chain(&self.https_proxy) {
+            let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
+            let host = rest.rsplit('@').next().unwrap_or(rest).trim_end_matches('/');
+            if !matches!(scheme, "http" | "https" | "socks5") || !is_host(host) || !is_plain(url) {
+                return Err("expected a URL like http://proxy.example.com:3128".to_owned());
+            }
+        }
+        match self.no_proxy.iter().find(|entry| !is_plain(entry)) {
+            Some(entry) => Err(format!("no_proxy: {entry:?} is no host, domain or address range")),
+            None => Ok(()),
+        }
+    }
+}
+
+/// A text as a string in TOML, whose escapes include those of JSON.
+pub fn toml_string(text: &str) -> String {
+    let json = serde_json::Value::from(text).to_string();
+    json.replace('\u{7f}', "\\u007f")
+}
+
+fn at(place: &str) -> impl Fn(String) -> RegistriesError {
+    move |problem| RegistriesError {
+        place: place.to_owned(),
+        problem,
+    }
+}
+
+fn real_host(registry: &str) -> &str {
+    match registry {
+        DOCKER_HUB | "index.docker.io" => DOCKER_HUB_HOST,
+        host => host,
+    }
+}
+
+fn check_name(name: &str) -> Result<(), String> {
+    if name == ANY || is_host(name) {
+        return Ok(());
+    }
+    Err("expected a host like registry.example.com:5000, without a scheme or path, or `*`".to_owned())
+}
+
+/// A name or address with an optional port. It is safe as the name of a folder.
+fn is_host(text: &str) -> bool {
+    let with_port = text.rsplit_once(':').filter(|_| !text.ends_with(']'));
+    let (host, port) = with_port.unwrap_or((text, "443"));
+    let is_valid = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+        Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),
+        None => {
+            host.starts_with(|c: char| c.is_ascii_alphanumeric())
+                && host
+                    .chars()
+                    .all(|c| c.is_ascii_alphanumeric() || "-._".contains(c))
+        }
+    };
+    is_valid && port.parse::<u16>().is_ok()
+}
+
+fn is_plain(text: &str) -> bool {
+    text.chars().all(|c| c.is_ascii_graphic())
+}

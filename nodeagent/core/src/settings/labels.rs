@@ -1,0 +1,104 @@
+//! `--node-labels` and `--register-with-taints`.
+//!
+//! Follows `ValidateKubeletFlags` in `cmd/kubelet/app/options` and `pkg/util/taints` (1.36).
+
+use super::{SettingError, each, pair};
+use k8s_openapi::api::core::v1::Taint;
+use std::collections::BTreeMap;
+
+const MAX_NAME: usize = 63;
+const MAX_PREFIX: usize = 253;
+const NAME_RULE: &str = "up to 63 letters, digits, `-`, `_` and `.`, with a letter or digit at both ends";
+const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
+/// Domains in which the API server lets a node set only the labels below.
+const RESTRICTED: [&str; 2] = ["kubernetes.io", "k8s.io"];
+const OWN_DOMAINS: [&str; 2] = ["kubelet.kubernetes.io", "node.kubernetes.io"];
+const OWN_LABELS: [&str; 10] = [
+    "kubernetes.io/hostname",
+    "kubernetes.io/os",
+    "kubernetes.io/arch",
+    "beta.kubernetes.io/os",
+    "beta.kubernetes.io/arch",
+    "beta.kubernetes.io/instance-type",
+    "topology.kubernetes.io/region",
+    "topology.kubernetes.io/zone",
+    "failure-domain.beta.kubernetes.io/region",
+    "failure-domain.beta.kubernetes.io/zone",
+];
+
+/// Reads entries like `disk=ssd`.
+///
+/// # Errors
+/// When one is no label, or one that a node may not give itself.
+pub fn node_labels<T: AsRef<str>>(entries: &[T]) -> Result<BTreeMap<String, String>, SettingError> {
+    let mut labels = BTreeMap::new();
+    each(entries, |entry| {
+        let (key, value) = pair(entry, '=', "KEY=VALUE")?;
+        check(key, value)?;
+        let is_in = |domains: [&str; 2]| {
+            let prefix = key.split_once('/').map_or("", |(prefix, _)| prefix);
+            let mut rests = domains.iter().filter_map(|domain| prefix.strip_suffix(domain));
+            rests.any(|rest| rest.is_empty() || rest.ends_with('.'))
+        };
+        if is_in(RESTRICTED) && !is_in(OWN_DOMAINS) && !OWN_LABELS.contains(&key) {
+            return Err("a node may not give itself this label; set it with `kubectl label node`".to_owned());
+        }
+        labels.insert(key.to_owned(), value.to_owned());
+        Ok(())
+    })?;
+    Ok(labels)
+}
+
+/// Reads entries like `dedicated=db:NoSchedule` and `spot:NoExecute`.
+///
+/// # Errors
+/// When one is no taint, or two have the same key and effect.
+pub fn node_taints<T: AsRef<str>>(entries: &[T]) -> Result<Vec<Taint>, SettingError> {
+    let mut taints: Vec<Taint> = Vec::new();
+    each(entries, |entry| {
+        let (label, effect) = pair(entry, ':', "KEY=VALUE:EFFECT or KEY:EFFECT")?;
+        if !EFFECTS.contains(&effect) {
+            return Err(format!("the effect must be one of {}", EFFECTS.join(", ")));
+        }
+        let (key, value) = label.split_once('=').unwrap_or((label, ""));
+        check(key, value)?;
+        if taints.iter().any(|t| t.key == key && t.effect == effect) {
+            return Err("another taint has the same key and effect".to_owned());
+        }
+        taints.push(Taint {
+            key: key.to_owned(),
+            value: (!value.is_empty()).then(|| value.to_owned()),
+            effect: effect.to_owned(),
+            time_added: None,
+        });
+        Ok(())
+    })?;
+    Ok(taints)
+}
+
+fn check(key: &str, value: &str) -> Result<(), String> {
+    let name = match key.split_once('/') {
+        Some((prefix, name)) if prefix.len() <= MAX_PREFIX && prefix.split('.').all(is_dns_word) => name,
+        Some(_) => return Err("the prefix of the key must be a DNS name in lower case".to_owned()),
+        None => key,
+    };
+    if !is_name(name) {
+        return Err(format!("the name in the key must have {NAME_RULE}"));
+    }
+    if !value.is_empty() && !is_name(value) {
+        return Err(format!("the value must have {NAME_RULE}"));
+    }
+    Ok(())
+}
+
+fn is_name(text: &str) -> bool {
+    text.len() <= MAX_NAME && is_word(text, |c| c.is_ascii_alphanumeric(), "-_.")
+}
+
+fn is_dns_word(text: &str) -> bool {
+    is_word(text, |c| c.is_ascii_lowercase() || c.is_ascii_digit(), "-")
+}
+
+fn is_word(text: &str, is_end: fn(char) -> bool, inner: &str) -> bool {
+    text.starts_with(is_end) && text.ends_with(is_end) && text.chars().all(|c| is_end(c) || inner.contains(c))
+}

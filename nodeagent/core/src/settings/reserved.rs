@@ -1,0 +1,81 @@
+//! `--system-reserved` and `--kube-reserved`, and what they leave for pods.
+//!
+//! Follows `parseResourceList` in `cmd/kubelet/app` and `pkg/kubelet/cm/node_container_manager_linux.go` (1.36).
+
+use super::{SettingError, Signal, Thresholds, each, pair, quantity};
+
+/// Amounts of what a node has or reserves.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct NodeResources {
+    pub cpu_milli: i64,
+    pub memory_bytes: i64,
+    pub storage_bytes: i64,
+    pub pids: i64,
+}
+
+impl NodeResources {
+    /// Reads entries like `cpu=500m` and `memory=1Gi`.
+    ///
+    /// # Errors
+    /// When one has an unknown resource or no quantity.
+    pub fn parse<T: AsRef<str>>(entries: &[T]) -> Result<Self, SettingError> {
+        let mut all = Self::default();
+        each(entries, |entry| {
+            let (name, amount) = pair(entry, '=', "RESOURCE=QUANTITY")?;
+            match name {
+                "cpu" => all.cpu_milli = quantity(amount)?.milli_value(),
+                "memory" => all.memory_bytes = quantity(amount)?.value(),
+                "ephemeral-storage" => all.storage_bytes = quantity(amount)?.value(),
+                "pid" => all.pids = quantity(amount)?.value(),
+                _ => return Err("only cpu, memory, ephemeral-storage and pid can be reserved".to_owned()),
+            }
+            Ok(())
+        })?;
+        Ok(all)
+    }
+
+    #[must_use]
+    pub fn plus(self, other: Self) -> Self {
+        self.combined(other, i64::saturating_add)
+    }
+
+    /// Stops at zero.
+    #[must_use]
+    pub fn minus(self, other: Self) -> Self {
+        self.combined(other, |a, b| a.saturating_sub(b).max(0))
+    }
+
+    /// What pods may request of this capacity.
+    #[must_use]
+    pub fn allocatable(self, reserved: Self, eviction: &Thresholds) -> Self {
+        self.minus(reserved).minus(Self {
+            memory_bytes: eviction.minimum(Signal::Memory, self.memory_bytes),
+            storage_bytes: eviction.minimum(Signal::NodeFsSpace, self.storage_bytes),
+            ..Self::default()
+        })
+    }
+
+    /// The first resource of this capacity of which pods would get nothing. A capacity of 0 is unknown.
+    pub fn exhausted_by(self, reserved: Self, eviction: &Thresholds) -> Option<&'static str> {
+        let left = self.allocatable(reserved, eviction);
+        let amounts = [
+            ("cpu", self.cpu_milli, left.cpu_milli),
+            ("memory", self.memory_bytes, left.memory_bytes),
+            ("ephemeral-storage", self.storage_bytes, left.storage_bytes),
+            ("pid", self.pids, left.pids),
+        ];
+        let mut gone = amounts
+            .into_iter()
+            .filter(|(_, all, left)| *all > 0 && *left == 0);
+        gone.next().map(|(name, ..)| name)
+    }
+
+    fn combined(self, other: Self, with: fn(i64, i64) -> i64) -> Self {
+        Self {
+            cpu_milli: with(self.cpu_milli, other.cpu_milli),
+            memory_bytes: with(self.memory_bytes, other.memory_bytes),
+            storage_bytes: with(self.storage_bytes, other.storage_bytes),
+            pids: with(self.pids, other.pids),
+        }
+    }
+}

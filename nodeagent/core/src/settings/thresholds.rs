@@ -1,0 +1,136 @@
+//! `--eviction-hard`: how little of a resource may be left before pods are evicted.
+//!
+//! Follows `parseThresholdStatement` and `thresholdsMet` in `pkg/kubelet/eviction/helpers.go` (1.36).
+
+use super::{SettingError, each, pair, quantity};
+use std::collections::BTreeMap;
+
+/// Upstream has 10 % for `nodefs` and 15 % for `imagefs`, which would keep large, well filled disks out. It has no
+/// threshold for processes.
+const DEFAULTS: [&str; 6] = [
+    "memory.available<100Mi",
+    "nodefs.available<5%",
+    "nodefs.inodesFree<5%",
+    "imagefs.available<5%",
+    "imagefs.inodesFree<5%",
+    "pid.available<10%",
+];
+
+/// What is watched, in the order in which shortages are handled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Signal {
+    Memory,
+    NodeFsSpace,
+    NodeFsInodes,
+    ImageFsSpace,
+    ImageFsInodes,
+    Pids,
+}
+
+/// The state of a signal. A capacity of 0 means that there is no such limit: btrfs, for one, doesn't count inodes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Headroom {
+    pub available: i64,
+    pub capacity: i64,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct Thresholds(BTreeMap<Signal, Threshold>);
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Threshold {
+    Amount(i64),
+    /// With upstream's precision, so that a node has the same allocatable amounts.
+    Share(f32),
+}
+
+impl Signal {
+    pub const ALL: [Self; 6] = [
+        Self::Memory,
+        Self::NodeFsSpace,
+        Self::NodeFsInodes,
+        Self::ImageFsSpace,
+        Self::ImageFsInodes,
+        Self::Pids,
+    ];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Memory => "memory.available",
+            Self::NodeFsSpace => "nodefs.available",
+            Self::NodeFsInodes => "nodefs.inodesFree",
+            Self::ImageFsSpace => "imagefs.available",
+            Self::ImageFsInodes => "imagefs.inodesFree",
+            Self::Pids => "pid.available",
+        }
+    }
+
+    /// The name of the resource in requests and messages.
+    pub fn resource(self) -> &'static str {
+        match self {
+            Self::Memory => "memory",
+            Self::NodeFsSpace | Self::ImageFsSpace => "ephemeral-storage",
+            Self::NodeFsInodes | Self::ImageFsInodes => "inodes",
+            Self::Pids => "pids",
+        }
+    }
+
+    pub fn is_of_disk(self) -> bool {
+        !matches!(self, Self::Memory | Self::Pids)
+    }
+}
+
+impl Default for Thresholds {
+    fn default() -> Self {
+        Self::parse(&DEFAULTS).expect("the defaults are valid")
+    }
+}
+
+impl Thresholds {
+    /// Reads entries like `memory.available<500Mi` and `nodefs.available<10%`. Other signals have no threshold.
+    ///
+    /// # Errors
+    /// When one has an unknown signal, or neither a positive quantity nor a percentage.
+    pub fn parse<T: AsRef<str>>(entries: &[T]) -> Result<Self, SettingError> {
+        let mut all = BTreeMap::new();
+        each(entries, |entry| {
+            let (name, value) = pair(entry, '<', "SIGNAL<QUANTITY or SIGNAL<PERCENTAGE")?;
+            let signal = Signal::ALL.into_iter().find(|signal| signal.name() == name);
+            let names = || Signal::ALL.map(Signal::name).join(", ");
+            let signal = signal.ok_or_else(|| format!("the signal must be one of {}", names()))?;
+            all.insert(signal, Threshold::parse(value)?);
+            Ok(())
+        })?;
+        Ok(Self(all))
+    }
+
+    /// How much of this capacity must stay available.
+    pub fn minimum(&self, signal: Signal, capacity: i64) -> i64 {
+        match self.0.get(&signal) {
+            None => 0,
+            Some(Threshold::Amount(amount)) => *amount,
+            Some(Threshold::Share(share)) => (capacity as f64 * f64::from(*share)) as i64,
+        }
+    }
+
+    pub fn is_met(&self, signal: Signal, state: Headroom) -> bool {
+        state.capacity > 0 && state.available.max(0) < self.minimum(signal, state.capacity)
+    }
+}
+
+impl Threshold {
+    fn parse(text: &str) -> Result<Self, String> {
+        match text.strip_suffix('%') {
+            // Upstream's second way to turn a signal off.
+            Some("100") => Ok(Self::Share(0.0)),
+            Some(number) => match number.parse::<f32>() {
+                Ok(percent) if (0.0..=100.0).contains(&percent) => Ok(Self::Share(percent / 100.0)),
+                _ => Err("expected a percentage from 0% to 100%".to_owned()),
+            },
+            None => match quantity(text)?.value() {
+                0 => Err("the quantity must be positive; 0% turns a signal off".to_owned()),
+                amount => Ok(Self::Amount(amount)),
+            },
+        }
+    }
+}

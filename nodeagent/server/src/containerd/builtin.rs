@@ -1,0 +1,81 @@
+//! Keeps the built-in images in containerd: without the pause image, no pod can start.
+
+use super::images::{ctr, import, mount_image};
+use crate::runtime::{CriRuntime, Runtime as _};
+use nodeagent_images::{PAUSE, PROGRAM_PATH, builtin, builtin_names};
+use std::io;
+use std::path::Path;
+
+const ELF: &[u8] = b"\x7fELF";
+
+/// Imports them unless they are all there. Returns whether it did.
+pub(super) async fn restore(runtime: &CriRuntime) -> io::Result<bool> {
+    let mut is_complete = true;
+    for name in builtin_names() {
+        is_complete &= runtime.image(name).await.map_err(io::Error::other)?.is_some();
+    }
+    if !is_complete {
+        let archive = builtin().map_err(|error| io::Error::other(format!("{error:#}")))?;
+        import(runtime.socket(), "-", archive).await?;
+    }
+    Ok(!is_complete)
+}
+
+/// Removes them if a power loss has damaged their unpacked files, which containerd doesn't sync. Sandboxes and their
+/// containers go too: they keep those files in use, and none of them can be running. `folder` is a free mount point.
+pub(super) async fn discard_damaged(runtime: &CriRuntime, folder: &Path) -> io::Result<()> {
+    if runtime.image(PAUSE).await.map_err(io::Error::other)?.is_none() {
+        return Ok(());
+    }
+    let pods = runtime.list_pods().await.map_err(io::Error::other)?;
+    if pods
+        .values()
+        .any(|pod| pod.sandboxes.values().any(|ready| *ready))
+    {
+        return Ok(());
+    }
+    std::fs::create_dir_all(folder)?;
+    let mounted = mount_image(runtime.socket(), PAUSE, folder).await;
+    let program = std::fs::read(folder.join(PROGRAM_PATH));
+    let unmount = ["images", "unmount", "--rm", &folder.to_string_lossy()];
+    let unmounted = ctr(runtime.socket(), &unmount, Vec::new()).await;
+    mounted.and(unmounted)?;
+    if program.is_ok_and(|program| is_whole(&program)) {
+        return Ok(());
+    }
+    tracing::warn!("the pause image is damaged and is replaced");
+    runtime.remove_sandboxes().await.map_err(io::Error::other)?;
+    for name in builtin_names() {
+        runtime.remove_image(name).await.map_err(io::Error::other)?;
+    }
+    Ok(())
+}
+
+/// Whether a 64-bit ELF file has its start and its end, the table of sections. The program can't be compared with our
+/// own, because another release may have imported it.
+fn is_whole(program: &[u8]) -> bool {
+    let number = |at: usize, bytes: usize| {
+        let digits = program.get(at..at + bytes)?.iter().rev();
+        Some(digits.fold(0_usize, |number, byte| number << 8 | usize::from(*byte)))
+    };
+    let sections = || {
+        let (start, size, count) = (number(0x28, 8)?, number(0x3a, 2)?, number(0x3c, 2)?);
+        program.get(start..start.checked_add(size * count)?)
+    };
+    program.starts_with(ELF) && sections().is_some_and(|table| table.iter().any(|byte| *byte != 0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_whole;
+
+    #[test]
+    fn a_program_that_is_empty_short_or_zeroed_at_its_end_is_damaged() {
+        let mut program = std::fs::read("/bin/sh").expect("a program");
+        assert!(is_whole(&program));
+        let half = program.len() / 2;
+        assert!(!is_whole(&[]) && !is_whole(&program[..half]));
+        program[half..].fill(0);
+        assert!(!is_whole(&program));
+    }
+}

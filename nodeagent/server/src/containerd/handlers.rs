@@ -1,0 +1,81 @@
+//! Further handlers of the private containerd, which RuntimeClasses name.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+
+/// The handler of pods without a RuntimeClass.
+pub(crate) const DEFAULT: &str = "runc";
+const SHIM: &str = "containerd-shim-";
+const MAX_NAME: usize = 63;
+
+/// `NAME=PROGRAM`, or `NAME` if the program has that name too.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RuntimeHandler {
+    pub name: String,
+    /// A runtime with runc's command line, or a shim of containerd. A name is looked up in `PATH`.
+    program: PathBuf,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum HandlerError {
+    #[error(
+        "the name must have up to 63 lowercase letters, digits and `-`, as the handler of a RuntimeClass"
+    )]
+    Name,
+    #[error("the program must be a name or an absolute path")]
+    Program,
+    #[error("the program {} isn't installed", .0.display())]
+    Missing(PathBuf),
+}
+
+impl FromStr for RuntimeHandler {
+    type Err = HandlerError;
+
+    fn from_str(text: &str) -> Result<Self, HandlerError> {
+        let (name, program) = text.split_once('=').unwrap_or((text, text));
+        let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+        if !(1..=MAX_NAME).contains(&name.len())
+            || !name.chars().all(is_allowed)
+            || name.trim_matches('-') != name
+        {
+            return Err(HandlerError::Name);
+        }
+        if program.is_empty() || (program.contains('/') && !program.starts_with('/')) {
+            return Err(HandlerError::Program);
+        }
+        Ok(Self {
+            name: name.to_owned(),
+            program: program.into(),
+        })
+    }
+}
+
+impl RuntimeHandler {
+    /// # Errors
+    /// When there is no such executable.
+    pub fn check(&self) -> Result<(), HandlerError> {
+        let is_executable = |path: PathBuf| {
+            let found = path.metadata();
+            found.is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
+        };
+        let folders = std::env::var_os("PATH").unwrap_or_default();
+        // An absolute path replaces the folder.
+        let mut paths = std::env::split_paths(&folders).map(|folder| folder.join(&self.program));
+        if paths.any(is_executable) {
+            return Ok(());
+        }
+        Err(HandlerError::Missing(self.program.clone()))
+    }
+
+    pub(super) fn program(&self) -> &Path {
+        &self.program
+    }
+
+    /// `io.containerd.runsc.v1` for `containerd-shim-runsc-v1`. `None` if the program is no shim.
+    pub(super) fn shim_type(&self) -> Option<String> {
+        let name = self.program.file_name()?.to_str()?;
+        let (runtime, version) = name.strip_prefix(SHIM)?.rsplit_once('-')?;
+        Some(format!("io.containerd.{runtime}.{version}"))
+    }
+}

@@ -1,0 +1,128 @@
+//! A whole node on this machine: the agent on Linux, with its private containerd or the machine's runtime.
+
+use crate::containerd::{self, Containerd, Preload};
+use crate::host::{LinuxHost, protect_directories};
+use crate::runtime::{CriRuntime, external};
+use crate::{NodeAgent, NodeAgentConfig, registries};
+use anyhow::Context as _;
+use futures::future::BoxFuture;
+use nodeagent_core::Registries;
+use std::sync::Arc;
+use support::{Env, panics};
+use tokio::sync::{Notify, watch};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+/// The kubelet's: the kernel kills any pod before the agent or its containerd.
+const OOM_SCORE_ADJUSTMENT: &str = "-999";
+
+/// Runs in the network namespace that the process was started in.
+///
+/// # Errors
+/// When the settings for registries are invalid, containerd cannot be started, or as [`NodeAgent::run`], boxed as that.
+pub fn run_on_linux(
+    config: NodeAgentConfig,
+    env: Env,
+    cancel: CancellationToken,
+) -> BoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(live(config, env, cancel))
+}
+
+async fn live(config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> anyhow::Result<()> {
+    let is_external = config.external_runtime.is_some();
+    let (current, settings) = watch::channel(config.registries.load(is_external)?);
+    protect_directories(&config).context("setting the modes of the agent's directories")?;
+    std::fs::create_dir_all(&config.run_dir).context("creating the agent's run folder")?;
+    let protected = std::fs::write("/proc/self/oom_score_adj", OOM_SCORE_ADJUSTMENT);
+    if let Err(error) = &protected {
+        tracing::info!(%error, "the agent and critical pods aren't protected from the OOM killer");
+    }
+    let followed = config.clone();
+    let _following = AbortOnDropHandle::new(tokio::spawn(async move {
+        panics::supervise("registry settings", || registries::follow(&followed, &current)).await;
+    }));
+    if is_external {
+        return on_external_runtime(config, env, settings, cancel).await;
+    }
+    let containerd = Containerd::new(&config, settings.clone(), protected.is_ok());
+    let containerd = containerd.context("configuring containerd")?;
+    let runtime = CriRuntime::new(&config.runtime_socket());
+    let ready = Arc::new(Notify::new());
+    let (images, preloading) = preload(&config, &runtime, Arc::clone(&ready));
+    // The runtime outlives the agent's work and is stopped after it.
+    let supervised = CancellationToken::new();
+    let stop = supervised.clone();
+    let mut supervisor = tokio::spawn(async move {
+        let run = || containerd.supervise(stop.clone(), || ready.notify_one());
+        panics::supervise("runtime supervisor", run).await
+    });
+    let agent = agent(config, env, runtime, settings).with_preload(images);
+    let result = tokio::select! {
+        biased;
+        ended = &mut supervisor => {
+            return ended.context("containerd's supervisor ended")?.context("running containerd");
+        }
+        result = agent.run(cancel) => result,
+    };
+    drop(preloading);
+    supervised.cancel();
+    supervisor
+        .await
+        .context("containerd's supervisor ended")?
+        .context("stopping containerd")?;
+    result
+}
+
+async fn on_external_runtime(
+    mut config: NodeAgentConfig,
+    env: Env,
+    settings: watch::Receiver<Registries>,
+    cancel: CancellationToken,
+) -> anyhow::Result<()> {
+    let runtime = CriRuntime::shared(&config.runtime_socket(), &config.node_name);
+    let adopting = external::adopt(&runtime, &mut config);
+    let Some(name) = cancel.run_until_cancelled(adopting).await else {
+        return Ok(());
+    };
+    if name != containerd::NAME {
+        tracing::info!("{name} gets all images from registries: the agent can import only into containerd");
+        return agent(config, env, runtime, settings).run(cancel).await;
+    }
+    let ready = Arc::new(Notify::new());
+    ready.notify_one();
+    let (images, _preloading) = preload(&config, &runtime, ready);
+    agent(config, env, runtime, settings)
+        .with_preload(images)
+        .run(cancel)
+        .await
+}
+
+fn agent(
+    config: NodeAgentConfig,
+    env: Env,
+    runtime: CriRuntime,
+    settings: watch::Receiver<Registries>,
+) -> NodeAgent {
+    let host = Arc::new(LinuxHost::new(&config, &env));
+    NodeAgent::new(config, env, Arc::new(runtime), host)
+        .with_machine_network()
+        .with_registries(settings)
+}
+
+/// Imports images once the runtime is `ready`, for as long as the handle lives.
+fn preload(
+    config: &NodeAgentConfig,
+    runtime: &CriRuntime,
+    ready: Arc<Notify>,
+) -> (watch::Receiver<Preload>, AbortOnDropHandle<()>) {
+    let (progress, images) = watch::channel(Preload::Nothing);
+    let (config, runtime) = (config.clone(), runtime.clone());
+    let task = tokio::spawn(async move {
+        ready.notified().await;
+        panics::supervise("image import", || {
+            containerd::preload(&config, &runtime, &progress)
+        })
+        .await;
+    });
+    (images, AbortOnDropHandle::new(task))
+}

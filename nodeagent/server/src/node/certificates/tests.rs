@@ -1,0 +1,91 @@
+use super::{Certificates, Purpose, client_identity};
+use crate::NodeAgentConfig;
+use futures::FutureExt as _;
+use jiff::Timestamp;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use support::{Env, WallClock};
+
+/// Self-signed certificates are valid from 1975 to 4096.
+const BEHIND: &str = "1970-01-01T00:00:00Z";
+const RIGHT: &str = "2026-01-01T00:00:00Z";
+const AHEAD: &str = "5000-01-01T00:00:00Z";
+
+struct Clock(Mutex<Timestamp>);
+
+impl Clock {
+    fn set(&self, time: &str) {
+        *self.0.lock().expect("a lock") = time.parse().expect("a time");
+    }
+}
+
+impl WallClock for Clock {
+    fn now(&self) -> Timestamp {
+        *self.0.lock().expect("a lock")
+    }
+}
+
+fn node(folder: &tempfile::TempDir, purpose: Purpose) -> (NodeAgentConfig, Env, Arc<Clock>) {
+    let clock = Arc::new(Clock(Mutex::default()));
+    clock.set(RIGHT);
+    let env = Env {
+        clock: Arc::clone(&clock) as _,
+        ..Env::production()
+    };
+    let config = NodeAgentConfig::new("n", [127, 0, 0, 1].into(), folder.path().into(), "/run".into());
+    let certificates = Certificates::new(&config, &env, purpose);
+    let kept = certificates.keep(&certificates.self_signed().expect("a certificate"));
+    kept.expect("a file");
+    (config, env, clock)
+}
+
+#[tokio::test]
+async fn a_wrong_clock_does_not_cost_a_node_its_certificate() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (mut config, env, clock) = node(&folder, Purpose::Client);
+    clock.set(BEHIND);
+    client_identity(&config, &env).await.expect("the kept one");
+    clock.set(AHEAD);
+    let error = client_identity(&config, &env).await.expect_err("expired");
+    assert!(error.to_string().contains("the clock says 5000"), "{error}");
+    // A server that accepts no connection, so that the token is of no use.
+    let server = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    config.api_servers = vec![server.local_addr().expect("an address").to_string()];
+    drop(server);
+    config.bootstrap_token = Some("revoked".to_owned());
+    let mut joining = std::pin::pin!(client_identity(&config, &env));
+    assert!(joining.as_mut().now_or_never().is_none());
+    clock.set(RIGHT);
+    let joined = tokio::time::timeout(Duration::from_secs(60), joining).await;
+    joined.expect("another look").expect("the kept one");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_time_of_renewal_follows_the_clock() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (config, env, clock) = node(&folder, Purpose::Client);
+    let certificates = Certificates::new(&config, &env, Purpose::Client);
+    let identity = certificates.load().expect("the kept one");
+    let mut due = std::pin::pin!(certificates.until_due(&identity));
+    let hour = Duration::from_secs(3600);
+    assert!(tokio::time::timeout(hour, due.as_mut()).await.is_err());
+    clock.set("4000-01-01T00:00:00Z");
+    assert!(tokio::time::timeout(hour, due).await.is_ok());
+}
+
+#[test]
+fn a_serving_certificate_for_another_address_is_not_used() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (mut config, env, _) = node(&folder, Purpose::Serving);
+    assert!(
+        Certificates::new(&config, &env, Purpose::Serving)
+            .load()
+            .is_some()
+    );
+    config.node_ip = [127, 0, 0, 2].into();
+    assert!(
+        Certificates::new(&config, &env, Purpose::Serving)
+            .load()
+            .is_none()
+    );
+}

@@ -1,0 +1,96 @@
+//! What a pod holds of the node's resources, whether its containers run or not.
+
+use crate::context::Context;
+use crate::host::{DiskUsage, HostLoad};
+use crate::pod::PodView;
+use crate::runtime::ContainerUsage;
+use nodeagent_core::{PodCgroups, PodDiskUse, Signal, qos_class};
+use std::collections::BTreeMap;
+
+/// A pod's files by the names of its volumes and containers. Volumes in memory count as memory.
+#[derive(Default)]
+pub(super) struct PodFiles {
+    volumes: BTreeMap<String, DiskUsage>,
+    logs: BTreeMap<String, DiskUsage>,
+    /// What containers have written to their root file systems. It is on the disk of the images.
+    layers: BTreeMap<String, DiskUsage>,
+}
+
+/// How much of the signal's resource the pod uses.
+pub(super) async fn of(
+    context: &Context,
+    view: &PodView,
+    containers: &[ContainerUsage],
+    signal: Signal,
+    load: &HostLoad,
+) -> i64 {
+    if !signal.is_of_disk() {
+        let class = qos_class(&view.model.pod);
+        let group = PodCgroups::new(&context.config.cgroup_root, class, &view.model.uid).pod;
+        // Unlike the containers' cgroups, it also has the files in memory that ended containers have left.
+        let usage = context.host.group_usage(&group).await;
+        return match signal {
+            Signal::Pids => usage.processes,
+            _ => usage.working_set_bytes,
+        };
+    }
+    let files = PodFiles::measure(context, view, containers).await;
+    let is_one_disk = load.node_disk.device == load.image_disk.device;
+    let is_of_images = matches!(signal, Signal::ImageFsSpace | Signal::ImageFsInodes);
+    let outside = files.volumes.values().chain(files.logs.values());
+    let outside = outside.filter(|_| is_one_disk || !is_of_images);
+    let layers = files.layers.values().filter(|_| is_one_disk || is_of_images);
+    let all: DiskUsage = outside.chain(layers).copied().sum();
+    match signal {
+        Signal::NodeFsInodes | Signal::ImageFsInodes => all.inodes,
+        _ => all.bytes,
+    }
+}
+
+impl PodFiles {
+    pub async fn measure(context: &Context, view: &PodView, containers: &[ContainerUsage]) -> Self {
+        let (host, model) = (&context.host, &view.model);
+        let folder = context
+            .pod_dir(&model.uid)
+            .join("volumes/kubernetes.io~empty-dir");
+        let volumes = model.pod.spec.iter().flat_map(|s| s.volumes.iter().flatten());
+        let on_disk = volumes.filter(|volume| {
+            let empty = volume.empty_dir.as_ref();
+            empty.is_some_and(|empty| empty.medium.as_deref() != Some("Memory"))
+        });
+        let mut files = Self::default();
+        for volume in on_disk {
+            let usage = host.directory_usage(&folder.join(&volume.name)).await;
+            files.volumes.insert(volume.name.clone(), usage);
+        }
+        for container in &model.containers {
+            let name = container.name();
+            let logs = host.directory_usage(&context.log_dir(model).join(name)).await;
+            files.logs.insert(name.to_owned(), logs);
+            let attempts = containers
+                .iter()
+                .filter(|c| c.pod_uid == model.uid && c.name == name);
+            let layers = attempts.map(|attempt| DiskUsage {
+                bytes: i64::try_from(attempt.writable_bytes).unwrap_or(i64::MAX),
+                inodes: i64::try_from(attempt.writable_inodes).unwrap_or(i64::MAX),
+            });
+            files.layers.insert(name.to_owned(), layers.sum());
+        }
+        files
+    }
+
+    /// The bytes that count against the pod's own limits.
+    pub fn bytes(&self) -> PodDiskUse {
+        let mut used = PodDiskUse::default();
+        for (name, usage) in &self.volumes {
+            used.volumes.insert(name.clone(), usage.bytes);
+        }
+        for (name, usage) in self.logs.iter().chain(&self.layers) {
+            let sum = used.containers.entry(name.clone()).or_default();
+            *sum = sum.saturating_add(usage.bytes);
+        }
+        let sizes = used.volumes.values().chain(used.containers.values());
+        used.total = sizes.copied().fold(0, i64::saturating_add);
+        used
+    }
+}

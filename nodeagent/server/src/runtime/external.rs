@@ -1,0 +1,197 @@
+//! A runtime that the machine runs itself, such as its containerd or CRI-O.
+//!
+//! Invariants:
+//! - The agent never starts, stops or configures it, apart from one file in its folder of CNI configurations.
+//! - The agent sees only the sandboxes and containers with its node's label, and removes only images that it pulled.
+
+use super::{CriRuntime, Runtime as _};
+use crate::NodeAgentConfig;
+use crate::context::Context;
+use crate::host::Cgroups;
+use anyhow::Context as _;
+use nodeagent_core::CgroupDriver;
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::io;
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const POLL: Duration = Duration::from_millis(500);
+const WARN_EVERY: Duration = Duration::from_secs(30);
+/// The agent's configuration of the pod network.
+const CNI_FILE: &str = "10-trireme.conflist";
+const CNI_EXTENSIONS: [&str; 3] = [".conf", ".conflist", ".json"];
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExternalRuntime {
+    pub socket: PathBuf,
+    /// Both are replaced by what the runtime reports.
+    pub cni_conf_dir: PathBuf,
+    pub image_dir: Option<PathBuf>,
+}
+
+/// What a runtime tells about its configuration.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct RuntimeSettings {
+    pub name: String,
+    pub cgroup_driver: Option<CgroupDriver>,
+    pub cni_conf_dir: Option<PathBuf>,
+    pub image_dir: Option<PathBuf>,
+    pub handlers: BTreeSet<String>,
+}
+
+impl ExternalRuntime {
+    pub fn new(socket: PathBuf) -> Self {
+        Self {
+            socket,
+            cni_conf_dir: "/etc/cni/net.d".into(),
+            image_dir: None,
+        }
+    }
+
+    /// # Errors
+    /// When no CRI runtime answers at the socket.
+    pub async fn reach(&self) -> anyhow::Result<()> {
+        let health = CriRuntime::new(&self.socket).health().await;
+        health.map(drop).with_context(|| {
+            format!(
+                "no CRI runtime answers at {}; start it, and for containerd check that `cri` isn't in `disabled_plugins`",
+                self.socket.display()
+            )
+        })
+    }
+}
+
+impl RuntimeSettings {
+    /// containerd 1 answers neither `RuntimeConfig` nor with its handlers, but its verbose status has its configuration.
+    pub fn of_containerd(config: &Value) -> Self {
+        let runtimes = &config["containerd"]["runtimes"];
+        let default = config["containerd"]["defaultRuntimeName"].as_str();
+        let driver = |name: &str| match runtimes[name]["options"]["SystemdCgroup"].as_bool() {
+            Some(true) => CgroupDriver::Systemd,
+            _ => CgroupDriver::Cgroupfs,
+        };
+        let cni = config["cni"]["confDir"].as_str();
+        Self {
+            cgroup_driver: default.map(driver),
+            cni_conf_dir: cni.filter(|path| !path.is_empty()).map(PathBuf::from),
+            handlers: runtimes
+                .as_object()
+                .into_iter()
+                .flat_map(|all| all.keys().cloned())
+                .collect(),
+            ..Self::default()
+        }
+    }
+
+    /// The runtime's cgroup driver takes precedence, as with the kubelet.
+    fn apply(self, config: &mut NodeAgentConfig) {
+        if let Some(driver) = self.cgroup_driver {
+            tracing::info!(driver = driver.name(), "using the cgroup driver of the runtime");
+            config.cgroup_driver = driver;
+        }
+        if let Some(external) = &mut config.external_runtime {
+            external.image_dir = self.image_dir;
+            if let Some(folder) = self.cni_conf_dir {
+                external.cni_conf_dir = folder;
+            }
+        }
+    }
+}
+
+/// Waits for the runtime and completes the configuration from its own. Returns the runtime's name.
+pub(crate) async fn adopt(runtime: &CriRuntime, config: &mut NodeAgentConfig) -> String {
+    let mut warn_at = Instant::now();
+    loop {
+        match runtime.settings().await {
+            Ok(settings) => {
+                let name = settings.name.clone();
+                settings.apply(config);
+                return name;
+            }
+            Err(error) if Instant::now() >= warn_at => {
+                warn_at += WARN_EVERY;
+                let socket = config.runtime_socket();
+                tracing::warn!(socket = %socket.display(), %error, "waiting for the container runtime");
+            }
+            Err(_) => {}
+        }
+        sleep(POLL).await;
+    }
+}
+
+/// Why pods wouldn't get the agent's network. Runtimes use the first configuration in the order of names.
+pub(crate) async fn network_problem(context: &Context) -> Option<String> {
+    let config = &context.config;
+    let external = config.external_runtime.as_ref();
+    let folder = &external.filter(|_| config.network_plugin.is_none())?.cni_conf_dir;
+    let names = match context.host.list_directory(folder).await {
+        Ok(names) => names,
+        Err(error) => return Some(format!("failed to read {}: {error}", folder.display())),
+    };
+    let is_configuration = |name: &&String| CNI_EXTENSIONS.iter().any(|end| name.ends_with(end));
+    match names.iter().filter(is_configuration).min() {
+        Some(first) if first == CNI_FILE => None,
+        Some(first) if first.as_str() < CNI_FILE => Some(format!(
+            "the runtime gives pods the network of {} instead of the cluster's; move that file away",
+            folder.join(first).display()
+        )),
+        _ => Some(format!(
+            "the pod network isn't configured in {} yet",
+            folder.display()
+        )),
+    }
+}
+
+/// Removes what a stopped agent has put into the machine's runtime and into systemd: its sandboxes, its CNI
+/// configuration and its slices. Images stay. It can be repeated.
+///
+/// # Errors
+/// When the runtime doesn't answer, or something can't be removed.
+pub async fn remove_pods(config: &NodeAgentConfig) -> anyhow::Result<()> {
+    let mut config = config.clone();
+    if let Some(external) = config.external_runtime.clone() {
+        external.reach().await?;
+        let runtime = CriRuntime::shared(&external.socket, &config.node_name);
+        runtime.settings().await?.apply(&mut config);
+        runtime
+            .remove_sandboxes()
+            .await
+            .context("removing the node's pods")?;
+        let file = config.cni_conf_dir().join(CNI_FILE);
+        match std::fs::remove_file(&file) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            removed => removed.with_context(|| format!("removing {}", file.display()))?,
+        }
+    }
+    if config.cgroup_driver == CgroupDriver::Systemd {
+        match Cgroups(config.cgroup_driver).remove(&config.cgroup_root) {
+            // systemd is still ending its processes, and removes it afterwards.
+            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {}
+            removed => removed.context("stopping the slice of the node's pods")?,
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{CgroupDriver, RuntimeSettings};
+    use serde_json::json;
+
+    #[test]
+    fn containerd_has_the_cgroup_driver_of_its_default_handler() {
+        let driver = |default: &str| {
+            let runtimes = json!({"runc": {"options": {"SystemdCgroup": true}}, "crun": {"options": null}});
+            let config = json!({"containerd": {"defaultRuntimeName": default, "runtimes": runtimes}});
+            RuntimeSettings::of_containerd(&config).cgroup_driver
+        };
+        assert_eq!(driver("runc"), Some(CgroupDriver::Systemd));
+        assert_eq!(driver("crun"), Some(CgroupDriver::Cgroupfs));
+        assert_eq!(
+            RuntimeSettings::of_containerd(&json!(null)),
+            RuntimeSettings::default()
+        );
+    }
+}
