@@ -29,6 +29,7 @@ use anyhow::{Context as _, bail};
 use release::Release;
 use std::fs::File;
 use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -72,10 +73,10 @@ async fn local(name: &str, program: PathBuf, force: bool) -> anyhow::Result<()> 
     if profile.topology.is_none() {
         let address = format!("{}:{API_PORT}", profile.control_address());
         let ready = async || wait(&access, &address).await;
-        replace(&cluster, &steps, CONTROL_PLANE, ready).await?;
+        replace(&cluster, &steps, CONTROL_PLANE, true, ready).await?;
     }
     let machines = [&profile.stores, &profile.servers, &profile.nodes];
-    for machine in machines.into_iter().flatten() {
+    for (index, machine) in machines.into_iter().flat_map(|role| role.iter().enumerate()) {
         let address = profile.address_of(machine).to_string();
         if machine.role != Role::Node && !force {
             steps
@@ -86,18 +87,20 @@ async fn local(name: &str, program: PathBuf, force: bool) -> anyhow::Result<()> 
                 .await?;
         }
         let ready = async || ready(&access, machine, &address).await;
-        replace(&cluster, &steps, &machine.name, ready).await?;
+        replace(&cluster, &steps, &machine.name, index == 0, ready).await?;
     }
     // The balancer of a local cluster isn't restarted: without it, the API's address would refuse clients.
     steps.finish("servers and nodes run the new release");
     Ok(())
 }
 
-/// Restarts a process of a local cluster from the cluster's program, or else from the one that it ran.
+/// Restarts a process of a local cluster from the cluster's program, or else from the one that it ran. The first
+/// one of its role is watched for a while if the program is another.
 async fn replace(
     cluster: &Cluster,
     steps: &Steps,
     name: &str,
+    is_first: bool,
     ready: impl AsyncFn() -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let image = cluster
@@ -107,7 +110,10 @@ async fn replace(
     // Held open, because its path may lead to the new program by now.
     let previous = image.and_then(|image| File::open(image).ok());
     let restarted = steps
-        .step(&format!("upgrading {name}"), restart(cluster, name, &ready))
+        .step(
+            &format!("upgrading {name}"),
+            restart(cluster, name, is_first, &ready),
+        )
         .await;
     let Err(error) = restarted else { return Ok(()) };
     eprintln!("{}", cluster.processes.last_words(name).trim_start());
@@ -121,7 +127,7 @@ async fn replace(
     )?;
     let before = Cluster::open(&cluster.profile.name)?.with_program(kept);
     let step = format!("returning {name} to the previous program");
-    match steps.step(&step, restart(&before, name, &ready)).await {
+    match steps.step(&step, restart(&before, name, false, &ready)).await {
         Ok(()) => bail!(
             "{}; it runs the previous release again, like the machines after it",
             explain(&error)
@@ -133,8 +139,15 @@ async fn replace(
 async fn restart(
     cluster: &Cluster,
     name: &str,
+    is_first: bool,
     ready: &impl AsyncFn() -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
+    let program = || {
+        std::fs::metadata(format!("/proc/{}/exe", cluster.processes.find(name)?.pid))
+            .ok()
+            .map(|file| file.ino())
+    };
+    let before = program();
     cluster.restart(name).await?;
     let find = || {
         let process = cluster.processes.find(name)?;
@@ -146,9 +159,17 @@ async fn restart(
         };
         Some(processes::below(process, part)?.identity)
     };
+    let steady = async {
+        loop {
+            ready().await?;
+            if !is_first || program() == before || crashes::outlasts(find()).await.is_ok() {
+                return Ok(());
+            }
+        }
+    };
     tokio::select! {
         biased;
-        ready = ready() => ready,
+        steady = steady => steady,
         error = crashes::noticed(find) => Err(error),
     }
 }

@@ -1,6 +1,7 @@
 //! Tells a program that doesn't start from one that starts slowly: by its processes, not by a deadline.
 
 use crate::local::process::Identity;
+use anyhow::{Context as _, ensure};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -9,6 +10,8 @@ use tokio::time::{Instant, sleep};
 const ABSENT: Duration = Duration::from_secs(15);
 /// One end may have a passing cause.
 const ENDS: u32 = 2;
+/// A process that has worked for this long has started.
+pub const STEADY: Duration = Duration::from_secs(10);
 const LOOK: Duration = Duration::from_millis(200);
 
 /// Completes only if the process that `find` finds keeps ending, or doesn't appear.
@@ -31,9 +34,20 @@ pub async fn noticed(find: impl Fn() -> Option<Identity>) -> anyhow::Error {
     }
 }
 
+/// Watches a process that works now. A release may end as soon as its first loops have something to do.
+///
+/// # Errors
+/// When it ends within [`STEADY`].
+pub async fn outlasts(process: Option<Identity>) -> anyhow::Result<()> {
+    let process = process.context("it isn't running")?;
+    sleep(STEADY).await;
+    ensure!(process.is_alive(), "it has ended");
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{ABSENT, noticed};
+    use super::{ABSENT, noticed, outlasts};
     use crate::local::process::Identity;
     use tokio::time::timeout;
 
@@ -51,5 +65,7 @@ mod tests {
         child.kill().expect("it runs");
         child.wait().expect("collected");
         assert!(noticed(|| gone).await.to_string().contains("2 times"));
+        assert!(outlasts(own).await.is_ok());
+        assert!(outlasts(gone).await.is_err());
     }
 }

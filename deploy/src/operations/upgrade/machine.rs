@@ -104,9 +104,14 @@ impl Machine {
                 return Err(error);
             }
         };
+        let is_new = installed.iter().any(|installed| installed.previous.is_some());
+        let wanted = match goal {
+            Goal::Ready if is_new && !self.is_proven().await => Goal::Steady,
+            goal => goal,
+        };
         for (index, service) in self.services.iter().enumerate() {
             let step = format!("upgrading its {}", service.part.role());
-            if let Err(error) = self.steps.step(&step, service.restart(goal)).await {
+            if let Err(error) = self.steps.step(&step, service.restart(wanted)).await {
                 eprintln!("{}", service.last_words());
                 let back = self.roll_back(&installed, &self.services[..=index], goal).await;
                 self.tell(Outcome::Failed, TELLING).await;
@@ -125,6 +130,13 @@ impl Machine {
         }
         self.steps.finish("this machine runs the new release");
         Ok(())
+    }
+
+    async fn is_proven(&self) -> bool {
+        match self.boards() {
+            Ok(boards) => boards[0].has_proven(&self.attempt).await,
+            Err(_) => false,
+        }
     }
 
     fn install(&self, release: &Release) -> anyhow::Result<Vec<Installed>> {

@@ -1,6 +1,7 @@
 //! The server or the agent of this machine, with whatever starts it.
 
-use super::{PATIENCE, crashes, until};
+use super::crashes::{self, STEADY};
+use super::{PATIENCE, until};
 use crate::api;
 use crate::files;
 use crate::founding::machine::{Part, agent_of, config, server_of};
@@ -14,14 +15,11 @@ use crate::roles::cli::{Agent, Server};
 use anyhow::{Context as _, anyhow, ensure};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 use support::Env;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 /// Port of an agent's endpoints.
 const AGENT_PORT: u16 = 10250;
-/// A part that has accepted connections for this long has started.
-const STEADY: Duration = Duration::from_secs(10);
 
 pub enum Config {
     Server(Box<Server>),
@@ -40,6 +38,8 @@ enum Starter {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Goal {
     Ready,
+    /// It also stays so. This is for a release that has worked nowhere yet.
+    Steady,
     /// It keeps running and listens. Without a working cluster, it can't do more.
     Started,
 }
@@ -126,19 +126,21 @@ impl Service {
         } else {
             process::end(old.as_slice(), STOP).await?;
         }
-        let started = async {
-            until(PATIENCE, async || {
-                self.listens().await?;
-                let first = self.running().context("it isn't running")?;
-                sleep(STEADY).await;
-                ensure!(first.identity.is_alive(), "it has ended");
-                Ok(())
-            })
-            .await
-        };
+        let outlasts = async || crashes::outlasts(self.running().map(|running| running.identity)).await;
+        let ready = until(PATIENCE, async || {
+            self.is_ready().await?;
+            if goal == Goal::Steady {
+                outlasts().await?;
+            }
+            Ok(())
+        });
+        let started = until(PATIENCE, async || {
+            self.listens().await?;
+            outlasts().await
+        });
         tokio::select! {
             biased;
-            ready = until(PATIENCE, async || self.is_ready().await) => ready,
+            ready = ready => ready,
             started = started, if goal == Goal::Started => started,
             error = crashes::noticed(|| Some(self.running()?.identity)) => Err(error),
         }

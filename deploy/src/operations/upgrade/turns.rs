@@ -158,6 +158,12 @@ impl Board {
         self.replace(&version, &finished).await
     }
 
+    /// Whether the release is known to have worked on a machine.
+    pub async fn has_proven(&self, attempt: &Attempt) -> bool {
+        let record = self.read().await.ok().flatten();
+        record.is_some_and(|(record, _)| record.proven.as_ref() == Some(&attempt.release))
+    }
+
     /// The record as a quorum knows it, and its version.
     async fn read(&self) -> anyhow::Result<Option<(Record, String)>> {
         let (text, version) = match self {
