@@ -83,7 +83,7 @@ pub async fn save(options: &Save) -> anyhow::Result<()> {
     }
     let place = format!("{} ({} KB)", options.file.display(), bytes >> 10);
     if contents.about.stale {
-        eprintln!("WARNING: the store has no quorum, so the latest writes may be missing");
+        eprintln!("WARNING: no quorum of the store can be reached, so the latest writes may be missing");
         steps.finish(&format!("a backup that may be STALE is in {place}"));
         return Ok(());
     }

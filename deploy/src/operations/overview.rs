@@ -139,7 +139,7 @@ impl Overview {
         }
         let ready = overview.servers.iter().find(|server| server.healthy);
         let client = match (&listed, ready) {
-            _ if overview.quorum == Quorum::Lost => Err("the store has no quorum"),
+            _ if overview.quorum == Quorum::Lost => Err("no quorum of the store can be reached"),
             (Ok(_), _) => Ok(access.client.clone()),
             (Err(_), Some(ready)) => access.client_of(&ready.name).or(Err("no API server answers")),
             (Err(_), None) => Err("no API server answers"),

@@ -95,6 +95,21 @@ fn without_a_quorum_nothing_is_counted_as_zero() {
     assert_eq!(failed_checks(readyz), "can't use the store");
 }
 
+#[test]
+fn a_cut_off_member_does_not_speak_for_the_majority() {
+    let text = |answering: usize| {
+        let mut overview = cluster(&[false; 3], &[false; 3]);
+        overview.quorum = Quorum::Lost;
+        for member in &mut overview.store[..answering] {
+            member.version = "3.6.0".to_owned();
+        }
+        overview.lines().join("\n")
+    };
+    assert!(text(1).contains("may be working without this machine"));
+    assert!(!text(1).contains("nothing can be written"));
+    assert!(text(2).contains("nothing can be written"));
+}
+
 /// Machines with a member, an API server and a node each, in these regions. `-` is none.
 fn spread(regions: &[&str]) -> Overview {
     let mut overview = cluster(&vec![true; regions.len()], &vec![true; regions.len()]);

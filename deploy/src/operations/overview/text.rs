@@ -9,6 +9,11 @@ const WITHOUT_QUORUM: [&str; 2] = [
     "  Only if they are lost for good, run `trireme server reset-quorum` on the machine of a remaining member.",
 ];
 
+const SILENT_MAJORITY: [&str; 2] = [
+    "  The members that can't be reached from here are a majority, and may be working without this machine.",
+    "  Run `trireme status` on them first: `reset-quorum` here would shut them out and discard their later writes.",
+];
+
 impl Overview {
     /// As text, one line for each component.
     pub fn lines(&self) -> Vec<String> {
@@ -43,6 +48,9 @@ impl Overview {
         let rest = match self.quorum {
             Quorum::Kept { spare: 0 } => "no other may fail".to_owned(),
             Quorum::Kept { spare } => format!("{spare} more may fail"),
+            Quorum::Lost if self.has_silent_majority() => {
+                "NO QUORUM here; unknown whether the others have one".to_owned()
+            }
             Quorum::Lost => "NO QUORUM: nothing can be written".to_owned(),
             Quorum::Unknown => "whether it has a quorum is unknown".to_owned(),
         };
@@ -61,6 +69,9 @@ impl Overview {
         lines.extend(self.alarms.iter().map(|alarm| format!("  ALARM: {alarm}")));
         if self.quorum == Quorum::Lost {
             lines.extend(WITHOUT_QUORUM.map(str::to_owned));
+            if self.has_silent_majority() {
+                lines.extend(SILENT_MAJORITY.map(str::to_owned));
+            }
         }
         lines
     }

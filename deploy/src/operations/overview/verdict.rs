@@ -75,6 +75,12 @@ impl Overview {
         }
     }
 
+    /// Whether the members that didn't answer could have a quorum among themselves.
+    pub(super) fn has_silent_majority(&self) -> bool {
+        let silent = self.voters().filter(|member| member.version.is_empty());
+        silent.count() >= majority(self.voters().count())
+    }
+
     /// The members that count for the quorum.
     pub(super) fn voters(&self) -> impl Iterator<Item = &StoreMember> {
         self.store.iter().filter(|member| !member.learner)
