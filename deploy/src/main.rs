@@ -24,6 +24,7 @@ mod rotation;
 mod steps;
 mod store;
 mod sudo;
+mod virtual_ip;
 mod yaml_edit;
 
 use anyhow::Context as _;

@@ -173,8 +173,17 @@ pub async fn server(options: Server, cancel: CancellationToken) -> anyhow::Resul
             )
         });
         together.start("controllers", |stop| {
-            once(ready, stop.clone(), self::controllers(controllers, metrics, stop))
+            once(
+                ready.clone(),
+                stop.clone(),
+                self::controllers(controllers, metrics, stop),
+            )
         });
+        if options.virtual_ip.virtual_ip.is_some() {
+            together.start("virtual IP", |stop| {
+                once(ready, stop.clone(), crate::virtual_ip::run(options.clone(), stop))
+            });
+        }
     }
     together.start("upkeep", |stop| upkeep::run(options, stop));
     together.run(cancel).await

@@ -5,6 +5,8 @@ use super::finding::{Check, Finding};
 use crate::founding::machine::Part;
 use crate::founding::members::{CLIENT_PORT, PEER_PORT};
 use crate::founding::processes;
+use crate::roles::cli::Cni;
+use nodeagent_server::{OVERLAY_PORT, WIREGUARD_PORT};
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
 
@@ -12,8 +14,6 @@ const PORTS: Check = Check("ports");
 const SERVICES: Check = Check("services");
 /// The node agent's, as a kubelet's.
 pub const AGENT_PORT: u16 = 10250;
-/// Pod traffic between subnets.
-const VXLAN_PORT: u16 = 8472;
 
 /// A component that listens, the part that it belongs to, and where.
 type Listener = (&'static str, Part, SocketAddr);
@@ -49,13 +49,15 @@ impl Subject {
             .map(|(.., at)| (at.port(), "tcp"))
             .collect();
         let has_pod_routes = self.node.is_some() || !self.listen.is_empty();
-        if has_pod_routes
-            && self
-                .network
-                .as_ref()
-                .is_none_or(|network| network.cni.is_built_in())
+        match self
+            .network
+            .as_ref()
+            .map(|network| network.cni)
+            .unwrap_or_default()
         {
-            ports.push((VXLAN_PORT, "udp"));
+            Cni::Bridge if has_pod_routes => ports.push((OVERLAY_PORT, "udp")),
+            Cni::Wireguard if has_pod_routes => ports.push((WIREGUARD_PORT, "udp")),
+            _ => {}
         }
         ports
     }

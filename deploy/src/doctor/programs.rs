@@ -3,6 +3,7 @@
 use super::finding::{Check, Finding};
 use super::{Node, Subject};
 use crate::command;
+use crate::roles::cli::Cni;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
@@ -73,6 +74,15 @@ pub async fn examine(subject: &Subject) -> Vec<Finding> {
         findings.push(of_node(node));
         findings.push(runtime(node).await);
         findings.push(nft(version("nft", &["--version"])));
+    }
+    let is_encrypted = subject
+        .network
+        .as_ref()
+        .is_some_and(|network| network.cni == Cni::Wireguard);
+    if is_encrypted && (subject.node.is_some() || !subject.listen.is_empty()) {
+        findings.push(present(&[("wg", "wireguard-tools")], |program| {
+            find(program).is_some()
+        }));
     }
     // Administrators work on servers.
     if !subject.listen.is_empty() {

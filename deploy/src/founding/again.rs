@@ -94,7 +94,7 @@ pub async fn apply(env: &Env, machine: &Machine, given: &Given) -> anyhow::Resul
         Some(text),
     ) = (&server, server_text)
     {
-        if moved.is_some() || before.endpoints != after.endpoints {
+        if moved.is_some() || before.shared_endpoints() != after.shared_endpoints() {
             address::certify(after, moved.map(|_| before.address))?;
         }
         if !applied.changes.is_empty() {

@@ -8,6 +8,7 @@ use crate::local::profile;
 use crate::roles::cli::{
     AgentRuntime, ClusterNetwork, ConfigFile, ExternalStore, NodeMonitoring, Place, StoreTimers, Tolerations,
 };
+use crate::virtual_ip::VirtualIp;
 use clap::{Args, Subcommand};
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -74,6 +75,8 @@ pub struct Init {
     /// Additional name or address of the API servers, such as that of a load balancer; repeatable
     #[arg(long = "endpoint", value_name = "NAME-OR-IP")]
     pub endpoints: Vec<String>,
+    #[command(flatten)]
+    pub virtual_ip: VirtualIp,
     /// Validity of certificates; they are renewed after two thirds of it
     #[arg(long, value_name = "DURATION", default_value = "8760h", value_parser = duration)]
     pub certificate_validity: Duration,

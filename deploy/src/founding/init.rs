@@ -69,6 +69,7 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
         let server = plan(options)?;
         let agent = agent(machine, &server);
         server.timers.check()?;
+        server.virtual_ip.check()?;
         check_agent(&agent)?;
         doctor::require(&Subject::planned(
             Some(&server),
@@ -136,6 +137,7 @@ pub fn plan(options: &Init) -> anyhow::Result<Server> {
         address,
         listen: vec![format!("0.0.0.0:{}", crate::roles::API_PORT)],
         endpoints: options.endpoints.clone(),
+        virtual_ip: options.virtual_ip,
         data: machine.folders.server_data.clone(),
         name,
         members: Vec::new(),
@@ -330,9 +332,9 @@ async fn get_ready(
         return Ok(());
     };
     let address = server
-        .endpoints
-        .first()
-        .cloned()
+        .shared_endpoints()
+        .into_iter()
+        .next()
         .unwrap_or_else(|| server.address.to_string());
     println!(
         "nodes join within {NODE_HOURS} hours by\n  trireme join {address} --token {}\n\

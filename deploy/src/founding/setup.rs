@@ -97,7 +97,7 @@ pub fn prepare_node_of_server(machine: &Machine, server: &Server, agent: &Agent)
 pub fn write_kubeconfig(folder: &Path, server: &Server) -> anyhow::Result<()> {
     let pki = Pki::new(folder);
     let (ca_pem, identity) = (pki.ca()?, pki.identity(Holder::Admin)?);
-    let endpoints = server.endpoints.iter().map(|endpoint| {
+    let endpoints = server.shared_endpoints().into_iter().map(|endpoint| {
         let address = match endpoint.parse::<std::net::IpAddr>() {
             Ok(ip) => std::net::SocketAddr::new(ip, 6443).to_string(),
             Err(_) => format!("{endpoint}:6443"),

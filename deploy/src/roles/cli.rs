@@ -12,6 +12,7 @@ use super::protection::Protection;
 use super::ranges::Ranges;
 use crate::cli::duration;
 use crate::founding::cli::ServerAction;
+use crate::virtual_ip::VirtualIp;
 use clap::{ArgMatches, Args, FromArgMatches, Subcommand, ValueEnum};
 use serde::{Deserialize, Serialize, Serializer};
 use std::fmt::Display;
@@ -109,6 +110,9 @@ pub struct Server {
     #[arg(long = "endpoint", value_name = "NAME-OR-IP")]
     #[serde(rename = "endpoint", skip_serializing_if = "Vec::is_empty")]
     pub endpoints: Vec<String>,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub virtual_ip: VirtualIp,
     /// Folder for the store
     #[arg(long, value_name = "FOLDER", default_value = "/var/lib/trireme-server")]
     pub data: PathBuf,

@@ -195,12 +195,19 @@ impl Server {
         }
     }
 
+    /// The names and addresses that lead to any of the API servers.
+    pub fn shared_endpoints(&self) -> Vec<String> {
+        let address = self.virtual_ip.virtual_ip.map(|address| address.to_string());
+        let address = address.filter(|address| !self.endpoints.contains(address));
+        self.endpoints.iter().cloned().chain(address).collect()
+    }
+
     /// What its certificates must name.
     pub fn names(&self) -> anyhow::Result<Names> {
         Ok(Names {
             own: [self.address.to_string()]
                 .into_iter()
-                .chain(self.endpoints.iter().cloned())
+                .chain(self.shared_endpoints())
                 .collect(),
             service: self.network.api()?,
         })

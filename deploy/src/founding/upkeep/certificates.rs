@@ -32,7 +32,7 @@ pub async fn renew(env: &Env, server: &Server) {
         if pki.can_issue(holders) {
             let renewed = server
                 .names()
-                .and_then(|names| pki.renew(holders, &names, &server.endpoints, now));
+                .and_then(|names| pki.renew(holders, &names, &server.shared_endpoints(), now));
             match renewed {
                 Ok(issued) if issued.is_empty() => {}
                 Ok(issued) => {

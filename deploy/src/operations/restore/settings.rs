@@ -106,6 +106,15 @@ impl Settings {
                 server.endpoints.push(endpoint.clone());
             }
         }
+        // A copy of a cluster that still runs would take the address from the original.
+        let had_it = former
+            .server
+            .as_ref()
+            .is_some_and(|before| before.virtual_ip == server.virtual_ip);
+        if !had_it && let Err(error) = server.virtual_ip.check() {
+            remarks.push(format!("NOT RESTORED: {error:#}"));
+            server.virtual_ip = Default::default();
+        }
         let missing = contents.named.missing(&server)?;
         let server = without(server, &missing, &mut remarks)?;
         if let Some(before) = former.server.as_ref().filter(|before| !before.store_only) {

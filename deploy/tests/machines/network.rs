@@ -1,0 +1,106 @@
+//! A cluster with a virtual IP and an encrypted pod network.
+
+use crate::founding::{first_answer, init, lan, tell};
+use std::time::Instant;
+use test_machines::{Machine, wait};
+
+const VIRTUAL_IP: &str = "10.77.0.100";
+
+#[test]
+fn the_virtual_ip_stays_on_a_working_server_and_pods_are_reached_through_wireguard() {
+    let lan = lan();
+    let mut machines: Vec<Machine> = (1..=4).map(|number| lan.machine(number)).collect();
+    for machine in &machines {
+        // wireguard-go names its socket after the device alone.
+        machine.run(
+            "sh",
+            &[
+                "-c",
+                "mkdir -p /run/wireguard && mount -t tmpfs none /run/wireguard",
+            ],
+        );
+    }
+    let [servers @ .., node] = &mut machines[..] else {
+        unreachable!("there are machines");
+    };
+    for (address, reason) in [(node.address.as_str(), "has it"), ("10.78.0.1", "subnet")] {
+        let said = servers[0].refuses(&format!("init --no-node --virtual-ip {address}"));
+        assert!(said.contains(reason), "{said}");
+    }
+    let tokens = init(
+        &mut servers[0],
+        &format!("--no-node --cni wireguard --virtual-ip {VIRTUAL_IP}"),
+    );
+    for server in &mut servers[1..] {
+        server.start(&format!(
+            "join {VIRTUAL_IP} --server --no-node --token {}",
+            tokens.server
+        ));
+    }
+    node.start(&format!("join {VIRTUAL_IP} --token {}", tokens.node));
+    for machine in servers[1..].iter_mut().chain([&mut *node]) {
+        machine.says("ready", 1);
+    }
+    servers[1].kubectl("create deployment hello --image=trireme/hello:1");
+    first_answer(&servers[1], "hello");
+    let routes = servers[1].run("ip", &["route", "show", "proto", "177"]);
+    assert!(
+        routes.contains("dev trireme-wg") && !routes.contains("via"),
+        "{routes}"
+    );
+
+    // A client on another machine.
+    std::fs::copy(
+        servers[0].path("/etc/trireme/admin.conf"),
+        node.path("/var/log/admin.conf"),
+    )
+    .expect("a copy");
+    let context = format!("--context=trireme@{VIRTUAL_IP}");
+    let ask = [
+        "--kubeconfig=/var/log/admin.conf",
+        &context,
+        "--request-timeout=1s",
+        "get",
+        "--raw=/readyz",
+    ];
+    let is_served = || {
+        wait("the virtual IP", || {
+            let output = node.output("kubectl", &ask);
+            let said = || String::from_utf8_lossy(&output.stderr).into_owned();
+            output.status.success().then_some(()).ok_or_else(said)
+        });
+    };
+    is_served();
+
+    let first = holder(servers, None);
+    let began = Instant::now();
+    servers[first].run(
+        "nft",
+        &["add table ip cut; add chain ip cut in { type filter hook input priority 0; policy drop; }"],
+    );
+    is_served();
+    tell("the virtual IP answers after its server was cut off after", began);
+    let second = holder(servers, Some(first));
+    servers[first].run("nft", &["delete table ip cut"]);
+    servers[first].kubectl_until("get --raw=/readyz", |_| true);
+
+    let began = Instant::now();
+    servers[second].kill();
+    is_served();
+    tell("the virtual IP answers after its server was killed after", began);
+    holder(servers, Some(second));
+}
+
+/// Waits until exactly one server has the address, and it isn't `former`.
+fn holder(servers: &[Machine], former: Option<usize>) -> usize {
+    let mut holders = Vec::new();
+    wait("one holder of the virtual IP", || {
+        let has_it = |index: &usize| servers[*index].run("ip", &["address"]).contains(VIRTUAL_IP);
+        holders = (0..servers.len()).filter(has_it).collect();
+        match holders[..] {
+            [only] if Some(only) != former => Ok(()),
+            _ => Err(format!("{holders:?}")),
+        }
+    });
+    holders[0]
+}
