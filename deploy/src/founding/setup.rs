@@ -176,18 +176,41 @@ pub async fn wait_for_member(env: &Env, steps: &Steps, server: &Server) -> anyho
 /// When it isn't ready in time.
 pub async fn wait_for_node(env: &Env, steps: &Steps, agent: &Agent, since: Timestamp) -> anyhow::Result<()> {
     let what = format!("waiting for node {} to be ready", agent.name);
-    steps.step(&what, node_reports(env, agent, Some(since))).await
+    let waiting = async {
+        node_reports(env, agent, Some(since)).await?;
+        unit_has_started(agent).await
+    };
+    steps.step(&what, waiting).await
 }
 
-/// Waits for the agent's node, as that node.
+/// Waits for the agent's node, as that node, and for its unit.
 ///
 /// # Errors
 /// When it isn't ready in time.
 pub async fn node_is_ready(env: &Env, agent: &Agent) -> anyhow::Result<()> {
-    node_reports(env, agent, None).await
+    node_reports(env, agent, None).await?;
+    unit_has_started(agent).await
 }
 
-/// The same, but a condition from before `since` doesn't count: an earlier agent has written it.
+/// The agent notifies systemd only after it has seen its own report.
+async fn unit_has_started(agent: &Agent) -> anyhow::Result<()> {
+    let is_starting = || {
+        agent
+            .ca
+            .parent()
+            .is_some_and(|pki| systemd::is_starting(pki, Part::Agent))
+    };
+    api::wait_for(PATIENCE, || async {
+        Ok(if is_starting() {
+            Err("its unit is still starting".to_owned())
+        } else {
+            Ok(())
+        })
+    })
+    .await
+}
+
+/// Waits for the agent's node. A condition from before `since` doesn't count: an earlier agent has written it.
 ///
 /// # Errors
 /// When it isn't ready in time.

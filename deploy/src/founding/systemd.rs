@@ -99,6 +99,17 @@ pub fn main_pid(pki: &Path, part: Part) -> Option<i32> {
     shown.ok()?.trim().parse().ok().filter(|pid| *pid != 0)
 }
 
+/// Whether systemd runs the part with this folder of keys, and waits for its notification.
+pub fn is_starting(pki: &Path, part: Part) -> bool {
+    let state = || {
+        command::run(
+            "systemctl",
+            &["show", "--property=ActiveState", "--value", &part.unit()],
+        )
+    };
+    program(pki, part).is_some() && state().is_ok_and(|state| state.trim() == "activating")
+}
+
 /// The end of the part's journal.
 pub fn last_words(part: Part) -> Option<String> {
     let (unit, lines) = (part.unit(), LAST_LINES.to_string());
