@@ -51,7 +51,7 @@ pub struct Doctor {
     #[arg(long)]
     address: Option<IpAddr>,
     /// Check only the cluster of this kubeconfig, and not this machine
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["server", "no_node", "address"])]
+    #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
     /// Format of the report
     #[arg(short, long, value_enum, default_value_t)]
@@ -77,6 +77,10 @@ pub async fn run(options: &Doctor) -> anyhow::Result<ExitCode> {
     };
     let findings = match &options.kubeconfig {
         Some(file) => {
+            ensure!(
+                !options.describes_machine(),
+                "--kubeconfig checks only the cluster; omit the flags for this machine"
+            );
             let (mut findings, subject) = cluster::examine(&target(file.clone()), Subject::default()).await?;
             findings.extend(servers::examine(&subject).await);
             findings.push(programs::kubectl());
@@ -114,6 +118,16 @@ pub async fn run(options: &Doctor) -> anyhow::Result<ExitCode> {
 }
 
 impl Doctor {
+    /// Whether flags say what this machine is going to be.
+    fn describes_machine(&self) -> bool {
+        let has_network = json!(self.network) != json!(ClusterNetwork::default());
+        self.server.is_some()
+            || self.address.is_some()
+            || self.no_node
+            || has_network
+            || self.runtime != AgentRuntime::default()
+    }
+
     /// The machine as it is set up, or else as the flags describe it.
     fn subject(&self) -> anyhow::Result<Subject> {
         let folders = &self.folders;
@@ -122,7 +136,7 @@ impl Doctor {
         let agent = has(Part::Agent)?.then(|| folders.node()).transpose()?;
         if server.is_some() || agent.is_some() {
             ensure!(
-                self.server.is_none() && self.address.is_none() && !self.no_node,
+                !self.describes_machine(),
                 "this machine is part of a cluster already; `trireme doctor` without arguments checks it as it is set up"
             );
             return Ok(Subject::of_machine(&folders.pki, server.as_ref(), agent.as_ref()));

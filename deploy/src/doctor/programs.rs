@@ -3,6 +3,7 @@
 use super::finding::{Check, Finding};
 use super::{Node, Subject};
 use crate::command;
+use crate::output::explain;
 use crate::roles::cli::Cni;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -12,20 +13,17 @@ const PROGRAMS: Check = Check("programs");
 /// A program, and the Debian package that has it.
 type Needed = (&'static str, &'static str);
 
-const OF_RUNTIME: [Needed; 3] = [
+/// What the agent's own containerd needs. The machine's runtime has its own folder for plugins.
+const OF_RUNTIME: [Needed; 7] = [
     ("containerd", "containerd"),
     ("ctr", "containerd"),
     ("runc", "runc"),
-];
-const OF_NODES: [Needed; 7] = [
-    ("nft", "nftables"),
-    ("iptables", "iptables"),
-    ("ip", "iproute2"),
     ("/usr/lib/cni/bridge", "containernetworking-plugins"),
     ("/usr/lib/cni/host-local", "containernetworking-plugins"),
     ("/usr/lib/cni/portmap", "containernetworking-plugins"),
     ("/usr/lib/cni/loopback", "containernetworking-plugins"),
 ];
+const OF_NODES: [Needed; 3] = [("nft", "nftables"), ("iptables", "iptables"), ("ip", "iproute2")];
 const OF_LOCAL_CLUSTERS: [Needed; 5] = [
     ("nsenter", "util-linux"),
     ("unshare", "util-linux"),
@@ -91,8 +89,13 @@ pub async fn examine(subject: &Subject) -> Vec<Finding> {
     findings
 }
 
-pub fn of_node(_node: &Node) -> Finding {
-    present(&[&OF_RUNTIME[..], &OF_NODES].concat(), |program| {
+pub fn of_node(node: &Node) -> Finding {
+    let of_runtime = if node.runtime.is_external() {
+        &[][..]
+    } else {
+        &OF_RUNTIME
+    };
+    present(&[of_runtime, &OF_NODES].concat(), |program| {
         find(program).is_some()
     })
 }
@@ -104,8 +107,21 @@ pub fn of_local_clusters() -> Finding {
     )
 }
 
-async fn runtime(_node: &Node) -> Finding {
-    containerd(version("containerd", &["--version"]))
+async fn runtime(node: &Node) -> Finding {
+    let check = Check("runtime");
+    if let Err(error) = node.runtime.check() {
+        return check.error(explain(&error), "correct that flag or file");
+    }
+    match (
+        &node.runtime.container_runtime_endpoint,
+        node.runtime.reach().await,
+    ) {
+        (None, _) => containerd(version("containerd", &["--version"])),
+        (Some(endpoint), Ok(())) => check.ok(format!("{endpoint} responds")),
+        (Some(_), Err(error)) => {
+            check.error(explain(&error), "start the runtime, with its CRI service enabled")
+        }
+    }
 }
 
 pub fn kubectl() -> Finding {
@@ -219,7 +235,7 @@ mod tests {
 
     #[test]
     fn one_command_installs_all_that_is_missing() {
-        let finding = present(&OF_RUNTIME, |_| false);
+        let finding = present(&OF_RUNTIME, |program| program.starts_with('/'));
         assert_eq!(finding.message, "missing: containerd, ctr, runc");
         assert!(
             finding

@@ -31,7 +31,6 @@ pub struct Subject {
 #[derive(Debug, Clone)]
 pub struct Node {
     pub data: PathBuf,
-    #[expect(dead_code, reason = "no check depends on it")]
     pub runtime: AgentRuntime,
 }
 

@@ -37,6 +37,7 @@ use verdict::{Copies, Membership};
 const MARKER: &str = "leave-unfinished";
 /// The administrator's settings for registries, beside the keys. They stay.
 const REGISTRIES: &str = "registries.yaml";
+const WITHOUT_RUNTIME: &str = "the container runtime has to remove the pods; --force leaves without it";
 /// How long to wait for another server to accept a connection.
 const CONNECTING: Duration = Duration::from_secs(5);
 /// The remaining servers may have to elect a leader first.
@@ -78,6 +79,9 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
     let machine = Leaving::read(options, is_continued)?;
     let folders = &machine.folders;
     verdict::of_volumes(options, &traces::volumes(folders)?)?;
+    if let Some(agent) = machine.agent.as_ref().filter(|_| !options.force) {
+        agent.runtime.reach().await.context(WITHOUT_RUNTIME)?;
+    }
     let steps = Steps::begin("leaving the cluster:");
     let mut tells = !options.force && !options.delete_cluster;
     if !is_continued {
@@ -93,7 +97,7 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
         files::write(&pki.join(MARKER), b"", files::PUBLIC)?;
     }
     steps
-        .step("stopping everything that runs here", machine.stop())
+        .step("stopping everything that runs here", machine.stop(options))
         .await?;
     if tells {
         machine.tell_cluster(&steps).await;
@@ -214,7 +218,7 @@ impl Leaving {
             .any(|attempt| matches!(attempt, Ok(Ok(_))))
     }
 
-    async fn stop(&self) -> anyhow::Result<()> {
+    async fn stop(&self, options: &Leave) -> anyhow::Result<()> {
         let pki = &self.folders.pki;
         for part in [Part::Agent, Part::Server] {
             if systemd::is_installed(pki, part) {
@@ -222,6 +226,14 @@ impl Leaving {
             }
         }
         processes::stop(pki).await?;
+        if let Some(agent) = &self.agent {
+            match traces::release_runtime(agent).await {
+                Err(error) if options.force => {
+                    println!("warning: the runtime keeps its pods: {}", explain(&error))
+                }
+                released => released.context(WITHOUT_RUNTIME)?,
+            }
+        }
         traces::end_pods(&self.folders, self.agent.as_ref()).await
     }
 

@@ -7,6 +7,7 @@ use crate::local::leftovers;
 use crate::local::process::{self, Identity};
 use crate::roles::cli::Agent;
 use anyhow::Context as _;
+use nodeagent_server::NodeAgentConfig;
 use std::io::ErrorKind::NotFound;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -34,6 +35,17 @@ pub fn volumes(folders: &Folders) -> anyhow::Result<Vec<PathBuf>> {
     let mut volumes = entries(&folders.agent_data.join(VOLUMES))?;
     volumes.retain(|volume| !volume.ends_with("lost+found"));
     Ok(volumes)
+}
+
+/// Removes the pods of a node whose agent has stopped from the machine's own runtime and from systemd.
+///
+/// # Errors
+/// When the runtime doesn't answer, or refuses.
+pub async fn release_runtime(agent: &Agent) -> anyhow::Result<()> {
+    let folders = agent.folders.clone();
+    let mut config = NodeAgentConfig::new(&agent.name, agent.address, folders.data, folders.run);
+    agent.runtime.locate(&mut config);
+    nodeagent_server::remove_pods(&config).await
 }
 
 /// Ends the pods of a node whose agent has stopped, and removes their control groups.

@@ -227,7 +227,7 @@ fn agent(machine: &Machine, server: &Server, contents: &Contents, former: &Forme
     let Some(mut kept) = former.agent.clone().or(saved) else {
         return Ok(new);
     };
-    if !new.runtime.registry_mirrors.is_empty() {
+    if new.runtime != Default::default() {
         kept.runtime = new.runtime;
     }
     Ok(Agent {
