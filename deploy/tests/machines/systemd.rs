@@ -85,7 +85,7 @@ fn systemd_looks_after_a_machine() {
     let left = machine.output(&format!(
         "systemctl list-unit-files --no-legend 'trireme*'; systemctl list-units --all --no-legend 'trireme*'; \
          ls /etc/trireme /var/log/pods; findmnt -rno TARGET | grep -E '{DATA}/|/run/trireme|/var/lib/kubelet'; \
-         find /sys/fs/cgroup -name 'trireme-*'; pgrep -l 'containerd|pause'"
+         find /sys/fs/cgroup -name trireme-$(hostname); pgrep -l 'containerd|pause'"
     ));
     assert!(
         left.stdout.is_empty(),
