@@ -50,9 +50,10 @@ fn shell(command: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// Waits until `show` prints the same lines as before the damage.
+/// Waits until `show` prints the same lines as before the damage. Chains count only by their rules, because unused
+/// ones stay empty and aren't made again.
 async fn comes_back(damage: &str, show: &str) {
-    let state = || shell(&format!("({show}) | sort"));
+    let state = || shell(&format!("({show}) | grep -vE '^\\s*(chain .*|[}}]|)$' | sort"));
     let before = state();
     assert!(!before.is_empty(), "{show}");
     assert!(
