@@ -151,7 +151,7 @@ mod tests {
         ] {
             assert!(text.contains(line), "{line} in {text}");
         }
-        for bad in ["", "Crun", "a.b=crun", "-a", "a=", "a=bin/crun"] {
+        for bad in ["", "Crun", "a.b=crun", "-a", "a=", "a=bin/crun", "runsc"] {
             assert!(bad.parse::<RuntimeHandler>().is_err(), "{bad}");
         }
     }

@@ -27,6 +27,8 @@ pub enum HandlerError {
     Program,
     #[error("the program {} isn't installed", .0.display())]
     Missing(PathBuf),
+    #[error("gVisor runs pods only through its own shim; name containerd-shim-runsc-v1 as the program")]
+    NeedsShim,
 }
 
 impl FromStr for RuntimeHandler {
@@ -43,6 +45,9 @@ impl FromStr for RuntimeHandler {
         }
         if program.is_empty() || (program.contains('/') && !program.starts_with('/')) {
             return Err(HandlerError::Program);
+        }
+        if Path::new(program).ends_with("runsc") {
+            return Err(HandlerError::NeedsShim);
         }
         Ok(Self {
             name: name.to_owned(),

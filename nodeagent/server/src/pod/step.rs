@@ -103,8 +103,8 @@ impl Step {
                 id: WHOLE_POD.to_owned(),
             },
             Action::StopSandbox { id } => {
-                steps::report(context.runtime.stop_sandbox(&id).await, &model, "stop sandbox");
-                Done::Free { id }
+                let stopped = context.runtime.stop_sandbox(&id).await;
+                steps::free(id, stopped, &model, &shared, "stop a sandbox").await
             }
             Action::RemoveContainer { id } => {
                 let removed = context.runtime.remove_container(&id).await;
@@ -113,16 +113,11 @@ impl Step {
                 {
                     log_files::remove(&context, &model, container).await;
                 }
-                steps::report(removed, &model, "remove container");
-                Done::Free { id }
+                steps::free(id, removed, &model, &shared, "remove a container").await
             }
             Action::RemoveSandbox { id } => {
-                steps::report(
-                    context.runtime.remove_sandbox(&id).await,
-                    &model,
-                    "remove sandbox",
-                );
-                Done::Free { id }
+                let removed = context.runtime.remove_sandbox(&id).await;
+                steps::free(id, removed, &model, &shared, "remove a sandbox").await
             }
             Action::ReleaseVolumes => Done::Released(steps::release_volumes(&context, &model, &shared).await),
             Action::Finalize => {

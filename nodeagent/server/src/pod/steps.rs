@@ -145,8 +145,27 @@ impl Shared {
 
 pub(super) fn report(result: runtime::Result<()>, model: &PodModel, what: &str) {
     if let Err(error) = result {
-        tracing::warn!(pod = %model.name, namespace = %model.namespace, %error, "cannot {what}");
+        tracing::warn!(pod = %model.name, namespace = %model.namespace, %error, "failed to {what}");
     }
+}
+
+/// Ends the work on a sandbox or container. After a failure it stays busy for a while, because the plan would repeat the
+/// action at once.
+pub(super) async fn free(
+    id: String,
+    result: runtime::Result<()>,
+    model: &PodModel,
+    shared: &Shared,
+    what: &str,
+) -> Done {
+    match result {
+        Ok(()) => shared.succeeded(&id),
+        failed => {
+            report(failed, model, what);
+            tokio::time::sleep(shared.failure(&id, "", "").retry_after.unsigned_abs()).await;
+        }
+    }
+    Done::Free { id }
 }
 
 pub(super) fn sandbox_of(context: &Context, model: &PodModel, attempt: u32) -> SandboxConfig {
@@ -617,7 +636,21 @@ pub(super) fn without_ids(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Shared, without_ids};
+    use super::{PodModel, Shared, free, without_ids};
+    use crate::runtime::RuntimeError;
+    use futures::FutureExt as _;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_removal_that_failed_is_not_repeated_at_once() {
+        let (model, shared) = (PodModel::new(std::sync::Arc::default()), Shared::default());
+        let ends_at_once = |result| {
+            free("s".to_owned(), result, &model, &shared, "remove")
+                .now_or_never()
+                .is_some()
+        };
+        assert!(!ends_at_once(Err(RuntimeError::TimedOut)));
+        assert!(ends_at_once(Ok(())));
+    }
 
     #[test]
     fn a_failure_that_comes_back_has_the_same_text() {

@@ -19,6 +19,8 @@ use tokio::time::{Instant, sleep};
 
 const POLL: Duration = Duration::from_millis(500);
 const WARN_EVERY: Duration = Duration::from_secs(30);
+/// How long killed processes may take to end.
+const SLICE_STOP: Duration = Duration::from_secs(30);
 /// The agent's configuration of the pod network.
 const CNI_FILE: &str = "10-trireme.conflist";
 const CNI_EXTENSIONS: [&str; 3] = [".conf", ".conflist", ".json"];
@@ -165,14 +167,19 @@ pub async fn remove_pods(config: &NodeAgentConfig) -> anyhow::Result<()> {
             removed => removed.with_context(|| format!("removing {}", file.display()))?,
         }
     }
-    if config.cgroup_driver == CgroupDriver::Systemd {
+    if config.cgroup_driver == CgroupDriver::Cgroupfs {
+        return Ok(());
+    }
+    let deadline = Instant::now() + SLICE_STOP;
+    loop {
         match Cgroups(config.cgroup_driver).remove(&config.cgroup_root) {
-            // systemd is still ending its processes, and removes it afterwards.
-            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {}
-            removed => removed.context("stopping the slice of the node's pods")?,
+            // Its processes are still ending.
+            Err(error) if error.kind() == io::ErrorKind::ResourceBusy && Instant::now() < deadline => {
+                sleep(POLL).await
+            }
+            removed => return removed.context("stopping the slice of the node's pods"),
         }
     }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -28,9 +28,12 @@ pub(super) fn set(group: &str, limits: &Limits, is_v2: bool) -> io::Result<()> {
     })
 }
 
-/// Also ends the processes in it. Any slice can be stopped, whether it exists or not.
+/// Kills the processes in the group's slice and begins to stop it. Fine if there is no such slice.
 pub(super) fn stop(group: &str) -> io::Result<()> {
-    call(&["StopUnit", "ss", &CgroupDriver::slice(group), "replace"])
+    let slice = CgroupDriver::slice(group);
+    // systemd would give them SIGTERM and 90 s.
+    let _is_not_loaded = call(&["KillUnit", "ssi", &slice, "all", "9"]);
+    call(&["StopUnit", "ss", &slice, "replace"])
 }
 
 /// An array in the notation of `busctl`: its length, then the name, type and value of each property.
