@@ -9,10 +9,9 @@ mod operator;
 use crate::identities::Directory;
 use crate::options::Options;
 use crate::world::populate;
-use chaos_store::{Exits, Seeds, Summary, Terrain, Violation, patience, simulation, step, verdict};
+use chaos_store::{Exits, Seeds, Story, Summary, Terrain, Violation, patience, simulation, step};
 use clap::ValueEnum;
 use operator::{Operator, Order, Site};
-use serde_json::json;
 use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -75,24 +74,12 @@ pub(crate) fn run(options: &Options, recovery: Recovery) -> Summary {
             }
         }
     };
-    let (story, trace) = (site.story(), seeds.trace.summary());
-    let mut text = String::new();
-    if let Some(violation) = &violation {
-        text.extend(story.iter().map(|line| format!("story {line}\n")));
-        text += &format!("VIOLATION {violation}\n");
-    }
-    text += &format!(
-        "{} seed {} {} with a {recovery} after {:?} simulated: {} events, trace {:016x}",
-        verdict(violation.as_ref()),
-        options.seed,
-        options.topology,
-        sim.elapsed(),
-        trace.events,
-        trace.hash
-    );
-    Summary {
-        violation,
-        text,
-        details: json!({"seed": options.seed, "story": story}),
-    }
+    let story = Story {
+        seed: options.seed,
+        setting: format!("{} with a {recovery}", options.topology),
+        lines: site.story(),
+        simulated: sim.elapsed(),
+        trace: seeds.trace.summary(),
+    };
+    story.summary(violation)
 }

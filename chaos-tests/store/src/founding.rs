@@ -8,14 +8,14 @@ mod operator;
 
 use crate::history::now;
 use crate::members::{Exits, NAMES};
-use crate::outcome::{Violation, verdict};
+use crate::outcome::Violation;
 use crate::program::{Summary, World};
 use crate::sabotage::{Bug, Place};
 use crate::seeds::Seeds;
 use crate::simulation::{simulation, step};
+use crate::story::Story;
 use machines::{Machines, live};
 use operator::{EventLog, Operator};
-use serde_json::json;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -125,28 +125,14 @@ fn run(options: &Founding) -> Summary {
         }
     }
     let violation = hangs.or_else(|| outcome.lock().unwrap_or_else(PoisonError::into_inner).take());
-    let (story, trace) = (story.take(), seeds.trace.summary());
-    let mut text = String::new();
-    if let Some(violation) = &violation {
-        for line in &story {
-            text += &format!("story {line}\n");
-        }
-        text += &format!("VIOLATION {violation}\n");
-    }
-    text += &format!(
-        "{} seed {} of {} members after {:?} simulated: {} events, trace {:016x}",
-        verdict(violation.as_ref()),
-        options.seed,
-        options.members,
-        sim.elapsed(),
-        trace.events,
-        trace.hash
-    );
-    Summary {
-        violation,
-        text,
-        details: json!({ "seed": options.seed, "story": story }),
-    }
+    let story = Story {
+        seed: options.seed,
+        setting: format!("of {} members", options.members),
+        lines: story.take(),
+        simulated: sim.elapsed(),
+        trace: seeds.trace.summary(),
+    };
+    story.summary(violation)
 }
 
 /// A line of the log, with its time.
