@@ -6,6 +6,10 @@ use clap::Parser;
 use std::process::ExitCode;
 use std::time::Duration;
 
+// The C library's allocator took a tenth of the time.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Run the store in a deterministic simulation
 #[derive(Debug, Clone, Parser)]
 struct Arguments {
