@@ -45,7 +45,10 @@ impl Program for Arguments {
     fn world(&self, seed: u64) -> Result<Options, String> {
         let topology = if self.topology == "any" {
             let number = usize::try_from(seed % Topology::ALL.len() as u64).unwrap_or(0);
-            Topology::ALL[number]
+            match Topology::ALL[number] {
+                Topology::AllInOne if self.recovery.is_some() => Topology::Single,
+                topology => topology,
+            }
         } else {
             Topology::parse(&self.topology)?
         };

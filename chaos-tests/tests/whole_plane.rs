@@ -193,6 +193,15 @@ fn a_quorum_reset_reuses_no_revision() {
     );
 }
 
+/// The second seed chooses a topology without store machines.
+#[test]
+fn a_series_reports_a_seed_that_does_not_fit_its_arguments() {
+    detected(
+        &format!("--seeds 2..4 --victims store --faults none --trouble-ms 0 {NO_USERS}"),
+        "2 worlds, 1 broken\n  seed 3: VIOLATION the world could not be started",
+    );
+}
+
 #[test]
 fn invalid_arguments_have_their_own_exit_code() {
     let output = Command::new(env!("CARGO_BIN_EXE_chaos-tests"))

@@ -160,7 +160,7 @@ fn dispatch<P: Program>(program: &P) -> Result<u8, String> {
     if let Some(seeds) = common.seeds.clone() {
         // Report invalid arguments once, not in every world.
         program.world(seeds.start)?;
-        let arguments = |seed| program.world(seed).map(|world| words(&world)).unwrap_or_default();
+        let arguments = |seed| program.world(seed).map(|world| words(&world));
         let sweep = runner::sweep(seeds, common.jobs, arguments, |_| false);
         println!("{sweep}");
         return Ok(runner::exit_code(sweep.class()));

@@ -146,11 +146,11 @@ impl fmt::Display for Sweep {
 }
 
 /// Runs a world for each seed, several at the same time. Prints a line for each, and stops early when `enough`
-/// returns true.
+/// returns true. A seed for which `arguments` fails counts as broken.
 pub fn sweep(
     seeds: Range<u64>,
     jobs: usize,
-    arguments: impl Fn(u64) -> Vec<String> + Sync,
+    arguments: impl Fn(u64) -> Result<Vec<String>, String> + Sync,
     enough: impl Fn(&Sweep) -> bool + Sync,
 ) -> Sweep {
     let next = AtomicU64::new(seeds.start);
@@ -164,9 +164,11 @@ pub fn sweep(
                     if seed >= seeds.end || enough(&locked()) {
                         return;
                     }
-                    let ended = run(&arguments(seed)).unwrap_or_else(|error| Ended {
+                    let ended =
+                        arguments(seed).and_then(|words| run(&words).map_err(|error| error.to_string()));
+                    let ended = ended.unwrap_or_else(|error| Ended {
                         class: Some(Class::Crash),
-                        last_line: error.to_string(),
+                        last_line: format!("BROKEN seed {seed}: {error}"),
                         violation: Some(format!("VIOLATION the world could not be started: {error}")),
                         output: String::new(),
                     });
@@ -224,7 +226,7 @@ pub fn prove(
             if !bug.arguments.contains(&"--environment") {
                 all.extend(["--environment".to_owned(), "lan".to_owned()]);
             }
-            all
+            Ok(all)
         };
         let seeds = sabotage::FIRST_SEED..sabotage::FIRST_SEED + sabotage::TRIES;
         let sweep = sweep(seeds, jobs, wanted, |sweep| !sweep.failed.is_empty());
