@@ -159,10 +159,16 @@ impl Operator {
             }
             self.site.switch_off(&self.site.directory.stores).await;
             self.pause(0..5_000).await;
-            if recovery == Recovery::Restore {
+            // The only member of a store has every write, so it loses some only if its disk goes back.
+            if recovery == Recovery::Restore || self.others.is_empty() {
                 disk.put_back(&backup);
             }
             self.recover()?;
+            if round > 0 && !self.is_stacked() {
+                // This store doesn't descend from the one that the API servers use, so they refuse it until they restart.
+                self.site.switch_off(&self.site.directory.apis).await;
+                self.site.switch_on(&self.site.directory.apis);
+            }
             through = self.is_stacked().then_some(self.survivor);
             let new = format!("{NEW}-{round}");
             self.resume(through, &new, highest, round == old_ones_return_in)
