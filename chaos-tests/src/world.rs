@@ -31,6 +31,9 @@ const COMES_UP: Duration = Duration::from_secs(60);
 const AFTERMATH: Duration = Duration::from_secs(5);
 /// Longer than all conditions of the observer together. A world that takes longer hangs.
 const LIMIT: Duration = Duration::from_secs(1_800);
+/// After slow answers, an API server waits up to 24 s instead of 8 s before it gives up the store (`ARCHITECTURE.md`, "A
+/// cache without its source serves nothing").
+const AFTER_SLOW_ANSWERS: Duration = Duration::from_secs(16);
 /// The nodes' runtimes are compared every so many steps.
 const COMPARE_EVERY: u64 = 50;
 const USERS: &str = "users";
@@ -86,7 +89,7 @@ pub fn run(options: Options) -> Report {
     let environment = options.trouble.environment;
     let names: Vec<&'static str> = machines.iter().map(|machine| machine.name).collect();
     let terrain = Terrain::new(options.seed, environment, &names, &[USERS]);
-    let progress = Progress::new(stall_limit(&environment));
+    let progress = Progress::new(stall_limit(&environment)).with_grace(AFTER_SLOW_ANSWERS);
     let mut sim = simulation(options.seed, patience(LIMIT, 1_000), Duration::from_millis(2));
     let directory = Arc::new(Directory::new(&machines));
     let (board, exits) = (Board::default(), Exits::default());

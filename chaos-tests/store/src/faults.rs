@@ -400,6 +400,8 @@ impl Faults {
             FaultKind::Loss | FaultKind::Exile => Duration::from_millis(self.random.below(15_000..40_000)),
             FaultKind::ClockJump => Duration::from_millis(self.random.below(1_000..30_000)),
             FaultKind::Unlink | FaultKind::Resets => Duration::from_millis(self.random.below(1_000..8_000)),
+            // It must outlast the time for which a watch may be silent.
+            FaultKind::Strand if self.number > 0 => self.lasting_time() + self.progress.grace(),
             FaultKind::CutLinks | FaultKind::Bridge | FaultKind::Strand => self.lasting_time(),
             FaultKind::Restart | FaultKind::RestartLeader => TIME_TO_STOP,
             _ => self.any_duration(),
@@ -479,6 +481,9 @@ impl Faults {
         }
         self.number += 1;
         let number = self.number;
+        if number > 1 {
+            self.progress.grant_grace();
+        }
         self.incidents.insert(
             number,
             Incident {

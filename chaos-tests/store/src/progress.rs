@@ -22,6 +22,7 @@ const LOOK: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone, Default)]
 pub struct Progress {
     limit: Duration,
+    grace: Duration,
     state: Arc<Mutex<State>>,
 }
 
@@ -32,6 +33,7 @@ struct State {
     /// When the last write that each server has acknowledged was requested.
     served: BTreeMap<&'static str, Duration>,
     last: Duration,
+    has_grace: bool,
     violation: Option<Violation>,
 }
 
@@ -40,8 +42,22 @@ impl Progress {
     pub fn new(limit: Duration) -> Self {
         Self {
             limit,
-            state: Arc::default(),
+            ..Self::default()
         }
+    }
+
+    /// For servers that wait longer for their source after slow answers. One fault can cause such answers, so from the
+    /// second fault on, watches may be silent for `grace` more.
+    pub fn with_grace(self, grace: Duration) -> Self {
+        Self { grace, ..self }
+    }
+
+    pub(crate) fn grace(&self) -> Duration {
+        self.grace
+    }
+
+    pub(crate) fn grant_grace(&self) {
+        self.state().has_grace = true;
     }
 
     pub fn limit(&self) -> Duration {
@@ -89,7 +105,7 @@ impl Progress {
             let Some((&due, &written)) = state.acknowledged.range(reached + 1..).next() else {
                 continue;
             };
-            if now() > heard.max(written) + self.limit {
+            if now() > heard.max(written) + self.limit + self.grace * u32::from(state.has_grace) {
                 state.violation.get_or_insert(Violation::liveness(
                     "a watch delivers or ends",
                     format!(
