@@ -51,6 +51,13 @@ fn corrected(text: &str, error: &ScanError) -> Option<String> {
         ErrorKind::TabInBlockIndentation if ends_in_brackets(earlier_lines) => {
             Some(format!("{earlier_lines}{INDENTATION}{after}"))
         }
+        // `*a: 1`. Upstream ends the name of an alias at a colon.
+        ErrorKind::UnknownAnchor | ErrorKind::SimpleKeyExpected => {
+            let is_in_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+            let (name, value) = after.strip_prefix('*')?.split_once(':')?;
+            let is_key = value.chars().next().is_none_or(char::is_whitespace) || ends_in_brackets(before);
+            (is_key && name.chars().all(is_in_name)).then(|| format!("{before}*{name} : {value}"))
+        }
         _ => None,
     }
 }

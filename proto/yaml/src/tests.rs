@@ -229,6 +229,25 @@ fn spellings_that_only_upstream_allows_are_read() {
     assert!(refusal(&format!("[{}]", "-,".repeat(257))).contains("'-'"));
 }
 
+#[test]
+fn a_colon_ends_an_alias_that_is_a_key() {
+    for (text, value) in [
+        ("b: {*a: v}", json!({"k": "v"})),
+        ("b: {*a:v}", json!({"k": "v"})),
+        ("b: {*a:, c: d}", json!({"k": null, "c": "d"})),
+        ("b:\n  *a: v", json!({"k": "v"})),
+        ("b:\n  c: d\n  *a:\n  - v\n", json!({"c": "d", "k": ["v"]})),
+    ] {
+        assert_eq!(
+            tree(format!("a: &a k\n{text}")),
+            Ok(json!({"a": "k", "b": value})),
+            "{text}"
+        );
+    }
+    assert!(refusal("{*nowhere: v}").contains("unknown anchor"));
+    assert!(tree("a: &a k\n*a:v\n").is_err());
+}
+
 fn strings() -> impl Strategy<Value = String> {
     prop_oneof![
         "y|N|no|On|off|~|null|<<|=|---|\\.\\.\\.|\\.inf|k{1100}",
