@@ -1,0 +1,145 @@
+//! Asks the endpoints which store they belong to, and records the one that is ours. [`home`] has the rules.
+
+use super::{ATTEMPT_TIMEOUT, Endpoint, Endpoints, Home, cluster_of, doubled};
+use crate::store::home::{self, Seen};
+use crate::store::{StoreError, client, foreign, write};
+use bytes::Bytes;
+use futures::future::join_all;
+use proto::etcdserverpb::request_op::Request as Op;
+use proto::etcdserverpb::{PutRequest, RangeRequest};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How long an endpoint may take to identify its store. It doubles each time that this wasn't enough.
+const LOOK: Duration = Duration::from_secs(1);
+
+impl Endpoints {
+    /// The store in use. Identifies it first if it isn't known.
+    pub(in crate::store) async fn home(&self) -> Result<Arc<Home>, StoreError> {
+        match self.known() {
+            Some(home) => Ok(home),
+            None => self.look_again(None).await,
+        }
+    }
+
+    /// Looks which store is ours, unless another call has changed `seen` meanwhile.
+    pub(in crate::store) async fn look_again(
+        &self,
+        seen: Option<&Arc<Home>>,
+    ) -> Result<Arc<Home>, StoreError> {
+        let looks = self.looks.load(Ordering::Acquire);
+        let mut failure = self.looking.lock().await;
+        let known = self.known();
+        if let Some(known) = &known
+            && seen.is_none_or(|seen| !Arc::ptr_eq(seen, known))
+        {
+            return Ok(Arc::clone(known));
+        }
+        if let Some(failure) = *failure
+            && self.looks.load(Ordering::Acquire) != looks
+        {
+            return Err(StoreError::Unavailable(failure.to_string()));
+        }
+        let members = self.members();
+        let asked = members.iter().enumerate();
+        let late_looks = self.late_looks.load(Ordering::Relaxed);
+        let patience = doubled(LOOK, late_looks);
+        let stores = join_all(asked.map(|(index, member)| timeout(patience, look(index, member)))).await;
+        let is_late = stores.iter().any(Result::is_err);
+        let stores: Vec<(Seen, Option<(Bytes, i64)>)> = stores.into_iter().flatten().flatten().collect();
+        let seen: Vec<Seen> = stores.iter().map(|(seen, _)| seen.clone()).collect();
+        let cluster = known.as_ref().map(|known| known.cluster);
+        let decided = home::decide(&seen, members.len(), cluster.or(self.expected));
+        let ours = decided.as_ref().ok().map(|ours| ours.cluster).or(cluster);
+        for seen in &seen {
+            members[seen.endpoint].judge(seen.cluster, ours);
+        }
+        *failure = decided.err();
+        let is_late = is_late && failure.is_some();
+        let late_looks = if is_late { late_looks.saturating_add(1) } else { 0 };
+        self.late_looks.store(late_looks, Ordering::Relaxed);
+        self.looks.fetch_add(1, Ordering::Release);
+        let ours = decided.map_err(|why| StoreError::Unavailable(why.to_string()))?;
+        let (_, record) = stores
+            .iter()
+            .find(|(seen, _)| seen == ours)
+            .expect("the choice is one of them");
+        let endpoint = &members[ours.endpoint];
+        if known.is_none() && ours.used {
+            match record {
+                Some(_) => foreign::check_namespaces(&endpoint.channel).await?,
+                None => foreign::check_all(&endpoint.channel).await?,
+            }
+        }
+        let record = settle(endpoint, ours, record.as_ref()).await?;
+        if cluster != Some(ours.cluster) {
+            tracing::info!(cluster = %format!("{:016x}", ours.cluster), "store found");
+        }
+        let home = Arc::new(Home {
+            cluster: ours.cluster,
+            record,
+        });
+        *self.home.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&home));
+        self.newest_revision.store(0, Ordering::Relaxed);
+        self.choose_now(endpoint);
+        Ok(home)
+    }
+}
+
+/// The state of the endpoint's store, with the record and its revision. `None` if it doesn't answer.
+async fn look(index: usize, member: &Endpoint) -> Option<(Seen, Option<(Bytes, i64)>)> {
+    let mut store = client::kv(member.channel.clone());
+    let request = RangeRequest {
+        key: Bytes::from_static(home::KEY.as_bytes()),
+        ..RangeRequest::default()
+    };
+    let answer = store.range(request).await.ok()?.into_inner();
+    let record = answer.kvs.into_iter().next();
+    let used = record.is_some() || {
+        let request = RangeRequest {
+            key: Bytes::from_static(b"/registry/"),
+            range_end: Bytes::from_static(b"/registry0"),
+            limit: 1,
+            keys_only: true,
+            ..RangeRequest::default()
+        };
+        !store.range(request).await.ok()?.into_inner().kvs.is_empty()
+    };
+    let seen = Seen {
+        endpoint: index,
+        cluster: cluster_of(answer.header.as_ref()),
+        lineage: record.as_ref().map(|kv| home::ids(&kv.value)).unwrap_or_default(),
+        used,
+    };
+    Some((seen, record.map(|kv| (kv.value, kv.mod_revision))))
+}
+
+/// Writes the store's id to the store, unless it is there. Returns the record.
+async fn settle(member: &Endpoint, ours: &Seen, record: Option<&(Bytes, i64)>) -> Result<Bytes, StoreError> {
+    if let Some((record, _)) = record
+        && ours.lineage.first() == Some(&ours.cluster)
+    {
+        return Ok(record.clone());
+    }
+    let text = Bytes::from(home::record(ours.cluster, &ours.lineage));
+    let put = PutRequest {
+        key: Bytes::from_static(home::KEY.as_bytes()),
+        value: text.clone(),
+        ..PutRequest::default()
+    };
+    let expected = record.map_or(0, |(_, revision)| *revision);
+    let request = client::guarded(home::KEY, expected, Op::RequestPut(put));
+    let mut store = client::kv(member.channel.clone());
+    let written = timeout(ATTEMPT_TIMEOUT, store.txn(request)).await;
+    let answer = written
+        .map_err(|_| StoreError::Unavailable("no answer in time".to_owned()))??
+        .into_inner();
+    // Usually, another replica wrote the same. Otherwise, read it again.
+    if answer.succeeded || write::found_by(&answer, 0).is_some_and(|kv| kv.value == text) {
+        Ok(text)
+    } else {
+        Err(StoreError::Unavailable("the store's record changes".to_owned()))
+    }
+}
