@@ -30,8 +30,8 @@ use tonic::Status;
 
 /// How often an unreachable member is tried again, so that a restarted one is back within a heartbeat or two.
 const RETRY: Duration = Duration::from_millis(100);
-/// How long a response to a vote request still counts. The next election doesn't wait for this.
-const LATEST_VOTE: Duration = Duration::from_secs(30);
+/// How long the response to a vote request or a leadership transfer still counts. The next election doesn't wait for this.
+const ELECTION_CALL_LIMIT: Duration = Duration::from_secs(30);
 
 /// Creates connections for openraft.
 #[derive(Clone)]
@@ -166,8 +166,9 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        // Entries take the stream.
-        let heartbeats = self.heartbeats.get_or_insert_with(Heartbeats::new);
+        let Some(heartbeats) = &mut self.heartbeats else {
+            return Err(NetworkError::new(&Status::internal("entries are only sent on a stream")).into());
+        };
         let response = heartbeats.send(&self.route, &request).await;
         append_in(response.map_err(|error| self.route.error(RPCTypes::AppendEntries, error))?)
     }
@@ -208,7 +209,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             to: self.route.receiver(),
         };
         let link = self.route.link(Lane::Control);
-        let answer = link.call(LATEST_VOTE, link.raft().vote(message)).await;
+        let answer = link.call(ELECTION_CALL_LIMIT, link.raft().vote(message)).await;
         let answer = answer.map_err(|error| self.route.error(RPCTypes::Vote, error))?;
         Ok(VoteResponse {
             vote: vote_in(answer.vote),
@@ -261,7 +262,9 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             receiver: self.route.receiver(),
         };
         let link = self.route.link(Lane::Control);
-        let answer = link.call(LATEST_VOTE, link.raft().transfer_leader(message)).await;
+        let answer = link
+            .call(ELECTION_CALL_LIMIT, link.raft().transfer_leader(message))
+            .await;
         let answer = answer.map_err(|error| self.route.error(RPCTypes::TransferLeader, error))?;
         if !answer.accepted {
             return Err(NetworkError::new(&Status::failed_precondition(answer.reason)).into());
