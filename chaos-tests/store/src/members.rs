@@ -3,7 +3,7 @@
 use crate::history::now;
 use kvstore_server::{ClusterPeer, DataDir, Member, MemberConfig};
 use kvstore_storage::MemoryDisk;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use support::Env;
@@ -68,7 +68,10 @@ impl Terminator {
 /// Members that are being replaced. Connects their operator with the simulation that owns the machines. Clones share
 /// their state.
 #[derive(Debug, Clone, Default)]
-pub struct Replacements(Arc<Mutex<BTreeMap<&'static str, Replacement>>>);
+pub struct Replacements {
+    under_way: Arc<Mutex<BTreeMap<&'static str, Replacement>>>,
+    learners: Arc<Mutex<BTreeSet<&'static str>>>,
+}
 
 /// The progress of a replacement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,6 +93,22 @@ impl Replacements {
         self.with(|all| all.insert(member, Replacement::Admitted));
     }
 
+    /// Records whether the new `member` is waiting for its promotion.
+    pub fn set_learner(&self, member: &'static str, is_learner: bool) {
+        let mut learners = self.learners.lock().unwrap_or_else(PoisonError::into_inner);
+        if is_learner {
+            learners.insert(member);
+        } else {
+            learners.remove(member);
+        }
+    }
+
+    /// Whether `member` may still be a learner, which is no part of a majority.
+    pub fn is_learner(&self, member: &str) -> bool {
+        let learners = self.learners.lock().unwrap_or_else(PoisonError::into_inner);
+        learners.contains(member)
+    }
+
     /// Whether `member` may already have been removed.
     pub fn is_retired(&self, member: &str) -> bool {
         self.with(|all| all.contains_key(member))
@@ -108,7 +127,7 @@ impl Replacements {
     }
 
     fn with<T>(&self, act: impl FnOnce(&mut BTreeMap<&'static str, Replacement>) -> T) -> T {
-        act(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        act(&mut self.under_way.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 

@@ -75,6 +75,7 @@ impl Faults {
                 || self.stopping.contains(host)
                 || self.has_disk_trouble(host)
                 || self.targets.replacements.is_retired(host)
+                || self.targets.replacements.is_learner(host)
                 || self.health.refilling.contains_key(host)
             {
                 self.health.impair(host, host, now);

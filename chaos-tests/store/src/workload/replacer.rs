@@ -37,9 +37,11 @@ pub async fn replacer(
         remove(&mut client, old).await;
         let learns_first = client.chance(60);
         add(&mut client, old, learns_first).await;
+        replacements.set_learner(old, learns_first);
         replacements.admit(old);
         if learns_first {
             promote(&mut client, old).await;
+            replacements.set_learner(old, false);
         }
     }
 }
