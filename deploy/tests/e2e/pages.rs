@@ -51,6 +51,7 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
         "Pods",
         "network_plugin.rs installs a plugin",
     ),
+    ("docs/networking.md", "Clients", "tests/machines/network.rs"),
     (
         "docs/operations.md",
         "Five machines, five commands",
