@@ -53,6 +53,16 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
     ),
     ("docs/networking.md", "Clients", "tests/machines/network.rs"),
     (
+        "docs/nodes.md",
+        "",
+        "nodeagent/server/tests/on_fakes/machine.rs has the settings",
+    ),
+    (
+        "docs/nodes.md",
+        "Container runtimes",
+        "nodeagent/server/tests/on_containerd/runtimes.rs",
+    ),
+    (
         "docs/operations.md",
         "Five machines, five commands",
         "tests/machines/pages.rs",
