@@ -6,7 +6,7 @@
 //!   `nonResourceURLs`.
 //! - `POST /console/api/token` changes a client certificate into a token, which browsers need. See [`session`].
 //!
-//! The source is in `deploy/console`, and its built files are committed there.
+//! The source is in `apiserver/console`, and its built files are committed there.
 
 mod session;
 mod store;
@@ -32,7 +32,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; f
 
 macro_rules! files {
     ($($name:literal: $kind:literal,)*) => {
-        &[$(($name, $kind, include_bytes!(concat!("../../../deploy/console/dist/", $name)))),*]
+        &[$(($name, $kind, include_bytes!(concat!("../../console/dist/", $name)))),*]
     };
 }
 
@@ -142,8 +142,8 @@ mod tests {
 
     #[test]
     fn every_built_file_is_served() {
-        let folder = Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").expect("set by cargo"))
-            .join("../../deploy/console/dist");
+        let folder =
+            Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").expect("set by cargo")).join("../console/dist");
         let built: BTreeSet<String> = std::fs::read_dir(folder)
             .expect("the built files")
             .map(|entry| entry.expect("a file").file_name().to_string_lossy().into_owned())

@@ -18,7 +18,7 @@ const NODE_PACKAGE: &str = "node@22";
 /// When the source has errors, a test fails, or the committed files are outdated.
 pub fn check(root: &Path) -> anyhow::Result<()> {
     let path = search_path()?;
-    let folder = root.join("deploy/console");
+    let folder = root.join("apiserver/console");
     let npm = |args: &[&str]| {
         shell::run(
             Command::new("npm")
@@ -49,7 +49,7 @@ pub fn check(root: &Path) -> anyhow::Result<()> {
     other.dedup();
     if !other.is_empty() {
         bail!(
-            "deploy/console/dist isn't what its source makes ({}); run `npm run build` there",
+            "apiserver/console/dist isn't what its source makes ({}); run `npm run build` there",
             other.join(", ")
         );
     }

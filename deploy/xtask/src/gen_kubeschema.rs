@@ -2,7 +2,7 @@
 //!
 //! Input: a folder with `discovery-1.36.json`, `schema-extensions-1.36.json`,
 //! `kubernetes-protobuf-1.36.json`, `startup-objects-1.36.json`, and the project's own
-//! `proto/kubeschema/data/presence.txt`. Output: `schema.txt`, `discovery.txt` and `startup.json` in
+//! `lib/kubeschema/data/presence.txt`. Output: `schema.txt`, `discovery.txt` and `startup.json` in
 //! that same folder; the formats are described in `kubeschema`'s `table.rs` and `discovery.rs`.
 
 use anyhow::{Context as _, bail};
@@ -102,7 +102,7 @@ const DEFAULTS: [(&str, &str, &str); 3] = [
 ];
 
 pub fn run(facts: &Path, root: &Path) -> anyhow::Result<()> {
-    let data = root.join("proto/kubeschema/data");
+    let data = root.join("lib/kubeschema/data");
     let presence = std::fs::read_to_string(data.join("presence.txt")).context("reading presence.txt")?;
     let schema = schema(
         &read(&facts.join("kubernetes-protobuf-1.36.json"))?,

@@ -40,7 +40,7 @@ tasks:
   package          build a Debian package, an archive with an installer and a bill of materials;
                    [--debug] [--target TARGET]
   gen-proto FACTS  write proto/ from tables of published facts
-  gen-kubeschema FACTS  write proto/kubeschema/data from tables of published facts";
+  gen-kubeschema FACTS  write lib/kubeschema/data from tables of published facts";
 
 fn main() -> anyhow::Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
