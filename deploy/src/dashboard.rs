@@ -3,11 +3,6 @@
 //! The token is in the address's fragment, which browsers keep to themselves. Other users of this machine can read the
 //! arguments of a process, so the browser is given an address of this process instead, which answers once.
 
-use crate::api;
-use crate::founding::cli::{Cluster as Which, Target};
-use crate::kubeconfig;
-use crate::local::cluster::Cluster;
-use crate::pki::{Holder, Pki};
 use anyhow::{Context as _, bail};
 use clap::Args;
 use futures::StreamExt as _;
@@ -19,6 +14,10 @@ use support::Env;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
+use trireme_config::pki::{Holder, Pki};
+use trireme_config::{api, kubeconfig};
+use trireme_local::cluster::Cluster;
+use trireme_machines::cli::{Cluster as Which, Target};
 
 /// A browser that has to start first needs a few seconds.
 const BROWSER: Duration = Duration::from_secs(20);

@@ -3,10 +3,10 @@
 mod bundle;
 mod mask;
 
-use crate::commands;
-use crate::founding::cli::Target;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
+use trireme_host::runtime::single_threaded;
+use trireme_machines::cli::Target;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -31,6 +31,6 @@ pub struct Bundle {
 /// The command's own.
 pub fn run(command: &Command) -> anyhow::Result<()> {
     match command {
-        Command::Bundle(options) => commands()?.block_on(bundle::write(options)),
+        Command::Bundle(options) => single_threaded()?.block_on(bundle::write(options)),
     }
 }

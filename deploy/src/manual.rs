@@ -4,13 +4,13 @@
 mod documentation;
 
 use crate::cli::Cli;
-use crate::founding::machine::{self, Part};
-use crate::founding::systemd;
-use crate::minikube::KUBERNETES;
 use anyhow::Context as _;
 use clap::{CommandFactory as _, Subcommand};
 use clap_complete::Shell;
 use std::path::{Path, PathBuf};
+use trireme_config::machine::{self, Part};
+use trireme_local::cli::minikube::KUBERNETES;
+use trireme_machines::systemd;
 
 /// Where `init` and `join` write configuration files by default.
 const KEYS: &str = "/etc/trireme";

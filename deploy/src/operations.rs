@@ -1,18 +1,9 @@
 //! Commands that maintain a cluster.
 
-pub mod access;
-pub mod backup;
-pub mod cli;
-pub mod images;
-mod keys;
-pub mod leaders;
-pub mod overview;
-pub mod reset_quorum;
-pub mod restore;
-pub mod upgrade;
-
-use crate::{commands, founding};
-use cli::{Backup, Command};
+use trireme_host::runtime::{self, single_threaded};
+use trireme_local::{access, upgrade};
+use trireme_machines::cli::operations::{Backup, Command};
+use trireme_machines::{backup, keys, restore};
 
 /// Does what the command says.
 ///
@@ -21,9 +12,11 @@ use cli::{Backup, Command};
 pub fn run(command: Command) -> anyhow::Result<()> {
     match command {
         Command::Keys(options) => keys::run(&options),
-        Command::Backup(Backup::Save(options)) => commands()?.block_on(backup::save(&options)),
+        Command::Backup(Backup::Save(options)) => {
+            single_threaded()?.block_on(backup::save(&options, access::open))
+        }
         Command::Backup(Backup::Schedule(options)) => backup::schedule::set(&options),
-        Command::Restore(options) => founding::runtime()?.block_on(restore::restore(&options)),
-        Command::Upgrade(options) => commands()?.block_on(upgrade::upgrade(&options)),
+        Command::Restore(options) => runtime::multi_threaded()?.block_on(restore::restore(&options)),
+        Command::Upgrade(options) => single_threaded()?.block_on(upgrade::upgrade(&options)),
     }
 }

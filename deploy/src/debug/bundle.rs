@@ -5,13 +5,6 @@
 
 use super::Bundle;
 use super::mask::Mask;
-use crate::api::bounded;
-use crate::files;
-use crate::founding::cli::{Cluster as Which, Target};
-use crate::local::cluster::Cluster;
-use crate::local::profile::Profile;
-use crate::operations::access::Access;
-use crate::output::explain;
 use anyhow::Context as _;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -23,6 +16,14 @@ use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use trireme_config::api::bounded;
+use trireme_host::files;
+use trireme_host::output::explain;
+use trireme_local::access;
+use trireme_local::cluster::Cluster;
+use trireme_local::profile::Profile;
+use trireme_machines::access::Access;
+use trireme_machines::cli::{Cluster as Which, Target};
 
 /// How much of the end of a log is searched for its last lines.
 const WINDOW_BYTES: u64 = 16 << 20;
@@ -90,7 +91,7 @@ pub async fn write(options: &Bundle) -> anyhow::Result<()> {
         .file
         .clone()
         .unwrap_or_else(|| PathBuf::from(format!("{name}.tar.gz")));
-    let access = Access::open(&options.target);
+    let access = access::open(&options.target);
     let secrets = match &access {
         Ok(access) => secrets(access).await,
         Err(error) => Err(anyhow::anyhow!("{error:#}")),

@@ -1,9 +1,9 @@
 //! Checks the README and the pages in `docs` against the command line: commands, flags and configuration files.
 
 use crate::cli::Cli;
-use crate::roles::config_file;
 use clap::{Command, CommandFactory as _, Parser as _};
 use std::path::{Path, PathBuf};
+use trireme_config::config_file;
 
 /// These pass their arguments on, or take any.
 const UNCHECKED: &str = "kvstore";

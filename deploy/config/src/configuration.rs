@@ -1,0 +1,639 @@
+//! Converts flags and the key folder to the components' configurations.
+
+use crate::flags::{
+    Agent, ApiClient, ApiServer, ClusterNetwork, Cni, ConfigFile, Controllers, ExternalStore, NodeMonitoring,
+    Server, StoreState, Tolerations,
+};
+use crate::machine::{self, Part};
+use crate::members::{self, CLIENT_PORT, Known, PEER_PORT};
+use crate::pki::{Holder, Names, Pki};
+use anyhow::{Context as _, bail};
+use apiserver_server::{
+    ApiServerConfig, DefaultTolerations, FrontLimits, KubeletConfig, ServiceAccountConfig, StoreConfig,
+};
+use controllers::{NodeConfig, SigningConfig};
+use kubeclient::{ClientConfig, Credentials};
+use kvstore_cli::Surroundings;
+use kvstore_server::{InitialState, MemberConfig};
+use nodeagent_server::{NetworkPlugin, NodeAgentConfig, PodRoutesConfig};
+use scheduler_server::SchedulerConfig;
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::Duration;
+use support::Env;
+use support::tls::{ClientTls, IdentityFiles, TlsFiles, TlsPolicy, Trust};
+use trireme_host::files;
+
+/// Port of API servers, unless they are told another one.
+pub const API_PORT: u16 = 6443;
+/// `--service-node-port-range` of upstream.
+const NODE_PORTS: std::ops::RangeInclusive<u16> = 30_000..=32_767;
+/// `--cluster-signing-duration` of upstream.
+const SIGNING_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
+/// Renewals of a node's lease in its duration, as upstream has it.
+const LEASE_RENEWALS: u32 = 4;
+/// File of an agent with the API servers that it has learned, one a line.
+const LEARNED: &str = "servers";
+/// What the node of a server keeps from pods for that server, without `--kube-reserved`.
+const SERVER_MEMORY_BYTES: i64 = 256 << 20;
+const AGENT_PORT: u16 = 10250;
+const ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
+
+impl ClusterNetwork {
+    /// Pods and Services have addresses of the same families.
+    fn check(&self) -> anyhow::Result<()> {
+        if self.service_cidr.v6.is_some() != self.pod_cidr.v6.is_some() {
+            bail!("--service-cidr and --pod-cidr need an IPv6 range each, or neither");
+        }
+        if self.pod_cidr.v6.is_some() && !self.cni.is_built_in() {
+            bail!("IPv6 ranges need the built-in pod network; omit --cni");
+        }
+        Ok(())
+    }
+
+    /// The first address of the Services' is the API server's.
+    fn api(&self) -> anyhow::Result<Ipv4Addr> {
+        self.service_cidr
+            .v4
+            .hosts()
+            .next()
+            .context("--service-cidr has no address")
+    }
+
+    /// The tenth address of the Services' is the DNS's, as kubeadm has it.
+    fn dns(&self) -> anyhow::Result<Ipv4Addr> {
+        self.service_cidr
+            .v4
+            .hosts()
+            .nth(9)
+            .context("--service-cidr has fewer than ten addresses")
+    }
+}
+
+impl Server {
+    /// The flags of its store member. `known` are the members that this machine has heard of last.
+    fn store_flags(&self, known: &[Known]) -> anyhow::Result<Vec<String>> {
+        let (client, peer) = (self.client_url(), self.peer_url());
+        let flag = |name: &str, value: &str| format!("--{name}={value}");
+        let mut flags = vec![
+            flag("pki", &self.keys.pki.to_string_lossy()),
+            flag("name", &self.name),
+            flag("data-dir", &self.data.to_string_lossy()),
+            flag("listen-client-urls", &client),
+            flag("advertise-client-urls", &client),
+            flag("listen-peer-urls", &peer),
+            flag("initial-advertise-peer-urls", &peer),
+            flag("initial-cluster", &self.initial_cluster(known)?),
+        ];
+        if self.store_state == StoreState::Existing {
+            flags.push(flag("initial-cluster-state", "existing"));
+        }
+        flags.extend(self.timers.flags());
+        Ok(flags)
+    }
+
+    /// URL at which its store member serves clients.
+    pub fn client_url(&self) -> String {
+        format!("https://{}", SocketAddr::new(self.address, CLIENT_PORT))
+    }
+
+    /// URL at which its store member serves others.
+    pub fn peer_url(&self) -> String {
+        format!("https://{}", SocketAddr::new(self.address, PEER_PORT))
+    }
+
+    fn initial_cluster(&self, known: &[Known]) -> anyhow::Result<String> {
+        let own = self.peer_url();
+        let mut members = vec![format!("{}={own}", self.name)];
+        if self.store_state == StoreState::New {
+            members = self
+                .all_members()?
+                .iter()
+                .map(|(name, address)| format!("{name}=https://{address}:{PEER_PORT}"))
+                .collect();
+        }
+        // The names only have to be different.
+        for (number, member) in known.iter().enumerate() {
+            if !member.peer_urls.contains(&own) {
+                let urls = member.peer_urls.iter().map(|url| format!("known-{number}={url}"));
+                members.extend(urls);
+            }
+        }
+        Ok(members.join(","))
+    }
+
+    /// `host:port` of the store's members. The one in the same process comes first, so that the loss of another machine
+    /// doesn't affect this server.
+    pub fn store_endpoints(&self, known: &[Known]) -> Vec<String> {
+        let mut stores = self.external.endpoints();
+        if stores.is_empty() {
+            stores.push(format!("{}:{CLIENT_PORT}", self.address));
+        }
+        let named = self.members.iter().filter_map(|member| member.split_once('='));
+        let named = named.map(|(_, address)| format!("{address}:{CLIENT_PORT}"));
+        let known = known
+            .iter()
+            .filter(|_| self.external.is_ours())
+            .filter_map(Known::endpoint);
+        for store in named.chain(known) {
+            if !stores.contains(&store) {
+                stores.push(store);
+            }
+        }
+        stores
+    }
+
+    /// The same for those that join: nothing where the store isn't the cluster's own.
+    pub fn own_store(&self) -> anyhow::Result<Vec<String>> {
+        if !self.external.is_ours() {
+            return Ok(Vec::new());
+        }
+        Ok(self.store_endpoints(&members::known(&self.keys.pki)?))
+    }
+
+    pub fn apiserver(&self, known: &[Known]) -> anyhow::Result<ApiServer> {
+        let external = &self.external;
+        let stores = self.store_endpoints(known);
+        Ok(ApiServer {
+            file: ConfigFile::default(),
+            keys: self.keys.clone(),
+            listen: self.listen.clone(),
+            address: self.address,
+            stores,
+            plain_store: external.is_plain(),
+            store_ca: external.store_ca.clone(),
+            store_cert: external.store_cert.clone(),
+            store_key: external.store_key.clone(),
+            network: self.network.clone(),
+            tolerations: self.tolerations.clone(),
+            protection: self.protection.clone(),
+        })
+    }
+
+    /// The scheduler and the controllers use the API server in the same process.
+    pub fn api_client(&self) -> ApiClient {
+        ApiClient {
+            file: ConfigFile::default(),
+            keys: self.keys.clone(),
+            servers: vec![self.api_address()],
+            network: self.network.clone(),
+        }
+    }
+
+    /// `host:port` of this server.
+    pub fn api_address(&self) -> String {
+        let port = self.listen.first().and_then(|listen| listen.rsplit_once(':'));
+        let port = port.and_then(|(_, port)| port.parse().ok()).unwrap_or(API_PORT);
+        SocketAddr::new(self.address, port).to_string()
+    }
+
+    pub fn controllers(&self) -> Controllers {
+        Controllers {
+            client: self.api_client(),
+            monitoring: self.monitoring.clone(),
+        }
+    }
+
+    /// The names and addresses that lead to any of the API servers.
+    pub fn shared_endpoints(&self) -> Vec<String> {
+        let address = self.virtual_ip.virtual_ip.map(|address| address.to_string());
+        let address = address.filter(|address| !self.endpoints.contains(address));
+        self.endpoints.iter().cloned().chain(address).collect()
+    }
+
+    /// What its certificates must name.
+    pub fn names(&self) -> anyhow::Result<Names> {
+        Ok(Names {
+            own: [self.address.to_string()]
+                .into_iter()
+                .chain(self.shared_endpoints())
+                .collect(),
+            service: self.network.api()?,
+        })
+    }
+
+    /// Name and address of every server; this one alone when none is named.
+    fn all_members(&self) -> anyhow::Result<Vec<(String, String)>> {
+        if self.members.is_empty() {
+            return Ok(vec![(self.name.clone(), self.address.to_string())]);
+        }
+        let mut members = Vec::new();
+        for member in &self.members {
+            let (name, address) = member
+                .split_once('=')
+                .filter(|(_, address)| !address.is_empty())
+                .with_context(|| format!("--member {member}: not NAME=ADDRESS"))?;
+            members.push((name.to_owned(), address.to_owned()));
+        }
+        let Some((_, address)) = members.iter().find(|(name, _)| *name == self.name) else {
+            bail!(
+                "no --member is called {}, as --name says: this server must be among them",
+                self.name
+            );
+        };
+        // A name is left to the store, which looks it up.
+        if address
+            .parse::<IpAddr>()
+            .is_ok_and(|address| address != self.address)
+        {
+            bail!(
+                "--member says that the address of {} is {address}, --address says {}",
+                self.name,
+                self.address
+            );
+        }
+        Ok(members)
+    }
+}
+
+impl ExternalStore {
+    /// `host:port` of every member.
+    pub fn endpoints(&self) -> Vec<String> {
+        let host = |url: &String| {
+            let rest = url.split_once("://").map_or(url.as_str(), |(_, rest)| rest);
+            rest.trim_end_matches('/').to_owned()
+        };
+        self.urls.iter().map(host).collect()
+    }
+
+    /// Whether its members have certificates of the cluster's own authority; as those on servers have.
+    pub fn is_ours(&self) -> bool {
+        !self.is_plain() && self.store_ca.is_none()
+    }
+
+    pub fn is_plain(&self) -> bool {
+        self.urls.iter().any(|url| url.starts_with("http://"))
+    }
+}
+
+impl Tolerations {
+    pub fn defaults(&self) -> DefaultTolerations {
+        DefaultTolerations {
+            not_ready_seconds: self.default_not_ready_toleration_seconds,
+            unreachable_seconds: self.default_unreachable_toleration_seconds,
+        }
+    }
+}
+
+impl NodeMonitoring {
+    fn config(&self) -> anyhow::Result<NodeConfig> {
+        Ok(NodeConfig {
+            monitor_period: self.node_monitor_period,
+            monitor_grace_period: self.node_monitor_grace_period.try_into()?,
+            startup_grace_period: self.node_startup_grace_period.try_into()?,
+            eviction_rate: self.node_eviction_rate,
+            secondary_eviction_rate: self.secondary_node_eviction_rate,
+            large_cluster_size_threshold: self.large_cluster_size_threshold,
+            unhealthy_zone_threshold: self.unhealthy_zone_threshold,
+        })
+    }
+}
+
+/// The store member of a server: the same as `trireme kvstore` with these flags.
+pub fn member(options: &Server) -> anyhow::Result<MemberConfig> {
+    let known = members::known(&options.keys.pki)?;
+    let store = kvstore_cli::options(&options.store_flags(&known)?, &Surroundings::default())?;
+    let mut config = store.member(&Env::production())?;
+    if options.store_state == StoreState::Existing {
+        config.initial_state = InitialState::Join;
+    }
+    Ok(config)
+}
+
+/// An API server's certificate for the store, and the authority that it trusts. `None` without TLS.
+pub fn store_tls(options: &ApiServer) -> anyhow::Result<Option<ClientTls>> {
+    if options.plain_store {
+        return Ok(None);
+    }
+    let pki = Pki::new(&options.keys.pki);
+    let own = pki.identity_files(Holder::StoreClient);
+    let files = TlsFiles {
+        identity: IdentityFiles {
+            cert: options.store_cert.clone().unwrap_or(own.cert),
+            key: options.store_key.clone().unwrap_or(own.key),
+        },
+        trust: Some(Trust::File(
+            options.store_ca.clone().unwrap_or_else(|| pki.store_ca_file()),
+        )),
+        revoked: None,
+    };
+    Ok(Some(ClientTls::from_files(files, TlsPolicy::default())?))
+}
+
+pub fn apiserver(options: &ApiServer) -> anyhow::Result<ApiServerConfig> {
+    let pki = Pki::new(&options.keys.pki);
+    let ca_pem = pki.ca()?;
+    let tls = store_tls(options)?;
+    Ok(ApiServerConfig {
+        listen: options.listen.clone(),
+        advertise_address: options.address.to_string(),
+        advertise_port: None,
+        serving: Some(pki.identity(Holder::ApiServer)?),
+        static_tokens: BTreeMap::new(),
+        client_ca_pem: ca_pem.clone(),
+        store: StoreConfig {
+            endpoints: options.stores.clone(),
+            tls,
+            encryption_key: pki.encryption_keys()?.first().copied(),
+        },
+        service_account: ServiceAccountConfig {
+            signing_key_pem: pki.account_key()?,
+            issuer: ISSUER.to_owned(),
+        },
+        service_cidr: options.network.service_cidr.v4,
+        service_cidr_v6: options.network.service_cidr.v6,
+        node_ports: NODE_PORTS,
+        kubelet: Some(KubeletConfig {
+            client: pki.identity(Holder::KubeletClient)?,
+            client_files: Some(pki.identity_files(Holder::KubeletClient)),
+            ca_pem,
+        }),
+        limits: FrontLimits::default(),
+    })
+}
+
+/// How an API server reaches pods; `None` where its address is no IPv4 address, as those of pods are, and where a network
+/// plugin sets the routes.
+pub fn pod_routes(options: &ApiServer) -> anyhow::Result<Option<(ClientConfig, PodRoutesConfig)>> {
+    let IpAddr::V4(address) = options.address else {
+        return Ok(None);
+    };
+    if !options.network.cni.is_built_in() {
+        return Ok(None);
+    }
+    let port = options
+        .listen
+        .first()
+        .and_then(|listen| listen.rsplit(':').next());
+    let own = format!("{address}:{}", port.unwrap_or("6443"));
+    let pods = &options.network.pod_cidr;
+    let config = PodRoutesConfig {
+        address,
+        pod_ranges: [pods.v4.into()]
+            .into_iter()
+            .chain(pods.v6.map(Into::into))
+            .collect(),
+        encrypts_pods: options.network.cni == Cni::Wireguard,
+        service_cidr: options.network.service_cidr.v4,
+    };
+    let client = client(&Pki::new(&options.keys.pki), &[own], Holder::KubeletClient)?;
+    Ok(Some((client, config)))
+}
+
+pub fn scheduler(options: &ApiClient, env: &Env) -> anyhow::Result<SchedulerConfig> {
+    let client = client(&Pki::new(&options.keys.pki), &options.servers, Holder::Scheduler)?;
+    Ok(SchedulerConfig::new(
+        kubeclient::client(env, &client)?,
+        &candidate(),
+    ))
+}
+
+pub fn controllers(options: &Controllers) -> anyhow::Result<controllers::Config> {
+    let node = options.monitoring.config()?;
+    let options = &options.client;
+    let pki = Pki::new(&options.keys.pki);
+    let ca_pem = pki.ca()?;
+    let client = client(&pki, &options.servers, Holder::ControllerManager)?;
+    let mut config = controllers::Config::new(client, &candidate());
+    options.network.check()?;
+    config.cluster_cidr = Some(options.network.pod_cidr.to_string());
+    config.node = node;
+    config.root_ca_pem = Some(ca_pem.clone());
+    config.api_server_names = pki.api_server_names()?;
+    config.signing = Some(SigningConfig {
+        cert_pem: ca_pem,
+        key_pem: pki.ca_key()?,
+        duration: SIGNING_DURATION,
+    });
+    Ok(config)
+}
+
+pub fn agent(options: &Agent) -> anyhow::Result<NodeAgentConfig> {
+    let mut config = NodeAgentConfig::new(
+        &options.name,
+        options.address,
+        options.folders.data.clone(),
+        options.folders.run.clone(),
+    );
+    config.api_servers = api_servers(options);
+    config.labels = options.place.labels();
+    config.ca_pem = Some(files::read(&options.ca)?);
+    if let Some(file) = &options.token_file
+        && file.exists()
+    {
+        config.bootstrap_token = Some(bootstrap_token(&files::read(file)?));
+    }
+    options.runtime.apply(&mut config)?;
+    let has_server = options
+        .ca
+        .parent()
+        .is_some_and(|pki| machine::config(pki, Part::Server).exists());
+    if has_server && options.runtime.kube_reserved.is_empty() {
+        config.reserved.memory_bytes = config.reserved.memory_bytes.saturating_add(SERVER_MEMORY_BYTES);
+    }
+    if config.has_cloud_provider {
+        // The cloud may know the machine by an address that it translates.
+        config.listen = format!("0.0.0.0:{AGENT_PORT}");
+    }
+    config.lease_renewal = Duration::from_secs(options.node_lease_duration_seconds.into()) / LEASE_RENEWALS;
+    config.status_interval = options.node_status_update_frequency;
+    config.own_dns = vec![options.network.dns()?.to_string()];
+    config.cluster_dns = match options.pods.cluster_dns.as_slice() {
+        [] => config.own_dns.clone(),
+        servers => servers.iter().map(ToString::to_string).collect(),
+    };
+    if !options.network.cni.is_built_in() {
+        config.network_plugin = Some(NetworkPlugin::default());
+    }
+    config.encrypts_pods = options.network.cni == Cni::Wireguard;
+    config.static_pods.clone_from(&options.pods.pod_manifest_path);
+    config.shutdown_grace = options.pods.shutdown_grace_period;
+    config.shutdown_grace_of_critical = options.pods.shutdown_grace_period_critical_pods;
+    options.network.check()?;
+    config.cluster_cidr = options.network.pod_cidr.v4.to_string();
+    config.cluster_cidr_v6 = options.network.pod_cidr.v6;
+    // Where collectors look for them.
+    config.logs_dir = "/var/log".into();
+    config.service_cidr = options.network.service_cidr.v4.to_string();
+    config.service_cidr_v6 = options.network.service_cidr.v6;
+    Ok(config)
+}
+
+/// The API servers that the agent saved in an earlier run, then those in its flags.
+pub fn api_servers(options: &Agent) -> Vec<String> {
+    let learned = std::fs::read_to_string(options.folders.data.join(LEARNED)).unwrap_or_default();
+    let mut servers: Vec<String> = learned
+        .lines()
+        .filter(|line| !line.is_empty())
+        .map(str::to_owned)
+        .collect();
+    for server in &options.servers {
+        if !servers.contains(server) {
+            servers.push(server.clone());
+        }
+    }
+    servers
+}
+
+fn client(pki: &Pki, servers: &[String], holder: Holder) -> anyhow::Result<ClientConfig> {
+    Ok(ClientConfig {
+        servers: servers.to_vec(),
+        ca_pem: Some(pki.ca()?),
+        credentials: Credentials::Files(pki.identity_files(holder)),
+        user_agent: concat!("trireme/", env!("CARGO_PKG_VERSION")).to_owned(),
+    })
+}
+
+/// The name of this process in elections, which make it unique.
+fn candidate() -> String {
+    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    name.trim().to_owned()
+}
+
+/// The bootstrap token for the API server: the first two parts of any token.
+pub fn bootstrap_token(text: &str) -> String {
+    let parts: Vec<&str> = text.trim().splitn(3, '.').take(2).collect();
+    parts.join(".")
+}
+
+/// # Errors
+/// When an agent would refuse to start with these flags. Its CA and its token need not exist yet.
+pub fn check_agent(options: &Agent) -> anyhow::Result<()> {
+    let without_files = Agent {
+        ca: "/dev/null".into(),
+        token_file: None,
+        ..options.clone()
+    };
+    agent(&without_files).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::flags::{Cli, Command, Server, ServerRole};
+    use apiserver_server::DefaultTolerations;
+    use clap::Parser as _;
+    use controllers::NodeConfig;
+    use nodeagent_server::NodeAgentConfig;
+    use std::time::Duration;
+
+    fn server(line: &str) -> Server {
+        match parse(line) {
+            Command::Server(ServerRole::Run(server)) => *server,
+            other => panic!("another command: {other:?}"),
+        }
+    }
+
+    fn parse(line: &str) -> Command {
+        Cli::try_parse_from(line.split(' ')).expect("a good line").command
+    }
+
+    #[test]
+    fn without_flags_nodes_are_lost_as_the_components_say() {
+        let server = server("trireme server --pki /p --address 10.0.0.1 --data /d");
+        assert_eq!(server.tolerations.defaults(), DefaultTolerations::default());
+        let node = server.monitoring.config().expect("good");
+        assert_eq!(format!("{node:?}"), format!("{:?}", NodeConfig::default()));
+        let Command::Agent(agent) =
+            parse("trireme agent --name n --address 10.0.0.2 --server 10.0.0.1:6443 --ca Cargo.toml")
+        else {
+            panic!("another command");
+        };
+        let config = super::agent(&agent).expect("good");
+        let defaults = NodeAgentConfig::new("n", agent.address, agent.folders.data, agent.folders.run);
+        assert_eq!(config.lease_renewal, defaults.lease_renewal);
+        assert_eq!(config.status_interval, defaults.status_interval);
+    }
+
+    /// With the default settings, and a second for everything else, replacements are bound within 20 s.
+    #[test]
+    fn a_lost_nodes_pods_are_replaced_in_less_than_twenty_seconds_by_default() {
+        let node = NodeConfig::default();
+        let tolerated = DefaultTolerations::default().unreachable_seconds.unsigned_abs();
+        let grace = Duration::try_from(node.monitor_grace_period).expect("positive");
+        let sum = grace + node.monitor_period + Duration::from_secs(tolerated);
+        assert!(sum <= Duration::from_secs(19), "{sum:?}");
+    }
+
+    /// If all components used the first server, all would wait when its machine is disconnected.
+    #[test]
+    fn every_api_server_asks_its_own_member_first() {
+        let line = "trireme server --pki /p --data /d --address 10.0.0.2 --name b";
+        let members = "--member a=10.0.0.1 --member b=10.0.0.2 --member c=10.0.0.3";
+        let server = server(&format!("{line} {members}"));
+        let stores = server.apiserver(&[]).expect("good").stores;
+        assert_eq!(stores, ["10.0.0.2:2379", "10.0.0.1:2379", "10.0.0.3:2379"]);
+    }
+
+    #[test]
+    fn members_are_refused_by_the_names_of_our_own_flags() {
+        let refusal = |members: &str| {
+            let line = format!("trireme server --pki /p --address 10.0.0.2 --name b {members}");
+            let server = server(&line);
+            server.store_flags(&[]).expect_err("refused").to_string()
+        };
+        assert_eq!(
+            refusal("--member b:10.0.0.2"),
+            "--member b:10.0.0.2: not NAME=ADDRESS"
+        );
+        let alone = refusal("--member a=10.0.0.1");
+        assert!(alone.contains("no --member is called b"), "{alone}");
+        let elsewhere = refusal("--member b=10.0.0.3");
+        assert!(elsewhere.contains("--address says 10.0.0.2"), "{elsewhere}");
+    }
+
+    #[test]
+    fn what_a_configuration_file_of_a_server_says_is_what_it_was_made_of() {
+        let line = "trireme server --pki /p --address 10.0.0.2 --name b --endpoint api.example.com --store-state existing \
+                    --store https://10.0.0.9:2379 --node-monitor-period 1500ms --service-cidr 10.43.0.0/16 \
+                    --region no --zone 010 --heartbeat-interval 200 --election-timeout 2000";
+        let server = server(&line.split_whitespace().collect::<Vec<_>>().join(" "));
+        let text = yaml::to_string(&server).expect("text");
+        let read = crate::saved::server_of(&text).expect("good");
+        assert_eq!(format!("{read:?}"), format!("{server:?}"), "{text}");
+    }
+
+    /// Earlier releases refuse a file with a key that they don't know.
+    #[test]
+    fn place_and_timers_are_passed_on_only_if_they_are_given() {
+        let line = "trireme server --pki /p --address 10.0.0.2";
+        let plain = server(line);
+        let written =
+            yaml::to_string(&plain).expect("text") + &plain.store_flags(&[]).expect("good").concat();
+        for key in ["region", "zone:", "heartbeat", "election"] {
+            assert!(!written.contains(key), "{written}");
+        }
+        let tuned = server(&format!("{line} --election-timeout 2500"));
+        let flags = tuned.store_flags(&[]).expect("good");
+        assert_eq!(flags.last().expect("flags"), "--election-timeout=2500");
+        tuned.timers.check().expect("good");
+        let hasty = server(&format!("{line} --heartbeat-interval 500 --election-timeout 600"));
+        let refusal = hasty.timers.check().expect_err("refused").to_string();
+        assert!(refusal.contains("5 times"), "{refusal}");
+    }
+
+    #[test]
+    fn a_node_is_labelled_with_its_place() {
+        let Command::Agent(agent) = parse(
+            "trireme agent --name n --address 10.0.0.2 --server s:1 --ca Cargo.toml --region eu --zone eu-1",
+        ) else {
+            panic!("another command");
+        };
+        let labels = super::agent(&agent).expect("good").labels;
+        assert_eq!(labels["topology.kubernetes.io/region"], "eu");
+        assert_eq!(labels["topology.kubernetes.io/zone"], "eu-1");
+    }
+
+    #[test]
+    fn upstreams_figures_can_be_had() {
+        let Command::Controllers(controllers) =
+            parse("trireme controllers --pki /p --node-monitor-period 5s --node-monitor-grace-period 50s")
+        else {
+            panic!("another command");
+        };
+        let node = controllers.monitoring.config().expect("good");
+        assert_eq!(node.monitor_grace_period.as_secs(), 50);
+        assert_eq!(node.monitor_period, Duration::from_secs(5));
+        let refused = Cli::try_parse_from(["trireme", "controllers", "--node-monitor-grace-period=0s"]);
+        assert!(refused.is_err());
+    }
+}

@@ -1,0 +1,521 @@
+//! The flags of the roles.
+
+pub mod place;
+mod protection;
+mod ranges;
+mod reviewers;
+mod runtime;
+mod timers;
+
+pub use place::Place;
+pub use runtime::AgentRuntime;
+pub use timers::StoreTimers;
+
+use crate::flags::protection::Protection;
+use crate::flags::ranges::Ranges;
+use crate::machine::{AgentFolders, Folders};
+use clap::{ArgMatches, Args, FromArgMatches, Parser, Subcommand, ValueEnum};
+use serde::{Deserialize, Serialize, Serializer};
+use std::fmt::Display;
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// The part of the command line that runs roles. Saved configurations are parsed with it.
+#[derive(Debug, Parser)]
+#[command(name = "trireme", version, propagate_version = true, max_term_width = 100)]
+pub struct Cli {
+    #[command(subcommand)]
+    pub command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+#[expect(clippy::large_enum_variant, reason = "a process has one")]
+pub enum Command {
+    /// Run a control plane: store, API server, scheduler and controllers; or manage the servers of a cluster
+    Server(ServerRole),
+    /// Run a store member; it speaks etcd v3 and takes etcd's flags
+    #[command(disable_help_flag = true, disable_version_flag = true)]
+    Kvstore(Kvstore),
+    /// Run an API server
+    Apiserver(Box<ApiServer>),
+    /// Run a scheduler
+    Scheduler(ApiClient),
+    /// Run the controllers
+    Controllers(Controllers),
+    /// Run a node agent
+    Agent(Agent),
+    /// Provide one address for several API servers, for clients such as kubectl
+    Balancer(Balancer),
+}
+
+/// `trireme server` runs a server; with a subcommand, it manages the servers of a cluster.
+#[derive(Debug, Clone)]
+pub enum ServerRole {
+    Run(Box<Server>),
+    LookAfter(ServerAction),
+}
+
+// The derived implementation would require the flags even with a subcommand.
+impl FromArgMatches for ServerRole {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        match matches.subcommand() {
+            Some(_) => ServerAction::from_arg_matches(matches).map(Self::LookAfter),
+            None => Server::from_arg_matches(matches).map(|server| Self::Run(Box::new(server))),
+        }
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+impl Args for ServerRole {
+    fn augment_args(command: clap::Command) -> clap::Command {
+        ServerAction::augment_subcommands(Server::augment_args(command))
+            .args_conflicts_with_subcommands(true)
+            .subcommand_negates_reqs(true)
+    }
+
+    fn augment_args_for_update(command: clap::Command) -> clap::Command {
+        Self::augment_args(command)
+    }
+}
+
+/// The flags of a role as a file.
+#[derive(Debug, Clone, Default, Args)]
+pub struct ConfigFile {
+    /// YAML file with flags as `name: value`; the command line takes precedence
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+}
+
+/// Keys and certificates.
+#[derive(Debug, Clone, Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Keys {
+    /// Folder with the cluster's keys and certificates
+    #[arg(long, value_name = "FOLDER")]
+    pub pki: PathBuf,
+}
+
+/// Serialized, it is a configuration file of the role.
+#[derive(Debug, Clone, Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Server {
+    #[command(flatten)]
+    #[serde(skip)]
+    pub file: ConfigFile,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub keys: Keys,
+    /// Address at which clients and nodes reach this server
+    #[arg(long)]
+    pub address: std::net::IpAddr,
+    /// Listen address of the API server, `host:port`; repeatable
+    #[arg(long, default_value = "0.0.0.0:6443")]
+    pub listen: Vec<String>,
+    /// Additional name or address of the API servers, such as that of a load balancer; repeatable
+    #[arg(long = "endpoint", value_name = "NAME-OR-IP")]
+    #[serde(rename = "endpoint", skip_serializing_if = "Vec::is_empty")]
+    pub endpoints: Vec<String>,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub virtual_ip: VirtualIp,
+    /// Folder for the store
+    #[arg(long, value_name = "FOLDER", default_value = "/var/lib/trireme-server")]
+    pub data: PathBuf,
+    /// Name of this server's store member, one of `--member`
+    #[arg(long, default_value = "member-1")]
+    pub name: String,
+    /// Name and address of every server, including this one; needed if there are several; repeatable
+    #[arg(long = "member", value_name = "NAME=ADDRESS")]
+    #[serde(rename = "member", skip_serializing_if = "Vec::is_empty")]
+    pub members: Vec<String>,
+    /// What to do if the folder is empty
+    #[arg(long, value_enum, default_value_t)]
+    pub store_state: StoreState,
+    /// Run only the store member
+    #[arg(long)]
+    pub store_only: bool,
+    /// Validity of certificates; they are renewed after two thirds of it
+    #[arg(long, value_name = "DURATION", default_value = "8760h", value_parser = duration)]
+    #[serde(serialize_with = "milliseconds")]
+    pub certificate_validity: Duration,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub place: Place,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub timers: StoreTimers,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub external: ExternalStore,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub network: ClusterNetwork,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub tolerations: Tolerations,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub monitoring: NodeMonitoring,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub protection: Protection,
+}
+
+/// What a member does that has no data.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum StoreState {
+    /// Found a store with the other members, or join the existing one
+    #[default]
+    New,
+    /// Join the existing store, and never found one
+    Existing,
+}
+
+/// A store elsewhere.
+#[derive(Debug, Clone, Default, Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct ExternalStore {
+    /// URLs of an external store, etcd or `trireme kvstore`, to use instead of a member on this server
+    #[arg(long = "store", value_name = "URL", value_delimiter = ',')]
+    #[serde(rename = "store", skip_serializing_if = "Vec::is_empty")]
+    pub urls: Vec<String>,
+    /// Certificate of the external store's authority
+    #[arg(long, value_name = "FILE", requires = "urls")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub store_ca: Option<PathBuf>,
+    /// Client certificate for the external store
+    #[arg(long, value_name = "FILE", requires = "urls")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub store_cert: Option<PathBuf>,
+    /// Its key
+    #[arg(long, value_name = "FILE", requires = "urls")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub store_key: Option<PathBuf>,
+}
+
+/// Addresses of the cluster; the same for every API server and node.
+#[derive(Debug, Clone, Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct ClusterNetwork {
+    /// Address range of Services; the first address is the API server's, the tenth the DNS server's. With an IPv6 range
+    /// after a comma, Services can have addresses of both families
+    #[arg(long, value_name = "RANGE[,RANGE]", default_value = "10.96.0.0/16")]
+    #[serde(serialize_with = "text")]
+    pub service_cidr: Ranges,
+    /// Address range of pods; each node gets a /24 of it, and a /64 of an IPv6 range after a comma
+    #[arg(long, value_name = "RANGE[,RANGE]", default_value = "10.244.0.0/16")]
+    #[serde(serialize_with = "text")]
+    pub pod_cidr: Ranges,
+    /// What connects pods
+    #[arg(long, value_enum, default_value_t)]
+    #[serde(skip_serializing_if = "Cni::is_default")]
+    pub cni: Cni,
+}
+
+/// The pod network.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Cni {
+    /// The agents
+    #[default]
+    Bridge,
+    /// The agents, with WireGuard between machines
+    Wireguard,
+    /// A network plugin that you install in the cluster, such as Calico or Flannel
+    None,
+}
+
+impl Cni {
+    pub fn is_built_in(&self) -> bool {
+        *self != Self::None
+    }
+
+    pub fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Its name on the command line.
+    pub fn name(self) -> String {
+        let value = self.to_possible_value();
+        value.map_or_else(String::new, |value| value.get_name().to_owned())
+    }
+}
+
+/// How long pods that don't say so themselves stay on a failing node; the same for every API server.
+#[derive(Debug, Clone, Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Tolerations {
+    /// Seconds that pods stay on a node that reports it isn't ready. With 30, pods that no ReplicaSet can replace elsewhere stay for 300 [upstream: 300]
+    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(i64).range(0..))]
+    pub default_not_ready_toleration_seconds: i64,
+    /// Seconds that pods stay on a node after it has stopped responding. With 4, pods that no ReplicaSet can replace elsewhere stay for 300 [upstream: 300]
+    #[arg(long, value_name = "SECONDS", default_value_t = 4, value_parser = clap::value_parser!(i64).range(0..))]
+    pub default_unreachable_toleration_seconds: i64,
+}
+
+/// When a node counts as lost, and how many may be given up at once.
+#[derive(Debug, Clone, Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct NodeMonitoring {
+    /// Interval between checks of all nodes [upstream: 5s]
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = duration)]
+    #[serde(serialize_with = "milliseconds")]
+    pub node_monitor_period: Duration,
+    /// How long a node may be silent before it counts as lost; several times its lease renewal interval [upstream: 50s]
+    #[arg(long, value_name = "DURATION", default_value = "12s", value_parser = duration)]
+    #[serde(serialize_with = "milliseconds")]
+    pub node_monitor_grace_period: Duration,
+    /// How long a new node may be silent before it counts as lost [upstream: 1m]
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = duration)]
+    #[serde(serialize_with = "milliseconds")]
+    pub node_startup_grace_period: Duration,
+    /// Nodes per second that may lose their pods in a healthy zone
+    #[arg(long, value_name = "RATE", default_value_t = 0.1)]
+    pub node_eviction_rate: f64,
+    /// The same in an unhealthy zone
+    #[arg(long, value_name = "RATE", default_value_t = 0.01)]
+    pub secondary_node_eviction_rate: f64,
+    /// In unhealthy zones with at most this many nodes, no pods are evicted
+    #[arg(long, value_name = "NODES", default_value_t = 50)]
+    pub large_cluster_size_threshold: usize,
+    /// Share of lost nodes that makes a zone unhealthy
+    #[arg(long, value_name = "SHARE", default_value_t = 0.55)]
+    pub unhealthy_zone_threshold: f64,
+}
+
+/// What the store reads by itself, as etcd does.
+#[derive(Debug, Clone, Args)]
+pub struct Kvstore {
+    /// etcd's flags, which `trireme kvstore --help` lists
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "FLAGS")]
+    pub arguments: Vec<String>,
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct ApiServer {
+    #[command(flatten)]
+    pub file: ConfigFile,
+    #[command(flatten)]
+    pub keys: Keys,
+    /// Listen address, `host:port`; repeatable
+    #[arg(long, default_value = "0.0.0.0:6443")]
+    pub listen: Vec<String>,
+    /// Address at which clients and nodes reach this server
+    #[arg(long)]
+    pub address: std::net::IpAddr,
+    /// `host:port` of every store member; repeatable
+    #[arg(long = "store", default_value = "127.0.0.1:2379")]
+    pub stores: Vec<String>,
+    /// Connect to the store without TLS; for a stock etcd on loopback
+    #[arg(long)]
+    pub plain_store: bool,
+    /// Certificate of the store's authority [default: store-ca.crt in the folder given by --pki]
+    #[arg(long, value_name = "FILE")]
+    pub store_ca: Option<PathBuf>,
+    /// Client certificate for the store [default: apiserver-store-client.crt in the same folder]
+    #[arg(long, value_name = "FILE", requires = "store_key")]
+    pub store_cert: Option<PathBuf>,
+    /// Its key [default: apiserver-store-client.key in the same folder]
+    #[arg(long, value_name = "FILE", requires = "store_cert")]
+    pub store_key: Option<PathBuf>,
+    #[command(flatten)]
+    pub network: ClusterNetwork,
+    #[command(flatten)]
+    pub tolerations: Tolerations,
+    #[command(flatten)]
+    pub protection: Protection,
+}
+
+impl Default for ClusterNetwork {
+    fn default() -> Self {
+        let net = |a, b, length| Ranges {
+            v4: ipnet::Ipv4Net::new_assert(std::net::Ipv4Addr::new(a, b, 0, 0), length),
+            v6: None,
+        };
+        Self {
+            service_cidr: net(10, 96, 16),
+            pod_cidr: net(10, 244, 16),
+            cni: Cni::default(),
+        }
+    }
+}
+
+fn text<S: Serializer>(value: &impl Display, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(value)
+}
+
+/// In a form that the flag takes.
+fn milliseconds<S: Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(&format_args!("{}ms", duration.as_millis()))
+}
+
+/// A component that works through the API.
+#[derive(Debug, Clone, Args)]
+pub struct ApiClient {
+    #[command(flatten)]
+    pub file: ConfigFile,
+    #[command(flatten)]
+    pub keys: Keys,
+    /// `host:port` of every API server; repeatable
+    #[arg(long = "server", default_value = "127.0.0.1:6443")]
+    pub servers: Vec<String>,
+    #[command(flatten)]
+    pub network: ClusterNetwork,
+}
+
+/// The controllers.
+#[derive(Debug, Clone, Args)]
+pub struct Controllers {
+    #[command(flatten)]
+    pub client: ApiClient,
+    #[command(flatten)]
+    pub monitoring: NodeMonitoring,
+}
+
+/// Serialized, it is a configuration file of the role.
+#[derive(Debug, Clone, Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Agent {
+    #[command(flatten)]
+    #[serde(skip)]
+    pub file: ConfigFile,
+    /// The node's name
+    #[arg(long)]
+    pub name: String,
+    /// The node's address
+    #[arg(long)]
+    pub address: std::net::IpAddr,
+    /// `host:port` of an API server for the first contact; the agent learns the others; repeatable
+    #[arg(long = "server", required = true)]
+    #[serde(rename = "server")]
+    pub servers: Vec<String>,
+    /// Certificate of the cluster's authority
+    #[arg(long, value_name = "FILE")]
+    pub ca: PathBuf,
+    /// File with a join token; read only while the node has no certificate
+    #[arg(long, value_name = "FILE")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub token_file: Option<PathBuf>,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub place: Place,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub folders: AgentFolders,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub runtime: AgentRuntime,
+    /// Duration of the node's lease in seconds; it is renewed four times in that time [upstream: 40]
+    #[arg(long, value_name = "SECONDS", default_value_t = 12, value_parser = clap::value_parser!(u32).range(1..=3600))]
+    pub node_lease_duration_seconds: u32,
+    /// How often the node's status is computed; it is written after a change and every 5 minutes [upstream: 10s]
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration)]
+    #[serde(serialize_with = "milliseconds")]
+    pub node_status_update_frequency: Duration,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub network: ClusterNetwork,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub pods: AgentPods,
+}
+
+/// DNS server, static pods, and what happens to pods when the machine shuts down.
+#[derive(Debug, Clone, Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct AgentPods {
+    /// DNS server for the node's pods instead of the agent; repeatable
+    #[arg(long, value_name = "ADDRESS")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub cluster_dns: Vec<std::net::IpAddr>,
+    /// Folder with manifests of static pods, which this node runs without the API server
+    #[arg(long, value_name = "FOLDER")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pod_manifest_path: Option<PathBuf>,
+    /// Time for pods to stop when the machine shuts down [upstream: 0s]
+    #[arg(long, value_name = "DURATION", default_value = "45s", value_parser = duration)]
+    #[serde(serialize_with = "milliseconds")]
+    pub shutdown_grace_period: Duration,
+    /// Part of that time that is reserved for critical pods, which stop last [upstream: 0s]
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
+    #[serde(serialize_with = "milliseconds")]
+    pub shutdown_grace_period_critical_pods: Duration,
+}
+
+impl Default for AgentPods {
+    fn default() -> Self {
+        Self {
+            cluster_dns: Vec::new(),
+            pod_manifest_path: None,
+            shutdown_grace_period: Duration::from_secs(45),
+            shutdown_grace_period_critical_pods: Duration::from_secs(10),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct Balancer {
+    #[command(flatten)]
+    pub file: ConfigFile,
+    /// Listen address, `host:port`
+    #[arg(long, default_value = "127.0.0.1:6443")]
+    pub listen: String,
+    /// `host:port` of an API server; repeatable; not needed with `--kubeconfig`
+    #[arg(long = "server", required_unless_present = "kubeconfig")]
+    pub servers: Vec<String>,
+    /// Certificate of the cluster's authority
+    #[arg(long, value_name = "FILE", required_unless_present = "kubeconfig")]
+    pub ca: Option<PathBuf>,
+    /// Kubeconfig to follow the cluster's own list of servers
+    #[arg(long, value_name = "FILE")]
+    pub kubeconfig: Option<PathBuf>,
+    /// File to keep that list for the next start
+    #[arg(long, value_name = "FILE", requires = "kubeconfig")]
+    pub keep: Option<PathBuf>,
+}
+
+/// Parses a duration in the format of upstream's flags: `12s`, `1m30s`.
+pub fn duration(text: &str) -> Result<Duration, String> {
+    let duration: jiff::SignedDuration = text.parse().map_err(|error| format!("{error}"))?;
+    match Duration::try_from(duration) {
+        Ok(duration) if !duration.is_zero() => Ok(duration),
+        _ => Err("must be longer than zero".to_owned()),
+    }
+}
+
+/// Commands for the servers of this machine's cluster.
+#[derive(Debug, Clone, Subcommand)]
+pub enum ServerAction {
+    /// List servers and store members: leader, lag, failures
+    List {
+        #[command(flatten)]
+        folders: Folders,
+    },
+    /// Remove a lost server or store member from the cluster
+    Remove {
+        /// Name or address
+        name: String,
+        #[command(flatten)]
+        folders: Folders,
+    },
+    /// Continue with only this machine's data after most servers were lost for good
+    ResetQuorum {
+        #[command(flatten)]
+        folders: Folders,
+    },
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct VirtualIp {
+    /// Unused IPv4 address in the servers' subnet; it is kept on a server that works
+    #[arg(long, value_name = "ADDRESS")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub virtual_ip: Option<Ipv4Addr>,
+}

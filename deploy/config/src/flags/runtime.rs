@@ -1,0 +1,324 @@
+//! The flags of a node that `init` and `join` take too: labels, resources, runtime, registries and cloud.
+//!
+//! A flag that wasn't given isn't saved, because earlier releases refuse a file with a key that they don't know.
+
+use anyhow::{Context as _, bail, ensure};
+use clap::{Args, ValueEnum};
+use nodeagent_server::{
+    CgroupDriver, ExternalRuntime, LinuxHost, NodeAgentConfig, NodeResources, RuntimeHandler, SettingError,
+    Thresholds, node_labels, node_taints,
+};
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::{Path, PathBuf};
+
+const REGISTRIES_FILE: &str = "/etc/trireme/registries.yaml";
+/// Exists if systemd has booted the machine (`sd_booted`).
+const SYSTEMD: &str = "/run/systemd/system";
+
+/// What a node is like, and how it runs its pods.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct AgentRuntime {
+    /// Labels of the node, separated by commas; repeatable
+    #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',', value_parser = entry(node_labels))]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub node_labels: Vec<String>,
+    /// Taints that the node gets when it first registers, separated by commas; repeatable
+    #[arg(long, value_name = "KEY=VALUE:EFFECT", value_delimiter = ',', value_parser = entry(node_taints))]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub register_with_taints: Vec<String>,
+    /// Number of pods that the node can run [default: 110]
+    #[arg(long, value_name = "PODS", value_parser = clap::value_parser!(u32).range(1..=i64::from(i32::MAX)))]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_pods: Option<u32>,
+    /// What pods must leave to the operating system, such as `cpu=200m,memory=500Mi,ephemeral-storage=1Gi,pid=1000`
+    #[arg(long, value_name = "RESOURCE=QUANTITY", value_delimiter = ',', value_parser = entry(NodeResources::parse))]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub system_reserved: Vec<String>,
+    /// What pods must leave to Trireme and the container runtime [default: `memory=256Mi` on a server, otherwise nothing]
+    #[arg(long, value_name = "RESOURCE=QUANTITY", value_delimiter = ',', value_parser = entry(NodeResources::parse))]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub kube_reserved: Vec<String>,
+    /// Thresholds below which pods are evicted, such as `memory.available<500Mi,nodefs.available<10%`; they replace all
+    /// default ones
+    #[arg(long, value_name = "THRESHOLD", value_delimiter = ',', value_parser = entry(Thresholds::parse))]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub eviction_hard: Vec<String>,
+    /// CRI socket of the machine's own runtime, such as `unix:///run/containerd/containerd.sock` [default: a private
+    /// containerd]
+    #[arg(long, value_name = "URL", value_parser = endpoint)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub container_runtime_endpoint: Option<String>,
+    /// What manages the cgroups of pods, unless the machine's own runtime reports its driver [default: cgroupfs]
+    #[arg(long, value_name = "DRIVER", value_parser = ["cgroupfs", "systemd"])]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cgroup_driver: Option<String>,
+    /// Further handler for RuntimeClasses, such as `crun`; the program is an OCI runtime or a shim of containerd;
+    /// repeatable
+    #[arg(long = "runtime-handler", value_name = "NAME[=PROGRAM]", value_parser = handler)]
+    #[serde(rename = "runtime-handler", skip_serializing_if = "Vec::is_empty")]
+    pub runtime_handlers: Vec<String>,
+    /// Pull the images of a registry from a mirror; `_default` stands for all other registries; repeatable
+    #[arg(long = "registry-mirror", value_name = "REGISTRY=URL")]
+    #[serde(rename = "registry-mirror", skip_serializing_if = "Vec::is_empty")]
+    pub registry_mirrors: Vec<String>,
+    /// File with mirrors, CAs, credentials and proxies for registries [default: /etc/trireme/registries.yaml]
+    #[arg(long, value_name = "FILE", value_parser = absolute)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub private_registry: Option<PathBuf>,
+    /// Let a cloud controller manager initialise the node and write its addresses
+    #[arg(long, value_enum, value_name = "PROVIDER")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cloud_provider: Option<CloudProvider>,
+    /// The machine's id in its cloud, for the node's `spec.providerID`
+    #[arg(long, value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub provider_id: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum CloudProvider {
+    External,
+}
+
+impl AgentRuntime {
+    /// Whether the node uses the machine's own runtime, and so needs no containerd or runc of ours.
+    pub fn is_external(&self) -> bool {
+        self.container_runtime_endpoint.is_some()
+    }
+
+    /// Changes nothing.
+    ///
+    /// # Errors
+    /// As [`Self::apply`].
+    pub fn check(&self) -> anyhow::Result<()> {
+        let address = IpAddr::V4(Ipv4Addr::LOCALHOST);
+        self.apply(&mut NodeAgentConfig::new(
+            "",
+            address,
+            PathBuf::new(),
+            PathBuf::new(),
+        ))
+    }
+
+    /// # Errors
+    /// When the machine's own runtime is to be used and doesn't answer.
+    pub async fn reach(&self) -> anyhow::Result<()> {
+        match self.external() {
+            Some(runtime) => runtime.reach().await,
+            None => Ok(()),
+        }
+    }
+
+    /// Puts the flags into an agent's configuration.
+    ///
+    /// # Errors
+    /// When they contradict each other or don't fit this machine, or the file for registries is invalid.
+    pub fn apply(&self, config: &mut NodeAgentConfig) -> anyhow::Result<()> {
+        for (key, value) in node_labels(&self.node_labels).context("--node-labels")? {
+            let other = config.labels.insert(key.clone(), value.clone());
+            ensure!(
+                other.is_none_or(|other| other == value),
+                "--node-labels: {key} differs from --region or --zone"
+            );
+        }
+        config.taints = node_taints(&self.register_with_taints).context("--register-with-taints")?;
+        config.max_pods = self.max_pods.unwrap_or(config.max_pods);
+        config.provider_id.clone_from(&self.provider_id);
+        config.has_cloud_provider = self.cloud_provider.is_some();
+        self.apply_resources(config)?;
+        self.apply_runtime(config)?;
+        self.apply_registries(config)
+    }
+
+    /// Sets only where the node's pods are: their runtime and cgroup driver. Unlike [`Self::apply`], it checks nothing.
+    pub fn locate(&self, config: &mut NodeAgentConfig) {
+        config.external_runtime = self.external();
+        let driver = self.cgroup_driver.as_deref().and_then(|name| name.parse().ok());
+        config.cgroup_driver = driver.unwrap_or_default();
+    }
+
+    fn apply_resources(&self, config: &mut NodeAgentConfig) -> anyhow::Result<()> {
+        let system = NodeResources::parse(&self.system_reserved).context("--system-reserved")?;
+        config.reserved = system.plus(NodeResources::parse(&self.kube_reserved).context("--kube-reserved")?);
+        if !self.eviction_hard.is_empty() {
+            config.eviction = Thresholds::parse(&self.eviction_hard).context("--eviction-hard")?;
+        }
+        if let Some(resource) = LinuxHost::capacity().exhausted_by(config.reserved, &config.eviction) {
+            bail!(
+                "--system-reserved, --kube-reserved and --eviction-hard leave pods none of this machine's {resource}"
+            );
+        }
+        Ok(())
+    }
+
+    fn apply_runtime(&self, config: &mut NodeAgentConfig) -> anyhow::Result<()> {
+        self.locate(config);
+        if config.cgroup_driver == CgroupDriver::Systemd && !Path::new(SYSTEMD).is_dir() {
+            bail!("--cgroup-driver=systemd: systemd doesn't run on this machine");
+        }
+        if self.is_external() && !self.runtime_handlers.is_empty() {
+            bail!(
+                "--runtime-handler applies only to the agent's own containerd; \
+                 with --container-runtime-endpoint, add the handler to that runtime's configuration"
+            );
+        }
+        let mut names = BTreeSet::new();
+        for text in &self.runtime_handlers {
+            let flag = || format!("--runtime-handler {text}");
+            let handler: RuntimeHandler = text.parse().with_context(flag)?;
+            ensure!(
+                names.insert(handler.name.clone()),
+                "{}: the name is taken",
+                flag()
+            );
+            handler.check().with_context(flag)?;
+            config.containerd.handlers.push(handler);
+        }
+        Ok(())
+    }
+
+    fn apply_registries(&self, config: &mut NodeAgentConfig) -> anyhow::Result<()> {
+        let sources = &mut config.registries;
+        for mirror in &self.registry_mirrors {
+            let parts = mirror.split_once('=');
+            let (registry, url) =
+                parts.with_context(|| format!("--registry-mirror {mirror}: not REGISTRY=URL"))?;
+            sources.mirrors.insert(registry.to_owned(), url.to_owned());
+        }
+        if let Some(file) = self.private_registry.as_ref().filter(|file| !file.exists()) {
+            bail!("--private-registry: there is no file {}", file.display());
+        }
+        sources.file = Some(
+            self.private_registry
+                .clone()
+                .unwrap_or_else(|| REGISTRIES_FILE.into()),
+        );
+        sources.load(self.is_external())?;
+        Ok(())
+    }
+
+    fn external(&self) -> Option<ExternalRuntime> {
+        let endpoint = self.container_runtime_endpoint.as_deref()?;
+        Some(ExternalRuntime::new(socket(endpoint).into()))
+    }
+}
+
+/// Checks one entry of a list with the parser of the whole list, and keeps its text.
+fn entry<T: 'static>(
+    parse: fn(&[String]) -> Result<T, SettingError>,
+) -> impl Fn(&str) -> Result<String, SettingError> + Clone {
+    move |text| parse(&[text.to_owned()]).map(|_| text.to_owned())
+}
+
+fn handler(text: &str) -> Result<String, nodeagent_server::HandlerError> {
+    text.parse::<RuntimeHandler>().map(|_| text.to_owned())
+}
+
+fn endpoint(text: &str) -> Result<String, &'static str> {
+    if socket(text).starts_with('/') {
+        return Ok(text.to_owned());
+    }
+    Err("expected a socket like unix:///run/containerd/containerd.sock")
+}
+
+fn socket(endpoint: &str) -> &str {
+    endpoint.strip_prefix("unix://").unwrap_or(endpoint)
+}
+
+/// The agent runs in another folder than the command that saves the flag.
+fn absolute(text: &str) -> std::io::Result<PathBuf> {
+    std::path::absolute(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::configuration;
+    use crate::saved::agent_of;
+    use nodeagent_server::NodeAgentConfig;
+
+    const AGENT: &str = "name: n\naddress: 10.0.0.2\nserver: s:1\nca: /dev/null\n";
+
+    fn configured(more: &str) -> anyhow::Result<NodeAgentConfig> {
+        let agent = agent_of(&format!("{AGENT}{more}"))?;
+        let saved = agent_of(&yaml::to_string(&agent)?)?;
+        assert_eq!(saved.runtime, agent.runtime);
+        configuration::agent(&saved)
+    }
+
+    #[test]
+    fn the_kubelets_flags_are_saved_and_reach_the_agent() {
+        let text = "zone: z\nnode-labels: a=b,c=d\nregister-with-taints: [x=y:NoSchedule]\nmax-pods: 250\n\
+                    system-reserved: cpu=100m,memory=1Mi\nkube-reserved: [memory=2Mi, pid=10]\neviction-hard: ''\n\
+                    container-runtime-endpoint: unix:///run/x.sock\ncloud-provider: external\nprovider-id: a://b\n";
+        let config = configured(text).expect("valid");
+        assert_eq!(
+            (config.labels.len(), config.taints.len(), config.max_pods),
+            (3, 1, 250)
+        );
+        let reserved = config.reserved;
+        assert_eq!(
+            (reserved.cpu_milli, reserved.memory_bytes, reserved.pids),
+            (100, 3 << 20, 10)
+        );
+        assert_eq!(config.eviction, super::Thresholds::parse(&[""]).expect("none"));
+        assert_eq!(config.runtime_socket().to_str(), Some("/run/x.sock"));
+        assert!(config.has_cloud_provider && config.provider_id.is_some());
+        let unset = yaml::to_string(&super::AgentRuntime::default()).expect("text");
+        assert_eq!(unset.trim(), "{}");
+    }
+
+    #[test]
+    fn a_value_that_cannot_work_is_refused_with_its_flag() {
+        for (text, said) in [
+            ("node-labels: a", "node-labels: `a`: expected KEY=VALUE"),
+            (
+                "zone: a\nnode-labels: topology.kubernetes.io/zone=b",
+                "differs from",
+            ),
+            (
+                "register-with-taints: a:NoExecute,a:NoExecute",
+                "same key and effect",
+            ),
+            ("max-pods: 0", "max-pods"),
+            ("kube-reserved: memory=8Ei", "none of this machine's memory"),
+            ("eviction-hard: memory.available=1Gi", "expected SIGNAL<QUANTITY"),
+            ("container-runtime-endpoint: tcp://a:1", "expected a socket"),
+            ("cgroup-driver: v2", "cgroupfs, systemd"),
+            ("runtime-handler: a=/no/such", "/no/such isn't installed"),
+            ("runtime-handler: [a=sh, a=sh]", "the name is taken"),
+            (
+                "container-runtime-endpoint: /s\nruntime-handler: sh",
+                "own containerd",
+            ),
+            (
+                "container-runtime-endpoint: /s\nregistry-mirror: a.io=http://b",
+                "own containerd",
+            ),
+            ("private-registry: /no/such", "there is no file /no/such"),
+            ("cloud-provider: aws", "external"),
+        ] {
+            let error = format!("{:#}", configured(text).expect_err(text));
+            assert!(error.contains(said), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_servers_node_reserves_memory_for_it_unless_told_otherwise() {
+        let pki = tempfile::tempdir().expect("a folder");
+        let ca = pki.path().join("ca.crt");
+        let reserved = |more: &str| {
+            let text = AGENT.replace("/dev/null", &ca.to_string_lossy()) + more;
+            let config = configuration::agent(&agent_of(&text).expect("valid"));
+            config.expect("valid").reserved.memory_bytes
+        };
+        std::fs::write(&ca, "").expect("a file");
+        assert_eq!(reserved(""), 0);
+        std::fs::write(pki.path().join("server.yaml"), "").expect("a file");
+        assert_eq!(reserved(""), 256 << 20);
+        assert_eq!(reserved("kube-reserved: memory=0"), 0);
+    }
+}

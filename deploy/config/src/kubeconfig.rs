@@ -1,0 +1,373 @@
+//! Adds and removes one context, cluster and user in the user's kubeconfig.
+//!
+//! - Everything else stays as it is: other entries, comments, and what the user has added to ours, such as a namespace.
+//! - The file is the first of `$KUBECONFIG`, else `~/.kube/config`, as kubectl writes it. With `sudo`, that of the user who has
+//!   typed it is changed too.
+
+use anyhow::{Context as _, bail};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use kubeclient::Credentials;
+use kubeconfig::{Kubeconfig, Pem};
+use serde_json::{Map, Value};
+use std::path::{Path, PathBuf};
+use support::tls::Identity;
+use trireme_host::{files, sudo, yaml_edit};
+
+const IN_HOME: &str = ".kube/config";
+/// The keys of a kubeconfig whose values aren't made of strings.
+const TYPED_KEYS: [&str; 5] = [
+    "colors",
+    "disable-compression",
+    "extension",
+    "insecure-skip-tls-verify",
+    "provideClusterInfo",
+];
+
+/// Keys that contradict the CA and the credentials that we write.
+const REPLACED_KEYS: [&str; 10] = [
+    "auth-provider",
+    "certificate-authority",
+    "client-certificate",
+    "client-key",
+    "exec",
+    "insecure-skip-tls-verify",
+    "password",
+    "token",
+    "tokenFile",
+    "username",
+];
+
+type Mapping = Map<String, Value>;
+
+/// The address of a cluster and the user's credentials.
+pub struct Entry<'a> {
+    /// Name of the context, the cluster and the user.
+    pub name: &'a str,
+    /// `host:port`.
+    pub server: &'a str,
+    pub ca_pem: &'a str,
+    pub identity: &'a Identity,
+}
+
+/// The cluster and credentials of a kubeconfig's current context.
+pub struct Access {
+    /// `host:port`.
+    pub server: String,
+    pub ca_pem: String,
+    pub credentials: Credentials,
+}
+
+/// Reads the current context of a kubeconfig: a server with its authority, a certificate or a token.
+///
+/// # Errors
+/// When the file can't be read or has other contents.
+pub fn read(path: &Path) -> anyhow::Result<Access> {
+    read_any(path, None)
+}
+
+/// The same for the context with this name.
+///
+/// # Errors
+/// As [`read`].
+pub fn read_context(path: &Path, context: &str) -> anyhow::Result<Access> {
+    read_any(path, Some(context))
+}
+
+fn read_any(path: &Path, context: Option<&str>) -> anyhow::Result<Access> {
+    let mut config = Kubeconfig::parse(files::read(path)?.as_bytes())
+        .with_context(|| format!("{} is not a kubeconfig", path.display()))?;
+    if let Some(context) = context {
+        context.clone_into(&mut config.current_context);
+    }
+    access(config, path.parent().unwrap_or(Path::new("."))).with_context(|| format!("in {}", path.display()))
+}
+
+/// Whether the file exists and has a current context. A damaged file counts, so that reading it tells what is wrong.
+pub fn has_context(path: &Path) -> bool {
+    let Ok(bytes) = std::fs::read(path) else {
+        return false;
+    };
+    !Kubeconfig::parse(&bytes).is_ok_and(|config| config.current_context.is_empty())
+}
+
+fn access(config: Kubeconfig, folder: &Path) -> anyhow::Result<Access> {
+    let text = |pem| match pem {
+        Some(Pem::Text(text)) => Ok(Some(text)),
+        Some(Pem::File(file)) => files::read(&file).map(Some),
+        None => Ok(None),
+    };
+    let (cluster, user) = config.into_current()?;
+    let url = &cluster.server;
+    if url.is_empty() {
+        bail!("the cluster has no server");
+    }
+    let server = url
+        .strip_prefix("https://")
+        .with_context(|| format!("{url} isn't https"))?
+        .trim_end_matches('/');
+    let has_port = server
+        .rsplit_once(':')
+        .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    let credentials = match (text(user.certificate(folder)?)?, text(user.key(folder)?)?) {
+        (Some(cert_pem), Some(key_pem)) => Credentials::Certificate(Identity { cert_pem, key_pem }),
+        _ if !user.token.is_empty() => Credentials::Token(user.token),
+        _ if !user.token_file.is_empty() => {
+            Credentials::Token(files::read(&folder.join(&user.token_file))?.trim().to_owned())
+        }
+        _ => bail!("the user has neither a certificate nor a token"),
+    };
+    let without_ca = if cluster.insecure_skip_tls_verify {
+        "trireme always verifies servers: replace insecure-skip-tls-verify by certificate-authority, with a copy of \
+         /etc/trireme/ca.crt"
+    } else {
+        "the cluster has no certificate authority"
+    };
+    Ok(Access {
+        server: if has_port {
+            server.to_owned()
+        } else {
+            format!("{server}:443")
+        },
+        ca_pem: text(cluster.ca(folder)?)?.context(without_ca)?,
+        credentials,
+    })
+}
+
+/// The file that kubectl reads in this process.
+///
+/// # Errors
+/// When no home folder is known.
+pub fn path() -> anyhow::Result<PathBuf> {
+    let home = || Some(Path::new(&std::env::var_os("HOME")?).join(IN_HOME));
+    named()
+        .or_else(home)
+        .context("neither KUBECONFIG nor HOME is set")
+}
+
+/// The files to change: with `sudo`, first that of the user who has typed it.
+///
+/// # Errors
+/// As [`path`].
+pub fn paths() -> anyhow::Result<Vec<PathBuf>> {
+    let of_user = named().is_none().then(sudo::home).flatten();
+    let mut paths = Vec::from_iter(of_user.map(|home| home.join(IN_HOME)));
+    paths.push(path()?);
+    paths.dedup();
+    Ok(paths)
+}
+
+fn named() -> Option<PathBuf> {
+    std::env::split_paths(&std::env::var_os("KUBECONFIG")?).find(|path| !path.as_os_str().is_empty())
+}
+
+/// Adds or replaces the entry and makes it the current context.
+///
+/// # Errors
+/// When the existing file isn't a kubeconfig, or can't be written.
+pub fn add(path: &Path, entry: &Entry<'_>) -> anyhow::Result<()> {
+    change(path, |config| {
+        let server = format!("https://{}", entry.server);
+        let cluster = mapping([
+            ("certificate-authority-data", STANDARD.encode(entry.ca_pem).into()),
+            ("server", server.into()),
+        ]);
+        let user = mapping([
+            (
+                "client-certificate-data",
+                STANDARD.encode(&entry.identity.cert_pem).into(),
+            ),
+            ("client-key-data", STANDARD.encode(&entry.identity.key_pem).into()),
+        ]);
+        let context = mapping([("cluster", entry.name.into()), ("user", entry.name.into())]);
+        put(config, "clusters", "cluster", entry.name, cluster)?;
+        put(config, "users", "user", entry.name, user)?;
+        put(config, "contexts", "context", entry.name, context)?;
+        config.insert("current-context".into(), entry.name.into());
+        Ok(())
+    })
+}
+
+/// Removes the entry. If it was the current context, there is none afterwards.
+///
+/// # Errors
+/// As [`add`].
+pub fn remove(path: &Path, name: &str) -> anyhow::Result<()> {
+    if !path.exists() {
+        return Ok(());
+    }
+    change(path, |config| {
+        for list in ["clusters", "users", "contexts"] {
+            if let Some(Value::Array(entries)) = config.get_mut(list) {
+                entries.retain(|entry| entry["name"] != *name);
+            }
+        }
+        if config
+            .get("current-context")
+            .is_some_and(|current| *current == *name)
+        {
+            config.insert("current-context".into(), "".into());
+        }
+        Ok(())
+    })
+}
+
+fn change(path: &Path, edit: impl FnOnce(&mut Mapping) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    yaml_edit::change(path, &|key| TYPED_KEYS.contains(&key), |config| {
+        if config.is_empty() {
+            *config = mapping([("apiVersion", "v1".into()), ("kind", "Config".into())]);
+        }
+        edit(config)
+    })
+}
+
+fn put(config: &mut Mapping, list: &str, key: &str, name: &str, value: Mapping) -> anyhow::Result<()> {
+    let entries = config.entry(list).or_insert(Value::Array(Vec::new()));
+    if entries.is_null() {
+        *entries = Value::Array(Vec::new());
+    }
+    let Value::Array(entries) = entries else {
+        bail!("`{list}` is not a list")
+    };
+    match entries.iter_mut().find(|entry| entry["name"] == *name) {
+        Some(old) => match &mut old[key] {
+            Value::Object(old) => {
+                old.retain(|key, _| !REPLACED_KEYS.contains(&key.as_str()));
+                old.extend(value);
+            }
+            other => *other = value.into(),
+        },
+        None => entries.push(mapping([("name", name.into()), (key, value.into())]).into()),
+    }
+    Ok(())
+}
+
+fn mapping<const N: usize>(entries: [(&str, Value); N]) -> Mapping {
+    entries
+        .into_iter()
+        .map(|(key, value)| (key.into(), value))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Entry, add, has_context, remove};
+    use serde_json::Value;
+    use support::tls::Identity;
+
+    const THEIRS: &str = "apiVersion: v1\nkind: Config\nclusters:\n- name: prod\n  cluster: {server: https://prod}\n\
+                          users: []\ncontexts: null\ncurrent-context: prod\npreferences: {colors: true}\n";
+
+    fn load(path: &std::path::Path) -> Value {
+        yaml::from_slice(&std::fs::read(path).expect("a file")).expect("yaml")
+    }
+
+    #[test]
+    fn other_entries_survive_adding_and_removing_ours() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("config");
+        std::fs::write(&path, THEIRS).expect("written");
+        let identity = Identity {
+            cert_pem: "cert".to_owned(),
+            key_pem: "key".to_owned(),
+        };
+        let entry = Entry {
+            name: "trireme",
+            server: "10.200.0.1:6443",
+            ca_pem: "ca",
+            identity: &identity,
+        };
+        add(&path, &entry).expect("added");
+        add(&path, &entry).expect("added again");
+        let access = super::read(&path).expect("readable");
+        assert_eq!(
+            (access.server.as_str(), access.ca_pem.as_str()),
+            ("10.200.0.1:6443", "ca")
+        );
+        let config = load(&path);
+        assert_eq!(config["current-context"], "trireme");
+        assert_eq!(config["clusters"].as_array().expect("a list").len(), 2);
+        assert_eq!(
+            config["clusters"][1]["cluster"]["server"],
+            "https://10.200.0.1:6443"
+        );
+        assert_eq!(config["preferences"]["colors"], true);
+
+        assert!(has_context(&path));
+        remove(&path, "trireme").expect("removed");
+        assert!(!has_context(&path));
+        let config = load(&path);
+        assert_eq!(config["clusters"].as_array().expect("a list").len(), 1);
+        assert_eq!(config["current-context"], "");
+    }
+
+    #[test]
+    fn comments_and_a_namespace_in_our_context_stay() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("config");
+        let theirs = "# Mine\nkind: Config\nclusters:\n  # Careful\n  - name: prod  # Frankfurt\n    cluster: {server: 'https://p'}\n\n\
+                      users:\n- name: prod\n  user: {exec: {command: login}}\ncontexts:\n- name: prod\n  context: {cluster: prod}\n\
+                      current-context: \"\"\nmy-key: [1]\n";
+        let ours = "- name: trireme\n  context: {namespace: shop}\ncurrent-context";
+        std::fs::write(&path, theirs.replace("current-context", ours)).expect("written");
+        let identity = Identity {
+            cert_pem: "cert".to_owned(),
+            key_pem: "key".to_owned(),
+        };
+        let entry = Entry {
+            name: "trireme",
+            server: "10.200.0.1:6443",
+            ca_pem: "ca",
+            identity: &identity,
+        };
+        add(&path, &entry).expect("added");
+        assert_eq!(load(&path)["contexts"][1]["context"]["namespace"], "shop");
+        assert_eq!(super::read(&path).expect("readable").server, entry.server);
+        remove(&path, "trireme").expect("removed");
+        assert_eq!(std::fs::read_to_string(&path).expect("a file"), theirs);
+    }
+
+    #[test]
+    fn a_file_that_is_not_a_kubeconfig_is_not_changed() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("config");
+        std::fs::write(&path, "just text").expect("written");
+        assert!(remove(&path, "trireme").is_err());
+        assert_eq!(std::fs::read_to_string(&path).expect("a file"), "just text");
+    }
+
+    #[test]
+    fn a_handwritten_file_means_the_same_after_a_change() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("config");
+        let text = "\u{feff}current-context: no
+contexts: [{name: no, context: {cluster: c, user: u}}]
+users: [{name: u, user: {token: 0123}}]
+clusters:
+- {name: trireme, cluster: &shared {certificate-authority-data: Y2E=, disable-compression: yes}}
+- {name: c, cluster: {<<: *shared, server: 'https://c'}}
+---
+";
+        let check = || {
+            assert!(has_context(&path));
+            let access = super::read(&path).expect("readable");
+            assert_eq!((access.server.as_str(), access.ca_pem.as_str()), ("c:443", "ca"));
+            assert!(matches!(access.credentials, super::Credentials::Token(token) if token == "0123"));
+        };
+        for bytes in [
+            Vec::from(text),
+            text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        ] {
+            std::fs::write(&path, bytes).expect("written");
+            check();
+            remove(&path, "trireme").expect("removed");
+            check();
+            assert_eq!(load(&path)["clusters"][0]["cluster"]["disable-compression"], true);
+        }
+        std::fs::write(&path, format!("{text}users: []\n")).expect("written");
+        assert!(
+            remove(&path, "trireme").is_err(),
+            "the second document would be lost"
+        );
+    }
+}

@@ -1,0 +1,171 @@
+//! The folders and configuration files that `init` and `join` create on a machine.
+
+use anyhow::bail;
+use clap::{Args, ValueEnum};
+use serde::Serialize;
+use std::path::{Path, PathBuf};
+use trireme_host::files;
+
+pub(crate) const SERVER_DATA: &str = "/var/lib/trireme-server";
+pub(crate) const AGENT_DATA: &str = "/var/lib/trireme-agent";
+pub(crate) const AGENT_RUN: &str = "/run/trireme-agent";
+
+/// The folders of a machine. They are absolute, because units don't run in the user's folder.
+#[derive(Debug, Clone, Args)]
+pub struct Folders {
+    /// Folder for keys, certificates and configuration
+    #[arg(long, value_name = "FOLDER", default_value = "/etc/trireme", value_parser = absolute)]
+    pub pki: PathBuf,
+    /// Folder for the store
+    #[arg(long, value_name = "FOLDER", default_value = SERVER_DATA, value_parser = absolute)]
+    pub server_data: PathBuf,
+    /// Folder for a node's persistent data: images, volumes, certificates
+    #[arg(long, value_name = "FOLDER", default_value = AGENT_DATA, value_parser = absolute)]
+    pub agent_data: PathBuf,
+    /// Folder for sockets and the state of a node's runtime
+    #[arg(long, value_name = "FOLDER", default_value = AGENT_RUN, value_parser = absolute)]
+    pub agent_run: PathBuf,
+}
+
+fn absolute(path: &str) -> std::io::Result<PathBuf> {
+    std::path::absolute(path)
+}
+
+/// The parts of a machine; each is a process or systemd unit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Part {
+    /// API server, scheduler, controllers, and a member of the store; or the member alone.
+    Server,
+    Agent,
+}
+
+impl Part {
+    pub fn role(self) -> &'static str {
+        match self {
+            Self::Server => "server",
+            Self::Agent => "agent",
+        }
+    }
+
+    /// Name of its systemd unit.
+    pub fn unit(self) -> String {
+        format!("trireme-{}.service", self.role())
+    }
+}
+
+impl Folders {
+    pub fn config(&self, part: Part) -> PathBuf {
+        config(&self.pki, part)
+    }
+
+    /// The administrator's kubeconfig.
+    pub fn admin(&self) -> PathBuf {
+        admin_conf(&self.pki)
+    }
+
+    pub fn agent(&self) -> AgentFolders {
+        AgentFolders {
+            data: self.agent_data.clone(),
+            run: self.agent_run.clone(),
+        }
+    }
+
+    /// The parts that were set up here, in the order in which they are started.
+    pub fn parts(&self) -> Vec<Part> {
+        let mut parts = vec![Part::Server, Part::Agent];
+        parts.retain(|part| self.config(*part).exists());
+        parts
+    }
+
+    /// # Errors
+    /// When the folder can't be written.
+    pub fn write(&self, part: Part, options: &impl Serialize) -> anyhow::Result<()> {
+        write_config(&self.pki, part, options)
+    }
+}
+
+/// The configuration file of a part, beside the keys.
+pub fn config(pki: &Path, part: Part) -> PathBuf {
+    pki.join(format!("{}.yaml", part.role()))
+}
+
+/// The administrator's kubeconfig, beside the keys.
+pub fn admin_conf(pki: &Path) -> PathBuf {
+    pki.join("admin.conf")
+}
+
+/// The file that exists while this server's member leaves because the store moves.
+pub fn moving(pki: &Path) -> PathBuf {
+    pki.join("store-moves")
+}
+
+/// # Errors
+/// When the folder can't be written.
+pub fn write_config(pki: &Path, part: Part, options: &impl Serialize) -> anyhow::Result<()> {
+    let text = format!(
+        "# Configuration of `trireme {0}`: its flags, as `trireme {0} --help` lists them.\n{1}",
+        part.role(),
+        yaml::to_string(options)?
+    );
+    files::write(&config(pki, part), text.as_bytes(), files::SECRET)
+}
+
+/// The machine's host name, which is the default name of its node.
+///
+/// # Errors
+/// When it has none.
+pub fn host_name() -> anyhow::Result<String> {
+    let name = files::read(Path::new("/proc/sys/kernel/hostname"))?;
+    let name = name.trim().to_lowercase();
+    if name.is_empty() || name == "(none)" || name == "localhost" {
+        bail!("this machine has no usable host name; choose a name with --name");
+    }
+    Ok(name)
+}
+
+/// Names of machines are names of nodes (RFC 1123).
+///
+/// # Errors
+/// When it isn't one.
+pub fn check_name(name: &str) -> anyhow::Result<()> {
+    let good = |label: &str| {
+        !label.is_empty()
+            && label.len() <= 63
+            && !label.starts_with('-')
+            && !label.ends_with('-')
+            && label
+                .bytes()
+                .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
+    };
+    if name.len() > 253 || !name.split('.').all(good) {
+        bail!(
+            "{name:?} isn't a valid node name: use a-z, 0-9, `-` and `.`, or choose another one with --name"
+        );
+    }
+    Ok(())
+}
+
+/// The folders of an agent.
+#[derive(Debug, Clone, Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct AgentFolders {
+    /// Folder for persistent data: images, volumes, certificates
+    #[arg(long, value_name = "FOLDER", default_value = "/var/lib/trireme-agent")]
+    pub data: PathBuf,
+    /// Folder for sockets and the state of the container runtime
+    #[arg(long, value_name = "FOLDER", default_value = "/run/trireme-agent")]
+    pub run: PathBuf,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::check_name;
+
+    #[test]
+    fn names_that_no_node_can_have_are_refused() {
+        for name in ["", "A", "a_b", "-a", "a-", "a..b"] {
+            assert!(check_name(name).is_err(), "{name}");
+        }
+        assert!(check_name("m1.example.com").is_ok());
+    }
+}

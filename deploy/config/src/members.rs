@@ -1,0 +1,326 @@
+//! Queries, adds and removes members of the store. The list is also saved in a file, so that a member that lost its folder
+//! finds the others.
+
+use crate::flags::Server;
+use crate::pki::{Holder, Pki};
+use anyhow::{Context as _, bail};
+use apiserver_server::store_health::{StoreHealth, judge, observe};
+use proto::etcdserverpb::cluster_client::ClusterClient;
+use proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use proto::etcdserverpb::{
+    Member, MemberAddRequest, MemberListRequest, MemberRemoveRequest, MemberUpdateRequest, StatusRequest,
+    StatusResponse,
+};
+use serde::{Deserialize, Serialize};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use support::Env;
+use support::tls::{ClientTls, TlsFiles, TlsPolicy, Trust};
+use tokio::time::{Instant, sleep, timeout};
+use tonic::transport::Channel;
+use tonic::{Response, Status};
+use trireme_host::{files, ip};
+
+/// Port on which a member serves clients.
+pub const CLIENT_PORT: u16 = 2379;
+/// Port on which members talk to each other.
+pub const PEER_PORT: u16 = 2380;
+/// One question to one member.
+const ANSWER: Duration = Duration::from_secs(5);
+/// A store that has just changed takes no further change for five seconds, and an election may come on top.
+const CHANGE: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_millis(250);
+/// Prefix of the names of members on separate machines.
+pub const DEDICATED: &str = "store/";
+
+/// A client of the store's members, with the rights of an API server.
+pub struct Members {
+    env: Env,
+    tls: ClientTls,
+    /// `host:port` of those that are known.
+    endpoints: Vec<String>,
+}
+
+impl Members {
+    /// # Errors
+    /// When the keys can't be read.
+    pub fn new(env: &Env, pki: &Pki, endpoints: Vec<String>) -> anyhow::Result<Self> {
+        let files = TlsFiles {
+            identity: pki.identity_files(Holder::StoreClient),
+            trust: Some(Trust::File(pki.store_ca_file())),
+            revoked: None,
+        };
+        Ok(Self {
+            env: env.clone(),
+            tls: ClientTls::from_files(files, TlsPolicy::default())?,
+            endpoints,
+        })
+    }
+
+    /// All members, as a quorum knows them.
+    ///
+    /// # Errors
+    /// When no member answers, or there is no quorum.
+    pub async fn list(&self) -> anyhow::Result<Vec<Member>> {
+        let answer = self.ask(|channel| async move {
+            let request = MemberListRequest { linearizable: true };
+            ClusterClient::new(channel).member_list(request).await
+        });
+        Ok(answer.await.context("asking for the store's members")?.members)
+    }
+
+    /// Asks all members whether they make progress. This works without a quorum too.
+    pub async fn health(&self) -> StoreHealth {
+        let known = self
+            .endpoints
+            .iter()
+            .map(|endpoint| (endpoint.clone(), self.channel(endpoint)));
+        judge(&observe(known.collect(), |endpoint| Some(self.channel(endpoint))).await)
+    }
+
+    /// The status of a member.
+    ///
+    /// # Errors
+    /// When it doesn't answer.
+    pub async fn status(&self, endpoint: &str) -> anyhow::Result<StatusResponse> {
+        let mut client = MaintenanceClient::new(self.channel(endpoint));
+        Ok(timeout(ANSWER, client.status(StatusRequest {}))
+            .await??
+            .into_inner())
+    }
+
+    /// Finds out which member is that of `server`. `known` is its saved list.
+    pub async fn own(&self, server: &Server, known: &[Known]) -> Own {
+        let is_at_its_address = ip::is_local(server.address);
+        let saved = known.iter().find(|member| member.is_of(server));
+        let mut id = saved.and_then(|member| member.id);
+        // Another server may have got its former address.
+        if is_at_its_address
+            && let Ok(status) = self.status(&format!("{}:{CLIENT_PORT}", server.address)).await
+        {
+            id = status.header.map(|header| header.member_id).or(id);
+        }
+        let saved = saved.filter(|member| member.id.is_none());
+        let mut peer_urls = saved.map(|member| member.peer_urls.clone()).unwrap_or_default();
+        peer_urls.extend(is_at_its_address.then(|| server.peer_url()));
+        Own {
+            id,
+            peer_urls,
+            is_at_its_address,
+        }
+    }
+
+    /// Gives a member another peer URL.
+    ///
+    /// # Errors
+    /// When the store refuses, or no member answers.
+    pub async fn update(&self, id: u64, peer_url: &str) -> anyhow::Result<()> {
+        let answer = self.ask(|channel| {
+            let peer_ur_ls = vec![peer_url.to_owned()];
+            async move {
+                let request = MemberUpdateRequest { id, peer_ur_ls };
+                ClusterClient::new(channel).member_update(request).await
+            }
+        });
+        answer.await.map(drop).context("changing the member's address")
+    }
+
+    /// Makes sure that there is a member with this peer URL; gives all members.
+    ///
+    /// # Errors
+    /// When the store takes no change within a minute.
+    pub async fn ensure(&self, peer_url: &str) -> anyhow::Result<Vec<Member>> {
+        self.change(|| async {
+            let members = self.list().await?;
+            if members
+                .iter()
+                .any(|member| member.peer_ur_ls.iter().any(|url| url == peer_url))
+            {
+                return Ok(members);
+            }
+            let urls = vec![peer_url.to_owned()];
+            let answer = self.ask(|channel| {
+                let request = MemberAddRequest {
+                    peer_ur_ls: urls.clone(),
+                    is_learner: false,
+                };
+                async move { ClusterClient::new(channel).member_add(request).await }
+            });
+            Ok(answer.await?.members)
+        })
+        .await
+        .context("adding a member to the store")
+    }
+
+    /// Removes a member; one that isn't there any more is fine.
+    ///
+    /// # Errors
+    /// When the store takes no change within a minute.
+    pub async fn remove(&self, id: u64) -> anyhow::Result<()> {
+        self.change(|| async {
+            if !self.list().await?.iter().any(|member| member.id == id) {
+                return Ok(());
+            }
+            let answer = self.ask(|channel| async move {
+                ClusterClient::new(channel)
+                    .member_remove(MemberRemoveRequest { id })
+                    .await
+            });
+            answer.await.map(drop)
+        })
+        .await
+        .context("removing a member from the store")
+    }
+
+    /// Retries until the store accepts the change. It refuses changes that are too risky at the moment.
+    async fn change<T, F>(&self, attempt: impl Fn() -> F) -> anyhow::Result<T>
+    where
+        F: Future<Output = anyhow::Result<T>>,
+    {
+        let until = Instant::now() + CHANGE;
+        loop {
+            match attempt().await {
+                Ok(done) => return Ok(done),
+                Err(error) if Instant::now() >= until => return Err(error),
+                Err(error) => {
+                    tracing::debug!(
+                        error = format!("{error:#}"),
+                        "the store doesn't accept the change yet"
+                    );
+                    sleep(PAUSE).await;
+                }
+            }
+        }
+    }
+
+    /// Asks one member after the other until one answers.
+    async fn ask<T, F>(&self, question: impl Fn(Channel) -> F) -> anyhow::Result<T>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let mut last = None;
+        for endpoint in &self.endpoints {
+            match timeout(ANSWER, question(self.channel(endpoint))).await {
+                Ok(Ok(answer)) => return Ok(answer.into_inner()),
+                Ok(Err(status)) => last = Some(format!("{endpoint}: {}", status.message())),
+                Err(_) => last = Some(format!("{endpoint}: no answer within {} s", ANSWER.as_secs())),
+            }
+        }
+        bail!(last.unwrap_or_else(|| "no member of the store is known".to_owned()))
+    }
+
+    fn channel(&self, endpoint: &str) -> Channel {
+        support::grpc_channel(&self.env, endpoint, Some(self.tls.clone()))
+    }
+}
+
+/// How this machine's member is recognised. Its address may have changed, and its name may have passed to a replacement.
+pub struct Own {
+    pub id: Option<u64>,
+    /// For a member that has never run, or whose list was saved by an earlier release.
+    peer_urls: Vec<String>,
+    /// Whether the machine still has the address in its configuration.
+    pub is_at_its_address: bool,
+}
+
+impl Own {
+    pub fn among<'a>(&self, members: &'a [Member]) -> Option<&'a Member> {
+        let has_url = |member: &&Member| member.peer_ur_ls.iter().any(|url| self.peer_urls.contains(url));
+        let by_id = members.iter().find(|member| Some(member.id) == self.id);
+        by_id.or_else(|| members.iter().find(has_url))
+    }
+}
+
+/// A member in the saved list.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Known {
+    /// Earlier releases didn't save it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<u64>,
+    pub name: String,
+    pub peer_urls: Vec<String>,
+    pub client_urls: Vec<String>,
+}
+
+impl Known {
+    /// `host:port` at which it serves clients, once it has been started.
+    pub fn endpoint(&self) -> Option<String> {
+        let url = self.client_urls.first()?;
+        Some(
+            url.split_once("://")
+                .map_or(url.as_str(), |(_, rest)| rest)
+                .to_owned(),
+        )
+    }
+
+    /// Whether it is the member of the server that saved the list.
+    pub fn is_of(&self, server: &Server) -> bool {
+        self.name == server.name || self.name.is_empty() && self.peer_urls.contains(&server.peer_url())
+    }
+
+    pub fn is_dedicated(&self) -> bool {
+        self.name.starts_with(DEDICATED)
+    }
+}
+
+impl From<&Member> for Known {
+    fn from(member: &Member) -> Self {
+        Self {
+            id: Some(member.id),
+            name: member.name.clone(),
+            peer_urls: member.peer_ur_ls.clone(),
+            client_urls: member.client_ur_ls.clone(),
+        }
+    }
+}
+
+/// The saved list of members. Empty on a machine that founded the cluster or was configured by hand.
+///
+/// # Errors
+/// When the file is damaged.
+pub fn known(pki: &Path) -> anyhow::Result<Vec<Known>> {
+    let file = file(pki);
+    if !file.exists() {
+        return Ok(Vec::new());
+    }
+    serde_json::from_str(&files::read(&file)?).with_context(|| format!("{} is damaged", file.display()))
+}
+
+/// Saves the list if it has changed.
+///
+/// # Errors
+/// When the file can't be written.
+pub fn remember(pki: &Path, members: &[Known]) -> anyhow::Result<()> {
+    if known(pki).is_ok_and(|known| known == members) {
+        return Ok(());
+    }
+    files::write(&file(pki), &serde_json::to_vec_pretty(members)?, files::PUBLIC)
+}
+
+fn file(pki: &Path) -> PathBuf {
+    pki.join("store-members.json")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Member, Own};
+
+    #[test]
+    fn a_member_is_recognised_by_its_id_and_not_by_its_name() {
+        let member = |id, address: &str| Member {
+            id,
+            name: "m1".to_owned(),
+            peer_ur_ls: vec![address.to_owned()],
+            ..Member::default()
+        };
+        let own = Own {
+            id: Some(7),
+            peer_urls: vec!["new".to_owned()],
+            is_at_its_address: true,
+        };
+        let found = |members: &[Member]| own.among(members).map(|member| member.id);
+        assert_eq!(found(&[member(8, "new"), member(7, "old")]), Some(7));
+        assert_eq!(found(&[member(8, "replacement")]), None);
+        assert_eq!(found(&[member(9, "new")]), Some(9));
+    }
+}

@@ -1,0 +1,110 @@
+//! Reads the configuration files that `init` and `join` have saved on a machine.
+
+use crate::config_file;
+use crate::flags::{Agent, Cli, Command, Server, ServerRole};
+use crate::machine::{AGENT_DATA, AGENT_RUN, Folders, Part, SERVER_DATA, check_name};
+use crate::pki::Names;
+use anyhow::{Context as _, bail, ensure};
+use clap::{CommandFactory as _, Parser as _};
+use std::path::{Path, PathBuf};
+use trireme_host::files;
+
+impl Folders {
+    /// The folders that the machine's configuration names.
+    ///
+    /// # Errors
+    /// When a flag names another one.
+    pub fn as_saved(&self, server: Option<&Server>, agent: Option<&Agent>) -> anyhow::Result<Self> {
+        let choose = |flag: &str, given: &PathBuf, default: &str, saved: Option<&PathBuf>| {
+            let saved = saved.unwrap_or(given);
+            ensure!(
+                given == saved || given == Path::new(default),
+                "--{flag} is {}, but this machine uses {}",
+                given.display(),
+                saved.display()
+            );
+            Ok(saved.clone())
+        };
+        let (store, node) = (
+            server.map(|server| &server.data),
+            agent.map(|agent| &agent.folders),
+        );
+        Ok(Self {
+            pki: self.pki.clone(),
+            server_data: choose("server-data", &self.server_data, SERVER_DATA, store)?,
+            agent_data: choose(
+                "agent-data",
+                &self.agent_data,
+                AGENT_DATA,
+                node.map(|node| &node.data),
+            )?,
+            agent_run: choose(
+                "agent-run",
+                &self.agent_run,
+                AGENT_RUN,
+                node.map(|node| &node.run),
+            )?,
+        })
+    }
+
+    /// # Errors
+    /// When there is none, or it can't be used.
+    pub fn server(&self) -> anyhow::Result<Server> {
+        let file = self.config(Part::Server);
+        ensure!(
+            file.exists(),
+            "this machine isn't a server of a cluster: {} doesn't exist",
+            file.display()
+        );
+        server_of(&files::read(&file)?).with_context(|| format!("in {}", file.display()))
+    }
+
+    /// # Errors
+    /// When there is none, or it can't be used.
+    pub fn node(&self) -> anyhow::Result<Agent> {
+        let file = self.config(Part::Agent);
+        agent_of(&files::read(&file)?).with_context(|| format!("in {}", file.display()))
+    }
+}
+
+/// What the certificates of a new server name: also the machine, as with kubeadm.
+///
+/// # Errors
+/// When the range of Services has no address.
+pub fn names(server: &Server) -> anyhow::Result<Names> {
+    let mut names = server.names()?;
+    if check_name(&server.name).is_ok() && !names.own.contains(&server.name) {
+        names.own.push(server.name.clone());
+    }
+    Ok(names)
+}
+
+/// A server's flags from its configuration file.
+///
+/// # Errors
+/// When it has a key that is no flag, or lacks one.
+pub fn server_of(text: &str) -> anyhow::Result<Server> {
+    match role_of("server", text)? {
+        Command::Server(ServerRole::Run(server)) => Ok(*server),
+        _ => bail!("this isn't a server's configuration"),
+    }
+}
+
+/// An agent's flags from its configuration file.
+///
+/// # Errors
+/// When it has a key that is no flag, or lacks one.
+pub fn agent_of(text: &str) -> anyhow::Result<Agent> {
+    match role_of("agent", text)? {
+        Command::Agent(agent) => Ok(agent),
+        _ => bail!("this isn't an agent's configuration"),
+    }
+}
+
+fn role_of(role: &str, text: &str) -> anyhow::Result<Command> {
+    let program = Cli::command();
+    let command = program.find_subcommand(role).context("a role has a command")?;
+    let flags = config_file::flags(command, text, |_| false)?;
+    let words = ["trireme", role].map(str::to_owned).into_iter().chain(flags);
+    Ok(Cli::try_parse_from(words)?.command)
+}

@@ -1,0 +1,276 @@
+//! Records that the machines of a cluster share through its store. They aren't API objects, because machines that are only store
+//! members have no access to the API.
+
+use crate::configuration::store_tls;
+use crate::flags::Server;
+use crate::members;
+use anyhow::{Context as _, bail};
+use bytes::Bytes;
+use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use proto::etcdserverpb::kv_client::KvClient;
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::{
+    CompactionRequest, Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::time::Duration;
+use support::Env;
+use tokio::time::timeout;
+use tonic::transport::Channel;
+use tonic::{Response, Status};
+
+/// One question to one member.
+const ANSWER: Duration = Duration::from_secs(5);
+/// Keys that are listed at once; each may have some hundred bytes, and an answer a few MiB.
+const PAGE: i64 = 2000;
+
+/// A record and the revision at which it was written.
+pub struct Note<T> {
+    pub key: String,
+    pub content: T,
+    pub revision: i64,
+}
+
+pub struct Notes {
+    /// Clients of the store members, with their addresses.
+    members: Vec<(String, KvClient<Channel>)>,
+}
+
+impl Notes {
+    /// Access to the store with a server's configuration.
+    ///
+    /// # Errors
+    /// When the keys can't be read.
+    pub fn new(env: &Env, server: &Server) -> anyhow::Result<Self> {
+        let options = server.apiserver(&members::known(&server.keys.pki)?)?;
+        let tls = store_tls(&options)?;
+        let client = |endpoint: String| {
+            let client = KvClient::new(support::grpc_channel(env, &endpoint, tls.clone()));
+            (endpoint, client)
+        };
+        Ok(Self {
+            members: options.stores.into_iter().map(client).collect(),
+        })
+    }
+
+    /// Reads a record from the first member that answers. The member may lag behind a little.
+    ///
+    /// # Errors
+    /// When no member answers, or the record has another release's format.
+    pub async fn read<T: DeserializeOwned>(&self, key: &str) -> anyhow::Result<Option<Note<T>>> {
+        Ok(self.range(key, Vec::new()).await?.pop())
+    }
+
+    /// All records below `prefix`, which ends in a slash. Their keys lack the prefix.
+    ///
+    /// # Errors
+    /// As [`Notes::read`].
+    pub async fn below<T: DeserializeOwned>(&self, prefix: &str) -> anyhow::Result<Vec<Note<T>>> {
+        self.range(prefix, after(prefix)).await
+    }
+
+    async fn range<T: DeserializeOwned>(&self, key: &str, end: Vec<u8>) -> anyhow::Result<Vec<Note<T>>> {
+        let found = self.ask(|mut client| {
+            let request = RangeRequest {
+                key: key.to_owned().into(),
+                range_end: end.clone().into(),
+                serializable: true,
+                ..RangeRequest::default()
+            };
+            async move { client.range(request).await }
+        });
+        let note = |kv: proto::mvccpb::KeyValue| {
+            let full = String::from_utf8_lossy(&kv.key).into_owned();
+            Ok(Note {
+                key: full.strip_prefix(key).unwrap_or(&full).to_owned(),
+                content: serde_json::from_slice(&kv.value)?,
+                revision: kv.mod_revision,
+            })
+        };
+        found.await?.kvs.into_iter().map(note).collect()
+    }
+
+    /// Writes a record, replacing an existing one.
+    ///
+    /// # Errors
+    /// When no member accepts it.
+    pub async fn write(&self, key: &str, content: &impl Serialize) -> anyhow::Result<()> {
+        let value = serde_json::to_vec(content)?;
+        self.ask(|mut client| {
+            let request = put(key, &value);
+            async move { client.put(request).await }
+        })
+        .await
+        .map(drop)
+    }
+
+    /// Writes a record if the existing one still has this `revision` (0: there is none). Gives whether it was written.
+    ///
+    /// # Errors
+    /// When no member answers. The record may have been written all the same.
+    pub async fn replace(&self, key: &str, revision: i64, content: &impl Serialize) -> anyhow::Result<bool> {
+        self.replace_bytes(key, revision, &serde_json::to_vec(content)?)
+            .await
+    }
+
+    /// As [`Notes::replace`], for what isn't ours.
+    ///
+    /// # Errors
+    /// As [`Notes::replace`].
+    pub async fn replace_bytes(&self, key: &str, revision: i64, value: &[u8]) -> anyhow::Result<bool> {
+        let answer = self.ask(|mut client| {
+            let request = TxnRequest {
+                compare: vec![Compare {
+                    result: CompareResult::Equal.into(),
+                    target: CompareTarget::Mod.into(),
+                    key: key.to_owned().into(),
+                    target_union: Some(TargetUnion::ModRevision(revision)),
+                    ..Compare::default()
+                }],
+                success: vec![RequestOp {
+                    request: Some(Request::RequestPut(put(key, value))),
+                }],
+                failure: Vec::new(),
+            };
+            async move { client.txn(request).await }
+        });
+        Ok(answer.await?.succeeded)
+    }
+
+    /// Removes a record, and with `and_below` also all records below its key.
+    ///
+    /// # Errors
+    /// When no member accepts it.
+    pub async fn remove(&self, key: &str, and_below: bool) -> anyhow::Result<()> {
+        let end = if and_below {
+            after(&format!("{key}/"))
+        } else {
+            Vec::new()
+        };
+        self.ask(|mut client| {
+            let request = DeleteRangeRequest {
+                key: key.to_owned().into(),
+                range_end: end.clone().into(),
+                ..DeleteRangeRequest::default()
+            };
+            async move { client.delete_range(request).await }
+        })
+        .await
+        .map(drop)
+    }
+
+    /// All keys below `prefix`, which ends in a slash, as a quorum knows them.
+    ///
+    /// # Errors
+    /// When no member answers, or there is no quorum.
+    pub async fn keys(&self, prefix: &str) -> anyhow::Result<Vec<String>> {
+        let (mut keys, mut start) = (Vec::new(), prefix.as_bytes().to_vec());
+        loop {
+            let page = self.ask(|mut client| {
+                let request = RangeRequest {
+                    key: start.clone().into(),
+                    range_end: after(prefix).into(),
+                    limit: PAGE,
+                    keys_only: true,
+                    ..RangeRequest::default()
+                };
+                async move { client.range(request).await }
+            });
+            let page = page.await?;
+            let Some(last) = page.kvs.last() else {
+                return Ok(keys);
+            };
+            start = [&last.key[..], &[0]].concat();
+            let names = page.kvs.iter().map(|kv| String::from_utf8_lossy(&kv.key));
+            keys.extend(names.map(|name| name.into_owned()));
+            if !page.more {
+                return Ok(keys);
+            }
+        }
+    }
+
+    /// The value of a key as a quorum knows it.
+    ///
+    /// # Errors
+    /// As [`Notes::keys`].
+    pub async fn bytes(&self, key: &str) -> anyhow::Result<Option<Note<Bytes>>> {
+        let found = self.ask(|mut client| {
+            let request = RangeRequest {
+                key: key.to_owned().into(),
+                ..RangeRequest::default()
+            };
+            async move { client.range(request).await }
+        });
+        let note = |kv: proto::mvccpb::KeyValue| Note {
+            key: key.to_owned(),
+            content: kv.value,
+            revision: kv.mod_revision,
+        };
+        Ok(found.await?.kvs.into_iter().next().map(note))
+    }
+
+    /// Removes all versions of values but the present ones.
+    ///
+    /// # Errors
+    /// When no member accepts it.
+    pub async fn forget_history(&self) -> anyhow::Result<()> {
+        let newest = self.ask(|mut client| async move {
+            let request = RangeRequest {
+                key: "/".into(),
+                count_only: true,
+                ..RangeRequest::default()
+            };
+            client.range(request).await
+        });
+        let revision = newest
+            .await?
+            .header
+            .context("an answer without a header")?
+            .revision;
+        let compacted = self.ask(|mut client| async move {
+            let request = CompactionRequest {
+                revision,
+                physical: false,
+            };
+            client.compact(request).await
+        });
+        match compacted.await {
+            Err(error) if !error.to_string().contains("has been compacted") => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Asks one member after the other until one answers. A write may be performed twice.
+    async fn ask<T, F>(&self, question: impl Fn(KvClient<Channel>) -> F) -> anyhow::Result<T>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let mut last = "no member of the store is known".to_owned();
+        for (endpoint, client) in &self.members {
+            match timeout(ANSWER, question(client.clone())).await {
+                Ok(Ok(answer)) => return Ok(answer.into_inner()),
+                Ok(Err(status)) => last = format!("{endpoint}: {}", status.message()),
+                Err(_) => last = format!("{endpoint}: no answer within {} s", ANSWER.as_secs()),
+            }
+        }
+        bail!(last)
+    }
+}
+
+fn put(key: &str, value: &[u8]) -> PutRequest {
+    PutRequest {
+        key: key.to_owned().into(),
+        value: value.to_vec().into(),
+        ..PutRequest::default()
+    }
+}
+
+/// The first key after all that begin with `prefix`, which ends in a slash.
+fn after(prefix: &str) -> Vec<u8> {
+    let mut end = prefix.as_bytes().to_vec();
+    if let Some(last) = end.last_mut() {
+        *last += 1;
+    }
+    end
+}

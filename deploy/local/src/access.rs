@@ -1,0 +1,18 @@
+//! Access to the cluster that the flags of a command select.
+
+use crate::cluster::Cluster;
+use crate::visitor::Visitor;
+use trireme_machines::access::Access;
+use trireme_machines::cli::{Cluster as Which, Target};
+
+/// # Errors
+/// When there is no such cluster, or its keys can't be read.
+pub fn open(target: &Target) -> anyhow::Result<Access> {
+    match target.cluster() {
+        Which::Local(profile) => match Visitor::of(&profile)? {
+            Some(visitor) => visitor.access(),
+            None => Cluster::open(&profile)?.access(),
+        },
+        Which::Any(file) => Access::by_kubeconfig(&file),
+    }
+}

@@ -1,0 +1,375 @@
+//! A local cluster as the engine sees it.
+
+use crate::cluster::disk::Throttle;
+use crate::cluster::fault::{self, Delay, HOST, Link, Links};
+use crate::cluster::{CONTROL_PLANE, Cluster};
+use crate::profile::{Machine, Profile, Role};
+use anyhow::{Context as _, bail, ensure};
+use chaos_engine::{Duty, Effect, End, Kind, Layout, Leaders};
+use futures::future::{join_all, try_join_all};
+use jiff::Timestamp;
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::Api;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+use trireme_config::api;
+use trireme_config::configuration::API_PORT;
+use trireme_config::members::{CLIENT_PORT, Members};
+use trireme_host::output::explain;
+use trireme_machines::access::Access;
+use trireme_machines::overview::Overview;
+
+/// The pause between two questions to a member or a server about its leaders.
+const LOOK: Duration = Duration::from_millis(250);
+const ANSWER: Duration = Duration::from_secs(2);
+const LEASES: [(Duty, &str); 2] = [
+    (Duty::Scheduler, "kube-scheduler"),
+    (Duty::Controllers, "kube-controller-manager"),
+];
+
+pub fn layout(profile: &Profile) -> Layout {
+    let describe = |name: String| {
+        let machine = profile.machine(&name);
+        let role = machine.map_or(Role::Server, |machine| machine.role);
+        chaos_engine::Machine {
+            region: machine
+                .and_then(|machine| profile.region_of(machine))
+                .map(str::to_owned),
+            store: machine.is_none_or(|machine| profile.has_member(machine)),
+            api: role == Role::Server,
+            node: role == Role::Node,
+            name,
+        }
+    };
+    let no_disks = profile.store_disk_mib.is_none().then_some(fault::NO_DISKS);
+    let no_throttle = Throttle::find().is_none().then_some(Throttle::MISSING);
+    let no_tap = (!Path::new("/dev/net/tun").exists()).then_some("this machine has no /dev/net/tun");
+    let impossible = [
+        (Kind::Wipe, Some("local clusters keep their data")),
+        (Kind::FullDisk, no_disks),
+        (Kind::SlowDisk, no_disks.or(no_throttle)),
+        (Kind::Delay, no_tap),
+    ];
+    Layout {
+        machines: fault::names(profile).into_iter().map(describe).collect(),
+        prefix: format!("{}-", profile.name),
+        impossible: impossible
+            .into_iter()
+            .filter_map(|(kind, reason)| Some((kind, reason?.to_owned())))
+            .collect(),
+    }
+}
+
+pub struct Machines<'a> {
+    cluster: &'a Cluster,
+    layout: &'a Layout,
+    access: Access,
+    sightings: Sightings,
+    /// The machines that were asked to stop and haven't yet.
+    stopping: RefCell<BTreeSet<usize>>,
+    /// When each machine was last started or resumed.
+    revived: RefCell<BTreeMap<String, Timestamp>>,
+}
+
+impl<'a> Machines<'a> {
+    pub fn new(cluster: &'a Cluster, layout: &'a Layout) -> anyhow::Result<Self> {
+        Ok(Self {
+            access: cluster.access()?,
+            cluster,
+            layout,
+            sightings: Sightings::default(),
+            stopping: RefCell::default(),
+            revived: RefCell::default(),
+        })
+    }
+
+    /// A task that asks every member and every server who leads, until it is dropped.
+    pub fn watch_leaders(&self) -> anyhow::Result<impl Future<Output = ()> + use<>> {
+        let members = Arc::new(self.access.members()?.context("the store is ours")?);
+        let names: Vec<String> = self
+            .layout
+            .machines
+            .iter()
+            .map(|machine| machine.name.clone())
+            .collect();
+        let (mut of_store, mut of_leases) = (Vec::new(), Vec::new());
+        for (index, machine) in self.layout.machines.iter().enumerate() {
+            let (address, sightings) = (self.address(&machine.name), self.sightings.clone());
+            if machine.store {
+                let endpoint = format!("{address}:{CLIENT_PORT}");
+                of_store.push(watch_member(
+                    Arc::clone(&members),
+                    (index, endpoint),
+                    sightings.clone(),
+                ));
+            }
+            if machine.api {
+                let client = self.access.client_of(&format!("{address}:{API_PORT}"))?;
+                of_leases.push(watch_leases(client, (index, names.clone()), sightings));
+            }
+        }
+        Ok(async move {
+            tokio::join!(join_all(of_store), join_all(of_leases));
+        })
+    }
+
+    fn address(&self, name: &str) -> Ipv4Addr {
+        let profile = &self.cluster.profile;
+        let of_machine = |machine: &Machine| profile.address_of(machine);
+        profile
+            .machine(name)
+            .map_or_else(|| profile.control_address(), of_machine)
+    }
+
+    fn name(&self, machine: usize) -> &str {
+        &self.layout.machines[machine].name
+    }
+
+    /// Of two delays or losses on one link, the greater one counts.
+    fn links(&self, effects: &BTreeSet<Effect>) -> Links {
+        let ends = |end: End| match end {
+            End::Machine(machine) => vec![self.name(machine)],
+            // The balancer.
+            End::Clients if self.cluster.profile.topology.is_some() => vec![HOST, CONTROL_PLANE],
+            End::Clients => vec![HOST],
+        };
+        let mut links = Links::default();
+        for &effect in effects {
+            let (Effect::Drop(link) | Effect::Delay(link, _) | Effect::Loss(link, _)) = effect else {
+                continue;
+            };
+            for from in ends(link.from) {
+                for to in ends(link.to) {
+                    let link = Link {
+                        from: Some(from.to_owned()),
+                        to: Some(to.to_owned()),
+                    };
+                    match effect {
+                        Effect::Delay(_, delay) => {
+                            let milliseconds = u32::try_from(delay.as_millis()).ok();
+                            links.slow(
+                                link,
+                                Delay {
+                                    rate: None,
+                                    milliseconds,
+                                },
+                            );
+                        }
+                        Effect::Loss(_, percent) => links.lose(link, percent),
+                        _ => links.cut(link),
+                    }
+                }
+            }
+        }
+        links
+    }
+
+    async fn begin(&self, effect: Effect) -> anyhow::Result<()> {
+        let (cluster, profile) = (self.cluster, &self.cluster.profile);
+        match effect {
+            Effect::Kill(machine) => fault::kill(profile, self.name(machine)).await?,
+            Effect::Stop(machine) => {
+                self.stopping.borrow_mut().insert(machine);
+                cluster.stop_machine(self.name(machine)).await?;
+                self.stopping.borrow_mut().remove(&machine);
+            }
+            Effect::Pause(machine) => fault::pause(profile, self.name(machine)),
+            Effect::FullDisk(machine) => fault::disk(profile, self.name(machine))?.fill()?,
+            Effect::SlowDisk(machine, iops) => {
+                fault::disk(profile, self.name(machine))?.slow(cluster, iops)?
+            }
+            Effect::Wipe(_) => bail!("local clusters keep their data"),
+            Effect::Drop(_) | Effect::Delay(..) | Effect::Loss(..) => {}
+        }
+        Ok(())
+    }
+
+    fn end(&self, effect: Effect) -> anyhow::Result<()> {
+        let disk = |machine| fault::disk(&self.cluster.profile, self.name(machine));
+        match effect {
+            Effect::Kill(machine)
+            | Effect::Stop(machine)
+            | Effect::Pause(machine)
+            | Effect::Wipe(machine) => {
+                let name = self.name(machine);
+                self.revived
+                    .borrow_mut()
+                    .insert(name.to_owned(), Timestamp::now());
+                fault::revive(self.cluster, name)
+            }
+            Effect::FullDisk(machine) => disk(machine)?.clear(),
+            Effect::SlowDisk(machine, _) => disk(machine)?.speed_up(),
+            Effect::Drop(_) | Effect::Delay(..) | Effect::Loss(..) => Ok(()),
+        }
+    }
+
+    async fn heal_once(&self) -> anyhow::Result<()> {
+        let mut healed = fault::end_all(self.cluster).await;
+        // A machine that is still stopping would seem to need no start.
+        for machine in self.stopping.take() {
+            healed = healed.and(self.cluster.stop_machine(self.name(machine)).await);
+        }
+        for machine in &self.layout.machines {
+            healed = healed.and(self.cluster.start_again(&machine.name));
+        }
+        healed
+    }
+
+    /// The first part that doesn't work.
+    async fn examine(&self) -> anyhow::Result<()> {
+        for machine in &self.layout.machines {
+            let name = &machine.name;
+            self.cluster
+                .processes
+                .find(name)
+                .with_context(|| format!("{name} doesn't run"))?;
+            if machine.api {
+                let client = self
+                    .access
+                    .client_of(&format!("{}:{API_PORT}", self.address(name)))?;
+                api::ready(&client)
+                    .await
+                    .with_context(|| format!("{name} isn't ready"))?;
+            }
+        }
+        // After a short fault, a node is still marked as ready although its agent isn't back yet.
+        for node in self.cluster.profile.with_runtime() {
+            let Some(revived) = self.revived.borrow().get(&node.name).copied() else {
+                continue;
+            };
+            let leases: Api<Lease> = Api::namespaced(self.access.client.clone(), "kube-node-lease");
+            let lease = api::bounded(leases.get(&node.name)).await?;
+            let renewed = lease.spec.and_then(|spec| spec.renew_time);
+            let is_back = renewed.is_some_and(|renewed| renewed.0 >= revived);
+            ensure!(is_back, "node {} hasn't renewed its lease", node.name);
+        }
+        let overview = Overview::of(&self.access, &[]).await;
+        if !overview.is_healthy() {
+            let lines = overview.lines().join("; ");
+            bail!(lines.split_whitespace().collect::<Vec<_>>().join(" "));
+        }
+        Ok(())
+    }
+}
+
+impl chaos_engine::Machines for Machines<'_> {
+    type Error = anyhow::Error;
+
+    async fn change(&self, before: &BTreeSet<Effect>, after: &BTreeSet<Effect>) -> anyhow::Result<()> {
+        let links = self.links(after);
+        if links != self.links(before) {
+            fault::set_links(self.cluster, &links).await?;
+        }
+        before
+            .difference(after)
+            .try_for_each(|effect| self.end(*effect))?;
+        // Of two limits for one disk, the lower one counts, also after the other one has ended.
+        let is_slow_disk = |effect: &&Effect| matches!(effect, Effect::SlowDisk(..));
+        let due = after
+            .iter()
+            .rev()
+            .filter(|effect| !before.contains(effect) || is_slow_disk(effect));
+        try_join_all(due.map(|effect| self.begin(*effect)))
+            .await
+            .map(drop)
+    }
+
+    async fn heal(&self) -> anyhow::Result<()> {
+        // A second Ctrl+C also reaches the tools that heal.
+        if self.heal_once().await.is_ok() {
+            return Ok(());
+        }
+        let name = &self.cluster.profile.name;
+        let healed = self.heal_once().await;
+        healed.with_context(|| format!("failed to heal the cluster; run `trireme fault heal -p {name}`"))
+    }
+
+    fn leaders(&self) -> Leaders {
+        self.sightings.leaders()
+    }
+
+    async fn health(&self) -> Result<(), String> {
+        self.examine().await.map_err(|error| explain(&error))
+    }
+}
+
+/// What each member and server said last. Cheap to clone.
+#[derive(Clone, Default)]
+struct Sightings(Arc<Mutex<Vec<Sighting>>>);
+
+struct Sighting {
+    duty: Duty,
+    witness: usize,
+    /// The term of the store, or the version of the lease. The highest one is right.
+    recency: u64,
+    leader: Option<usize>,
+}
+
+impl Sightings {
+    /// Replaces what the witness said before; `None` if it doesn't answer.
+    fn note(&self, duty: Duty, witness: usize, said: Option<(u64, Option<usize>)>) {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|sighting| (sighting.duty, sighting.witness) != (duty, witness));
+        all.extend(said.map(|(recency, leader)| Sighting {
+            duty,
+            witness,
+            recency,
+            leader,
+        }));
+    }
+
+    fn leaders(&self) -> Leaders {
+        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let latest = |duty: Duty| {
+            let of_duty = all.iter().filter(|sighting| sighting.duty == duty);
+            Some((duty, of_duty.max_by_key(|sighting| sighting.recency)?.leader?))
+        };
+        Duty::ALL.into_iter().filter_map(latest).collect()
+    }
+}
+
+async fn watch_member(members: Arc<Members>, (index, endpoint): (usize, String), sightings: Sightings) {
+    loop {
+        let status = timeout(ANSWER, members.status(&endpoint))
+            .await
+            .ok()
+            .and_then(Result::ok);
+        let leads = status.filter(|status| {
+            let own = status.header.as_ref().map(|header| header.member_id);
+            own == Some(status.leader)
+        });
+        sightings.note(
+            Duty::Store,
+            index,
+            leads.map(|status| (status.raft_term, Some(index))),
+        );
+        sleep(LOOK).await;
+    }
+}
+
+async fn watch_leases(client: kube::Client, (index, names): (usize, Vec<String>), sightings: Sightings) {
+    let leases: Api<Lease> = Api::namespaced(client, "kube-system");
+    loop {
+        for (duty, name) in LEASES {
+            let lease = timeout(ANSWER, leases.get(name)).await.ok().and_then(Result::ok);
+            let said = lease.and_then(|lease| {
+                let holder = lease.spec?.holder_identity.filter(|holder| !holder.is_empty());
+                // A holder is a host name and a suffix. A control plane beside the switch has the host's name.
+                let leader = holder.and_then(|holder| {
+                    let host = holder.rsplit_once('_').map_or(&*holder, |(host, _)| host);
+                    names
+                        .iter()
+                        .position(|name| name == host || name == CONTROL_PLANE)
+                });
+                Some((lease.metadata.resource_version?.parse().ok()?, leader))
+            });
+            sightings.note(duty, index, said);
+            sleep(LOOK).await;
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! `--probe`: requests to the user's application.
+//!
+//! As with the probes of a kubelet, each request has its own connection, a status from 200 to 399 is a success, and
+//! certificates aren't verified. Requests don't wait for each other, so one that hangs doesn't hide the answers to others.
+
+use crate::cli::url::Url;
+use crate::cluster::Cluster;
+use crate::service::node_ports;
+use anyhow::{Context as _, bail, ensure};
+use bytes::Bytes;
+use chaos_engine::{Journal, SeriesId};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use http::header::{HOST, USER_AGENT};
+use http::{Request, Uri};
+use http_body_util::{BodyExt as _, Empty};
+use hyper_util::rt::TokioIo;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+use support::tls::ClientTls;
+use support::{Network as _, TokioNetwork};
+use tokio::time::{MissedTickBehavior, interval, timeout};
+use trireme_config::api;
+use trireme_host::output::explain;
+
+const INTERVAL: Duration = Duration::from_millis(200);
+/// A request fails after `--max-outage`, within these bounds.
+const PATIENCE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3));
+
+pub struct Probe {
+    url: Uri,
+    /// `host:port`. They take turns, as behind a load balancer without health checks.
+    addresses: Vec<String>,
+    turn: AtomicUsize,
+    tls: Option<ClientTls>,
+    patience: Duration,
+}
+
+impl Probe {
+    /// # Errors
+    /// When the URL names a Service that the host can't reach.
+    pub async fn new(cluster: &Cluster, url: &Url, max_outage: Duration) -> anyhow::Result<Self> {
+        let is_secure = url.0.scheme_str() == Some("https");
+        let port = url.0.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
+        let addresses = match url.service() {
+            Some((name, namespace)) => on_nodes(cluster, (namespace, name), port).await?,
+            None => vec![format!("{}:{port}", url.0.host().unwrap_or_default())],
+        };
+        let tls = is_secure.then(|| ClientTls::trusting_anyone(None, &[b"http/1.1"]));
+        Ok(Self {
+            url: url.0.clone(),
+            addresses,
+            turn: AtomicUsize::new(0),
+            tls: tls.transpose()?,
+            patience: max_outage.clamp(PATIENCE.0, PATIENCE.1),
+        })
+    }
+
+    /// Runs until it is dropped.
+    pub async fn repeat(self: Arc<Self>, journal: Journal, series: SeriesId) {
+        let (mut ticks, mut attempts) = (interval(INTERVAL), FuturesUnordered::new());
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        loop {
+            tokio::select! {
+                _ = ticks.tick() => attempts.push(async {
+                    let from = journal.now();
+                    journal.note(series, from, self.attempt().await.err());
+                }),
+                Some(()) = attempts.next() => {}
+            }
+        }
+    }
+
+    /// One request, or why it failed.
+    pub async fn attempt(&self) -> Result<(), String> {
+        let address = &self.addresses[self.turn.fetch_add(1, Ordering::Relaxed) % self.addresses.len()];
+        match timeout(self.patience, self.get(address)).await {
+            Ok(answer) => answer.map_err(|error| format!("{address}: {}", explain(&error))),
+            Err(_) => Err(format!("{address}: no answer within {:?}", self.patience)),
+        }
+    }
+
+    async fn get(&self, address: &str) -> anyhow::Result<()> {
+        let authority = self.url.authority().context("a probe has a host")?;
+        let mut stream = TokioNetwork.connect(address).await?;
+        if let Some(tls) = &self.tls {
+            stream = tls.connect(&format!("{}:443", authority.host()), stream).await?;
+        }
+        let query = self.url.query().map(|query| format!("?{query}"));
+        let request = Request::get(format!("{}{}", self.url.path(), query.unwrap_or_default()))
+            .header(HOST, authority.as_str())
+            .header(USER_AGENT, "trireme-chaos")
+            .body(Empty::<Bytes>::new())?;
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+        let exchange = async move {
+            let mut response = sender.send_request(request).await?;
+            let status = response.status();
+            ensure!(status.is_success() || status.is_redirection(), "status {status}");
+            while response.frame().await.transpose()?.is_some() {}
+            Ok(())
+        };
+        let driven = async {
+            // Its errors reach the exchange.
+            let _reported = connection.await;
+            std::future::pending().await
+        };
+        tokio::select! {
+            answer = exchange => answer,
+            never = driven => never,
+        }
+    }
+}
+
+impl fmt::Display for Probe {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "probe {}", self.url)
+    }
+}
+
+/// The node port of a Service's port, at every node.
+async fn on_nodes(
+    cluster: &Cluster,
+    (namespace, name): (&str, &str),
+    port: u16,
+) -> anyhow::Result<Vec<String>> {
+    let service = api::service(&cluster.client()?, namespace, name).await?;
+    let ports = node_ports(&service);
+    let Some(found) = ports
+        .iter()
+        .find(|found| found.is_tcp && found.of_service == port)
+    else {
+        bail!(
+            "Service `{name}` has no node port for TCP port {port}; it needs that port, and type NodePort or LoadBalancer"
+        );
+    };
+    let profile = &cluster.profile;
+    let nodes = if profile.nodes.is_empty() {
+        &profile.servers
+    } else {
+        &profile.nodes
+    };
+    ensure!(!nodes.is_empty(), "the cluster has no node");
+    let addresses = nodes
+        .iter()
+        .map(|node| format!("{}:{}", profile.address_of(node), found.number));
+    Ok(addresses.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{AtomicUsize, Duration, Probe};
+    use crate::cli::url::Url;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
+    #[test]
+    fn urls_are_checked_and_services_are_recognized() {
+        for bad in [
+            "",
+            "web",
+            "ftp://web/",
+            "http://",
+            "http://me:secret@web/",
+            "http://web:99999/",
+        ] {
+            assert!(bad.parse::<Url>().is_err(), "{bad}");
+        }
+        for (text, service) in [
+            ("http://web.shop.svc:8080/healthz", Some(("web", "shop"))),
+            ("https://web.shop.svc.cluster.local", Some(("web", "shop"))),
+            ("http://[fd00:200::b]:30080/", None),
+        ] {
+            assert_eq!(text.parse::<Url>().unwrap().service(), service);
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_whole_answer_with_a_good_status_is_a_success() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let probe = Probe {
+            url: "http://web/healthz".parse().unwrap(),
+            addresses: vec![listener.local_addr().unwrap().to_string()],
+            turn: AtomicUsize::new(0),
+            tls: None,
+            patience: Duration::from_secs(30),
+        };
+        for (answer, succeeds) in [
+            ("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok", true),
+            ("HTTP/1.0 302 Found\r\n\r\nelsewhere", true),
+            ("HTTP/1.1 503 Busy\r\ncontent-length: 0\r\n\r\n", false),
+            ("HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nok", false),
+            ("", false),
+        ] {
+            let serve = async {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
+                stream.write_all(answer.as_bytes()).await.unwrap();
+            };
+            let (outcome, ()) = tokio::join!(probe.attempt(), serve);
+            assert_eq!(outcome.is_ok(), succeeds, "{answer:?}: {outcome:?}");
+        }
+    }
+}

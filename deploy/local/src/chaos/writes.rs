@@ -1,0 +1,202 @@
+//! Writes through the API during a run, and checks afterwards that every acknowledged write is there.
+//!
+//! Each write adds a key to a ConfigMap, and no key is written twice. So a later write can't hide the loss of an earlier one.
+
+use crate::cluster::Cluster;
+use anyhow::{Context as _, bail};
+use chaos_engine::{Durability, Journal, LostWrite, SeriesId, Source};
+use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
+use kube::ResourceExt as _;
+use kube::api::{Api, DeleteParams, ListParams, ObjectMeta, Patch, PatchParams, PostParams};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use trireme_config::api;
+use trireme_config::configuration::API_PORT;
+use trireme_host::output::explain;
+use trireme_machines::access::Access;
+
+/// The label of our namespaces.
+const LABEL: &str = "trireme.io/chaos-test";
+/// The pause of each writer between two writes.
+const PAUSE: Duration = Duration::from_millis(200);
+const KEYS_PER_MAP: u64 = 100;
+const MAPS_PER_PAGE: u32 = 200;
+
+/// A ConfigMap and a key in it.
+type Key = (String, String);
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct Writes {
+    access: Arc<Access>,
+    namespace: String,
+    /// One for each writer: the API's address, and then each server if there are several.
+    addresses: Vec<String>,
+    /// With the time of the answer.
+    acknowledged: Arc<Mutex<BTreeMap<Key, Duration>>>,
+}
+
+impl Writes {
+    /// Creates a namespace, and deletes those that earlier runs have left.
+    pub async fn prepare(cluster: &Cluster) -> anyhow::Result<Self> {
+        let (profile, access) = (&cluster.profile, cluster.access()?);
+        let namespaces: Api<Namespace> = Api::all(access.client.clone());
+        let left = api::bounded(namespaces.list(&ListParams::default().labels(LABEL))).await?;
+        for namespace in left
+            .iter()
+            .filter(|namespace| namespace.metadata.deletion_timestamp.is_none())
+        {
+            api::bounded(namespaces.delete(&namespace.name_any(), &DeleteParams::default())).await?;
+        }
+        let namespace = Namespace {
+            metadata: ObjectMeta {
+                generate_name: Some("trireme-chaos-".to_owned()),
+                labels: Some([(LABEL.to_owned(), "true".to_owned())].into()),
+                ..ObjectMeta::default()
+            },
+            ..Namespace::default()
+        };
+        let created = api::bounded(namespaces.create(&PostParams::default(), &namespace)).await;
+        let servers = profile.servers.iter().filter(|_| profile.servers.len() > 1);
+        let servers = servers.map(|server| format!("{}:{API_PORT}", profile.address_of(server)));
+        Ok(Self {
+            namespace: created.context("creating a namespace for the writes")?.name_any(),
+            addresses: [profile.api_address()].into_iter().chain(servers).collect(),
+            access: Arc::new(access),
+            acknowledged: Arc::default(),
+        })
+    }
+
+    /// Starts the writers. Those of the API's address are also judged alone, because `kubectl` knows no other.
+    pub fn start(&self, journal: &Journal, observers: &mut JoinSet<()>) {
+        let all = journal.add_series("writes", Source::Writes);
+        for writer in 0..self.addresses.len() {
+            let mut series = vec![all];
+            if writer == 0 && self.addresses.len() > 1 {
+                series.push(journal.add_series("writes at the API's address", Source::Writes));
+            }
+            observers.spawn(self.clone().write(writer, journal.clone(), series));
+        }
+    }
+
+    async fn write(self, writer: usize, journal: Journal, series: Vec<SeriesId>) {
+        let mut connection = None;
+        for number in 0.. {
+            let key = (
+                format!("writer-{writer}-{}", number / KEYS_PER_MAP),
+                number.to_string(),
+            );
+            let from = journal.now();
+            let written = async {
+                let maps = connection
+                    .take()
+                    .map_or_else(|| self.maps(&self.addresses[writer]), Ok)?;
+                api::bounded(put(&maps, &key)).await?;
+                // After a failure, the writer connects again, as the next `kubectl` would.
+                connection = Some(maps);
+                anyhow::Ok(())
+            };
+            let error = written.await.err().map(|error| explain(&error));
+            if error.is_none() {
+                let mut acknowledged = self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
+                acknowledged.insert(key, journal.now());
+            }
+            for series in &series {
+                journal.note(*series, from, error.clone());
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Looks for every acknowledged write at the API's address, and at each server if `everywhere`.
+    pub async fn verify(&self, everywhere: bool, patience: Duration) -> Durability {
+        let acknowledged = self
+            .acknowledged
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
+        let mut lost = Vec::new();
+        for address in self
+            .addresses
+            .iter()
+            .take(if everywhere { usize::MAX } else { 1 })
+        {
+            let read = || async { Ok(self.read(address).await.map_err(|error| explain(&error))) };
+            lost = match api::wait_for(patience, read).await {
+                Ok(stored) => missing(&acknowledged, &stored),
+                Err(error) => return Durability::Unchecked(format!("failed to read at {address}: {error}")),
+            };
+            if !lost.is_empty() {
+                break;
+            }
+        }
+        Durability::Checked {
+            acknowledged: acknowledged.len(),
+            lost,
+        }
+    }
+
+    /// Deletes the namespace, unless it may be evidence.
+    pub async fn clean_up(&self, durability: &Durability) -> anyhow::Result<()> {
+        let namespace = &self.namespace;
+        if !matches!(durability, Durability::Checked { lost, .. } if lost.is_empty()) {
+            bail!("the writes stay in namespace {namespace} until the next run");
+        }
+        let namespaces: Api<Namespace> = Api::all(self.access.client_of(&self.addresses[0])?);
+        let deleted = api::bounded(namespaces.delete(namespace, &DeleteParams::default())).await;
+        deleted
+            .map(drop)
+            .with_context(|| format!("failed to delete namespace {namespace}"))
+    }
+
+    async fn read(&self, address: &str) -> anyhow::Result<BTreeSet<Key>> {
+        let (maps, mut stored) = (self.maps(address)?, BTreeSet::new());
+        let mut page = ListParams::default().limit(MAPS_PER_PAGE);
+        loop {
+            let list = api::bounded(maps.list(&page)).await?;
+            for map in &list.items {
+                let intact = map.data.iter().flatten().filter(|(key, value)| key == value);
+                stored.extend(intact.map(|(key, _)| (map.name_any(), key.clone())));
+            }
+            page.continue_token = list.metadata.continue_.filter(|token| !token.is_empty());
+            if page.continue_token.is_none() {
+                return Ok(stored);
+            }
+        }
+    }
+
+    fn maps(&self, address: &str) -> anyhow::Result<Api<ConfigMap>> {
+        Ok(Api::namespaced(self.access.client_of(address)?, &self.namespace))
+    }
+}
+
+async fn put(maps: &Api<ConfigMap>, (name, key): &Key) -> kube::Result<ConfigMap> {
+    let patch = Patch::Merge(json!({"data": {key: key}}));
+    match maps.patch(name, &PatchParams::default(), &patch).await {
+        Err(kube::Error::Api(status)) if status.code == 404 => {
+            let map = ConfigMap {
+                metadata: ObjectMeta {
+                    name: Some(name.clone()),
+                    ..ObjectMeta::default()
+                },
+                data: Some([(key.clone(), key.clone())].into()),
+                ..ConfigMap::default()
+            };
+            maps.create(&PostParams::default(), &map).await
+        }
+        patched => patched,
+    }
+}
+
+fn missing(acknowledged: &BTreeMap<Key, Duration>, stored: &BTreeSet<Key>) -> Vec<LostWrite> {
+    let lost = acknowledged.iter().filter(|(key, _)| !stored.contains(*key));
+    lost.map(|((map, key), at)| LostWrite {
+        name: format!("key {key} of ConfigMap {map}"),
+        acknowledged_at: *at,
+    })
+    .collect()
+}

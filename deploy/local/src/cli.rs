@@ -1,0 +1,286 @@
+//! The commands for clusters on this machine.
+
+pub mod chaos;
+pub mod minikube;
+pub mod url;
+
+use crate::profile::{self, regions};
+use clap::builder::{PossibleValuesParser, TypedValueParser as _};
+use clap::{Args, Parser, Subcommand};
+use std::path::PathBuf;
+use std::time::Duration;
+use trireme_machines::cli::{DEFAULT_PROFILE, Output, Target};
+
+const DISK_MEBIBYTES: std::ops::RangeInclusive<u32> = 256..=1 << 20;
+/// The part of the command line that works on local clusters. Saved defaults are checked with it.
+#[derive(Debug, Parser)]
+#[command(name = "trireme", version, propagate_version = true, max_term_width = 100)]
+pub struct Cli {
+    #[command(subcommand)]
+    pub command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Start a local cluster; create it if it doesn't exist
+    Up(Up),
+    /// Start a stopped local cluster
+    Start(Selected),
+    /// Stop a local cluster and keep its state
+    Stop(Selected),
+    /// Show the state of a cluster; exits with 0 if healthy, 3 if stopped, 4 if unhealthy, 5 if it doesn't exist
+    Status(Status),
+    /// Delete a local cluster with all its data
+    Delete(Selected),
+    /// Show the logs of a local cluster
+    Logs(Logs),
+    /// Show the URLs of a Service
+    Service(Service),
+    /// Load and list container images
+    #[command(subcommand)]
+    Image(Image),
+    /// Manage the nodes of a local cluster
+    #[command(subcommand)]
+    Node(Node),
+    /// Inject faults into a local cluster, to see how it copes
+    #[command(subcommand)]
+    Fault(Fault),
+    /// Test a local cluster and your application under a series of faults
+    #[command(subcommand)]
+    Chaos(chaos::Command),
+    /// Delay the packets of a local cluster; `up` and `fault` start it
+    #[command(hide = true)]
+    Forwarder { namespace: String, delays: PathBuf },
+    /// Manage the local clusters on this machine
+    #[command(subcommand)]
+    Profile(Profile),
+}
+
+/// Which local cluster.
+#[derive(Debug, Clone, Args)]
+pub struct Selected {
+    /// Name of the local cluster
+    #[arg(short, long, default_value = DEFAULT_PROFILE, env = "TRIREME_PROFILE")]
+    pub profile: String,
+}
+
+#[derive(Debug, Args)]
+pub struct Up {
+    #[command(flatten)]
+    pub selected: Selected,
+    /// Number of nodes; an existing cluster grows but never shrinks [default: 1, or one in each region; `all-in-one`: 0 in addition to the server]
+    #[arg(short, long, value_parser = clap::value_parser!(u8).range(1..=i64::from(profile::MAX_NODES)))]
+    pub nodes: Option<u8>,
+    /// Run servers, store members and nodes as separate machines, set up by `trireme init` and `trireme join`
+    #[arg(long, value_enum)]
+    pub topology: Option<profile::Topology>,
+    /// Number of servers, and of external store members, in a highly available cluster [default: 3]
+    #[arg(long, value_parser = PossibleValuesParser::new(["3", "5"]).try_map(|text| text.parse::<u8>()))]
+    pub servers: Option<u8>,
+    /// Spread the machines of a new cluster with a topology over regions: their number, or their names
+    #[arg(long, value_name = "N|NAME,NAME,...", value_parser = regions::Names::parse)]
+    pub regions: Option<regions::Names>,
+    /// Round-trip time between two regions [default: 80ms]
+    #[arg(long, value_name = "DURATION", value_parser = regions::round_trip)]
+    pub region_rtt: Option<Duration>,
+    /// Give each store member of a new cluster with a topology its own disk, which faults can fill and slow down; such as 2Gi
+    #[arg(long, value_name = "SIZE", value_parser = disk_size)]
+    pub store_disk: Option<u32>,
+    /// Create the cluster from a backup made by `trireme backup save`
+    #[arg(long, value_name = "FILE", requires = "key_file", requires = "topology")]
+    pub restore: Option<PathBuf>,
+    /// File that contains the backup's passphrase
+    #[arg(long, value_name = "FILE", requires = "restore")]
+    pub key_file: Option<PathBuf>,
+    /// Accepted for scripts written for minikube; this release implements Kubernetes 1.36 only
+    #[arg(long, value_name = "VERSION", value_parser = minikube::kubernetes_version)]
+    pub kubernetes_version: Option<String>,
+    /// Accepted for scripts written for minikube; only `none` exists, nodes run on this machine itself
+    #[arg(long, alias = "vm-driver", value_parser = minikube::driver)]
+    pub driver: Option<String>,
+    /// Pod network of a new cluster: `bridge`, which is built in, `none`, or the manifest of a network plugin to install
+    #[arg(long, value_name = "bridge|none|MANIFEST", value_parser = minikube::cni)]
+    pub cni: Option<minikube::Network>,
+    /// Pull the images of a registry from a mirror; `_default` stands for all other registries; repeatable
+    #[arg(long = "registry-mirror", value_name = "REGISTRY=URL")]
+    pub registry_mirrors: Vec<String>,
+    /// Give pods and Services of a new cluster IPv6 addresses as well
+    #[arg(long)]
+    pub dual_stack: bool,
+    #[command(flatten)]
+    pub limits: minikube::Limits,
+}
+
+#[derive(Debug, Args)]
+pub struct Status {
+    #[command(flatten)]
+    pub target: Target,
+    #[arg(short, long, value_enum, default_value_t)]
+    pub output: Output,
+}
+
+#[derive(Debug, Args)]
+pub struct Logs {
+    #[command(flatten)]
+    pub selected: Selected,
+    /// `control-plane` or the name of a node [default: all]
+    pub component: Option<String>,
+    /// Print new lines as they are written
+    #[arg(short, long)]
+    pub follow: bool,
+    /// Number of recent lines to start with
+    #[arg(long, default_value_t = 50)]
+    pub tail: usize,
+}
+
+#[derive(Debug, Args)]
+pub struct Service {
+    #[command(flatten)]
+    pub selected: Selected,
+    /// The Service, of type NodePort or LoadBalancer
+    pub name: String,
+    #[arg(short, long, default_value = "default")]
+    pub namespace: String,
+    /// Print only the URLs, one for each port
+    #[arg(long)]
+    pub url: bool,
+    /// Seconds to wait for a ready endpoint
+    #[arg(long, default_value_t = 30)]
+    pub wait: u64,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Image {
+    /// Load an image archive (OCI layout or `docker save`) into all nodes of a cluster; `-` reads standard input
+    Load {
+        #[command(flatten)]
+        target: Target,
+        archive: PathBuf,
+    },
+    /// Build an image with this machine's Docker or Podman, and load it into all nodes
+    Build(minikube::Build),
+    /// List the images of all nodes
+    #[command(visible_alias = "ls")]
+    List {
+        #[command(flatten)]
+        selected: Selected,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Node {
+    /// List the nodes and their addresses
+    List {
+        #[command(flatten)]
+        selected: Selected,
+    },
+    /// Add a node
+    Add {
+        #[command(flatten)]
+        selected: Selected,
+    },
+    /// Remove a node; its pods are replaced on other nodes
+    Remove {
+        #[command(flatten)]
+        selected: Selected,
+        name: String,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Fault {
+    /// Kill all processes of one or two machines at once
+    Kill(Machines),
+    /// Make all processes of one or two machines hang
+    Pause(Machines),
+    /// Disconnect a machine from all others, or two machines from each other
+    Cut(Links),
+    /// Slow down the network of a machine, or between two machines
+    Slow(Slow),
+    /// Drop a share of the packets of a machine, or between two machines
+    Loss(Loss),
+    /// Slow down the disk of a store member; needs `up --store-disk`
+    SlowDisk(SlowDisk),
+    /// Fill the disk of a store member; needs `up --store-disk`
+    FullDisk(Machines),
+    /// End the faults of the given machines, or all faults, and start what was killed
+    Heal(Healed),
+}
+
+#[derive(Debug, Args)]
+pub struct Machines {
+    #[command(flatten)]
+    pub selected: Selected,
+    /// Names as in `trireme status`; the cluster's name may be omitted
+    #[arg(value_name = "MACHINE", required = true, num_args = 1..=2)]
+    pub machines: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct Links {
+    #[command(flatten)]
+    pub selected: Selected,
+    /// Names as in `trireme status`; the cluster's name may be omitted
+    #[arg(value_name = "MACHINE", required = true, num_args = 1..=2)]
+    pub machines: Vec<String>,
+    /// Affect only what the first machine sends, not what it receives
+    #[arg(long)]
+    pub one_way: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct Slow {
+    #[command(flatten)]
+    pub links: Links,
+    /// Bandwidth, in the notation of tc(8)
+    #[arg(long, default_value = "1mbit")]
+    pub rate: String,
+    /// Delay of each packet, in each direction
+    #[arg(long, value_name = "MILLISECONDS", default_value_t = 100)]
+    pub delay_ms: u32,
+}
+
+#[derive(Debug, Args)]
+pub struct Loss {
+    #[command(flatten)]
+    pub links: Links,
+    /// Share of the packets that are dropped, in each direction
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u8).range(1..100))]
+    pub percent: u8,
+}
+
+#[derive(Debug, Args)]
+pub struct SlowDisk {
+    #[command(flatten)]
+    pub machines: Machines,
+    /// Write operations per second
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(2..=1_000_000))]
+    pub iops: u32,
+}
+
+#[derive(Debug, Args)]
+pub struct Healed {
+    #[command(flatten)]
+    pub selected: Selected,
+    /// Machines to heal [default: all]
+    #[arg(value_name = "MACHINE")]
+    pub machines: Vec<String>,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Profile {
+    /// List the local clusters
+    List,
+}
+
+/// Parses `512Mi` or `2Gi`. Returns mebibytes.
+///
+/// # Errors
+/// When the text has another form, or the size is out of bounds.
+pub fn disk_size(text: &str) -> Result<u32, String> {
+    let in_unit =
+        |(unit, factor): (&str, u32)| text.strip_suffix(unit)?.parse::<u32>().ok()?.checked_mul(factor);
+    let size = [("Mi", 1), ("Gi", 1024)].into_iter().find_map(in_unit);
+    size.filter(|size| DISK_MEBIBYTES.contains(size))
+        .ok_or_else(|| "expected a size from 256Mi to 1024Gi".to_owned())
+}

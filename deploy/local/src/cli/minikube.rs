@@ -1,0 +1,135 @@
+//! Flags and values that minikube's users expect.
+
+use clap::Args;
+use std::path::{Path, PathBuf};
+use trireme_machines::cli::Target;
+
+/// Version of the Kubernetes API that this release implements.
+pub const KUBERNETES: &str = "1.36";
+
+/// minikube's limits for a node's virtual machine or container. Scripts may contain them; here they have no effect.
+#[derive(Debug, Args)]
+pub struct Limits {
+    #[arg(long, hide = true)]
+    pub cpus: Option<String>,
+    #[arg(long, hide = true)]
+    pub memory: Option<String>,
+    #[arg(long, hide = true)]
+    pub disk_size: Option<String>,
+}
+
+impl Limits {
+    /// Tells the user which of the given limits don't apply.
+    pub fn tell(&self) {
+        let given = [
+            ("--cpus", &self.cpus),
+            ("--memory", &self.memory),
+            ("--disk-size", &self.disk_size),
+        ];
+        for (flag, _) in given.into_iter().filter(|(_, value)| value.is_some()) {
+            eprintln!("{flag} has no effect: nodes share this machine's processors, memory and disk");
+        }
+    }
+}
+
+/// An image to be built and loaded.
+#[derive(Debug, Args)]
+pub struct Build {
+    #[command(flatten)]
+    pub target: Target,
+    /// Name of the image, such as `app:1`
+    #[arg(short, long)]
+    pub tag: String,
+    /// The Dockerfile [default: `Dockerfile` in FOLDER]
+    #[arg(short, long)]
+    pub file: Option<PathBuf>,
+    /// Folder with everything that the build needs
+    pub folder: PathBuf,
+}
+
+/// minikube's drivers decide where nodes run; here they are namespaces of this machine, which is its driver `none`.
+///
+/// # Errors
+/// For any other driver.
+pub fn driver(text: &str) -> Result<String, String> {
+    match text {
+        "none" | "native" | "auto" => Ok("none".to_owned()),
+        _ => Err(
+            "nodes run on this machine itself, without virtual machines or Docker; only `none` is accepted"
+                .to_owned(),
+        ),
+    }
+}
+
+/// The pod network of a local cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Network {
+    BuiltIn,
+    /// Left to the user.
+    None,
+    /// By the plugin that this manifest installs.
+    Plugin(PathBuf),
+}
+
+/// Takes minikube's values, but for the names of plugins.
+///
+/// # Errors
+/// For anything else.
+pub fn cni(text: &str) -> Result<Network, String> {
+    match text {
+        "bridge" | "auto" | "true" | "" => Ok(Network::BuiltIn),
+        "none" | "false" => Ok(Network::None),
+        _ if Path::new(text).is_file() => std::path::absolute(text)
+            .map(Network::Plugin)
+            .map_err(|error| error.to_string()),
+        _ => Err(
+            "neither `bridge`, `none` nor a file; for a plugin such as Calico, download its manifest and give the path"
+                .to_owned(),
+        ),
+    }
+}
+
+/// Accepts the implemented version in its usual spellings.
+///
+/// # Errors
+/// For any other version.
+pub fn kubernetes_version(text: &str) -> Result<String, String> {
+    let version = text.strip_prefix('v').unwrap_or(text);
+    let patch = version.strip_prefix(KUBERNETES);
+    let is_ours = patch.is_some_and(|patch| patch.is_empty() || patch.starts_with('.'));
+    if is_ours || matches!(text, "stable" | "latest") {
+        return Ok(KUBERNETES.to_owned());
+    }
+    Err(format!(
+        "this release implements Kubernetes {KUBERNETES} only; use kind or minikube to test with other versions"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Network, cni, driver, kubernetes_version};
+    use std::path::PathBuf;
+
+    #[test]
+    fn only_the_implemented_version_is_accepted() {
+        for good in ["1.36", "v1.36", "v1.36.2", "stable"] {
+            assert_eq!(kubernetes_version(good).as_deref(), Ok("1.36"), "{good}");
+        }
+        for bad in ["1.3", "1.360", "v1.35.0", "2", ""] {
+            assert!(kubernetes_version(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn drivers_and_networks_that_do_not_exist_here_are_refused() {
+        assert_eq!(driver("none").as_deref(), Ok("none"));
+        assert!(driver("docker").is_err());
+        assert_eq!(cni("bridge"), Ok(Network::BuiltIn));
+        assert_eq!(cni("false"), Ok(Network::None));
+        assert_eq!(
+            cni("/proc/version"),
+            Ok(Network::Plugin(PathBuf::from("/proc/version")))
+        );
+        assert!(cni("calico").is_err());
+    }
+}

@@ -1,0 +1,636 @@
+//! The life of a local cluster: up, start, stop, delete, growing and shrinking.
+//!
+//! - Every command is idempotent and holds the profile's lock.
+//! - Nothing is rolled back after a failure, so that the cause can be examined. The same command continues from there.
+//! - If a process ends while a command waits for it, the command fails and prints its last log lines.
+
+mod bootstrapped;
+pub mod disk;
+pub mod fault;
+pub mod forwarder;
+mod images;
+mod join;
+pub mod pause;
+mod single_process;
+
+use crate::cli::Up;
+use crate::cli::minikube::Network;
+use crate::cluster::bootstrapped::{BALANCER, Source};
+use crate::cluster::disk::Disk;
+use crate::cluster::forwarder::FORWARDER;
+use crate::profile::regions::{self, Regions};
+use crate::profile::{self, Machine, Profile, Role, Topology};
+use crate::{machine, network, preflight};
+use anyhow::{Context as _, bail, ensure};
+use clap::ValueEnum as _;
+use jiff::Timestamp;
+use kubeclient::Credentials;
+use rustix::process::Signal;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use support::Env;
+use trireme_config::flags::Cni;
+use trireme_config::pki::{Holder, Pki};
+use trireme_config::{api, kubeconfig};
+use trireme_host::output::explain;
+use trireme_host::process::{self, Processes};
+use trireme_host::steps::Steps;
+use trireme_host::{command, files, leftovers, sudo};
+use trireme_machines::access::Access;
+
+/// Name of the process that is the whole control plane.
+pub const CONTROL_PLANE: &str = "control-plane";
+/// A first start on a slow, busy machine.
+const START_PATIENCE: Duration = Duration::from_secs(90);
+/// The images of a network plugin may have to be pulled.
+const PLUGIN_PATIENCE: Duration = Duration::from_secs(300);
+/// Time to hand over leases, finish requests and sync.
+const STOP_PATIENCE: Duration = Duration::from_secs(10);
+/// Time that containers get to end when their cluster stops.
+const CONTAINER_PATIENCE: Duration = Duration::from_secs(5);
+
+/// A profile with what is needed to work on it.
+pub struct Cluster {
+    pub profile: Profile,
+    pub processes: Processes,
+    /// What its processes are started from.
+    program: PathBuf,
+    /// The backup that a new cluster is restored from.
+    source: Option<Source>,
+    /// Manifest of the network plugin to install.
+    network_plugin: Option<PathBuf>,
+    env: Env,
+}
+
+impl Cluster {
+    fn new(profile: Profile) -> Self {
+        Self {
+            processes: Processes::new(&profile.run_folder(), &profile.logs()),
+            profile,
+            // Without `/proc` nothing here works.
+            program: std::env::current_exe().unwrap_or_else(|_| "trireme".into()),
+            source: None,
+            network_plugin: None,
+            env: Env::production(),
+        }
+    }
+
+    /// # Errors
+    /// When there is no such profile.
+    pub fn open(name: &str) -> anyhow::Result<Self> {
+        let profile = Profile::load(name)?
+            .with_context(|| format!("no cluster `{name}`: {}", profile::how_to_create(name)))?;
+        Ok(Self::new(profile))
+    }
+
+    /// Starts its processes from another program.
+    pub fn with_program(self, program: PathBuf) -> Self {
+        Self { program, ..self }
+    }
+
+    pub fn program(&self) -> &Path {
+        &self.program
+    }
+
+    /// Must be called before connecting to the cluster: while it is stopped, the host would send packets to its addresses to
+    /// the default route.
+    ///
+    /// # Errors
+    /// When the cluster is stopped.
+    pub fn ensure_started(&self) -> anyhow::Result<()> {
+        ensure!(
+            network::exists(&self.profile),
+            "cluster `{0}` is stopped; `trireme start -p {0}` starts it",
+            self.profile.name
+        );
+        Ok(())
+    }
+
+    /// Must be called before asking the API server, which wouldn't answer.
+    ///
+    /// # Errors
+    /// When the cluster is stopped or paused.
+    pub fn ensure_serving(&self) -> anyhow::Result<()> {
+        self.ensure_started()?;
+        ensure!(
+            !pause::is_paused(&self.profile),
+            "cluster `{0}` is paused; `trireme unpause -p {0}` resumes it",
+            self.profile.name
+        );
+        Ok(())
+    }
+
+    /// A client with the administrator's rights.
+    ///
+    /// # Errors
+    /// When the cluster is stopped or paused, or its keys can't be read.
+    pub fn client(&self) -> anyhow::Result<kube::Client> {
+        self.ensure_serving()?;
+        let pki = Pki::new(&self.profile.pki());
+        let credentials = Credentials::Certificate(pki.identity(Holder::Admin)?);
+        api::client(&self.env, &[self.profile.api_address()], &pki.ca()?, credentials)
+    }
+
+    /// Access with the administrator's keys, also to the store.
+    ///
+    /// # Errors
+    /// When the cluster is stopped or paused, or its keys can't be read.
+    pub fn access(&self) -> anyhow::Result<Access> {
+        self.ensure_serving()?;
+        let profile = &self.profile;
+        Access::by_keys(&profile.pki(), profile.api_address(), profile.control_address())
+    }
+
+    /// Name and address of every process of the cluster.
+    pub fn components(&self) -> Vec<(String, Ipv4Addr)> {
+        let profile = &self.profile;
+        let beside_switch = match profile.topology {
+            None => CONTROL_PLANE,
+            Some(_) => BALANCER,
+        };
+        let mut components = vec![(beside_switch.to_owned(), profile.control_address())];
+        components.extend(
+            profile
+                .machines()
+                .map(|machine| (machine.name.clone(), profile.address_of(machine))),
+        );
+        components
+    }
+
+    /// The socket of a node's container runtime.
+    pub fn runtime_socket(&self, node: &Machine) -> PathBuf {
+        self.profile.run_folder_of(node).join("containerd.sock")
+    }
+
+    /// Starts what isn't running, and waits until all of it is ready.
+    ///
+    /// # Errors
+    /// What failed, with the component's last log lines.
+    pub async fn launch(&self) -> anyhow::Result<()> {
+        pause::resume(self);
+        let steps = Steps::begin(&format!("cluster `{}`:", self.profile.name));
+        match self.profile.topology {
+            None => self.launch_beside_switch(&steps).await?,
+            Some(_) => self.launch_founded(&steps).await?,
+        }
+        trireme_machines::leaders::wait(&self.client()?, START_PATIENCE).await?;
+        steps.finish(&format!(
+            "cluster `{}` is ready; kubectl uses it as context `{}` of {}",
+            self.profile.name,
+            self.profile.context(),
+            kubeconfig::paths()?[0].display()
+        ));
+        if self.profile.with_runtime().any(|node| !self.has_network(node)) {
+            println!(
+                "its nodes run pods once a network plugin is installed: `kubectl apply -f MANIFEST`, or `trireme up --cni MANIFEST`"
+            );
+        }
+        Ok(())
+    }
+
+    /// Starts a machine's process unless it runs, by the command that always starts it.
+    ///
+    /// # Errors
+    /// When it can't be started.
+    pub fn start_again(&self, name: &str) -> anyhow::Result<()> {
+        match (self.profile.machine(name), self.profile.topology) {
+            (None, _) => self.start_control_plane(),
+            (Some(machine), None) => self.start_agent(machine),
+            (Some(machine), Some(_)) => self.start_machine(machine, None),
+        }
+    }
+
+    async fn make_machines(&self) -> anyhow::Result<()> {
+        network::make(&self.profile)?;
+        fault::restore_delays(self).await?;
+        let mut disks = self
+            .profile
+            .machines()
+            .filter_map(|machine| Disk::of(&self.profile, machine));
+        disks.try_for_each(|disk| disk.mount())?;
+        let mut machines = self.profile.machines();
+        machines.try_for_each(|machine| machine::make(&self.profile, machine))
+    }
+
+    /// Makes the cluster the current context of the user's kubeconfig.
+    ///
+    /// # Errors
+    /// When the keys can't be read or the file can't be written.
+    pub fn write_kubeconfig(&self) -> anyhow::Result<()> {
+        let pki = Pki::new(&self.profile.pki());
+        let entry = kubeconfig::Entry {
+            name: &self.profile.context(),
+            server: &self.profile.api_address(),
+            ca_pem: &pki.ca()?,
+            identity: &pki.identity(Holder::Admin)?,
+        };
+        kubeconfig::paths()?
+            .iter()
+            .try_for_each(|path| kubeconfig::add(path, &entry))
+    }
+
+    /// A token with which nodes can join.
+    ///
+    /// # Errors
+    /// When the API server refuses.
+    pub async fn token(&self, client: &kube::Client, hours: u32) -> anyhow::Result<String> {
+        join::create_token(client, &self.env.random, Timestamp::now(), hours).await
+    }
+
+    /// Waits until the agents of all nodes run pods; or have joined, if the user is yet to install a network plugin.
+    async fn wait_for_nodes(&self, steps: &Steps, client: &kube::Client) -> anyhow::Result<()> {
+        if let Some(manifest) = &self.network_plugin {
+            steps
+                .step("installing the network plugin", async { self.install(manifest) })
+                .await?;
+        }
+        for node in self.profile.with_runtime() {
+            let state = if self.has_network(node) {
+                "be ready"
+            } else {
+                "join"
+            };
+            let what = format!("waiting for node {} to {state}", node.name);
+            steps.step(&what, self.wait_for_node(client, node)).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether the node has a pod network, or will have one soon.
+    fn has_network(&self, node: &Machine) -> bool {
+        self.profile.cni.is_built_in()
+            || self.network_plugin.is_some()
+            || machine::has_network_plugin(&self.profile, node)
+    }
+
+    fn install(&self, manifest: &Path) -> anyhow::Result<()> {
+        let (context, manifest) = (self.profile.context(), manifest.to_string_lossy());
+        // On the server's side: the definitions of some plugins are too long for an annotation.
+        let apply = [
+            "--context",
+            &context,
+            "apply",
+            "--server-side",
+            "--force-conflicts",
+        ];
+        command::run("kubectl", &[&apply[..], &["-f", &manifest]].concat()).map(drop)
+    }
+
+    async fn wait_for_node(&self, client: &kube::Client, node: &Machine) -> anyhow::Result<()> {
+        let patience = match self.network_plugin {
+            Some(_) => PLUGIN_PATIENCE,
+            None => START_PATIENCE,
+        };
+        api::wait_for(patience, || async {
+            self.must_run(&node.name)?;
+            let state = if self.has_network(node) {
+                api::node_ready(client, &node.name).await
+            } else {
+                api::node_joined(client, &node.name).await
+            };
+            // If the server doesn't answer for a moment, wait as well.
+            Ok(state.unwrap_or_else(|error| Err(explain(&error))))
+        })
+        .await
+        .with_context(|| format!("node {}{}", node.name, self.processes.last_words(&node.name)))
+    }
+
+    fn must_run(&self, name: &str) -> anyhow::Result<()> {
+        if self.processes.find(name).is_none() {
+            bail!("{name} has ended{}", self.processes.last_words(name));
+        }
+        Ok(())
+    }
+
+    async fn halt(&self) -> anyhow::Result<()> {
+        pause::resume(self);
+        let steps = Steps::begin(&format!("stopping cluster `{}`:", self.profile.name));
+        // A disk with a fault would keep its member from stopping in good order.
+        let mut machines = self.profile.machines();
+        machines.try_for_each(|machine| fault::heal_disk(&self.profile, &machine.name))?;
+        // Nodes first, because they report to the control plane when they stop.
+        let machines = [&self.profile.nodes, &self.profile.servers, &self.profile.stores];
+        for machine in machines.into_iter().flatten() {
+            if machine.role != Role::Node {
+                // All at once: the last ones would wait for a majority in vain.
+                for other in self.profile.servers.iter().chain(&self.profile.stores) {
+                    self.processes.ask_to_stop(&other.name);
+                }
+            }
+            let what = match machine.role {
+                Role::Node => "node ",
+                Role::Server | Role::Store => "",
+            };
+            steps
+                .step(
+                    &format!("stopping {what}{}", machine.name),
+                    self.halt_machine(machine),
+                )
+                .await?;
+        }
+        let beside_switch = match self.profile.topology {
+            None => (CONTROL_PLANE, "stopping the control plane"),
+            Some(_) => (BALANCER, "stopping the balancer"),
+        };
+        steps
+            .step(beside_switch.1, async {
+                self.processes.stop(beside_switch.0, STOP_PATIENCE).await?;
+                process::end(
+                    &process::inhabitants(&self.profile.lan_namespace()),
+                    CONTAINER_PATIENCE,
+                )
+                .await
+            })
+            .await?;
+        steps
+            .step("removing the network", async {
+                self.processes.stop(FORWARDER, STOP_PATIENCE).await?;
+                fault::forget(&self.profile)?;
+                network::remove(&self.profile)
+            })
+            .await
+    }
+
+    async fn halt_machine(&self, machine: &Machine) -> anyhow::Result<()> {
+        let namespace = self.profile.namespace_of(machine);
+        // Paused processes don't react to SIGTERM.
+        for process in process::inhabitants(&namespace) {
+            process.signal(Signal::CONT);
+        }
+        // The agent first: it would restart its containers otherwise.
+        self.processes.stop(&machine.name, STOP_PATIENCE).await?;
+        process::end(&process::inhabitants(&namespace), CONTAINER_PATIENCE).await?;
+        machine::remove(&self.profile, machine)
+    }
+
+    fn forget_machine(&self, machine: &Machine) -> anyhow::Result<()> {
+        network::remove_node(&self.profile, machine)?;
+        for folder in [
+            self.profile.run_folder_of(machine),
+            self.profile.folder_of(machine),
+        ] {
+            leftovers::unmount_below(&folder)?;
+            files::remove_folder(&folder)?;
+        }
+        leftovers::remove_cgroups(&format!("trireme-{}", machine.name));
+        leftovers::remove_cgroups(&disk::control_group(machine));
+        Ok(())
+    }
+}
+
+/// Creates the cluster if it doesn't exist, adds missing nodes, and starts what isn't running.
+///
+/// # Errors
+/// What failed, with the component's last log lines.
+pub async fn up(options: &Up) -> anyhow::Result<()> {
+    preflight::check()?;
+    options.limits.tell();
+    let name = &options.selected.profile;
+    let _guard = profile::lock(name)?;
+    let known = Profile::load(name)?;
+    let is_new = known.is_none();
+    let profile = match known {
+        Some(profile) => profile,
+        None => Profile::create(name, options.topology)?,
+    };
+    let folder = profile.folder();
+    let planned = plan(profile, options);
+    if is_new && planned.is_err() {
+        files::remove_folder(&folder)?;
+    }
+    planned?.launch().await
+}
+
+/// Changes the profile as the user asks.
+fn plan(mut profile: Profile, options: &Up) -> anyhow::Result<Cluster> {
+    if options.dual_stack && !profile.dual_stack {
+        ensure!(
+            profile.machines().next().is_none(),
+            "cluster `{}` exists, with IPv4 only; {}",
+            profile.name,
+            profile.ways_out()
+        );
+        profile.dual_stack = true;
+    }
+    let network_plugin = plan_network(&mut profile, options.cni.as_ref())?;
+    plan_places(&mut profile, options)?;
+    plan_machines(&mut profile, options)?;
+    if !options.registry_mirrors.is_empty() {
+        // Agents read it when they start; running ones keep what they have.
+        profile.registry_mirrors.clone_from(&options.registry_mirrors);
+    }
+    let source = source(options, &profile)?;
+    profile.save()?;
+    Ok(Cluster {
+        source,
+        network_plugin,
+        ..Cluster::new(profile)
+    })
+}
+
+/// Gives a new cluster the pod network that was asked for. Returns the manifest of the plugin to install.
+fn plan_network(profile: &mut Profile, asked: Option<&Network>) -> anyhow::Result<Option<PathBuf>> {
+    let (cni, manifest) = match asked {
+        None => return Ok(None),
+        Some(Network::BuiltIn) => (Cni::Bridge, None),
+        Some(Network::None) => (Cni::None, None),
+        Some(Network::Plugin(manifest)) => (Cni::None, Some(manifest.clone())),
+    };
+    if profile.cni != cni {
+        ensure!(
+            profile.machines().next().is_none(),
+            "cluster `{}` exists, with --cni={}; {}",
+            profile.name,
+            profile.cni.name(),
+            profile.ways_out()
+        );
+        profile.cni = cni;
+    }
+    ensure!(
+        profile.cni.is_built_in() || !profile.dual_stack,
+        "--dual-stack needs the built-in pod network; omit --cni"
+    );
+    Ok(manifest)
+}
+
+/// Gives a new cluster its regions and disks. The distance between regions may change later.
+fn plan_places(profile: &mut Profile, options: &Up) -> anyhow::Result<()> {
+    let known_regions = profile.regions.as_ref().map(|regions| &regions.names);
+    let new_regions = options
+        .regions
+        .as_ref()
+        .filter(|names| known_regions != Some(*names));
+    let new_disks = options
+        .store_disk
+        .filter(|size| profile.store_disk_mib != Some(*size));
+    for (flag, is_new) in [
+        ("--regions", new_regions.is_some()),
+        ("--store-disk", new_disks.is_some()),
+    ] {
+        ensure!(
+            !is_new || profile.machines().next().is_none(),
+            "cluster `{}` exists, and {flag} can't change; {}",
+            profile.name,
+            profile.ways_out()
+        );
+        ensure!(!is_new || profile.topology.is_some(), "{flag} needs a --topology");
+    }
+    let milliseconds = |round_trip: Duration| u64::try_from(round_trip.as_millis());
+    profile.store_disk_mib = new_disks.or(profile.store_disk_mib);
+    if let Some(names) = new_regions {
+        profile.regions = Some(Regions {
+            names: names.clone(),
+            round_trip_ms: milliseconds(regions::ROUND_TRIP)?,
+        });
+    }
+    if let Some(round_trip) = options.region_rtt {
+        let regions = profile.regions.as_mut().context("--region-rtt needs --regions")?;
+        regions.round_trip_ms = milliseconds(round_trip)?;
+    }
+    Ok(())
+}
+
+/// The backup that a new cluster begins with.
+fn source(options: &Up, profile: &Profile) -> anyhow::Result<Option<Source>> {
+    let (Some(backup), Some(key_file)) = (&options.restore, &options.key_file) else {
+        return Ok(None);
+    };
+    ensure!(profile.topology.is_some(), "--restore needs a --topology");
+    if profile.pki().join("admin.key").exists() {
+        bail!("cluster `{}` exists; {}", profile.name, profile.ways_out());
+    }
+    Ok(Some(Source {
+        backup: std::path::absolute(backup)?,
+        key_file: std::path::absolute(key_file)?,
+    }))
+}
+
+/// Adds the machines that were asked for, and those that a new cluster of its topology begins with.
+fn plan_machines(profile: &mut Profile, options: &Up) -> anyhow::Result<()> {
+    if let Some(asked) = options.topology
+        && profile.topology != Some(asked)
+    {
+        let known = profile
+            .topology
+            .and_then(|topology| topology.to_possible_value())
+            .map_or_else(
+                || "without --topology".to_owned(),
+                |value| format!("with topology {}", value.get_name()),
+            );
+        bail!(
+            "cluster `{}` exists, {known}; {}",
+            profile.name,
+            profile.ways_out()
+        );
+    }
+    let is_new = profile.machines().next().is_none();
+    let Some(topology) = profile.topology else {
+        ensure!(
+            options.servers.is_none(),
+            "--servers needs a --topology that begins with `ha-`"
+        );
+        return profile.grow(Role::Node, options.nodes.unwrap_or(u8::from(is_new)));
+    };
+    let servers = if topology.is_highly_available() {
+        options.servers.unwrap_or(3)
+    } else {
+        ensure!(
+            options.servers.is_none(),
+            "--servers needs a --topology that begins with `ha-`"
+        );
+        1
+    };
+    // An existing cluster only grows if more servers are requested explicitly.
+    if is_new || options.servers.is_some() {
+        profile.grow(Role::Server, servers)?;
+        if topology.has_external_store() {
+            profile.grow(Role::Store, servers)?;
+        }
+    }
+    let regions = profile
+        .regions
+        .as_ref()
+        .map_or(1, |regions| regions.names.count());
+    let nodes = regions * u8::from(is_new && topology != Topology::AllInOne);
+    profile.grow(Role::Node, options.nodes.unwrap_or(nodes))
+}
+
+/// Starts what isn't running of an existing cluster.
+///
+/// # Errors
+/// As [`up`]; or when there is no such cluster.
+pub async fn start(name: &str) -> anyhow::Result<()> {
+    preflight::check()?;
+    let _guard = profile::lock(name)?;
+    Cluster::open(name)?.launch().await
+}
+
+/// Ends every process of the cluster and removes its network.
+///
+/// # Errors
+/// When there is no such cluster, or a process can't be ended.
+pub async fn stop(name: &str) -> anyhow::Result<()> {
+    sudo::require_root()?;
+    let _guard = profile::lock(name)?;
+    Cluster::open(name)?.halt().await
+}
+
+/// Stops the cluster and removes all of its state, its kubeconfig context included.
+///
+/// # Errors
+/// As [`stop`].
+pub async fn delete(name: &str) -> anyhow::Result<()> {
+    sudo::require_root()?;
+    let _guard = profile::lock(name)?;
+    let Some(profile) = Profile::load(name)? else {
+        println!("there is no cluster `{name}`");
+        return Ok(());
+    };
+    let cluster = Cluster::new(profile);
+    cluster.halt().await?;
+    for machine in cluster.profile.machines() {
+        cluster.forget_machine(machine)?;
+    }
+    for path in kubeconfig::paths()? {
+        kubeconfig::remove(&path, &cluster.profile.context())?;
+    }
+    for folder in [cluster.profile.run_folder(), cluster.profile.folder()] {
+        leftovers::unmount_below(&folder)?;
+        files::remove_folder(&folder)?;
+    }
+    println!("cluster `{name}` is deleted");
+    Ok(())
+}
+
+/// Adds one node to the cluster and waits until it is ready.
+///
+/// # Errors
+/// As [`up`].
+pub async fn add_node(name: &str) -> anyhow::Result<()> {
+    preflight::check()?;
+    let _guard = profile::lock(name)?;
+    let mut cluster = Cluster::open(name)?;
+    cluster.profile.add(Role::Node)?;
+    cluster.profile.save()?;
+    cluster.launch().await
+}
+
+/// Takes a node out of the cluster and removes its state.
+///
+/// # Errors
+/// When there is no such node or the API server refuses.
+pub async fn remove_node(profile_name: &str, node_name: &str) -> anyhow::Result<()> {
+    sudo::require_root()?;
+    let _guard = profile::lock(profile_name)?;
+    let mut cluster = Cluster::open(profile_name)?;
+    let node = cluster.profile.node(node_name)?.clone();
+    let client = cluster.client()?;
+    cluster.halt_machine(&node).await?;
+    api::forget_node(&client, &node.name).await?;
+    cluster.forget_machine(&node)?;
+    cluster.profile.nodes.retain(|other| other.name != node.name);
+    cluster.profile.save()?;
+    println!("node {} is removed", node.name);
+    Ok(())
+}

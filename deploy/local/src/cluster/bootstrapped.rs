@@ -1,0 +1,359 @@
+//! Clusters whose machines are made by `trireme init` and `trireme join`, as real machines are.
+//!
+//! - Each machine runs its command in the foreground. The same command restarts a machine that was killed or stopped.
+//! - Existing machines are started together, because a store needs a majority. New ones join afterwards, one kind at a
+//!   time.
+//! - The API's address belongs to a balancer beside the switch, and is in every server's certificate.
+
+use super::{Cluster, START_PATIENCE};
+use crate::machine;
+use crate::profile::{Machine, Role};
+use anyhow::{Context as _, bail};
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+use trireme_config::api;
+use trireme_config::configuration::API_PORT;
+use trireme_config::members::{Known, Members};
+use trireme_config::saved::server_of;
+use trireme_host::files;
+use trireme_host::output::explain;
+use trireme_host::process::Launch;
+use trireme_host::steps::Steps;
+use trireme_machines::cli::NO_TOKENS;
+use trireme_machines::setup::PENDING;
+
+/// Name of the process at the API's address.
+pub const BALANCER: &str = "balancer";
+const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
+/// Includes the timeouts of the machine's server and agent.
+const MACHINE_PATIENCE: Duration = Duration::from_secs(60);
+
+/// Where a new cluster's first server gets its state from.
+#[derive(Debug, Clone)]
+pub struct Source {
+    pub backup: PathBuf,
+    /// File whose content is the backup's passphrase.
+    pub key_file: PathBuf,
+}
+
+impl Cluster {
+    pub(super) async fn launch_founded(&self, steps: &Steps) -> anyhow::Result<()> {
+        steps.step("creating the network", self.make_machines()).await?;
+        let (there, new): (Vec<&Machine>, Vec<&Machine>) =
+            self.profile.machines().partition(|machine| self.is_made(machine));
+        for machine in &there {
+            self.start_machine(machine, None)?;
+        }
+        let first = self.profile.servers.first().context("a cluster has a server")?;
+        if there.is_empty() {
+            let founding = async {
+                self.start_machine(first, None)?;
+                self.wait_for_server(first).await
+            };
+            steps
+                .step(&format!("founding the cluster on {}", first.name), founding)
+                .await?;
+            if self.source.is_some() {
+                // What the restore left out, and where it goes on writing.
+                let said = std::fs::read_to_string(self.processes.log(&first.name)).unwrap_or_default();
+                let remarks = ["  NOT RESTORED", "  WARNING", "  scheduled backups"];
+                let is_remark = |line: &&str| remarks.iter().any(|remark| line.starts_with(remark));
+                said.lines().filter(is_remark).for_each(|line| println!("{line}"));
+            }
+        }
+        self.start_balancer()?;
+        steps
+            .step("writing the kubeconfig", async { self.write_kubeconfig() })
+            .await?;
+        let client = self.client()?;
+        steps
+            .step(
+                "waiting for the API server to be ready",
+                self.wait_for_api(&client),
+            )
+            .await?;
+        let founder = there.is_empty().then_some(first);
+        let joining = |role: Role| -> Vec<&Machine> {
+            let new = new.iter().copied();
+            new.filter(|machine| machine.role == role && Some(*machine) != founder)
+                .collect()
+        };
+        // Servers that join after the store has moved get no member.
+        if let Some((&one, others)) = joining(Role::Store).split_first() {
+            let moving = async {
+                // The server's own member leaves as soon as there is another one, which the others join.
+                self.join(&[one])?;
+                self.wait_for_store(&[one], 1).await?;
+                // Its API doesn't answer while it switches to the new members.
+                self.wait_for_server(first).await?;
+                self.join(others)?;
+                self.wait_for_store(others, self.profile.stores.len()).await
+            };
+            steps
+                .step("moving the store to separate machines", moving)
+                .await?;
+        }
+        let servers = joining(Role::Server);
+        if !servers.is_empty() {
+            let joining = async {
+                self.join(&servers)?;
+                for server in &servers {
+                    self.wait_for_server(server).await?;
+                }
+                Ok(())
+            };
+            steps
+                .step(&format!("joining {} servers", servers.len()), joining)
+                .await?;
+        }
+        self.join(&joining(Role::Node))?;
+        self.wait_for_nodes(steps, &client).await?;
+        // Until then, the user's first pods could be scheduled to servers.
+        if !new.is_empty() && self.profile.nodes.iter().any(|node| self.has_network(node)) {
+            let tainting = self.wait_for_taints(&client, &new);
+            steps
+                .step("reserving the servers for the control plane", tainting)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until each server has had its taint. An administrator may have removed it since, and the label too.
+    async fn wait_for_taints(&self, client: &kube::Client, new: &[&Machine]) -> anyhow::Result<()> {
+        let nodes: kube::Api<Node> = kube::Api::all(client.clone());
+        for server in &self.profile.servers {
+            let is_done = |node: &Node| {
+                let is_marked = node.labels().contains_key(CONTROL_PLANE_LABEL) || !new.contains(&server);
+                is_marked && !node.annotations().contains_key(PENDING)
+            };
+            api::wait_for(START_PATIENCE, || async {
+                Ok(match api::bounded(nodes.get(&server.name)).await {
+                    Ok(node) if is_done(&node) => Ok(()),
+                    Ok(_) => Err(format!("{} has no taint", server.name)),
+                    Err(error) => Err(explain(&error)),
+                })
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Starts new machines of one kind, with a token as an administrator makes it.
+    fn join(&self, machines: &[&Machine]) -> anyhow::Result<()> {
+        let Some(first) = machines.first() else {
+            return Ok(());
+        };
+        let token = self.join_token(first.role)?;
+        for machine in machines {
+            self.start_machine(machine, Some(&token))?;
+        }
+        Ok(())
+    }
+
+    /// Starts a machine's process unless it runs; `token` is what a new one joins with.
+    pub(super) fn start_machine(&self, machine: &Machine, token: Option<&str>) -> anyhow::Result<()> {
+        self.give_images(machine)?;
+        let profile = &self.profile;
+        let endpoint = profile.control_address().to_string();
+        let founds = token.is_none() && profile.servers.first() == Some(machine);
+        let mut args: Vec<String> = Vec::new();
+        let mut add = |words: &[&str]| args.extend(words.iter().map(|word| (*word).to_owned()));
+        match (&self.source, token) {
+            (Some(source), None) if founds && !self.is_made(machine) => {
+                add(&["restore", &source.backup.to_string_lossy()]);
+                add(&["--key-file", &source.key_file.to_string_lossy()]);
+                add(&["--endpoint", &endpoint]);
+            }
+            _ if founds => {
+                add(&["init", "--endpoint", &endpoint]);
+                // A restored cluster has the network of its backup.
+                let flags = profile.network_flags().into_iter().chain(profile.cni_flags());
+                for flag in flags.filter(|_| !self.is_made(machine)) {
+                    add(&[&flag]);
+                }
+            }
+            _ => {
+                add(&["join", &endpoint]);
+                match machine.role {
+                    Role::Server => add(&["--server"]),
+                    Role::Store => add(&["--store"]),
+                    Role::Node => {}
+                }
+            }
+        }
+        add(&["--name", &machine.name, "--foreground"]);
+        add(&["--address", &profile.address_of(machine).to_string()]);
+        if let Some(region) = profile.region_of(machine) {
+            // A region is one zone, so that the scheduler spreads pods over regions by default.
+            add(&["--region", region, "--zone", region]);
+        }
+        for mirror in profile
+            .registry_mirrors
+            .iter()
+            .filter(|_| machine.role != Role::Store)
+        {
+            add(&["--registry-mirror", mirror]);
+        }
+        self.processes.start(&Launch {
+            name: &machine.name,
+            entrance: machine::entrance(profile, machine),
+            program: &self.program,
+            // Not among the arguments, which everybody can read.
+            environment: token
+                .map(|token| ("TRIREME_TOKEN", token.to_owned()))
+                .into_iter()
+                // The output is a log.
+                .chain([(NO_TOKENS, "true".to_owned())])
+                .collect(),
+            args,
+        })?;
+        Ok(())
+    }
+
+    fn start_balancer(&self) -> anyhow::Result<()> {
+        let text = |path: &Path| path.to_string_lossy().into_owned();
+        let keys = self.profile.pki();
+        let mut args = vec!["balancer".to_owned()];
+        for (flag, value) in [
+            ("--listen", self.profile.api_address()),
+            ("--kubeconfig", text(&keys.join("admin.conf"))),
+            ("--keep", text(&self.profile.folder().join("servers"))),
+        ] {
+            args.extend([flag.to_owned(), value]);
+        }
+        for server in &self.profile.servers {
+            args.extend(["--server".to_owned(), self.api_of(server)]);
+        }
+        self.processes.start(&Launch {
+            name: BALANCER,
+            entrance: vec![format!("--net=/run/netns/{}", self.profile.lan_namespace())],
+            program: &self.program,
+            environment: Vec::new(),
+            args,
+        })?;
+        Ok(())
+    }
+
+    /// Ends a machine's process in good order, and starts it from the present program. Its pods go on.
+    ///
+    /// # Errors
+    /// When it doesn't end or start.
+    pub async fn restart(&self, name: &str) -> anyhow::Result<()> {
+        self.stop_machine(name).await?;
+        self.start_again(name)
+    }
+
+    /// Ends a machine's process in good order. Its pods go on.
+    ///
+    /// # Errors
+    /// When it doesn't end.
+    pub async fn stop_machine(&self, name: &str) -> anyhow::Result<()> {
+        self.processes.stop(name, MACHINE_PATIENCE).await
+    }
+
+    fn api_of(&self, server: &Machine) -> String {
+        format!("{}:{API_PORT}", self.profile.address_of(server))
+    }
+
+    async fn wait_for_api(&self, client: &kube::Client) -> anyhow::Result<()> {
+        let ready = || async { Ok(api::ready(client).await.map_err(|error| explain(&error))) };
+        api::wait_for(START_PATIENCE, ready).await.with_context(|| {
+            let first = self.profile.servers.first();
+            first.map_or_else(String::new, |server| self.processes.last_words(&server.name))
+        })
+    }
+
+    /// Waits until a server is part of the cluster, and its own API server is ready.
+    async fn wait_for_server(&self, server: &Machine) -> anyhow::Result<()> {
+        api::wait_for(START_PATIENCE, || async {
+            self.must_run(&server.name)?;
+            if !self.is_made(server) {
+                return Ok(Err("it is being made".to_owned()));
+            }
+            let client = self.access()?.client_of(&self.api_of(server))?;
+            Ok(api::ready(&client).await.map_err(|error| explain(&error)))
+        })
+        .await
+        .with_context(|| format!("{}{}", server.name, self.processes.last_words(&server.name)))
+    }
+
+    /// Waits until the store has so many members, all on machines of their own; these have just joined.
+    async fn wait_for_store(&self, machines: &[&Machine], wanted: usize) -> anyhow::Result<()> {
+        api::wait_for(START_PATIENCE * 2, || async {
+            for machine in machines {
+                self.must_run(&machine.name)?;
+            }
+            let members = self.access()?.members()?;
+            let members = members.context("the store is ours")?;
+            if let Err(reason) = moved(&members, wanted).await {
+                return Ok(Err(reason));
+            }
+            let server = server_of(&files::read(&self.profile.pki().join("server.yaml"))?)?;
+            let uses_others = !server.external.urls.is_empty();
+            Ok(uses_others
+                .then_some(())
+                .ok_or_else(|| "the server still uses its own member".to_owned()))
+        })
+        .await
+        .with_context(|| {
+            let last = machines
+                .iter()
+                .map(|machine| self.processes.last_words(&machine.name));
+            last.collect::<String>()
+        })
+    }
+
+    /// Whether the machine is part of the cluster: its configuration is written last.
+    fn is_made(&self, machine: &Machine) -> bool {
+        let file = match machine.role {
+            Role::Node => "agent.yaml",
+            Role::Server | Role::Store => "server.yaml",
+        };
+        let folder = self.profile.folder_of(machine).join("root/etc/trireme");
+        folder.join(file).exists()
+    }
+
+    /// What an administrator types on a server to let another machine join.
+    fn join_token(&self, role: Role) -> anyhow::Result<String> {
+        let server = self.profile.servers.first().context("a cluster has a server")?;
+        let mut command = Command::new("nsenter");
+        command.args(machine::entrance(&self.profile, server)).arg("--");
+        command.arg(&self.program).args(["token", "create"]);
+        match role {
+            Role::Server => command.arg("--server"),
+            Role::Store => command.arg("--store"),
+            Role::Node => &mut command,
+        };
+        let output = command
+            .env_remove("TRIREME_PROFILE")
+            .output()
+            .context("making a token")?;
+        if !output.status.success() {
+            bail!(
+                "creating a token: {}",
+                String::from_utf8_lossy(&output.stderr).trim()
+            );
+        }
+        Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    }
+}
+
+async fn moved(members: &Members, wanted: usize) -> Result<(), String> {
+    let listed = members.list().await.map_err(|error| explain(&error))?;
+    let here: Vec<Known> = listed
+        .iter()
+        .map(Known::from)
+        .filter(Known::is_dedicated)
+        .collect();
+    if here.len() < wanted || here.len() < listed.len() {
+        return Err(format!(
+            "{} of {} members are on separate machines",
+            here.len(),
+            listed.len()
+        ));
+    }
+    Ok(())
+}

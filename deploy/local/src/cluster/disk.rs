@@ -1,0 +1,294 @@
+//! Disks of their own for the members of the store. They can be full or slow without harm to the host.
+//!
+//! - A disk is an ext4 file system in a sparse file. It stays mounted until its machine is deleted.
+//! - A filler takes the free blocks without writing to them, so it needs no room on the host.
+//! - A control group limits the writes of a machine's own processes to its disk. Pods aren't affected.
+
+use crate::cluster::Cluster;
+use crate::profile::{Machine, Profile};
+use anyhow::{Context as _, ensure};
+use rustix::fs::{FallocateFlags, fallocate, major, minor};
+use rustix::io::Errno;
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use trireme_host::command::run;
+use trireme_host::files;
+use trireme_host::process::{self, Identity};
+
+/// What a machine sees of its disk.
+const DATA: &str = "root/var/lib/trireme-server";
+/// No file system has smaller blocks.
+const BLOCK_BYTES: u64 = 1024;
+
+/// The disk of one machine.
+pub struct Disk<'a> {
+    machine: &'a Machine,
+    folder: PathBuf,
+    mebibytes: u32,
+}
+
+impl<'a> Disk<'a> {
+    /// `None` if the machine uses the host's disk.
+    pub fn of(profile: &Profile, machine: &'a Machine) -> Option<Self> {
+        Some(Self {
+            machine,
+            folder: profile.folder_of(machine),
+            mebibytes: profile.store_disk_mib.filter(|_| profile.has_member(machine))?,
+        })
+    }
+
+    /// Creates and mounts the disk, as far as that isn't done.
+    ///
+    /// # Errors
+    /// When the system has no loop devices or no `mkfs.ext4`.
+    pub fn mount(&self) -> anyhow::Result<()> {
+        let (image, top, data) = (self.folder.join("disk.img"), self.top(), self.folder.join(DATA));
+        files::private_folder(&top)?;
+        files::private_folder(&data)?;
+        if !image.exists() {
+            let blank = image.with_extension("new");
+            files::create_secret(&blank)?.set_len(u64::from(self.mebibytes) << 20)?;
+            // Without blocks that are reserved for root, who runs the store.
+            run("mkfs.ext4", &["-q", "-m", "0", &blank.to_string_lossy()])
+                .context("creating a disk; the package e2fsprogs has mkfs.ext4")?;
+            fs::rename(&blank, &image)?;
+        }
+        if !is_mount_point(&top) {
+            run(
+                "mount",
+                &["-o", "loop", &image.to_string_lossy(), &top.to_string_lossy()],
+            )?;
+            // A reboot ends this fault like all others.
+            self.clear()?;
+        }
+        if !is_mount_point(&data) {
+            // The store doesn't see the filler and `lost+found`.
+            let inner = top.join("data");
+            files::private_folder(&inner)?;
+            run(
+                "mount",
+                &["--bind", &inner.to_string_lossy(), &data.to_string_lossy()],
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Takes all free space.
+    ///
+    /// # Errors
+    /// When the disk isn't mounted, or fails for another reason than being full.
+    pub fn fill(&self) -> anyhow::Result<()> {
+        self.ensure_mounted()?;
+        let filler = File::options().create(true).append(true).open(self.filler())?;
+        let mut piece = u64::from(self.mebibytes) << 20;
+        while piece >= BLOCK_BYTES {
+            match fallocate(&filler, FallocateFlags::empty(), filler.metadata()?.len(), piece) {
+                Ok(()) => {}
+                Err(Errno::NOSPC) => piece /= 2,
+                Err(error) => return Err(error).context("filling the disk"),
+            }
+        }
+        Ok(())
+    }
+
+    /// Limits the write operations per second.
+    ///
+    /// # Errors
+    /// When the kernel can't do that.
+    pub fn slow(&self, cluster: &Cluster, iops: u32) -> anyhow::Result<()> {
+        self.ensure_mounted()?;
+        let throttle = Throttle::find().context(Throttle::MISSING)?;
+        let group = throttle.create(&control_group(self.machine))?;
+        throttle.limit(&group, &self.device()?, Some(iops))?;
+        for process in self.users(cluster) {
+            let moved = set(&group.join("cgroup.procs"), &process.pid.to_string());
+            if process.is_alive() {
+                moved?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends [`Disk::slow`].
+    ///
+    /// # Errors
+    /// When the kernel refuses.
+    pub fn speed_up(&self) -> anyhow::Result<()> {
+        match self.throttled() {
+            Some((throttle, group)) => throttle.limit(&group, &self.device()?, None),
+            None => Ok(()),
+        }
+    }
+
+    /// Ends [`Disk::fill`].
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn clear(&self) -> anyhow::Result<()> {
+        if self.is_full() {
+            fs::remove_file(self.filler()).context("removing the filler")?;
+        }
+        Ok(())
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.filler().exists()
+    }
+
+    pub fn is_slow(&self) -> bool {
+        self.throttled().is_some()
+    }
+
+    /// The control group, if it has a limit.
+    fn throttled(&self) -> Option<(Throttle, PathBuf)> {
+        let throttle = Throttle::find()?;
+        let group = throttle.root().join(control_group(self.machine));
+        let limits = fs::read_to_string(group.join(throttle.file())).ok()?;
+        (!limits.trim().is_empty() && is_mount_point(&self.top())).then_some((throttle, group))
+    }
+
+    /// The machine's processes that run our program.
+    fn users(&self, cluster: &Cluster) -> Vec<Identity> {
+        let program = |process: &Identity| fs::read_link(format!("/proc/{}/exe", process.pid)).ok();
+        let own = cluster
+            .processes
+            .find(&self.machine.name)
+            .as_ref()
+            .and_then(program);
+        let mut processes = process::inhabitants(&cluster.profile.namespace_of(self.machine));
+        processes.retain(|process| own.is_some() && program(process) == own);
+        processes
+    }
+
+    /// Without this, a fault would hit the host's disk.
+    fn ensure_mounted(&self) -> anyhow::Result<()> {
+        ensure!(
+            is_mount_point(&self.top()),
+            "the disk of {} isn't mounted",
+            self.machine.name
+        );
+        Ok(())
+    }
+
+    /// `MAJOR:MINOR`.
+    fn device(&self) -> anyhow::Result<String> {
+        let device = fs::metadata(self.top())?.dev();
+        Ok(format!("{}:{}", major(device), minor(device)))
+    }
+
+    fn top(&self) -> PathBuf {
+        self.folder.join("disk")
+    }
+
+    fn filler(&self) -> PathBuf {
+        self.top().join("filler")
+    }
+}
+
+/// The name of the control group that slows a machine's disk. No machine can have this name.
+pub fn control_group(machine: &Machine) -> String {
+    format!("trireme-{}_disk", machine.name)
+}
+
+fn is_mount_point(folder: &Path) -> bool {
+    let device = |path: &Path| fs::metadata(path).ok().map(|metadata| metadata.dev());
+    device(folder).is_some_and(|own| {
+        folder
+            .parent()
+            .and_then(device)
+            .is_some_and(|parent| parent != own)
+    })
+}
+
+/// The kernel's controller for block devices, in either version of control groups.
+#[derive(Clone, Copy)]
+pub enum Throttle {
+    V1,
+    V2,
+}
+
+impl Throttle {
+    pub const MISSING: &str = "this machine has no control group that limits block devices (`io` or `blkio`)";
+
+    pub fn find() -> Option<Self> {
+        let controllers = fs::read_to_string(Self::V2.root().join("cgroup.controllers")).unwrap_or_default();
+        if controllers
+            .split_whitespace()
+            .any(|controller| controller == "io")
+        {
+            return Some(Self::V2);
+        }
+        Self::V1.root().join(Self::V1.file()).exists().then_some(Self::V1)
+    }
+
+    fn create(self, name: &str) -> anyhow::Result<PathBuf> {
+        if let Self::V2 = self {
+            set(&self.root().join("cgroup.subtree_control"), "+io")?;
+        }
+        let group = self.root().join(name);
+        fs::create_dir_all(&group).with_context(|| format!("creating {}", group.display()))?;
+        Ok(group)
+    }
+
+    fn limit(self, group: &Path, device: &str, iops: Option<u32>) -> anyhow::Result<()> {
+        let rule = match (self, iops) {
+            (Self::V1, iops) => format!("{device} {}", iops.unwrap_or(0)),
+            (Self::V2, Some(iops)) => format!("{device} wiops={iops}"),
+            (Self::V2, None) => format!("{device} wiops=max"),
+        };
+        set(&group.join(self.file()), &rule)
+    }
+
+    fn root(self) -> &'static Path {
+        Path::new(match self {
+            Self::V1 => "/sys/fs/cgroup/blkio",
+            Self::V2 => "/sys/fs/cgroup",
+        })
+    }
+
+    fn file(self) -> &'static str {
+        match self {
+            Self::V1 => "blkio.throttle.write_iops_device",
+            Self::V2 => "io.max",
+        }
+    }
+}
+
+fn set(file: &Path, value: &str) -> anyhow::Result<()> {
+    fs::write(file, value).with_context(|| format!("writing `{value}` to {}", file.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Disk;
+    use crate::cli::disk_size;
+    use crate::profile::{Machine, Role};
+
+    #[test]
+    fn sizes_have_a_unit_and_bounds() {
+        assert_eq!([disk_size("256Mi"), disk_size("2Gi")], [Ok(256), Ok(2048)]);
+        for bad in ["", "2", "2G", "255Mi", "1025Gi", "4194305Gi", "-1Gi"] {
+            assert!(disk_size(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_folder_on_the_hosts_disk_is_never_filled() {
+        let folder = tempfile::tempdir().unwrap();
+        let machine = Machine {
+            name: "blue-store-1".to_owned(),
+            number: 1,
+            role: Role::Store,
+        };
+        let disk = Disk {
+            machine: &machine,
+            folder: folder.path().to_owned(),
+            // Even without the check, nothing would be allocated.
+            mebibytes: 0,
+        };
+        std::fs::create_dir(disk.top()).unwrap();
+        assert!(disk.fill().unwrap_err().to_string().contains("isn't mounted"));
+        assert!(!disk.is_full());
+    }
+}

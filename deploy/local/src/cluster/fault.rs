@@ -1,0 +1,206 @@
+//! The faults of a local cluster. `trireme fault` and `trireme chaos` both cause them through this module.
+//!
+//! - Network faults are kept in a list. After each change, the kernel's rules are generated again from the whole list.
+//!   Frames are dropped and delayed at the switch and at the machines' interfaces, so pods are affected too.
+//! - The delay between regions isn't a fault. It stays when everything is healed.
+//! - All other faults are read from the processes and the disks, not stored. So healing needs no record of them.
+//! - The host counts as a machine: one that is disconnected from all others doesn't answer the host either.
+//! - Nothing here prints, because healing must also work when the terminal is gone.
+
+pub mod command;
+mod links;
+mod queues;
+mod switch;
+
+pub use links::{Delay, HOST, Link, Links};
+
+use crate::cluster::disk::Disk;
+use crate::cluster::forwarder::{self, FORWARDER};
+use crate::cluster::{CONTROL_PLANE, Cluster, pause};
+use crate::profile::Profile;
+use anyhow::Context as _;
+use rustix::process::Signal;
+use std::path::PathBuf;
+use trireme_host::files;
+use trireme_host::process::{self, Identity};
+
+pub const NO_DISKS: &str = "the store shares the host's disk; \
+                            `trireme up --topology TOPOLOGY --store-disk 2Gi` gives each member of a new cluster its own";
+
+/// Kills all processes of a machine. What they have written stays, also if it wasn't synced.
+///
+/// # Errors
+/// When they don't end.
+pub async fn kill(profile: &Profile, machine: &str) -> anyhow::Result<()> {
+    process::kill(&inhabitants(profile, machine)).await?;
+    set_forwarding(profile, machine, false);
+    Ok(())
+}
+
+/// Suspends all processes of a machine.
+pub fn pause(profile: &Profile, machine: &str) {
+    for process in inhabitants(profile, machine) {
+        process.signal(Signal::STOP);
+    }
+    set_forwarding(profile, machine, false);
+}
+
+/// The kernel outlives a machine's processes, and would keep serving its node ports from other nodes' pods.
+fn set_forwarding(profile: &Profile, machine: &str, is_on: bool) {
+    if let Some(node) = profile.with_runtime().find(|node| node.name == machine) {
+        let namespace = format!("--net=/run/netns/{}", profile.namespace_of(node));
+        let setting = format!("net.ipv4.ip_forward={}", u8::from(is_on));
+        // A machine without a namespace forwards nothing.
+        let _ = trireme_host::command::run("nsenter", &[&namespace, "sysctl", "-qw", &setting]);
+    }
+}
+
+/// Resumes a machine's processes, and starts it if it doesn't run.
+///
+/// # Errors
+/// When it can't be started.
+pub fn revive(cluster: &Cluster, machine: &str) -> anyhow::Result<()> {
+    resume(&cluster.profile, machine);
+    cluster.start_again(machine)
+}
+
+fn resume(profile: &Profile, machine: &str) {
+    set_forwarding(profile, machine, true);
+    for process in inhabitants(profile, machine) {
+        process.signal(Signal::CONT);
+    }
+}
+
+/// # Errors
+/// When the machine has no disk of its own.
+pub fn disk<'a>(profile: &'a Profile, machine: &str) -> anyhow::Result<Disk<'a>> {
+    profile.store_disk_mib.context(NO_DISKS)?;
+    own_disk(profile, machine).with_context(|| format!("{machine} has no member of the store"))
+}
+
+fn own_disk<'a>(profile: &'a Profile, machine: &str) -> Option<Disk<'a>> {
+    Disk::of(profile, profile.machine(machine)?)
+}
+
+/// Ends the faults of a machine's disk.
+///
+/// # Errors
+/// When the system refuses.
+pub fn heal_disk(profile: &Profile, machine: &str) -> anyhow::Result<()> {
+    own_disk(profile, machine).map_or(Ok(()), |disk| disk.speed_up().and(disk.clear()))
+}
+
+/// Ends all faults, except that killed machines aren't started. One failure doesn't keep the rest from being healed.
+///
+/// # Errors
+/// The first failure.
+pub async fn end_all(cluster: &Cluster) -> anyhow::Result<()> {
+    let mut healed = set_links_and_rates(cluster, &Links::default()).await;
+    for machine in names(&cluster.profile) {
+        healed = healed.and(heal_disk(&cluster.profile, &machine));
+        resume(&cluster.profile, &machine);
+    }
+    healed
+}
+
+/// The current faults for `status`, one on each line.
+///
+/// # Errors
+/// When the list can't be read.
+pub fn list(profile: &Profile) -> anyhow::Result<Vec<String>> {
+    let mut lines = load(profile)?.describe();
+    let processes = process::Processes::new(&profile.run_folder(), &profile.logs());
+    if forwarder::file(profile).exists() && processes.find(FORWARDER).is_none() {
+        lines.push("the process that delays packets has ended, so they are dropped".to_owned());
+    }
+    for machine in names(profile) {
+        if let Some(disk) = own_disk(profile, &machine) {
+            lines.extend(disk.is_full().then(|| format!("the disk of {machine} is full")));
+            lines.extend(disk.is_slow().then(|| format!("the disk of {machine} is slow")));
+        }
+        // `trireme pause` stops processes too; that isn't a fault.
+        let processes = inhabitants(profile, &machine);
+        if !pause::is_paused(profile)
+            && !processes.is_empty()
+            && processes.iter().all(|process| process.is_stopped())
+        {
+            lines.push(format!("{machine} hangs"));
+        }
+    }
+    Ok(lines)
+}
+
+/// All machines that can have faults.
+pub fn names(profile: &Profile) -> Vec<String> {
+    let beside_switch = profile.topology.is_none().then(|| CONTROL_PLANE.to_owned());
+    let machines = profile.machines().map(|machine| machine.name.clone());
+    beside_switch.into_iter().chain(machines).collect()
+}
+
+fn inhabitants(profile: &Profile, name: &str) -> Vec<Identity> {
+    process::inhabitants(&match profile.machine(name) {
+        Some(machine) => profile.namespace_of(machine),
+        None => profile.lan_namespace(),
+    })
+}
+
+/// Cleared with the network: by `trireme stop`, and by a reboot.
+fn file(profile: &Profile) -> PathBuf {
+    profile.run_folder().join("faults.json")
+}
+
+fn load(profile: &Profile) -> anyhow::Result<Links> {
+    let path = file(profile);
+    match std::fs::read(&path) {
+        Ok(bytes) => serde_json::from_slice(&bytes).with_context(|| format!("reading {}", path.display())),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Links::default()),
+        Err(error) => Err(error).with_context(|| format!("reading {}", path.display())),
+    }
+}
+
+/// Forgets all network faults, because the network is created again.
+///
+/// # Errors
+/// When the list can't be removed.
+pub fn forget(profile: &Profile) -> anyhow::Result<()> {
+    for file in [file(profile), forwarder::file(profile)] {
+        match std::fs::remove_file(file) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error.into()),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Sets up the delays of regions and faults for a network that is new, or has new machines.
+///
+/// # Errors
+/// When the system refuses.
+pub async fn restore_delays(cluster: &Cluster) -> anyhow::Result<()> {
+    let profile = &cluster.profile;
+    if profile.regions.is_none() && !forwarder::file(profile).exists() {
+        return Ok(());
+    }
+    let mut links = load(profile)?;
+    links.keep_only(&names(profile));
+    set_links(cluster, &links).await
+}
+
+/// Replaces the dropped, lossy and delayed links.
+///
+/// # Errors
+/// When the cluster is stopped, or the system refuses.
+pub async fn set_links(cluster: &Cluster, links: &Links) -> anyhow::Result<()> {
+    cluster.ensure_started()?;
+    let profile = &cluster.profile;
+    files::private_folder(&profile.run_folder())?;
+    switch::apply(cluster, links).await?;
+    files::write(&file(profile), &serde_json::to_vec(links)?, files::PUBLIC)
+}
+
+/// Like [`set_links`], and also the limits of bandwidth, which take much longer to set.
+async fn set_links_and_rates(cluster: &Cluster, links: &Links) -> anyhow::Result<()> {
+    cluster.ensure_started()?;
+    queues::apply(&cluster.profile, links)?;
+    set_links(cluster, links).await
+}

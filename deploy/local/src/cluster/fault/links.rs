@@ -1,0 +1,205 @@
+//! The list of faulty links between machines.
+
+use crate::cluster::CONTROL_PLANE;
+use crate::profile::Profile;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::time::Duration;
+
+/// The end of a link that is the host. What runs beside the switch, also the balancer, is the end [`CONTROL_PLANE`].
+pub const HOST: &str = "host";
+
+/// One direction between two machines; `None` stands for all machines.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Link {
+    pub from: Option<String>,
+    pub to: Option<String>,
+}
+
+impl Link {
+    fn ends(&self) -> impl Iterator<Item = &String> {
+        self.from.iter().chain(&self.to)
+    }
+}
+
+impl fmt::Display for Link {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let end = |end: &Option<String>| end.clone().unwrap_or_else(|| "all machines".to_owned());
+        write!(f, "from {} to {}", end(&self.from), end(&self.to))
+    }
+}
+
+/// How slow a link is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Delay {
+    /// In the notation of tc(8): `1mbit`.
+    pub rate: Option<String>,
+    /// Added to each packet.
+    pub milliseconds: Option<u32>,
+}
+
+impl fmt::Display for Delay {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let later = self.milliseconds.map(|delay| format!("{delay} ms later"));
+        let parts: Vec<String> = self.rate.iter().cloned().chain(later).collect();
+        f.write_str(&parts.join(", "))
+    }
+}
+
+/// All faulty links.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Links {
+    pub(super) cut: BTreeSet<Link>,
+    pub(super) slow: Vec<(Link, Delay)>,
+    /// With the percentage of packets that are dropped.
+    #[serde(default)]
+    pub(super) lossy: Vec<(Link, u8)>,
+}
+
+impl Links {
+    pub fn cut(&mut self, link: Link) {
+        self.cut.insert(link);
+    }
+
+    /// Replaces the link's previous delay.
+    pub fn slow(&mut self, link: Link, delay: Delay) {
+        self.slow.retain(|(known, _)| *known != link);
+        self.slow.push((link, delay));
+    }
+
+    /// Replaces the link's previous loss.
+    pub fn lose(&mut self, link: Link, percent: u8) {
+        self.lossy.retain(|(known, _)| *known != link);
+        self.lossy.push((link, percent));
+    }
+
+    /// Removes the faults of these machines.
+    pub fn heal(&mut self, machines: &[String]) {
+        self.retain(|link| !link.ends().any(|end| machines.contains(end)));
+    }
+
+    /// Removes the faults of machines that are gone.
+    pub fn keep_only(&mut self, machines: &[String]) {
+        let exists = |end: &String| machines.contains(end) || [HOST, CONTROL_PLANE].contains(&end.as_str());
+        self.retain(|link| link.ends().all(exists));
+    }
+
+    fn retain(&mut self, keep: impl Fn(&Link) -> bool) {
+        self.cut.retain(&keep);
+        self.slow.retain(|(link, _)| keep(link));
+        self.lossy.retain(|(link, _)| keep(link));
+    }
+
+    pub fn describe(&self) -> Vec<String> {
+        let cut = self.cut.iter().map(|link| format!("packets {link} are dropped"));
+        let slow = self
+            .slow
+            .iter()
+            .map(|(link, delay)| format!("slow {link}: {delay}"));
+        let lossy = self
+            .lossy
+            .iter()
+            .map(|(link, percent)| format!("{percent}% of the packets {link} are dropped"));
+        cut.chain(slow).chain(lossy).collect()
+    }
+
+    /// The delay from sender to receiver, for the pairs that have one. Regions and faults add up.
+    pub(super) fn delays<'a>(&'a self, profile: &'a Profile) -> BTreeMap<(&'a str, &'a str), Duration> {
+        let mut delays = BTreeMap::new();
+        let mut add = |from: &'a str, to: &'a str, delay: Duration| {
+            if from != to && !delay.is_zero() {
+                *delays.entry((from, to)).or_default() += delay;
+            }
+        };
+        if let Some(regions) = &profile.regions {
+            for from in profile.machines() {
+                for to in profile.machines() {
+                    add(&from.name, &to.name, regions.delay(from, to));
+                }
+            }
+        }
+        let all: Vec<&str> = profile
+            .machines()
+            .map(|machine| &*machine.name)
+            .chain([HOST, CONTROL_PLANE])
+            .collect();
+        let ends = |end: &'a Option<String>| end.as_deref().map_or_else(|| all.clone(), |one| vec![one]);
+        for (link, delay) in &self.slow {
+            for from in ends(&link.from) {
+                for to in ends(&link.to) {
+                    add(
+                        from,
+                        to,
+                        Duration::from_millis(delay.milliseconds.unwrap_or(0).into()),
+                    );
+                }
+            }
+        }
+        delays
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::{Delay, Link, Links};
+    use crate::profile::{Profile, Role};
+
+    /// Three nodes; the first and the third are in one region.
+    pub fn profile() -> Profile {
+        let text = r#"{"version": 3, "name": "blue", "slot": 0, "nodes": [],
+                       "regions": {"names": ["eu", "us"], "round_trip_ms": 80}}"#;
+        let mut profile: Profile = serde_json::from_str(text).expect("a profile");
+        profile.grow(Role::Node, 3).expect("room");
+        profile
+    }
+
+    pub fn link(from: &str, to: &str) -> Link {
+        let end = |name: &str| (name != "*").then(|| name.to_owned());
+        Link {
+            from: end(from),
+            to: end(to),
+        }
+    }
+
+    const LATE: Delay = Delay {
+        rate: None,
+        milliseconds: Some(100),
+    };
+
+    #[test]
+    fn healing_a_machine_leaves_the_faults_of_others() {
+        let mut links = Links::default();
+        links.cut(link("blue-1", "blue-2"));
+        links.cut(link("blue-1", "blue-2"));
+        links.cut(link("control-plane", "*"));
+        links.slow(link("blue-2", "*"), LATE);
+        links.lose(link("*", "blue-2"), 5);
+        assert_eq!(links.describe().len(), 4);
+        links.heal(&["blue-2".to_owned()]);
+        assert_eq!(
+            links.describe(),
+            ["packets from control-plane to all machines are dropped"]
+        );
+    }
+
+    #[test]
+    fn a_fault_adds_to_the_delay_between_regions_which_stays() {
+        let (profile, mut links) = (profile(), Links::default());
+        let delays = |links: &Links| {
+            let delays = links.delays(&profile);
+            ["blue-2", "blue-3", "host"].map(|to| delays.get(&("blue-1", to)).map(|delay| delay.as_millis()))
+        };
+        links.slow(link("blue-1", "*"), LATE);
+        assert_eq!(delays(&links), [Some(140), Some(100), Some(100)]);
+        links.heal(&["blue-1".to_owned()]);
+        assert_eq!(delays(&links), [Some(40), None, None]);
+    }
+
+    #[test]
+    fn the_list_of_an_earlier_release_is_read() {
+        let text = r#"{"cut":[{"from":"a","to":null}],"slow":[[{"from":null,"to":"a"},{"rate":"1mbit","milliseconds":null}]]}"#;
+        let links: Links = serde_json::from_str(text).expect("a list");
+        assert_eq!(links.describe()[1], "slow from all machines to a: 1mbit");
+    }
+}

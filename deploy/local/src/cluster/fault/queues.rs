@@ -1,0 +1,83 @@
+//! Limits the bandwidth of links with the kernel's queues.
+
+use super::links::{Link, Links};
+use super::switch::port;
+use crate::cluster::CONTROL_PLANE;
+use crate::network::{self, Device};
+use crate::profile::Profile;
+use std::collections::BTreeMap;
+use trireme_host::command::run;
+
+/// The class of traffic without a fault.
+const WELL: u32 = 1;
+
+/// Replaces all queues.
+pub fn apply(profile: &Profile, links: &Links) -> anyhow::Result<()> {
+    for device in devices(profile) {
+        // Most interfaces have none.
+        let _none = tc(&device, &format!("qdisc del dev {} root", device.name));
+    }
+    let mut by_device: BTreeMap<Device, Vec<(Option<String>, &str)>> = BTreeMap::new();
+    for (link, delay) in &links.slow {
+        if let Some(rate) = &delay.rate {
+            let (device, to) = way_out(profile, link)?;
+            by_device.entry(device).or_default().push((to, rate));
+        }
+    }
+    for (device, queues) in by_device {
+        let (name, classes) = (&device.name, (WELL + 1..).zip(&queues));
+        let for_all = classes.clone().find(|(_, (to, _))| to.is_none());
+        let default = for_all.map_or(WELL, |(class, _)| class);
+        tc(
+            &device,
+            &format!("qdisc add dev {name} root handle 1: htb default {default}"),
+        )?;
+        let add_class = format!("class add dev {name} parent 1: classid");
+        tc(
+            &device,
+            &format!("{add_class} 1:{WELL} htb rate 10gbit quantum 60000"),
+        )?;
+        for (class, (to, rate)) in classes {
+            tc(
+                &device,
+                &format!("{add_class} 1:{class} htb rate {rate} quantum 1514"),
+            )?;
+            if let Some(address) = to {
+                let filter = format!("protocol all u32 match ether dst {address} flowid 1:{class}");
+                tc(&device, &format!("filter add dev {name} parent 1: {filter}"))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn tc(device: &Device, line: &str) -> anyhow::Result<()> {
+    run(
+        "tc",
+        &device.namespace_flag().chain(line.split(' ')).collect::<Vec<_>>(),
+    )
+    .map(drop)
+}
+
+/// The interface at which the link's traffic can be queued, and the destination unless all of its traffic is meant.
+fn way_out(profile: &Profile, link: &Link) -> anyhow::Result<(Device, Option<String>)> {
+    let own = |machine: &str| Device::of_machine(profile, machine);
+    Ok(match (&link.from, &link.to) {
+        (Some(from), None) => (own(from), None),
+        (Some(from), Some(to)) => (own(from), Some(own(to).hardware_address()?)),
+        // All that goes to a machine leaves the switch by its port.
+        (None, Some(to)) if to != CONTROL_PLANE => (Device::of_switch(profile, port(profile, to)?), None),
+        // Packets to the switch itself leave by no port, so the answers are queued instead.
+        _ => (own(CONTROL_PLANE), None),
+    })
+}
+
+/// Every interface that may have a queue.
+fn devices(profile: &Profile) -> Vec<Device> {
+    let mut devices = vec![Device::of_machine(profile, CONTROL_PLANE)];
+    for machine in profile.machines() {
+        devices.push(Device::of_machine(profile, &machine.name));
+        devices.push(Device::of_switch(profile, network::port(machine)));
+    }
+    devices
+}

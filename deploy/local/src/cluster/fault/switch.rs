@@ -1,0 +1,171 @@
+//! The switch's rules for nftables: which frames it drops, and which it hands to the forwarder.
+
+use super::links::{HOST, Link, Links};
+use crate::cluster::forwarder::{self, PORT as DELAYED};
+use crate::cluster::{CONTROL_PLANE, Cluster};
+use crate::network::{self, Device};
+use crate::profile::Profile;
+use anyhow::Context as _;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+use trireme_host::command::run_with_input;
+
+/// The name of both tables.
+const TABLE: &str = "trireme_faults";
+
+/// The hardware addresses of the ends whose frames pass the forwarder.
+type Addresses<'a> = BTreeMap<&'a str, String>;
+
+/// Replaces all rules in one transaction.
+pub async fn apply(cluster: &Cluster, links: &Links) -> anyhow::Result<()> {
+    let profile = &cluster.profile;
+    let delays = links.delays(profile);
+    let ends: BTreeSet<&str> = delays.keys().flat_map(|(from, to)| [*from, *to]).collect();
+    let mut addresses = Addresses::new();
+    for end in ends {
+        let device = match end {
+            HOST => Device::of_host(profile),
+            machine => Device::of_machine(profile, machine),
+        };
+        addresses.insert(end, device.hardware_address()?);
+    }
+    let mut rules = drop_rules(profile, links, &addresses)?;
+    if !delays.is_empty() || forwarder::file(profile).exists() {
+        let by_address = delays
+            .iter()
+            .map(|((from, to), delay)| (addresses[from].clone(), addresses[to].clone(), *delay));
+        forwarder::configure(cluster, &by_address.collect()).await?;
+        rules += &delay_rules(profile, delays.keys().copied(), &addresses)?;
+    }
+    let entrance = format!("--net=/run/netns/{}", profile.lan_namespace());
+    run_with_input("nsenter", &[&entrance, "nft", "-f", "-"], rules.as_bytes()).map(drop)
+}
+
+fn new_table(family: &str) -> String {
+    ["add", "delete", "add"]
+        .map(|verb| format!("{verb} table {family} {TABLE}\n"))
+        .concat()
+}
+
+fn drop_rules(profile: &Profile, links: &Links, addresses: &Addresses<'_>) -> anyhow::Result<String> {
+    let mut rules = new_table("bridge");
+    let cut = links.cut.iter().map(|link| (link, String::new()));
+    let lossy = links
+        .lossy
+        .iter()
+        .map(|(link, percent)| (link, format!(" numgen random mod 100 < {percent}")));
+    let faulty: Vec<(&Link, String)> = cut.chain(lossy).collect();
+    for hook in ["forward", "input", "output"]
+        .iter()
+        .filter(|_| !faulty.is_empty())
+    {
+        writeln!(
+            rules,
+            "add chain bridge {TABLE} {hook} {{ type filter hook {hook} priority 0; }}"
+        )?;
+    }
+    for (link, chance) in faulty {
+        for rule in matches(profile, link, addresses)? {
+            writeln!(rules, "add rule bridge {TABLE} {rule}{chance} drop")?;
+        }
+    }
+    Ok(rules)
+}
+
+/// The rules, without their verdict, that match what travels the link. What the switch's own namespace sends and gets
+/// passes other hooks than what it forwards. A delayed frame comes from the forwarder's port instead of its sender's.
+fn matches(profile: &Profile, link: &Link, addresses: &Addresses<'_>) -> anyhow::Result<Vec<String>> {
+    let mut rules = Vec::new();
+    let mut senders = Vec::new();
+    match link.from.as_deref() {
+        None => senders.push(String::new()),
+        Some(CONTROL_PLANE) => {}
+        Some(machine) => senders.push(format!(" iifname \"{}\"", port(profile, machine)?)),
+    }
+    let delayed = link.from.as_deref().and_then(|from| addresses.get(from));
+    senders.extend(delayed.map(|address| format!(" iifname \"{DELAYED}\" ether saddr {address}")));
+    let receiver = match link.to.as_deref() {
+        None => Some(String::new()),
+        Some(CONTROL_PLANE) => None,
+        Some(machine) => Some(format!(" oifname \"{}\"", port(profile, machine)?)),
+    };
+    let includes_switch = |end: &Option<String>| end.as_deref().is_none_or(|end| end == CONTROL_PLANE);
+    for sender in senders {
+        rules.extend(
+            receiver
+                .as_ref()
+                .map(|receiver| format!("forward{sender}{receiver}")),
+        );
+        rules.extend(includes_switch(&link.to).then(|| format!("input{sender}")));
+    }
+    if includes_switch(&link.from) {
+        rules.extend(receiver.map(|receiver| format!("output{receiver}")));
+    }
+    Ok(rules)
+}
+
+/// Hands frames to the forwarder before the bridge sees them.
+fn delay_rules<'a>(
+    profile: &Profile,
+    pairs: impl Iterator<Item = (&'a str, &'a str)>,
+    addresses: &Addresses<'_>,
+) -> anyhow::Result<String> {
+    let mut receivers: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (from, to) in pairs {
+        receivers.entry(from).or_default().push(&addresses[to]);
+    }
+    let mut rules = new_table("netdev");
+    for (sender, receivers) in receivers {
+        let (hook, device) = match sender {
+            CONTROL_PLANE => ("egress", "br0".to_owned()),
+            machine => ("ingress", port(profile, machine)?),
+        };
+        let (chain, receivers) = (format!("netdev {TABLE} from_{device}"), receivers.join(", "));
+        writeln!(
+            rules,
+            "add chain {chain} {{ type filter hook {hook} device \"{device}\" priority 0; }}"
+        )?;
+        writeln!(
+            rules,
+            "add rule {chain} ether daddr {{ {receivers} }} fwd to \"{DELAYED}\""
+        )?;
+    }
+    Ok(rules)
+}
+
+pub fn port(profile: &Profile, name: &str) -> anyhow::Result<String> {
+    if name == HOST {
+        return Ok(network::HOST_PORT.to_owned());
+    }
+    let machine = profile.machine(name).with_context(|| format!("{name} is gone"))?;
+    Ok(network::port(machine))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::links::tests::{link, profile};
+    use super::{Addresses, matches};
+
+    #[test]
+    fn a_link_is_cut_in_every_hook_that_it_passes() {
+        let addresses = Addresses::from([("blue-3", "MAC".to_owned())]);
+        for (from, to, rules) in [
+            ("blue-1", "blue-2", "forward iifname n1 oifname n2"),
+            ("blue-1", "*", "forward iifname n1, input iifname n1"),
+            ("*", "blue-1", "forward oifname n1, output oifname n1"),
+            ("blue-1", "control-plane", "input iifname n1"),
+            ("control-plane", "blue-1", "output oifname n1"),
+            ("control-plane", "*", "output"),
+            ("*", "control-plane", "input"),
+            ("host", "blue-1", "forward iifname host oifname n1"),
+            (
+                "blue-3",
+                "control-plane",
+                "input iifname n3, input iifname delay ether saddr MAC",
+            ),
+        ] {
+            let found = matches(&profile(), &link(from, to), &addresses).expect("known");
+            assert_eq!(found.join(", ").replace('"', ""), rules);
+        }
+    }
+}

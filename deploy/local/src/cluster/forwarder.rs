@@ -1,0 +1,222 @@
+//! Delays packets in user space, because many kernels have no netem.
+//!
+//! ```text
+//!   port of the sender ── nftables `fwd` ──> TAP device `delay` ──> this process
+//!   port of the receiver <── br0 <────────── TAP device `delay` <──┘
+//! ```
+//!
+//! - Only frames that have a delay come here. A file says how long each pair of hardware addresses has to wait.
+//! - The process is outside of the cluster's namespaces, so no fault of a machine hits it.
+//! - Frames of one link keep their order as long as its delay stays the same.
+
+use crate::cluster::Cluster;
+use crate::network;
+use crate::profile::Profile;
+use anyhow::{Context as _, anyhow, bail, ensure};
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::fs::File;
+use std::io::{Read as _, Write as _};
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
+use std::time::{Duration, Instant, SystemTime};
+use trireme_config::api;
+use trireme_host::command::run_with_input;
+use trireme_host::files;
+use trireme_host::process::Launch;
+
+/// The name of the process.
+pub const FORWARDER: &str = "forwarder";
+/// The name of its port at the switch.
+pub const PORT: &str = "delay";
+const START_PATIENCE: Duration = Duration::from_secs(30);
+/// With frames of 1500 bytes, this is 75 MB. Further frames are dropped, as a router does when its queue is full.
+const MOST_FRAMES: usize = 50_000;
+/// How often the file is checked for changes.
+const RELOAD: Duration = Duration::from_millis(10);
+
+/// The delay for each pair of hardware addresses, sender first.
+pub type Delays = Vec<(String, String, Duration)>;
+
+/// Makes the cluster's forwarder use these delays. Starts it if necessary.
+///
+/// # Errors
+/// When it doesn't start, as on a kernel without TAP devices.
+pub async fn configure(cluster: &Cluster, delays: &Delays) -> anyhow::Result<()> {
+    let (profile, lan) = (&cluster.profile, cluster.profile.lan_namespace());
+    files::write(&file(profile), &serde_json::to_vec(delays)?, files::PUBLIC)?;
+    cluster.processes.start(&Launch {
+        name: FORWARDER,
+        entrance: Vec::new(),
+        program: cluster.program(),
+        args: ["forwarder", &lan, &file(profile).to_string_lossy()]
+            .map(str::to_owned)
+            .into(),
+        environment: Vec::new(),
+    })?;
+    api::wait_for(START_PATIENCE, || async {
+        let processes = &cluster.processes;
+        ensure!(
+            processes.find(FORWARDER).is_some(),
+            "it has ended{}",
+            processes.last_words(FORWARDER)
+        );
+        let exists = network::interface_exists(Some(&lan), PORT);
+        Ok(exists.then_some(()).ok_or_else(|| "it has no device".to_owned()))
+    })
+    .await
+    .context("starting the process that delays packets")?;
+    // A bridge takes the lowest address of its ports. It must not learn that the senders are behind this one.
+    let commands = format!(
+        "link set dev {PORT} address fe:ff:ff:ff:ff:ff txqueuelen 10000\n\
+         link set dev {PORT} master br0\n\
+         link set dev {PORT} type bridge_slave learning off flood off mcast_flood off\n\
+         link set dev {PORT} up\n"
+    );
+    run_with_input("ip", &["-n", &lan, "-batch", "-"], commands.as_bytes()).map(drop)
+}
+
+/// It exists from the first delay until the cluster stops.
+pub fn file(profile: &Profile) -> PathBuf {
+    profile.run_folder().join("delays.json")
+}
+
+/// The process itself.
+///
+/// # Errors
+/// When the device can't be opened or is removed, or the file can't be read.
+pub fn serve(namespace: &str, delays: &Path) -> anyhow::Result<Infallible> {
+    let namespace = File::open(Path::new("/run/netns").join(namespace)).context("opening the namespace")?;
+    // Only this short-lived thread enters the namespace.
+    let opening = std::thread::spawn(move || {
+        move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
+        tap::open(PORT)
+    });
+    let opened = opening.join().map_err(|_| anyhow!("a thread panicked"))?;
+    let device = opened.context("creating a TAP device with /dev/net/tun")?;
+    let (sender, receiver) = mpsc::sync_channel(MOST_FRAMES);
+    let output = device.try_clone()?;
+    std::thread::spawn(move || release(&receiver, output));
+    receive(device, Table::new(delays), &sender)
+}
+
+/// A frame, and when it may go on.
+type Held = (Instant, Vec<u8>);
+
+fn receive(mut device: File, mut table: Table, held: &SyncSender<Held>) -> anyhow::Result<Infallible> {
+    let mut buffer = vec![0; 1 << 16];
+    loop {
+        let length = device.read(&mut buffer).context("reading a frame")?;
+        let (now, frame) = (Instant::now(), &buffer[..length]);
+        table.reload(now)?;
+        if let Some(delay) = table.delay_of(frame)
+            && held.send((now + delay, frame.to_vec())).is_err()
+        {
+            bail!("the thread that releases frames has ended");
+        }
+    }
+}
+
+fn release(held: &Receiver<Held>, mut device: File) {
+    // The number keeps frames with the same time in order.
+    let mut waiting = BTreeMap::<(Instant, u64), Vec<u8>>::new();
+    for number in 0.. {
+        while let Some(first) = waiting
+            .first_entry()
+            .filter(|first| first.key().0 <= Instant::now())
+        {
+            // A frame that the kernel refuses is lost, as on a wire.
+            let _lost = device.write(&first.remove());
+        }
+        let next = match waiting.keys().next() {
+            Some((due, _)) => held.recv_timeout(due.saturating_duration_since(Instant::now())),
+            None => held.recv().map_err(RecvTimeoutError::from),
+        };
+        match next {
+            Ok((due, frame)) if waiting.len() < MOST_FRAMES => drop(waiting.insert((due, number), frame)),
+            Ok(_) | Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return,
+        }
+    }
+}
+
+/// The content of the file, by the first bytes of a frame: its destination and its source.
+struct Table {
+    file: PathBuf,
+    /// The inode and the time of the file that was read.
+    version: Option<(u64, SystemTime)>,
+    next_check: Instant,
+    delays: BTreeMap<Vec<u8>, Duration>,
+}
+
+impl Table {
+    fn new(file: &Path) -> Self {
+        Self {
+            file: file.to_owned(),
+            version: None,
+            next_check: Instant::now(),
+            delays: BTreeMap::new(),
+        }
+    }
+
+    fn reload(&mut self, now: Instant) -> anyhow::Result<()> {
+        if now < self.next_check {
+            return Ok(());
+        }
+        self.next_check = now + RELOAD;
+        let metadata = self
+            .file
+            .metadata()
+            .with_context(|| format!("reading {}", self.file.display()))?;
+        let version = Some((metadata.ino(), metadata.modified()?));
+        if version != self.version {
+            let delays: Delays = serde_json::from_str(&files::read(&self.file)?)?;
+            let entry = |(from, to, delay)| Ok((hex::decode(format!("{to}{from}").replace(':', ""))?, delay));
+            self.delays = delays.into_iter().map(entry).collect::<anyhow::Result<_>>()?;
+            self.version = version;
+        }
+        Ok(())
+    }
+
+    /// `None` for broadcasts: the bridge has sent them to all other ports already.
+    fn delay_of(&self, frame: &[u8]) -> Option<Duration> {
+        let addresses = frame.get(..12).filter(|addresses| addresses[0] & 1 == 0)?;
+        // The kernel's rules change a moment after the file.
+        Some(self.delays.get(addresses).copied().unwrap_or_default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{RELOAD, Table};
+    use std::time::{Duration, Instant};
+    use trireme_host::files;
+
+    #[test]
+    fn frames_wait_as_long_as_the_current_file_says() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("delays.json");
+        let (mut table, mut now) = (Table::new(&file), Instant::now());
+        let (there, back) = (
+            [2, 0, 0, 0, 0, 11, 2, 0, 0, 0, 0, 10, 8],
+            [2, 0, 0, 0, 0, 10, 2, 0, 0, 0, 0, 11, 8],
+        );
+        for delay in [40, 7].map(Duration::from_millis) {
+            let delays = [("02:00:00:00:00:0a", "02:00:00:00:00:0b", delay)];
+            files::write(&file, &serde_json::to_vec(&delays).unwrap(), files::PUBLIC).unwrap();
+            now += RELOAD;
+            table.reload(now).unwrap();
+            assert_eq!(
+                [table.delay_of(&there), table.delay_of(&back)],
+                [Some(delay), Some(Duration::ZERO)]
+            );
+        }
+        assert_eq!(
+            [table.delay_of(&[0xff; 60]), table.delay_of(&there[..5])],
+            [None, None]
+        );
+    }
+}

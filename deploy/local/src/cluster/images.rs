@@ -1,0 +1,82 @@
+//! Images that every node of a cluster has, those that are added later too.
+//!
+//! Archives that users load are kept beside the profile. A node that has one holds a link to it, among its own data.
+
+use super::Cluster;
+use crate::image;
+use crate::profile::Machine;
+use anyhow::Context as _;
+use sha2::{Digest as _, Sha256};
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use trireme_host::files;
+
+impl Cluster {
+    /// Imports an image archive into every node, and keeps it for those to come; gives the images' names.
+    ///
+    /// # Errors
+    /// When a runtime refuses it.
+    pub fn load_image(&self, archive: &[u8]) -> anyhow::Result<Vec<String>> {
+        let mut names = Vec::new();
+        let file = format!("{}.tar", hex::encode(Sha256::digest(archive)));
+        // A runtime that refuses the archive does so before it is kept.
+        for machine in self.profile.with_runtime() {
+            names = image::import(&self.runtime_socket(machine), archive)
+                .with_context(|| format!("node {}", machine.name))?;
+        }
+        files::private_folder(&self.kept())?;
+        files::write(&self.kept().join(&file), archive, files::PUBLIC)?;
+        for machine in self.profile.with_runtime() {
+            self.note_image(machine, &file)?;
+        }
+        Ok(names)
+    }
+
+    /// Gives a node all archives that were loaded; its agent imports them when it starts.
+    pub(super) fn give_images(&self, machine: &Machine) -> anyhow::Result<()> {
+        for file in self.kept_files()? {
+            self.note_image(machine, &file)?;
+        }
+        Ok(())
+    }
+
+    fn kept(&self) -> PathBuf {
+        self.profile.folder().join("images")
+    }
+
+    fn own_images(&self, machine: &Machine) -> PathBuf {
+        self.profile.agent_data(machine).join("images")
+    }
+
+    fn kept_files(&self) -> anyhow::Result<Vec<String>> {
+        let entries = match std::fs::read_dir(self.kept()) {
+            Ok(entries) => entries,
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+            Err(error) => return Err(error.into()),
+        };
+        let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
+        let mut names = names.collect::<std::io::Result<Vec<String>>>()?;
+        // What a crash left half written isn't one.
+        names.retain(|name| name.ends_with(".tar"));
+        names.sort();
+        Ok(names)
+    }
+
+    fn note_image(&self, machine: &Machine, file: &str) -> anyhow::Result<()> {
+        let folder = self.own_images(machine);
+        files::private_folder(&folder)?;
+        let (kept, own) = (self.kept().join(file), folder.join(file));
+        let noted = match std::fs::hard_link(&kept, &own) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+            // The node's folder is on another disk.
+            Err(error) if error.kind() == ErrorKind::CrossesDevices => {
+                let partial = own.with_extension("partial");
+                std::fs::copy(&kept, &partial)
+                    .and_then(|_| std::fs::File::open(&partial)?.sync_all())
+                    .and_then(|()| std::fs::rename(&partial, &own))
+            }
+            result => result,
+        };
+        noted.with_context(|| format!("putting {file} into {}", folder.display()))
+    }
+}

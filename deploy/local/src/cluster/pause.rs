@@ -1,0 +1,77 @@
+//! Suspends a local cluster: its components use no CPU time, and its pods keep running.
+//!
+//! The container runtime isn't suspended, because it reads the containers' output. A file marks the cluster as paused. It
+//! disappears with a reboot, like the processes.
+
+use crate::cluster::Cluster;
+use crate::network;
+use crate::profile::{self, Profile};
+use anyhow::ensure;
+use rustix::process::Signal;
+use std::path::PathBuf;
+use trireme_host::process::{Identity, inhabitants};
+use trireme_host::{files, sudo};
+
+/// # Errors
+/// When there is no such cluster, or it is stopped.
+pub fn pause(name: &str) -> anyhow::Result<()> {
+    sudo::require_root()?;
+    let _guard = profile::lock(name)?;
+    let cluster = Cluster::open(name)?;
+    ensure!(
+        network::exists(&cluster.profile),
+        "cluster `{name}` is stopped already"
+    );
+    files::write(&marker(&cluster.profile), b"", files::PUBLIC)?;
+    signal(&cluster, Signal::STOP);
+    println!("cluster `{name}` is paused, its pods keep running; `trireme unpause -p {name}` resumes it");
+    Ok(())
+}
+
+/// Resumes the cluster and waits until it is ready.
+///
+/// # Errors
+/// When there is no such cluster, or it doesn't become ready.
+pub async fn unpause(name: &str) -> anyhow::Result<()> {
+    sudo::require_root()?;
+    let _guard = profile::lock(name)?;
+    // `launch` resumes the processes first.
+    Cluster::open(name)?.launch().await
+}
+
+pub fn is_paused(profile: &Profile) -> bool {
+    marker(profile).exists()
+}
+
+/// Lets the processes of a paused cluster continue; does nothing to others.
+pub fn resume(cluster: &Cluster) {
+    if is_paused(&cluster.profile) {
+        signal(cluster, Signal::CONT);
+        // If the file stays, the next command resumes running processes, which has no effect.
+        let _left = std::fs::remove_file(marker(&cluster.profile));
+    }
+}
+
+fn marker(profile: &Profile) -> PathBuf {
+    profile.run_folder().join("paused")
+}
+
+/// Signals every process of our program in the cluster's namespaces.
+fn signal(cluster: &Cluster, signal: Signal) {
+    let program = |process: Identity| std::fs::read_link(format!("/proc/{}/exe", process.pid)).ok();
+    for (name, _) in cluster.components() {
+        let Some(component) = cluster.processes.find(&name) else {
+            continue;
+        };
+        let namespace = match cluster.profile.machine(&name) {
+            Some(machine) => cluster.profile.namespace_of(machine),
+            None => cluster.profile.lan_namespace(),
+        };
+        let own = program(component);
+        for process in inhabitants(&namespace) {
+            if own.is_some() && program(process) == own {
+                process.signal(signal);
+            }
+        }
+    }
+}

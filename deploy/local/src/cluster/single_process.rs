@@ -1,0 +1,135 @@
+//! Clusters of `trireme up` without `--topology`: the control plane is a single process in the network of the switch, at
+//! the API's address, and each node runs an agent.
+
+use super::{CONTROL_PLANE, Cluster, START_PATIENCE};
+use crate::machine;
+use crate::profile::Machine;
+use anyhow::Context as _;
+use jiff::Timestamp;
+use std::path::PathBuf;
+use trireme_config::api;
+use trireme_config::pki::Pki;
+use trireme_host::files;
+use trireme_host::output::explain;
+use trireme_host::process::Launch;
+use trireme_host::steps::Steps;
+use trireme_machines::rights;
+
+/// Validity of the tokens for the nodes of this cluster.
+const LOCAL_TOKEN_HOURS: u32 = 1;
+
+impl Cluster {
+    pub(super) async fn launch_beside_switch(&self, steps: &Steps) -> anyhow::Result<()> {
+        steps
+            .step("creating keys and certificates", async { self.ensure_keys() })
+            .await?;
+        steps.step("creating the network", self.make_machines()).await?;
+        let client = self.client()?;
+        steps
+            .step("waiting for the API server to be ready", async {
+                self.start_control_plane()?;
+                self.wait_for_control_plane(&client).await
+            })
+            .await?;
+        steps
+            .step("writing the kubeconfig", async { self.write_kubeconfig() })
+            .await?;
+        steps
+            .step("allowing nodes to join", self.start_agents(&client))
+            .await?;
+        self.wait_for_nodes(steps, &client).await
+    }
+
+    fn ensure_keys(&self) -> anyhow::Result<()> {
+        let addresses = [self.profile.control_address().into()];
+        Pki::new(&self.profile.pki()).ensure(&addresses, &self.env.random, Timestamp::now())
+    }
+
+    pub(super) fn start_control_plane(&self) -> anyhow::Result<()> {
+        let profile = &self.profile;
+        let text = |path: PathBuf| path.to_string_lossy().into_owned();
+        let mut args = [
+            "server",
+            "--address",
+            &profile.control_address().to_string(),
+            "--data",
+            &text(profile.store()),
+            "--pki",
+            &text(profile.pki()),
+        ]
+        .map(str::to_owned)
+        .to_vec();
+        args.extend(profile.network_flags());
+        self.processes.start(&Launch {
+            name: CONTROL_PLANE,
+            entrance: vec![format!("--net=/run/netns/{}", profile.lan_namespace())],
+            program: &self.program,
+            args,
+            environment: Vec::new(),
+        })?;
+        Ok(())
+    }
+
+    async fn wait_for_control_plane(&self, client: &kube::Client) -> anyhow::Result<()> {
+        api::wait_for(START_PATIENCE, || async {
+            self.must_run(CONTROL_PLANE)?;
+            Ok(api::ready(client).await.map_err(|error| explain(&error)))
+        })
+        .await
+        .with_context(|| format!("control plane{}", self.processes.last_words(CONTROL_PLANE)))
+    }
+
+    async fn start_agents(&self, client: &kube::Client) -> anyhow::Result<()> {
+        rights::allow(client).await?;
+        let mut token = None;
+        for node in &self.profile.nodes {
+            let folder = self.profile.folder_of(node);
+            // A node that has joined already needs a token if its certificate expired while the cluster was stopped.
+            if self.processes.find(&node.name).is_none() {
+                let token = match &token {
+                    Some(token) => token,
+                    None => token.insert(self.token(client, LOCAL_TOKEN_HOURS).await?),
+                };
+                files::private_folder(&folder)?;
+                files::write(&self.token_file(node), token.as_bytes(), files::SECRET)?;
+            }
+            self.start_agent(node)?;
+        }
+        Ok(())
+    }
+
+    fn token_file(&self, node: &Machine) -> PathBuf {
+        self.profile.folder_of(node).join("join-token")
+    }
+
+    pub(super) fn start_agent(&self, node: &Machine) -> anyhow::Result<()> {
+        self.give_images(node)?;
+        let profile = &self.profile;
+        let text = |path: PathBuf| path.to_string_lossy().into_owned();
+        let mut args = vec!["agent".to_owned()];
+        for (flag, value) in [
+            ("--name", node.name.clone()),
+            ("--address", profile.address_of(node).to_string()),
+            ("--server", profile.api_address()),
+            ("--ca", text(profile.pki().join("ca.crt"))),
+            ("--token-file", text(self.token_file(node))),
+            ("--data", text(profile.folder_of(node))),
+            ("--run", text(profile.run_folder_of(node))),
+        ] {
+            args.extend([flag.to_owned(), value]);
+        }
+        args.extend(profile.network_flags());
+        args.extend(profile.cni_flags());
+        for mirror in &profile.registry_mirrors {
+            args.extend(["--registry-mirror".to_owned(), mirror.clone()]);
+        }
+        self.processes.start(&Launch {
+            name: &node.name,
+            entrance: machine::entrance(profile, node),
+            program: &self.program,
+            environment: Vec::new(),
+            args,
+        })?;
+        Ok(())
+    }
+}

@@ -1,0 +1,250 @@
+//! The state of a local cluster, as text and JSON.
+
+use crate::access;
+use crate::cli::Status;
+use crate::cluster::{Cluster, fault, pause};
+use crate::profile::{self, Machine, Profile, Role};
+use crate::visitor::Visitor;
+use serde::Serialize;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use trireme_host::output::explain;
+use trireme_machines::cli::{Cluster as Which, Output};
+use trireme_machines::overview::{self, Overview, Section};
+
+const STOPPED: u8 = 3;
+const UNHEALTHY: u8 = 4;
+const ABSENT: u8 = 5;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum State {
+    Healthy,
+    Unhealthy,
+    Stopped,
+    Absent,
+}
+
+impl From<State> for ExitCode {
+    fn from(state: State) -> Self {
+        Self::from(match state {
+            State::Healthy => 0,
+            State::Stopped => STOPPED,
+            State::Unhealthy => UNHEALTHY,
+            State::Absent => ABSENT,
+        })
+    }
+}
+
+#[derive(Debug, Serialize)]
+struct Report<'a> {
+    profile: &'a str,
+    state: State,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    server: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    context: Option<String>,
+    components: Vec<Component>,
+    /// What `trireme fault` has done.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    faults: Vec<String>,
+    /// What the cluster reports while it is running.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cluster: Option<Overview>,
+}
+
+#[derive(Debug, Serialize)]
+struct Component {
+    name: String,
+    address: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pid: Option<i32>,
+    healthy: bool,
+    /// Why it isn't healthy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    message: Option<String>,
+}
+
+/// Prints the state and gives the exit code that stands for it.
+///
+/// # Errors
+/// When the profile can't be read.
+pub async fn status(options: &Status) -> anyhow::Result<ExitCode> {
+    let name = match options.target.cluster() {
+        Which::Local(name) => name,
+        Which::Any(_) => return elsewhere(options).await,
+    };
+    let name = &*name;
+    let report = match Visitor::of(name)? {
+        Some(visitor) => visit(name, &visitor).await?,
+        None if Profile::load(name)?.is_none() => Report {
+            profile: name,
+            state: State::Absent,
+            server: None,
+            context: None,
+            components: Vec::new(),
+            faults: Vec::new(),
+            cluster: None,
+        },
+        None => examine(name, &Cluster::open(name)?).await,
+    };
+    match options.output {
+        Output::Json => println!("{}", serde_json::to_string_pretty(&report)?),
+        Output::Text => print(&report),
+    }
+    Ok(report.state.into())
+}
+
+/// What a user without root can see: no processes and no faults.
+async fn visit<'a>(name: &'a str, visitor: &Visitor) -> anyhow::Result<Report<'a>> {
+    let overview = if visitor.is_stopped() {
+        None
+    } else {
+        Some(Overview::for_status(&visitor.access()?, &[]).await)
+    };
+    Ok(Report {
+        profile: name,
+        state: match &overview {
+            None => State::Stopped,
+            Some(overview) if overview.is_healthy() => State::Healthy,
+            Some(_) => State::Unhealthy,
+        },
+        server: Some(format!("https://{}", visitor.entry.server)),
+        context: Some(visitor.context.clone()),
+        components: Vec::new(),
+        faults: Vec::new(),
+        cluster: overview,
+    })
+}
+
+/// The same for a cluster that isn't a local one.
+async fn elsewhere(options: &Status) -> anyhow::Result<ExitCode> {
+    let overview = Overview::for_status(&access::open(&options.target)?, &[]).await;
+    let state = if overview.is_healthy() {
+        State::Healthy
+    } else {
+        State::Unhealthy
+    };
+    match options.output {
+        Output::Json => println!("{}", serde_json::to_string_pretty(&overview)?),
+        Output::Text => println!("cluster: {state:?}\n{}", overview.lines().join("\n")),
+    }
+    Ok(state.into())
+}
+
+/// In one word, for lists of clusters.
+pub async fn word(cluster: &Cluster) -> &'static str {
+    match examine(&cluster.profile.name, cluster).await.state {
+        State::Healthy => "healthy",
+        State::Unhealthy => "unhealthy",
+        State::Stopped => "stopped",
+        State::Absent => "absent",
+    }
+}
+
+async fn overview(cluster: &Cluster) -> Option<Overview> {
+    let profile = &cluster.profile;
+    let keys: Vec<PathBuf> = profile
+        .servers
+        .iter()
+        .chain(&profile.stores)
+        .map(|machine| profile.folder_of(machine).join("root/etc/trireme"))
+        .collect();
+    Some(Overview::for_status(&cluster.access().ok()?, &keys).await)
+}
+
+/// Whether a machine's store member, API server and node are healthy.
+fn is_well(machine: &Machine, address: &str, overview: Option<&Overview>) -> Result<(), String> {
+    let overview = overview.ok_or("unknown: the cluster's API isn't running")?;
+    if machine.role != Role::Node {
+        overview.is_well(address)?;
+    }
+    if machine.role == Role::Store {
+        return Ok(());
+    }
+    if let Some(reason) = overview.unknown.get(&Section::Nodes) {
+        return Err(format!("unknown: {reason}"));
+    }
+    let node = overview.nodes.iter().find(|node| node.name == machine.name);
+    node.ok_or("it has not joined")?
+        .message
+        .clone()
+        .map_or(Ok(()), Err)
+}
+
+async fn examine<'a>(name: &'a str, cluster: &Cluster) -> Report<'a> {
+    let (profile, paused) = (&cluster.profile, pause::is_paused(&cluster.profile));
+    let runs = |name: &str| cluster.processes.find(name);
+    let is_stopped = cluster.components().iter().all(|(name, _)| runs(name).is_none());
+    let own_address = async { overview::answers(&cluster.client().map_err(|error| explain(&error))?).await };
+    let (overview, api) = match (is_stopped, paused) {
+        (false, false) => tokio::join!(overview(cluster), own_address),
+        _ => (None, Ok(())),
+    };
+    let component = |(name, address): (String, std::net::Ipv4Addr)| {
+        let (process, address) = (runs(&name), address.to_string());
+        let said = match profile.machine(&name) {
+            _ if process.is_none() => Err("not running".to_owned()),
+            _ if paused => Err(format!(
+                "paused; `trireme unpause -p {}` resumes it",
+                profile.name
+            )),
+            Some(machine) => is_well(machine, &address, overview.as_ref()),
+            None => api.clone(),
+        };
+        Component {
+            name,
+            address,
+            pid: process.map(|identity| identity.pid),
+            healthy: said.is_ok(),
+            message: said.err(),
+        }
+    };
+    let components: Vec<Component> = cluster.components().into_iter().map(component).collect();
+    let state = if is_stopped {
+        State::Stopped
+    } else if components.iter().all(|component| component.healthy)
+        && overview.as_ref().is_some_and(Overview::is_healthy)
+    {
+        State::Healthy
+    } else {
+        State::Unhealthy
+    };
+    Report {
+        profile: name,
+        state,
+        server: Some(format!("https://{}", profile.api_address())),
+        context: Some(profile.context()),
+        components,
+        faults: fault::list(profile).unwrap_or_else(|error| vec![explain(&error)]),
+        cluster: overview,
+    }
+}
+
+fn print(report: &Report<'_>) {
+    println!("cluster `{}`: {:?}", report.profile, report.state);
+    if report.state == State::Absent {
+        println!("{}", profile::how_to_create(report.profile));
+    }
+    if let (Some(server), Some(context)) = (&report.server, &report.context) {
+        println!("API server {server}, kubectl context `{context}`");
+    }
+    for component in &report.components {
+        let pid = component
+            .pid
+            .map_or_else(|| "-".to_owned(), |pid| pid.to_string());
+        println!(
+            "  {:<24} {:<15} pid {:<8} {}",
+            component.name,
+            component.address,
+            pid,
+            component.message.as_deref().unwrap_or("healthy")
+        );
+    }
+    for line in report.cluster.iter().flat_map(Overview::lines) {
+        println!("{line}");
+    }
+    for fault in &report.faults {
+        println!("  fault: {fault}");
+    }
+}

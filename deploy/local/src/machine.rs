@@ -1,0 +1,234 @@
+//! Gives each node of a local cluster its own host name, `/etc/resolv.conf`, folders for kubelets and network plugins, and
+//! mounts.
+//!
+//! - Each node has a mount and a UTS namespace in addition to its network. Files keep them alive, so that a restarted
+//!   agent finds the mounts that its containers use.
+//! - Persistent files are in `root` below the node's folder, at the path at which the node sees them.
+//! - `/` is a shared mount there, as with systemd, because pods may use mount propagation.
+//! - Nodes that were started by an earlier release without these namespaces get them at their next start.
+
+use crate::profile::{Machine, Profile};
+use anyhow::Context as _;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use trireme_host::command::run;
+use trireme_host::{files, process};
+
+/// Folders of which each node has its own: those of `trireme`, of kubelets and of network plugins.
+const FOLDERS: &[&str] = &[
+    "/etc/trireme",
+    "/var/lib/trireme-agent",
+    "/var/lib/trireme-server",
+    NETWORK_CONFIGURATION,
+    "/opt/cni/bin",
+    "/var/lib/cni",
+    "/var/lib/kubelet",
+    "/var/log/containers",
+    "/var/log/pods",
+];
+/// Where network plugins write their configuration.
+const NETWORK_CONFIGURATION: &str = "/etc/cni/net.d";
+/// Sockets and other runtime state.
+const RUN: &str = "/run/trireme-agent";
+const RESOLV_CONF: &str = "/etc/resolv.conf";
+/// Where systemd lists the upstream name servers (systemd-resolved(8)).
+const BEHIND_STUB: &str = "/run/systemd/resolve/resolv.conf";
+/// `f_type` of files that keep a namespace (statfs(2), `NSFS_MAGIC`).
+const NAMESPACE_FILES: rustix::fs::FsWord = 0x6e73_6673;
+/// Runs in the new namespaces. Its arguments are the host name and pairs of source and target. The mounts of other nodes'
+/// network namespaces are removed, because a copy would keep those namespaces alive.
+const SET_UP: &str = "\
+    echo \"$1\" > /proc/sys/kernel/hostname; shift\n\
+    mount --make-rshared /\n\
+    umount --lazy --quiet /run/netns || true\n\
+    while [ $# -gt 0 ]; do mount --bind \"$1\" \"$2\"; shift 2; done";
+
+/// Makes the node's namespaces unless they are there.
+///
+/// # Errors
+/// When the system refuses.
+pub fn make(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
+    let files = Files::of(profile, node);
+    let in_use = !process::inhabitants(&profile.namespace_of(node)).is_empty();
+    if is_namespace(&files.mounts) || in_use {
+        return Ok(());
+    }
+    files.prepare()?;
+    let folder = profile.folder_of(node);
+    let mut binds: Vec<(PathBuf, PathBuf)> = FOLDERS
+        .iter()
+        .map(|target| (own(&folder, target), target.into()))
+        .collect();
+    binds.push((profile.run_folder_of(node), RUN.into()));
+    for (source, target) in &binds {
+        for folder in [source, target] {
+            std::fs::create_dir_all(folder).with_context(|| format!("making {}", folder.display()))?;
+        }
+    }
+    let names = own(&folder, RESOLV_CONF);
+    std::fs::create_dir_all(names.parent().context("a file in a folder")?)?;
+    files::write(&names, name_servers().as_bytes(), files::PUBLIC)?;
+    if Path::new(RESOLV_CONF).exists() {
+        binds.push((names, RESOLV_CONF.into()));
+    }
+    let (mounts, host_name) = (
+        format!("--mount={}", files.mounts.display()),
+        format!("--uts={}", files.host_name.display()),
+    );
+    let mut args = vec![
+        &*mounts,
+        &host_name,
+        "--propagation",
+        "slave",
+        "sh",
+        "-ec",
+        SET_UP,
+        "sh",
+        &node.name,
+    ];
+    let binds: Vec<String> = binds
+        .iter()
+        .flat_map(|(source, target)| [source, target].map(|path| path.to_string_lossy().into_owned()))
+        .collect();
+    args.extend(binds.iter().map(String::as_str));
+    unshare(&args)
+        .or_else(|error| files.remove().and(Err(error)))
+        .with_context(|| format!("namespaces of {}", node.name))
+}
+
+/// Whether a network plugin has been installed on the node.
+pub fn has_network_plugin(profile: &Profile, node: &Machine) -> bool {
+    let folder = own(&profile.folder_of(node), NETWORK_CONFIGURATION);
+    std::fs::read_dir(folder).is_ok_and(|mut files| files.next().is_some())
+}
+
+/// Runs `unshare`, and after a failure again on each processor. A mount namespace can only be kept by a file in an older
+/// namespace. Linux 6.18 compares their ids, which each processor allocates separately.
+fn unshare(args: &[&str]) -> anyhow::Result<()> {
+    let mut done = run("unshare", args).map(drop);
+    for processor in 0..std::thread::available_parallelism()?.get() {
+        if done.is_ok() {
+            break;
+        }
+        let pinned = ["--cpu-list", &processor.to_string(), "unshare"];
+        done = run("taskset", &[&pinned, args].concat()).map(drop);
+    }
+    done
+}
+
+/// Releases the node's namespaces. They end with its last process.
+///
+/// # Errors
+/// When the system refuses.
+pub fn remove(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
+    Files::of(profile, node).remove()
+}
+
+/// The arguments with which `nsenter` starts a program on the node.
+pub fn entrance(profile: &Profile, node: &Machine) -> Vec<String> {
+    let mut arguments = vec![format!("--net=/run/netns/{}", profile.namespace_of(node))];
+    let files = Files::of(profile, node);
+    if is_namespace(&files.mounts) {
+        arguments.push(format!("--mount={}", files.mounts.display()));
+        arguments.push(format!("--uts={}", files.host_name.display()));
+    }
+    arguments
+}
+
+/// Whether this file keeps a namespace alive. After a reboot, it doesn't.
+pub fn is_namespace(path: &Path) -> bool {
+    rustix::fs::statfs(path).is_ok_and(|found| found.f_type == NAMESPACE_FILES)
+}
+
+/// The files that keep a node's namespaces.
+struct Files {
+    folder: PathBuf,
+    mounts: PathBuf,
+    host_name: PathBuf,
+}
+
+impl Files {
+    fn of(profile: &Profile, node: &Machine) -> Self {
+        let folder = profile.run_folder().join("machines").join(&node.name);
+        Self {
+            mounts: folder.join("mnt"),
+            host_name: folder.join("uts"),
+            folder,
+        }
+    }
+
+    /// A mount namespace can only be kept below a mount that no other namespace sees (mount_namespaces(7)).
+    fn prepare(&self) -> anyhow::Result<()> {
+        self.remove()?;
+        files::private_folder(&self.folder)?;
+        let folder = self.folder.to_string_lossy();
+        run("mount", &["--bind", &folder, &folder])?;
+        run("mount", &["--make-private", &folder])?;
+        for file in [&self.mounts, &self.host_name] {
+            File::create(file).with_context(|| format!("making {}", file.display()))?;
+        }
+        Ok(())
+    }
+
+    fn remove(&self) -> anyhow::Result<()> {
+        trireme_host::leftovers::unmount_below(&self.folder)?;
+        files::remove_folder(&self.folder)
+    }
+}
+
+/// Where the node's own copy of `path` is on the host.
+fn own(folder: &Path, path: &str) -> PathBuf {
+    folder.join("root").join(path.trim_start_matches('/'))
+}
+
+/// A resolv.conf(5) that also works on a node.
+fn name_servers() -> String {
+    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+    let own = read(RESOLV_CONF);
+    if has_local_server(&own) {
+        let behind = read(BEHIND_STUB);
+        if !behind.is_empty() && !has_local_server(&behind) {
+            return behind;
+        }
+        eprintln!(
+            "{RESOLV_CONF} has only a name server that nodes can't reach: they can't resolve names outside of the cluster"
+        );
+    }
+    own
+}
+
+/// Whether a name server listens on this machine's loopback only, which nodes can't reach.
+fn has_local_server(text: &str) -> bool {
+    let servers = text
+        .lines()
+        .filter_map(|line| line.trim_start().strip_prefix("nameserver"));
+    servers
+        .filter_map(|rest| rest.trim().parse::<std::net::IpAddr>().ok())
+        .any(|address| address.is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{has_local_server, own};
+    use std::path::Path;
+
+    #[test]
+    fn a_stub_resolver_is_known_by_its_address() {
+        assert!(has_local_server(
+            "# by systemd\nnameserver 127.0.0.53\noptions edns0\n"
+        ));
+        assert!(has_local_server("nameserver\t::1\n"));
+        assert!(!has_local_server(
+            "search nameserver.127.0.0.1\nnameserver 10.0.0.2\n"
+        ));
+        assert!(!has_local_server("#nameserver 127.0.0.1\n"));
+    }
+
+    #[test]
+    fn a_nodes_own_files_lie_where_it_sees_them() {
+        assert_eq!(
+            own(Path::new("/n"), "/var/log/pods"),
+            Path::new("/n/root/var/log/pods")
+        );
+    }
+}

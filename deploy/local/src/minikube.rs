@@ -1,0 +1,186 @@
+//! Commands that minikube's users expect, for local clusters.
+
+mod addons;
+pub mod defaults;
+mod engine;
+mod kubectl;
+mod ssh;
+
+pub use engine::build as build_image;
+
+use crate::cli::Selected;
+use crate::cluster::{Cluster, pause};
+use crate::profile;
+use anyhow::Context as _;
+use clap::{Args, Subcommand};
+use std::ffi::OsString;
+use std::os::unix::process::CommandExt as _;
+use trireme_host::runtime::single_threaded;
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Open a shell on a machine of a local cluster, or run a command there
+    Ssh(Ssh),
+    /// Suspend a local cluster's control plane and agents; its pods keep running
+    Pause(Selected),
+    /// Resume a local cluster after `trireme pause`
+    Unpause(Selected),
+    /// Write a local cluster's kubeconfig entry again and make it the current context
+    UpdateContext(Selected),
+    /// Defaults for the flags of `trireme up`; they apply to new clusters
+    #[command(subcommand)]
+    Config(Config),
+    /// Features that other local clusters have as addons
+    #[command(subcommand)]
+    Addons(Addons),
+    /// Print the address of a local cluster's first node
+    Ip(Selected),
+    /// Run kubectl on a local cluster, whatever the current context is
+    Kubectl(Kubectl),
+    /// Not needed: images are built with `trireme image build`
+    #[command(hide = true, alias = "podman-env")]
+    DockerEnv(Anything),
+    /// Not needed: this machine reaches the nodes directly
+    #[command(hide = true)]
+    Tunnel,
+}
+
+#[derive(Debug, Args)]
+pub struct Ssh {
+    #[command(flatten)]
+    pub selected: Selected,
+    /// As `trireme status` lists them; the cluster's name may be omitted [default: the first node]
+    pub machine: Option<String>,
+    /// Command to run instead of a shell
+    #[arg(last = true)]
+    pub command: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct Kubectl {
+    #[command(flatten)]
+    pub selected: Selected,
+    /// Arguments of kubectl
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    pub arguments: Vec<OsString>,
+}
+
+/// Arguments that make no difference.
+#[derive(Debug, Args)]
+pub struct Anything {
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true, hide = true)]
+    pub arguments: Vec<OsString>,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Config {
+    /// Set the default of a flag
+    Set {
+        /// Name of the flag, such as `nodes`
+        name: String,
+        #[arg(required = true)]
+        values: Vec<String>,
+    },
+    /// Remove the default of a flag
+    Unset { name: String },
+    /// Print the default of a flag
+    Get { name: String },
+    /// Print all defaults
+    View,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Addons {
+    /// List the features, and how to install those that aren't built in
+    List,
+    /// Say how to get a feature
+    Enable { name: String },
+}
+
+/// minikube takes `-p NAME` before the command, too: then this replaces the process by one that has it in its environment.
+///
+/// # Errors
+/// When this program can't be started again.
+pub fn accept_leading_profile() -> anyhow::Result<()> {
+    let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
+    let Some((name, rest)) = leading_profile(&arguments) else {
+        return Ok(());
+    };
+    let program = std::env::current_exe().context("finding this program")?;
+    let mut again = std::process::Command::new(program);
+    again.args(rest).env("TRIREME_PROFILE", name);
+    Err(anyhow::anyhow!(again.exec()).context("starting this program again"))
+}
+
+/// The profile that is named before the command, and the arguments from the command on.
+fn leading_profile(arguments: &[OsString]) -> Option<(String, &[OsString])> {
+    let (first, rest) = arguments.split_first()?;
+    let first = first.to_str()?;
+    if let "-p" | "--profile" = first {
+        let (name, rest) = rest.split_first()?;
+        return Some((name.to_str()?.to_owned(), rest));
+    }
+    let name = first.strip_prefix("--profile=")?;
+    Some((name.to_owned(), rest))
+}
+
+/// Does what the command says.
+///
+/// # Errors
+/// The command's own.
+pub fn run(command: Command) -> anyhow::Result<()> {
+    match command {
+        Command::Ssh(options) => ssh::enter(&options),
+        Command::Pause(selected) => pause::pause(&selected.profile),
+        Command::Unpause(selected) => single_threaded()?.block_on(pause::unpause(&selected.profile)),
+        Command::UpdateContext(selected) => {
+            let _guard = profile::lock(&selected.profile)?;
+            let cluster = Cluster::open(&selected.profile)?;
+            cluster.write_kubeconfig()?;
+            println!("kubectl uses context `{}`", cluster.profile.context());
+            Ok(())
+        }
+        Command::Config(command) => defaults::run(&command),
+        Command::Addons(Addons::List) => {
+            addons::list();
+            Ok(())
+        }
+        Command::Addons(Addons::Enable { name }) => addons::enable(&name),
+        Command::Ip(selected) => {
+            let profile = Cluster::open(&selected.profile)?.profile;
+            let node = profile.with_runtime().next().context("the cluster has no node")?;
+            println!("{}", profile.address_of(node));
+            Ok(())
+        }
+        Command::Kubectl(options) => kubectl::run(&options),
+        Command::DockerEnv(_) => engine::docker_env(),
+        Command::Tunnel => {
+            println!(
+                "no tunnel is needed: this machine reaches the nodes directly; `trireme service NAME --url` prints where a \
+                 Service answers"
+            );
+            Ok(())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::leading_profile;
+    use std::ffi::OsString;
+
+    #[test]
+    fn a_profile_may_be_named_before_the_command() {
+        for (typed, name) in [
+            ("-p blue up -n 2", "blue"),
+            ("--profile=blue up -n 2", "blue"),
+            ("--profile blue up -n 2", "blue"),
+        ] {
+            let words: Vec<OsString> = typed.split(' ').map(OsString::from).collect();
+            let rest = &words[words.len() - 3..];
+            assert_eq!(leading_profile(&words), Some((name.to_owned(), rest)), "{typed}");
+        }
+        assert_eq!(leading_profile(&["up".into(), "-p".into(), "blue".into()]), None);
+        assert_eq!(leading_profile(&["-p".into()]), None);
+    }
+}

@@ -1,0 +1,60 @@
+//! Building images with the Docker engine, or with Podman, of this machine. The nodes run containerd, so images are loaded
+//! into them afterwards.
+
+use crate::cli::minikube::Build;
+use crate::load;
+use anyhow::{Context as _, bail, ensure};
+use std::process::{Command, Stdio};
+
+/// Programs with Docker's command line, most wanted first.
+const ENGINES: [&str; 2] = ["docker", "podman"];
+const NO_ENGINE: &str = "building images needs Docker or Podman on this machine, and neither answers. Images that were built \
+                         elsewhere are loaded with `trireme image load FILE`";
+
+/// Builds an image and loads it into all nodes.
+///
+/// # Errors
+/// When there is no engine, the build fails, or a node refuses the image.
+pub fn build(options: &Build) -> anyhow::Result<()> {
+    let engine = running_engine().context(NO_ENGINE)?;
+    let mut build = Command::new(engine);
+    build.args(["build", "--tag", &options.tag]);
+    if let Some(file) = &options.file {
+        build.arg("--file").arg(file);
+    }
+    let built = build.arg(&options.folder).status();
+    let built = built.with_context(|| format!("starting {engine}"))?;
+    ensure!(built.success(), "{engine} build failed ({built})");
+    let saved = Command::new(engine)
+        .args(["save", &options.tag])
+        .stderr(Stdio::inherit())
+        .output()
+        .with_context(|| format!("starting {engine}"))?;
+    ensure!(saved.status.success(), "{engine} save failed ({})", saved.status);
+    load::load_archive(&options.target, &saved.stdout)
+}
+
+/// minikube's command points Docker's client at an engine inside the cluster. There is none here, so scripts that evaluate
+/// the output must stop, not build an image that no pod finds.
+///
+/// # Errors
+/// Always.
+pub fn docker_env() -> anyhow::Result<()> {
+    let Some(engine) = running_engine() else {
+        bail!(
+            "the nodes run containerd, not Docker, so there is no engine to point `docker` at; {NO_ENGINE}"
+        );
+    };
+    bail!(
+        "the nodes run containerd, not Docker: there is no engine to point `docker` at. Build with {engine} as usual, then \
+         load the image: `trireme image build -t app:1 .` does both, `{engine} save app:1 | trireme image load -` only loads"
+    )
+}
+
+fn running_engine() -> Option<&'static str> {
+    ENGINES.into_iter().find(|engine| {
+        let mut version = Command::new(engine);
+        version.arg("info").stdout(Stdio::null()).stderr(Stdio::null());
+        version.status().is_ok_and(|status| status.success())
+    })
+}

@@ -1,0 +1,38 @@
+//! A shell on a machine of a local cluster: in its network, mount and UTS namespaces.
+
+use super::Ssh;
+use crate::cluster::Cluster;
+use crate::machine;
+use anyhow::{Context as _, anyhow};
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+use trireme_host::sudo;
+
+/// Replaces this process with the shell or command; returns only if that fails.
+///
+/// # Errors
+/// When there is no such machine, the cluster is stopped, or `nsenter` can't be started.
+pub fn enter(options: &Ssh) -> anyhow::Result<()> {
+    sudo::require_root()?;
+    let cluster = Cluster::open(&options.selected.profile)?;
+    let profile = &cluster.profile;
+    let machine = match &options.machine {
+        Some(name) => profile.machine(name).with_context(|| {
+            let known: Vec<&str> = profile.machines().map(|machine| machine.name.as_str()).collect();
+            format!("no machine `{name}`; machines: {}", known.join(", "))
+        })?,
+        None => profile.with_runtime().next().context("the cluster has no node")?,
+    };
+    cluster.ensure_started()?;
+    let mut command = Command::new("nsenter");
+    command.args(machine::entrance(profile, machine)).arg("--");
+    if options.command.is_empty() {
+        command.arg(std::env::var_os("SHELL").unwrap_or_else(|| "/bin/sh".into()));
+    } else {
+        command.args(&options.command);
+    }
+    // `ctr` shows the node's containers with these.
+    command.env("CONTAINERD_ADDRESS", cluster.runtime_socket(machine));
+    command.env("CONTAINERD_NAMESPACE", "k8s.io");
+    Err(anyhow!(command.exec()).context("starting nsenter"))
+}

@@ -1,0 +1,307 @@
+//! The network of a local cluster: one namespace a machine, one for the API's address, a bridge between them.
+//!
+//! ```text
+//!   host ── tri<slot>h ═ veth ═ host ─┐
+//!                                     ├─ br0 (10.200.SLOT.1: the control plane) in trireme-<profile>-lan
+//!   node namespace ── eth0 ═ veth ═ nN┘
+//! ```
+//!
+//! - Creating and removing are idempotent: what exists is kept, and what is missing is added.
+//! - The host reaches every address of the subnet; nodes reach the outside through the host, which
+//!   masquerades them in a table of its own.
+//! - To disconnect a node, its `nN` in the lan namespace is set down. Setting `eth0` down would remove its routes.
+
+use crate::profile::{Machine, Profile, Role};
+use crate::{firewall, machine};
+use anyhow::Context as _;
+use std::fmt::Write as _;
+use std::path::Path;
+use trireme_host::command::{run, run_with_input};
+
+/// The host's port at the switch.
+pub const HOST_PORT: &str = "host";
+
+/// A network interface.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Device {
+    /// `None` on the host.
+    namespace: Option<String>,
+    pub name: String,
+}
+
+impl Device {
+    /// The interface by which a machine's own traffic leaves it. Other names mean what runs beside the switch.
+    pub fn of_machine(profile: &Profile, name: &str) -> Self {
+        match profile.machine(name) {
+            Some(machine) => Self {
+                namespace: Some(profile.namespace_of(machine)),
+                name: "eth0".to_owned(),
+            },
+            None => Self::of_switch(profile, "br0".to_owned()),
+        }
+    }
+
+    pub fn of_switch(profile: &Profile, name: String) -> Self {
+        Self {
+            namespace: Some(profile.lan_namespace()),
+            name,
+        }
+    }
+
+    pub fn of_host(profile: &Profile) -> Self {
+        Self {
+            namespace: None,
+            name: host_interface(profile),
+        }
+    }
+
+    /// The arguments with which `ip` and `tc` find it.
+    pub fn namespace_flag(&self) -> impl Iterator<Item = &str> {
+        self.namespace.iter().flat_map(|namespace| ["-n", namespace])
+    }
+
+    /// # Errors
+    /// When the interface doesn't exist.
+    pub fn hardware_address(&self) -> anyhow::Result<String> {
+        let args = self
+            .namespace_flag()
+            .chain(["-json", "link", "show", "dev", &self.name]);
+        let shown: serde_json::Value = serde_json::from_str(&run("ip", &args.collect::<Vec<_>>())?)?;
+        let address = shown[0]["address"].as_str();
+        Ok(address.context("an interface has an address")?.to_owned())
+    }
+}
+
+/// Creates what is missing.
+///
+/// # Errors
+/// When `ip`, `sysctl` or `nft` refuse.
+pub fn make(profile: &Profile) -> anyhow::Result<()> {
+    make_lan(profile)?;
+    for machine in profile.machines() {
+        make_node(profile, machine)?;
+    }
+    make_way_out(profile)
+}
+
+/// Removes everything that [`make`] made.
+///
+/// # Errors
+/// When `ip` or `nft` refuse.
+pub fn remove(profile: &Profile) -> anyhow::Result<()> {
+    for machine in profile.machines() {
+        remove_node(profile, machine)?;
+    }
+    // This also removes the bridge, the switch's ports and the peer of the host's interface.
+    remove_namespace(&profile.lan_namespace())?;
+    remove_interface(None, &host_interface(profile))?;
+    let table = table(profile);
+    run_with_input(
+        "nft",
+        &["-f", "-"],
+        format!("add table ip {table}\ndelete table ip {table}\n").as_bytes(),
+    )?;
+    firewall::close(&table)
+}
+
+/// Whether the cluster has its network, which it has unless it is stopped.
+pub fn exists(profile: &Profile) -> bool {
+    namespace_exists(&profile.lan_namespace())
+}
+
+/// Removes one node's namespace with everything in it.
+///
+/// # Errors
+/// When `ip` refuses.
+pub fn remove_node(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
+    remove_namespace(&profile.namespace_of(node))?;
+    // A process that is still in the namespace would keep the interface, and with it the name, for a while.
+    if namespace_exists(&profile.lan_namespace()) {
+        remove_interface(Some(&profile.lan_namespace()), &port(node))?;
+    }
+    Ok(())
+}
+
+fn make_lan(profile: &Profile) -> anyhow::Result<()> {
+    let lan = profile.lan_namespace();
+    let host = host_interface(profile);
+    make_namespace(&lan)?;
+    if !interface_exists(Some(&lan), "br0") {
+        batch(
+            &lan,
+            &format!(
+                "link set lo up\n\
+                 link add br0 type bridge forward_delay 0\n\
+                 addr add {}/24 dev br0\n\
+                 link set br0 up\n\
+                 route add default via {}\n",
+                profile.control_address(),
+                profile.host_address(),
+            ),
+        )?;
+    }
+    if !interface_exists(None, &host) {
+        run(
+            "ip",
+            &[
+                "link", "add", &host, "type", "veth", "peer", "name", HOST_PORT, "netns", &lan,
+            ],
+        )?;
+        batch(&lan, &format!("link set {HOST_PORT} master br0 up\n"))?;
+        run(
+            "ip",
+            &[
+                "addr",
+                "add",
+                &format!("{}/24", profile.host_address()),
+                "dev",
+                &host,
+            ],
+        )?;
+        run("ip", &["link", "set", &host, "up"])?;
+        if profile.dual_stack {
+            let address = profile.counterpart(profile.host_address());
+            run("ip", &["addr", "add", &address, "dev", &host, "nodad"])?;
+        }
+    }
+    Ok(())
+}
+
+fn make_node(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
+    let (lan, namespace, port) = (profile.lan_namespace(), profile.namespace_of(node), port(node));
+    make_namespace(&namespace)?;
+    if interface_exists(Some(&namespace), "eth0") {
+        return Ok(());
+    }
+    if interface_exists(Some(&lan), &port) {
+        // The other end went away with an earlier namespace.
+        batch(&lan, &format!("link delete {port}\n"))?;
+    }
+    batch(
+        &lan,
+        &format!(
+            "link add {port} type veth peer name eth0 netns {namespace}\nlink set {port} master br0 up\n"
+        ),
+    )?;
+    batch(
+        &namespace,
+        &format!(
+            "link set lo up\n\
+             addr add {}/24 dev eth0\n\
+             link set eth0 up\n\
+             route add default via {}\n",
+            profile.address_of(node),
+            profile.host_address(),
+        ),
+    )?;
+    if profile.dual_stack {
+        let gateway = profile.counterpart(profile.host_address());
+        batch(
+            &namespace,
+            &format!(
+                "addr add {} dev eth0 nodad\nroute add default via {}\n",
+                profile.counterpart(profile.address_of(node)),
+                gateway.trim_end_matches("/64"),
+            ),
+        )?;
+    }
+    run(
+        "nsenter",
+        &[
+            &format!("--net=/run/netns/{namespace}"),
+            "sysctl",
+            "-qw",
+            "net.ipv4.ip_forward=1",
+            "net.ipv4.conf.all.rp_filter=0",
+            "net.ipv4.conf.default.rp_filter=0",
+        ],
+    )?;
+    Ok(())
+}
+
+/// Lets nodes reach what the host reaches: image registries, mostly.
+fn make_way_out(profile: &Profile) -> anyhow::Result<()> {
+    let (table, subnet, host) = (table(profile), profile.subnet(), host_interface(profile));
+    let mut rules = String::new();
+    writeln!(rules, "add table ip {table}")?;
+    writeln!(rules, "flush table ip {table}")?;
+    writeln!(
+        rules,
+        "add chain ip {table} post {{ type nat hook postrouting priority srcnat; }}"
+    )?;
+    writeln!(
+        rules,
+        "add rule ip {table} post ip saddr {subnet} oifname != \"{host}\" masquerade"
+    )?;
+    run_with_input("nft", &["-f", "-"], rules.as_bytes())?;
+    run("sysctl", &["-qw", "net.ipv4.ip_forward=1"])?;
+    firewall::open(&subnet, &table)
+}
+
+fn make_namespace(name: &str) -> anyhow::Result<()> {
+    if !namespace_exists(name) {
+        // Where `/run` is on a disk, a reboot leaves the empty file.
+        let _absent = std::fs::remove_file(Path::new("/run/netns").join(name));
+        run("ip", &["netns", "add", name])?;
+    }
+    Ok(())
+}
+
+fn remove_namespace(name: &str) -> anyhow::Result<()> {
+    if namespace_exists(name) {
+        run("ip", &["netns", "delete", name])?;
+    }
+    Ok(())
+}
+
+pub fn namespace_exists(name: &str) -> bool {
+    machine::is_namespace(&Path::new("/run/netns").join(name))
+}
+
+pub fn interface_exists(namespace: Option<&str>, interface: &str) -> bool {
+    link(namespace, &["show", "dev", interface]).is_ok()
+}
+
+/// Removes an interface if it still exists. The kernel removes it by itself some time after the namespace of its peer.
+fn remove_interface(namespace: Option<&str>, interface: &str) -> anyhow::Result<()> {
+    if interface_exists(namespace, interface)
+        && let Err(error) = link(namespace, &["delete", interface])
+        && interface_exists(namespace, interface)
+    {
+        return Err(error);
+    }
+    Ok(())
+}
+
+fn link(namespace: Option<&str>, words: &[&str]) -> anyhow::Result<()> {
+    let mut args = Vec::new();
+    if let Some(namespace) = namespace {
+        args.extend(["-n", namespace]);
+    }
+    args.push("link");
+    args.extend(words);
+    run("ip", &args).map(drop)
+}
+
+fn batch(namespace: &str, lines: &str) -> anyhow::Result<()> {
+    run_with_input("ip", &["-n", namespace, "-batch", "-"], lines.as_bytes()).map(drop)
+}
+
+/// At most 15 bytes, the kernel's limit.
+fn host_interface(profile: &Profile) -> String {
+    format!("trireme{}", profile.slot)
+}
+
+/// A machine's port at the switch.
+pub fn port(machine: &Machine) -> String {
+    let kind = match machine.role {
+        Role::Node => 'n',
+        Role::Server => 's',
+        Role::Store => 'd',
+    };
+    format!("{kind}{}", machine.number)
+}
+
+fn table(profile: &Profile) -> String {
+    format!("trireme_{}", profile.slot)
+}

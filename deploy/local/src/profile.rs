@@ -1,0 +1,633 @@
+//! The stored description of a local cluster: name, folders, addresses, machines.
+//!
+//! Invariants:
+//! - Everything that survives a reboot is below `/var/lib/trireme/<profile>`, everything that must not is
+//!   below `/run/trireme/<profile>`.
+//! - Two profiles never share a slot, hence never a subnet. Slots are given out under a machine-wide lock.
+//! - One command at a time changes a profile: changing needs the [`Guard`].
+//! - `profile.json` carries a version; a newer one than known is refused, never rewritten.
+
+pub mod regions;
+
+use crate::profile::regions::Regions;
+use anyhow::{Context as _, bail, ensure};
+use clap::ValueEnum;
+use rustix::fs::{FlockOperation, flock};
+use serde::{Deserialize, Serialize};
+use std::fs::File;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use trireme_config::flags::Cni;
+use trireme_host::files;
+use trireme_machines::cli::DEFAULT_PROFILE;
+
+const STATE_ROOT: &str = "/var/lib/trireme";
+const RUN_ROOT: &str = "/run/trireme";
+/// The version of profiles whose control plane runs beside the switch: as the first release wrote them.
+const BESIDE_SWITCH: u32 = 1;
+/// The version of profiles with machines for servers and members of the store.
+const FOUNDED: u32 = 2;
+/// The version of profiles with regions or disks. An earlier release would start their members without their data.
+const FORMAT: u32 = 3;
+/// Each slot is a /24 of 10.200.0.0/16.
+const SLOTS: u8 = 255;
+/// Nodes have the addresses .11 to .240 of the subnet, or to .250 where no member of the store has a machine of its own;
+/// .1 is the API's, .254 the host's.
+pub const MAX_NODES: u8 = 240;
+/// Servers have the addresses .2 to .10, members of the store .241 to .249.
+const MAX_SERVERS: u8 = 9;
+
+/// What is known of a profile, as stored in `profile.json`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Profile {
+    version: u32,
+    pub name: String,
+    /// Third byte of the subnet 10.200.SLOT.0/24.
+    pub slot: u8,
+    /// The topology of the control plane. `None`: one process in the network of the switch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topology: Option<Topology>,
+    /// Machines of the control plane.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub servers: Vec<Machine>,
+    /// Machines that only hold a member of the store.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stores: Vec<Machine>,
+    /// Machines that only run pods.
+    pub nodes: Vec<Machine>,
+    /// `REGISTRY=URL`, as given to `up`.
+    #[serde(default)]
+    pub registry_mirrors: Vec<String>,
+    /// Pods and Services have IPv6 addresses as well.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dual_stack: bool,
+    /// What connects its pods.
+    #[serde(default, skip_serializing_if = "Cni::is_default")]
+    pub cni: Cni,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub regions: Option<Regions>,
+    /// The size of each store member's own disk. `None`: they share the host's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub store_disk_mib: Option<u32>,
+}
+
+/// Where API servers and members of the store are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum Topology {
+    /// One machine with everything
+    AllInOne,
+    /// One server with the store, and nodes
+    Single,
+    /// One server, the store on a machine of its own, and nodes
+    SingleExternal,
+    /// Several servers, each with a member of the store, and nodes
+    HaStacked,
+    /// Several servers, as many members of the store on machines of their own, and nodes
+    HaExternal,
+}
+
+impl Topology {
+    pub fn is_highly_available(self) -> bool {
+        matches!(self, Self::HaStacked | Self::HaExternal)
+    }
+
+    pub fn has_external_store(self) -> bool {
+        matches!(self, Self::SingleExternal | Self::HaExternal)
+    }
+}
+
+/// A network namespace with the processes of one machine.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Machine {
+    pub name: String,
+    /// From 1 among those of its role; never given twice while the machine exists.
+    pub number: u8,
+    #[serde(default, skip_serializing_if = "Role::is_node")]
+    pub role: Role,
+}
+
+/// What a machine is for.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Role {
+    #[default]
+    Node,
+    Server,
+    Store,
+}
+
+impl Role {
+    fn is_node(&self) -> bool {
+        *self == Self::Node
+    }
+
+    /// How many machines of this role a cluster may have.
+    fn most(self) -> u8 {
+        match self {
+            Self::Node => MAX_NODES,
+            Self::Server | Self::Store => MAX_SERVERS,
+        }
+    }
+
+    /// The last byte of the address before the first machine's.
+    fn before_first_address(self) -> u8 {
+        match self {
+            Self::Server => 1,
+            Self::Node => 10,
+            Self::Store => 240,
+        }
+    }
+
+    fn name(self, profile: &str, number: u8) -> String {
+        match self {
+            Self::Node => format!("{profile}-{number}"),
+            Self::Server => format!("{profile}-server-{number}"),
+            Self::Store => format!("{profile}-store-{number}"),
+        }
+    }
+}
+
+impl Profile {
+    /// The profile of that name; `None` when there is none.
+    ///
+    /// # Errors
+    /// When its file can't be read or was written by a newer release.
+    pub fn load(name: &str) -> anyhow::Result<Option<Self>> {
+        check_name(name)?;
+        let path = folder(name).join("profile.json");
+        let text = match std::fs::read_to_string(&path) {
+            Ok(text) => text,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(unreadable(error, &path)),
+        };
+        Self::parse(&text)
+            .with_context(|| format!("reading {}", path.display()))
+            .map(Some)
+    }
+
+    fn parse(text: &str) -> anyhow::Result<Self> {
+        #[derive(Deserialize)]
+        struct Version {
+            version: u32,
+        }
+        // First the version alone: a newer format may have any other shape.
+        let Version { version } = serde_json::from_str(text)?;
+        ensure!(
+            (BESIDE_SWITCH..=FORMAT).contains(&version),
+            "format {version} is not known to this release (it knows {BESIDE_SWITCH} to {FORMAT}); \
+             use the release that wrote it"
+        );
+        Ok(serde_json::from_str(text)?)
+    }
+
+    /// Makes a new profile with a free slot, without machines.
+    ///
+    /// # Errors
+    /// When all slots are taken or the state folder can't be written.
+    pub fn create(name: &str, topology: Option<Topology>) -> anyhow::Result<Self> {
+        check_name(name)?;
+        files::private_folder(Path::new(STATE_ROOT))?;
+        let _slots = lock_file(&Path::new(STATE_ROOT).join("slots.lock"), "assigning a subnet")?;
+        let taken: Vec<u8> = list()?.iter().map(|profile| profile.slot).collect();
+        // The default profile prefers 0, so that its addresses are the ones in the documentation.
+        let slot = (0..SLOTS)
+            .find(|slot| !taken.contains(slot))
+            .context("all 255 subnets are taken")?;
+        let profile = Self {
+            version: topology.map_or(BESIDE_SWITCH, |_| FOUNDED),
+            name: name.to_owned(),
+            slot,
+            topology,
+            servers: Vec::new(),
+            stores: Vec::new(),
+            nodes: Vec::new(),
+            registry_mirrors: Vec::new(),
+            dual_stack: false,
+            cni: Cni::default(),
+            regions: None,
+            store_disk_mib: None,
+        };
+        files::private_folder(&profile.folder())?;
+        profile.save()?;
+        Ok(profile)
+    }
+
+    /// Adds machines of a role until there are `count`; existing ones stay.
+    ///
+    /// # Errors
+    /// When there would be too many.
+    pub fn grow(&mut self, role: Role, count: u8) -> anyhow::Result<()> {
+        while self.of_role(role).len() < usize::from(count) {
+            self.add(role)?;
+        }
+        Ok(())
+    }
+
+    /// Adds one machine; gives its name.
+    ///
+    /// # Errors
+    /// When there are as many as there may be.
+    pub fn add(&mut self, role: Role) -> anyhow::Result<String> {
+        let most = match role {
+            // Their addresses would be those of the store's machines.
+            Role::Node if self.topology.is_some_and(Topology::has_external_store) => MAX_NODES - 10,
+            _ => role.most(),
+        };
+        let number = (1..=most)
+            .find(|number| !self.of_role(role).iter().any(|machine| machine.number == *number))
+            .with_context(|| format!("at most {most} machines of this kind"))?;
+        let name = role.name(&self.name, number);
+        let machines = match role {
+            Role::Node => &mut self.nodes,
+            Role::Server => &mut self.servers,
+            Role::Store => &mut self.stores,
+        };
+        machines.push(Machine {
+            name: name.clone(),
+            number,
+            role,
+        });
+        Ok(name)
+    }
+
+    fn of_role(&self, role: Role) -> &[Machine] {
+        match role {
+            Role::Node => &self.nodes,
+            Role::Server => &self.servers,
+            Role::Store => &self.stores,
+        }
+    }
+
+    /// All of them: servers, members of the store, nodes.
+    pub fn machines(&self) -> impl Iterator<Item = &Machine> {
+        self.servers.iter().chain(&self.stores).chain(&self.nodes)
+    }
+
+    /// # Errors
+    /// When the folder can't be written.
+    pub fn save(&self) -> anyhow::Result<()> {
+        let mut stored = self.clone();
+        if self.regions.is_some() || self.store_disk_mib.is_some() {
+            stored.version = FORMAT;
+        }
+        let text = serde_json::to_string_pretty(&stored)?;
+        files::write(
+            &self.folder().join("profile.json"),
+            text.as_bytes(),
+            files::PUBLIC,
+        )
+    }
+
+    /// What the user can do if this cluster isn't the one that was asked for.
+    pub fn ways_out(&self) -> String {
+        format!(
+            "`trireme delete -p {}` removes it, `-p NAME` creates another one",
+            self.name
+        )
+    }
+
+    /// The node of that name, which may be given without the profile's: `2`.
+    ///
+    /// # Errors
+    /// When there is no such node.
+    pub fn node(&self, name: &str) -> anyhow::Result<&Machine> {
+        let found = self.machine(name).filter(|machine| machine.role == Role::Node);
+        found.with_context(|| {
+            let known: Vec<&str> = self.nodes.iter().map(|node| node.name.as_str()).collect();
+            format!("no node `{name}`; nodes: {}", known.join(", "))
+        })
+    }
+
+    /// The machine of that name, which may be given without the profile's: `server-1`.
+    pub fn machine(&self, name: &str) -> Option<&Machine> {
+        let full = format!("{}-{name}", self.name);
+        self.machines()
+            .find(|machine| machine.name == name || machine.name == full)
+    }
+
+    pub fn region_of(&self, machine: &Machine) -> Option<&str> {
+        self.regions.as_ref()?.of(machine)
+    }
+
+    /// Whether the machine has a member of the store.
+    pub fn has_member(&self, machine: &Machine) -> bool {
+        match machine.role {
+            Role::Store => true,
+            Role::Server => !self.topology.is_some_and(Topology::has_external_store),
+            Role::Node => false,
+        }
+    }
+
+    /// Folder for persistent state.
+    pub fn folder(&self) -> PathBuf {
+        folder(&self.name)
+    }
+
+    /// Folder for what a reboot may remove: sockets, process records.
+    pub fn run_folder(&self) -> PathBuf {
+        Path::new(RUN_ROOT).join(&self.name)
+    }
+
+    /// The administrator's keys, and the authority's certificate.
+    pub fn pki(&self) -> PathBuf {
+        let beside_switch = self.folder().join("pki");
+        let mut of_servers = self
+            .servers
+            .iter()
+            .map(|server| self.folder_of(server).join("root/etc/trireme"));
+        of_servers
+            .find(|folder| folder.join("admin.key").exists())
+            .unwrap_or(beside_switch)
+    }
+
+    pub fn logs(&self) -> PathBuf {
+        self.folder().join("logs")
+    }
+
+    pub fn store(&self) -> PathBuf {
+        self.folder().join("store")
+    }
+
+    /// A machine's durable state: images, pods, certificates.
+    pub fn folder_of(&self, node: &Machine) -> PathBuf {
+        self.folder().join("nodes").join(&node.name)
+    }
+
+    /// A machine's sockets and runtime state.
+    pub fn run_folder_of(&self, node: &Machine) -> PathBuf {
+        self.run_folder().join("nodes").join(&node.name)
+    }
+
+    /// Where a machine's agent keeps its data.
+    pub fn agent_data(&self, machine: &Machine) -> PathBuf {
+        let folder = self.folder_of(machine);
+        match self.topology {
+            None => folder,
+            Some(_) => folder.join("root/var/lib/trireme-agent"),
+        }
+    }
+
+    /// The machines that run pods: servers are nodes, too, where they have a machine of their own.
+    pub fn with_runtime(&self) -> impl Iterator<Item = &Machine> {
+        self.servers.iter().chain(&self.nodes)
+    }
+
+    /// The one address of the API: the control plane's, or that of a balancer before several.
+    pub fn control_address(&self) -> Ipv4Addr {
+        self.address(1)
+    }
+
+    /// The host's end of the cluster's network.
+    pub fn host_address(&self) -> Ipv4Addr {
+        self.address(254)
+    }
+
+    pub fn address_of(&self, node: &Machine) -> Ipv4Addr {
+        self.address(node.role.before_first_address() + node.number)
+    }
+
+    /// The flags of every server and node for the cluster's addresses, if they aren't the defaults.
+    pub fn network_flags(&self) -> Vec<String> {
+        const FLAGS: [&str; 4] = [
+            "--service-cidr",
+            "10.96.0.0/16,fd00:96::/112",
+            "--pod-cidr",
+            "10.244.0.0/16,fd00:244::/48",
+        ];
+        let flags = FLAGS.iter().filter(|_| self.dual_stack);
+        flags.map(|flag| (*flag).to_owned()).collect()
+    }
+
+    /// The same for its pod network, which machines with a control plane alone have no part in.
+    pub fn cni_flags(&self) -> Vec<String> {
+        if self.cni.is_default() {
+            return Vec::new();
+        }
+        vec!["--cni".to_owned(), self.cni.name()]
+    }
+
+    /// The IPv6 counterpart of an address in the cluster's subnet, with its prefix.
+    pub fn counterpart(&self, address: Ipv4Addr) -> String {
+        let [.., last] = address.octets();
+        format!("fd00:200:{:x}::{last:x}/64", self.slot)
+    }
+
+    pub fn subnet(&self) -> String {
+        format!("{}/24", self.address(0))
+    }
+
+    /// `host:port` of the API server.
+    pub fn api_address(&self) -> String {
+        format!("{}:6443", self.control_address())
+    }
+
+    /// Name of the network namespace of the control plane and the switch.
+    pub fn lan_namespace(&self) -> String {
+        lan_namespace(&self.name)
+    }
+
+    pub fn namespace_of(&self, node: &Machine) -> String {
+        format!("trireme-{}", node.name)
+    }
+
+    /// Name of the kubeconfig context, cluster and user.
+    pub fn context(&self) -> String {
+        context(&self.name)
+    }
+
+    fn address(&self, last: u8) -> Ipv4Addr {
+        Ipv4Addr::new(10, 200, self.slot, last)
+    }
+}
+
+/// The right to change a profile; ends when dropped.
+pub struct Guard(#[expect(dead_code, reason = "holds the lock while open")] File);
+
+/// # Errors
+/// When another command holds the profile.
+pub fn lock(name: &str) -> anyhow::Result<Guard> {
+    check_name(name)?;
+    files::private_folder(Path::new(RUN_ROOT))?;
+    lock_file(
+        &Path::new(RUN_ROOT).join(format!("{name}.lock")),
+        &format!("changing profile `{name}`"),
+    )
+}
+
+fn lock_file(path: &Path, purpose: &str) -> anyhow::Result<Guard> {
+    let file = File::create(path).with_context(|| format!("opening {}", path.display()))?;
+    if flock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
+        eprintln!("waiting for another trireme command: {purpose}");
+        flock(&file, FlockOperation::LockExclusive).with_context(|| format!("locking {}", path.display()))?;
+    }
+    Ok(Guard(file))
+}
+
+/// All profiles of this machine, by name.
+///
+/// # Errors
+/// When one can't be read.
+pub fn list() -> anyhow::Result<Vec<Profile>> {
+    let entries = match std::fs::read_dir(STATE_ROOT) {
+        Ok(entries) => entries,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
+        Err(error) => return Err(unreadable(error, Path::new(STATE_ROOT))),
+    };
+    let mut names = Vec::new();
+    for entry in entries {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        if check_name(&name).is_ok() {
+            names.push(name);
+        }
+    }
+    names.sort();
+    let mut profiles = Vec::new();
+    for name in names {
+        profiles.extend(Profile::load(&name)?);
+    }
+    Ok(profiles)
+}
+
+/// Name of the kubeconfig context of a profile.
+pub fn context(name: &str) -> String {
+    if name == DEFAULT_PROFILE {
+        DEFAULT_PROFILE.to_owned()
+    } else {
+        format!("{DEFAULT_PROFILE}-{name}")
+    }
+}
+
+/// Name of the network namespace of a profile's switch.
+pub fn lan_namespace(name: &str) -> String {
+    format!("trireme-{name}-lan")
+}
+
+/// Whether this user may not read the files of a profile.
+pub fn is_hidden(name: &str) -> bool {
+    let found = folder(name).join("profile.json").try_exists();
+    found.is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
+}
+
+/// What to type for a cluster that doesn't exist.
+pub fn how_to_create(name: &str) -> String {
+    let option = match name {
+        DEFAULT_PROFILE => String::new(),
+        name => format!(" -p {name}"),
+    };
+    format!("`trireme up{option}` creates it, `trireme profile list` lists those that exist")
+}
+
+fn unreadable(error: std::io::Error, path: &Path) -> anyhow::Error {
+    let reading = format!("reading {}", path.display());
+    match error.kind() {
+        std::io::ErrorKind::PermissionDenied => {
+            anyhow::anyhow!("only root has access to local clusters; use sudo").context(reading)
+        }
+        _ => anyhow::Error::new(error).context(reading),
+    }
+}
+
+fn folder(name: &str) -> PathBuf {
+    Path::new(STATE_ROOT).join(name)
+}
+
+/// Names become host names of nodes, folders and namespaces.
+fn check_name(name: &str) -> anyhow::Result<()> {
+    let good = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+    if name.is_empty()
+        || name.len() > 40
+        || !name.chars().all(good)
+        || name.starts_with('-')
+        || name.ends_with('-')
+    {
+        bail!("profile `{name}`: 1 to 40 of a-z, 0-9 and `-`, neither first nor last a `-`");
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BESIDE_SWITCH, Cni, Profile, Role, Topology, check_name};
+
+    fn profile() -> Profile {
+        Profile {
+            version: BESIDE_SWITCH,
+            name: "blue".to_owned(),
+            slot: 7,
+            topology: None,
+            servers: Vec::new(),
+            stores: Vec::new(),
+            nodes: Vec::new(),
+            registry_mirrors: Vec::new(),
+            dual_stack: false,
+            cni: Cni::default(),
+            regions: None,
+            store_disk_mib: None,
+        }
+    }
+
+    #[test]
+    fn a_removed_nodes_number_is_the_next_one_given() {
+        let mut profile = profile();
+        profile.grow(Role::Node, 3).expect("room");
+        profile.nodes.retain(|node| node.number != 2);
+        assert_eq!(profile.add(Role::Node).expect("room"), "blue-2");
+        assert_eq!(profile.node("2").expect("there").name, "blue-2");
+        assert!(profile.node("4").is_err());
+        assert_eq!(profile.nodes.len(), 3);
+    }
+
+    #[test]
+    fn addresses_come_from_the_slot() {
+        let mut profile = profile();
+        for role in [Role::Server, Role::Store, Role::Node] {
+            profile.grow(role, 3).expect("room");
+        }
+        let address = |name: &str| {
+            let machine = profile.machine(name).expect("a machine");
+            profile.address_of(machine).to_string()
+        };
+        assert_eq!(profile.api_address(), "10.200.7.1:6443");
+        assert_eq!(address("blue-3"), "10.200.7.13");
+        assert_eq!(address("server-1"), "10.200.7.2");
+        assert_eq!(address("store-3"), "10.200.7.243");
+        assert_eq!(profile.subnet(), "10.200.7.0/24");
+    }
+
+    #[test]
+    fn no_two_machines_share_an_address() {
+        let mut profile = profile();
+        profile.topology = Some(Topology::HaExternal);
+        for role in [Role::Server, Role::Store, Role::Node] {
+            while profile.add(role).is_ok() {}
+        }
+        let mut addresses: Vec<_> = profile.machines().map(|m| profile.address_of(m)).collect();
+        addresses.extend([profile.control_address(), profile.host_address()]);
+        let all = addresses.len();
+        addresses.sort_unstable();
+        addresses.dedup();
+        assert_eq!((addresses.len(), all), (250, 250));
+    }
+
+    #[test]
+    fn the_first_releases_profiles_are_read_and_written_as_they_were() {
+        let text = r#"{"version":1,"name":"trireme","slot":0,"nodes":[{"name":"trireme-1","number":1}],"registry_mirrors":[]}"#;
+        let profile = Profile::parse(text).expect("known");
+        assert_eq!(serde_json::to_string(&profile).expect("text"), text);
+    }
+
+    #[test]
+    fn a_newer_format_is_refused() {
+        let error = Profile::parse(r#"{"version": 4, "shape": "unknown"}"#).expect_err("a newer format");
+        assert!(error.to_string().contains("format 4"), "{error}");
+    }
+
+    #[test]
+    fn names_that_would_leave_their_folder_are_refused() {
+        for name in ["", "..", "a/b", "A", "-a", "a-", "a.b"] {
+            assert!(check_name(name).is_err(), "{name}");
+        }
+        assert!(check_name("blue-2").is_ok());
+    }
+}

@@ -1,0 +1,87 @@
+//! The regions of a local cluster. Packets between machines of different regions are delayed.
+
+use crate::profile::Machine;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use trireme_config::flags::place::label_value;
+
+/// As between the coasts of North America.
+pub const ROUND_TRIP: Duration = Duration::from_millis(80);
+const LONGEST_ROUND_TRIP: Duration = Duration::from_secs(2);
+const MOST: usize = 9;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Regions {
+    pub names: Names,
+    pub round_trip_ms: u64,
+}
+
+/// The names of two or more regions.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Names(Vec<String>);
+
+impl Regions {
+    /// The machines of each role are dealt out in turn.
+    pub fn of(&self, machine: &Machine) -> Option<&str> {
+        let names = &self.names.0;
+        let index = usize::from(machine.number.saturating_sub(1)).checked_rem(names.len())?;
+        Some(&names[index])
+    }
+
+    /// The delay of a packet from one machine to another.
+    pub fn delay(&self, from: &Machine, to: &Machine) -> Duration {
+        if self.of(from) == self.of(to) {
+            return Duration::ZERO;
+        }
+        Duration::from_millis(self.round_trip_ms) / 2
+    }
+}
+
+impl Names {
+    /// Parses a number of regions, or their names with commas between them.
+    ///
+    /// # Errors
+    /// When there are too few or too many, or a name is invalid or repeated.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let names: Vec<String> = match text.parse::<usize>() {
+            Ok(count) => (1..=count.min(MOST + 1))
+                .map(|number| format!("region-{number}"))
+                .collect(),
+            Err(_) => text.split(',').map(label_value).collect::<Result<_, _>>()?,
+        };
+        if !(2..=MOST).contains(&names.len()) {
+            return Err(format!("expected 2 to {MOST} regions"));
+        }
+        match (1..names.len()).find(|index| names[..*index].contains(&names[*index])) {
+            Some(index) => Err(format!("`{}` is given twice", names[index])),
+            None => Ok(Self(names)),
+        }
+    }
+
+    pub fn count(&self) -> u8 {
+        u8::try_from(self.0.len()).unwrap_or(u8::MAX)
+    }
+}
+
+/// # Errors
+/// When the text isn't a duration, or a longer one than any round trip on earth.
+pub fn round_trip(text: &str) -> Result<Duration, String> {
+    let round_trip = chaos_engine::parse_duration(text).ok();
+    round_trip
+        .filter(|round_trip| *round_trip <= LONGEST_ROUND_TRIP)
+        .ok_or_else(|| "expected a duration from 0ms to 2s, such as 80ms".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Names;
+
+    #[test]
+    fn regions_are_counted_or_named() {
+        assert_eq!(Names::parse("2").unwrap().0, ["region-1", "region-2"]);
+        assert_eq!(Names::parse("eu,us").unwrap().0, ["eu", "us"]);
+        for bad in ["", "0", "1", "10", "99999999999", "eu", "eu,", "eu,eu", "eu,u s"] {
+            assert!(Names::parse(bad).is_err(), "{bad}");
+        }
+    }
+}

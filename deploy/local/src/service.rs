@@ -1,0 +1,120 @@
+//! The URLs at which this machine reaches a Service.
+
+use crate::cli;
+use crate::cluster::Cluster;
+use crate::visitor::{self, Visitor};
+use anyhow::bail;
+use k8s_openapi::api::core::v1::Service;
+use std::io::IsTerminal as _;
+use std::net::Ipv4Addr;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use trireme_config::api;
+
+/// A node on this machine answers within milliseconds, unless a fault was injected.
+const CONNECT: Duration = Duration::from_secs(1);
+
+/// Waits until a node forwards connections to a ready endpoint, then prints the URL of every port there. On a desktop, opens
+/// the first one in the browser.
+///
+/// # Errors
+/// When the Service doesn't exist, has no node ports, or nothing behind it gets ready.
+pub async fn show(options: &cli::Service) -> anyhow::Result<()> {
+    let profile = &options.selected.profile;
+    let client = match Visitor::of(profile)? {
+        Some(visitor) => visitor.access()?.client,
+        None => Cluster::open(profile)?.client()?,
+    };
+    let (namespace, name) = (&options.namespace, &options.name);
+    let service = api::service(&client, namespace, name).await?;
+    let ports = node_ports(&service);
+    if ports.is_empty() {
+        bail!(
+            "Service `{name}` is reachable inside the cluster only; \
+             expose it with type NodePort, for example: kubectl patch service {name} -p '{{\"spec\":{{\"type\":\"NodePort\"}}}}'"
+        );
+    }
+    api::wait_for(Duration::from_secs(options.wait), || async {
+        let ready = api::has_endpoint(&client, namespace, name).await?;
+        Ok(if ready {
+            Ok(())
+        } else {
+            Err(format!("no pod behind Service `{name}` is ready"))
+        })
+    })
+    .await?;
+    let nodes = visitor::node_addresses(&client).await?;
+    let Some(first) = nodes.first() else {
+        bail!("the cluster has no node")
+    };
+    let address = match ports.iter().find(|port| port.is_tcp) {
+        Some(port) => {
+            api::wait_for(Duration::from_secs(options.wait), || async {
+                Ok(answering(&nodes, port.number).await)
+            })
+            .await?
+        }
+        None => *first,
+    };
+    let url = |port: &NodePort| format!("http://{address}:{}", port.number);
+    for port in &ports {
+        if options.url {
+            println!("{}", url(port));
+        } else {
+            println!("{namespace}/{name} {} {}", port.name, url(port));
+        }
+    }
+    if !options.url && std::io::stdout().is_terminal() && has_display() {
+        open(&url(&ports[0]));
+    }
+    Ok(())
+}
+
+/// The first node that accepts connections to the port. A node learns of an endpoint a little later than the API server, and
+/// with `externalTrafficPolicy: Local` only nodes with a pod answer.
+async fn answering(nodes: &[Ipv4Addr], port: u16) -> Result<Ipv4Addr, String> {
+    for node in nodes {
+        if let Ok(Ok(_)) = timeout(CONNECT, TcpStream::connect((*node, port))).await {
+            return Ok(*node);
+        }
+    }
+    Err(format!("no node accepts connections to port {port}"))
+}
+
+fn has_display() -> bool {
+    ["DISPLAY", "WAYLAND_DISPLAY"]
+        .iter()
+        .any(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()))
+}
+
+/// The URL is on the screen already, so it doesn't matter if there is no browser.
+fn open(url: &str) {
+    let mut browser = Command::new("xdg-open");
+    browser.arg(url).stdin(Stdio::null());
+    let _started = browser.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+}
+
+pub struct NodePort {
+    /// Or its number inside the cluster.
+    name: String,
+    pub number: u16,
+    /// Its number inside the cluster.
+    pub of_service: u16,
+    pub is_tcp: bool,
+}
+
+pub fn node_ports(service: &Service) -> Vec<NodePort> {
+    let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
+    ports
+        .filter_map(|port| {
+            Some(NodePort {
+                name: port.name.clone().unwrap_or_else(|| port.port.to_string()),
+                number: u16::try_from(port.node_port?).ok()?,
+                of_service: u16::try_from(port.port).ok()?,
+                is_tcp: port.protocol.as_deref().is_none_or(|protocol| protocol == "TCP"),
+            })
+        })
+        .collect()
+}

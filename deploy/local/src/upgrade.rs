@@ -1,0 +1,206 @@
+//! `trireme upgrade` of a local cluster: all of its machines, one after the other. On any other machine, only that one.
+
+use crate::cluster::{CONTROL_PLANE, Cluster};
+use crate::profile::{self, Machine, Role};
+use anyhow::{Context as _, bail};
+use std::fs::File;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use trireme_config::api;
+use trireme_config::configuration::API_PORT;
+use trireme_config::machine::{Part, config};
+use trireme_config::members::CLIENT_PORT;
+use trireme_host::output::explain;
+use trireme_host::steps::Steps;
+use trireme_host::sudo;
+use trireme_machines::access::Access;
+use trireme_machines::cli::Cluster as Which;
+use trireme_machines::cli::operations::Upgrade;
+use trireme_machines::overview::Overview;
+use trireme_machines::processes;
+use trireme_machines::upgrade::release::{self, Release};
+use trireme_machines::upgrade::{PATIENCE, TURN, crashes, machine};
+
+/// Does what the command says.
+///
+/// # Errors
+/// When a machine doesn't get ready; those after it go on running what they ran.
+pub async fn upgrade(options: &Upgrade) -> anyhow::Result<()> {
+    sudo::require_root()?;
+    let program = match &options.binary {
+        Some(program) => std::path::absolute(program)?,
+        None => std::env::current_exe().context("finding this program")?,
+    };
+    let release = Release::at(program)?;
+    let target = &options.target;
+    let is_set_up = |part| config(&target.pki, part).exists();
+    match target.cluster() {
+        // A node has no administrator's kubeconfig that would distinguish it from a machine with local clusters.
+        Which::Local(name)
+            if target.profile.is_some() || ![Part::Server, Part::Agent].map(is_set_up).contains(&true) =>
+        {
+            local(&name, release.path, options.force).await
+        }
+        _ => machine::upgrade(&target.pki, &release, options.force).await,
+    }
+}
+
+async fn local(name: &str, program: PathBuf, force: bool) -> anyhow::Result<()> {
+    let _guard = profile::lock(name)?;
+    let cluster = Cluster::open(name)?.with_program(program);
+    let access = cluster.access()?;
+    let steps = Steps::begin(&format!("upgrading cluster `{name}`:"));
+    let profile = &cluster.profile;
+    if profile.topology.is_none() {
+        let address = format!("{}:{API_PORT}", profile.control_address());
+        let ready = async || wait(&access, &address).await;
+        replace(&cluster, &steps, CONTROL_PLANE, true, ready).await?;
+    }
+    let machines = [&profile.stores, &profile.servers, &profile.nodes];
+    for (index, machine) in machines.into_iter().flat_map(|role| role.iter().enumerate()) {
+        let address = profile.address_of(machine).to_string();
+        if machine.role != Role::Node && !force {
+            steps
+                .step(
+                    &format!("waiting until the others can do without {}", machine.name),
+                    spare(&access, &address),
+                )
+                .await?;
+        }
+        let ready = async || ready(&access, machine, &address).await;
+        replace(&cluster, &steps, &machine.name, index == 0, ready).await?;
+    }
+    // The balancer of a local cluster isn't restarted: without it, the API's address would refuse clients.
+    steps.finish("servers and nodes run the new release");
+    Ok(())
+}
+
+/// Restarts a process of a local cluster from the cluster's program, or else from the one that it ran. The first
+/// one of its role is watched for a while if the program is another.
+async fn replace(
+    cluster: &Cluster,
+    steps: &Steps,
+    name: &str,
+    is_first: bool,
+    ready: impl AsyncFn() -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let image = cluster
+        .processes
+        .find(name)
+        .map(|process| format!("/proc/{}/exe", process.pid));
+    // Held open, because its path may lead to the new program by now.
+    let previous = image.and_then(|image| File::open(image).ok());
+    let restarted = steps
+        .step(
+            &format!("upgrading {name}"),
+            restart(cluster, name, is_first, &ready),
+        )
+        .await;
+    let Err(error) = restarted else { return Ok(()) };
+    eprintln!("{}", cluster.processes.last_words(name).trim_start());
+    let Some(previous) = previous else {
+        return Err(error);
+    };
+    let kept = cluster.profile.folder().join("trireme.previous");
+    release::duplicate(
+        Path::new(&format!("/proc/self/fd/{}", previous.as_raw_fd())),
+        &kept,
+    )?;
+    let before = Cluster::open(&cluster.profile.name)?.with_program(kept);
+    let step = format!("returning {name} to the previous program");
+    match steps.step(&step, restart(&before, name, false, &ready)).await {
+        Ok(()) => bail!(
+            "{}; it runs the previous release again, like the machines after it",
+            explain(&error)
+        ),
+        Err(back) => bail!("{}; {}", explain(&error), explain(&back)),
+    }
+}
+
+async fn restart(
+    cluster: &Cluster,
+    name: &str,
+    is_first: bool,
+    ready: &impl AsyncFn() -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let program = || {
+        std::fs::metadata(format!("/proc/{}/exe", cluster.processes.find(name)?.pid))
+            .ok()
+            .map(|file| file.ino())
+    };
+    let before = program();
+    cluster.restart(name).await?;
+    let find = || {
+        let process = cluster.processes.find(name)?;
+        // With a topology, that is `init` or `join`, which restarts its parts.
+        let part = match cluster.profile.topology.and(cluster.profile.machine(name)) {
+            None => return Some(process),
+            Some(machine) if machine.role == Role::Node => Part::Agent,
+            Some(_) => Part::Server,
+        };
+        Some(processes::below(process, part)?.identity)
+    };
+    let steady = async {
+        loop {
+            ready().await?;
+            if !is_first || program() == before || crashes::outlasts(find()).await.is_ok() {
+                return Ok(());
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        steady = steady => steady,
+        error = crashes::noticed(find) => Err(error),
+    }
+}
+
+async fn ready(access: &Access, machine: &Machine, address: &str) -> anyhow::Result<()> {
+    match machine.role {
+        Role::Store => {
+            let members = access.members()?.context("the store's keys are at hand")?;
+            let endpoint = format!("{address}:{CLIENT_PORT}");
+            api::wait_for(PATIENCE, || async {
+                Ok(match members.status(&endpoint).await {
+                    Ok(_) => Overview::of_control_plane(access).await.0.is_well(address),
+                    Err(error) => Err(explain(&error)),
+                })
+            })
+            .await
+        }
+        Role::Server => {
+            wait(access, &format!("{address}:{API_PORT}")).await?;
+            wait(access, &agent(address)).await
+        }
+        Role::Node => wait(access, &agent(address)).await,
+    }
+}
+
+fn agent(address: &str) -> String {
+    format!("{address}:10250")
+}
+
+/// Waits until an API server or an agent reports that it is healthy.
+async fn wait(access: &Access, server: &str) -> anyhow::Result<()> {
+    let client = access.client_of(server)?;
+    let path = if server.ends_with(":10250") {
+        "/healthz"
+    } else {
+        api::READY
+    };
+    api::wait_for(PATIENCE, || async {
+        let request = http::Request::get(path).body(Vec::new())?;
+        let answer = api::bounded(client.request_text(request)).await;
+        Ok(answer.map(drop).map_err(|error| format!("{server}: {error:#}")))
+    })
+    .await
+}
+
+/// Waits until the store and the API can do without the machine with this address, if that is possible at all.
+async fn spare(access: &Access, address: &str) -> anyhow::Result<()> {
+    api::wait_for(TURN, || async {
+        Ok(Overview::of_control_plane(access).await.0.can_spare(address))
+    })
+    .await
+}

@@ -1,0 +1,76 @@
+//! A local cluster as a user without root sees it: through the context that `sudo trireme up` has added to their kubeconfig.
+
+use crate::{network, profile};
+use anyhow::{Context as _, ensure};
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt as _;
+use kube::api::{Api, ListParams};
+use std::net::Ipv4Addr;
+use trireme_config::{api, kubeconfig};
+use trireme_machines::access::Access;
+use trireme_machines::setup::CONTROL_PLANE;
+
+pub struct Visitor {
+    name: String,
+    pub context: String,
+    pub entry: kubeconfig::Access,
+}
+
+impl Visitor {
+    /// `None` for a user who may read the cluster's own files.
+    ///
+    /// # Errors
+    /// When the user's kubeconfig has no context for the cluster.
+    pub fn of(name: &str) -> anyhow::Result<Option<Self>> {
+        if !profile::is_hidden(name) {
+            return Ok(None);
+        }
+        let context = profile::context(name);
+        let entry = kubeconfig::read_context(&kubeconfig::path()?, &context).with_context(|| {
+            format!(
+                "your kubeconfig has no cluster `{name}`; use sudo, or add it with `sudo trireme update-context -p {name}`"
+            )
+        })?;
+        Ok(Some(Self {
+            name: name.to_owned(),
+            context,
+            entry,
+        }))
+    }
+
+    pub fn is_stopped(&self) -> bool {
+        !network::namespace_exists(&profile::lan_namespace(&self.name))
+    }
+
+    /// # Errors
+    /// When the cluster is stopped.
+    pub fn ensure_started(&self) -> anyhow::Result<()> {
+        ensure!(
+            !self.is_stopped(),
+            "cluster `{0}` is stopped; `sudo trireme start -p {0}` starts it",
+            self.name
+        );
+        Ok(())
+    }
+
+    /// # Errors
+    /// When the cluster is stopped, or the credentials can't be used.
+    pub fn access(&self) -> anyhow::Result<Access> {
+        self.ensure_started()?;
+        Access::remote(&self.entry)
+    }
+}
+
+/// The addresses of the nodes, workers first.
+///
+/// # Errors
+/// When the API server doesn't answer.
+pub async fn node_addresses(client: &kube::Client) -> anyhow::Result<Vec<Ipv4Addr>> {
+    let nodes = api::bounded(Api::<Node>::all(client.clone()).list(&ListParams::default())).await?;
+    let mut nodes = nodes.items;
+    nodes.sort_by_key(|node| node.labels().contains_key(CONTROL_PLANE));
+    let addresses = nodes
+        .iter()
+        .filter_map(|node| api::internal_address(node)?.parse().ok());
+    Ok(addresses.collect())
+}

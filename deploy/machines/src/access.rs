@@ -1,0 +1,145 @@
+//! Access to a cluster as administrator: a local cluster, that of this machine, or any other by its kubeconfig.
+
+use anyhow::Context as _;
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kube::api::Api;
+use kubeclient::Credentials;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use support::Env;
+use trireme_config::members::{self, Members};
+use trireme_config::pki::{Holder, Pki};
+use trireme_config::saved::server_of;
+use trireme_config::{api, kubeconfig};
+use trireme_host::files;
+
+pub struct Access {
+    pub env: Env,
+    pub client: kube::Client,
+    ca_pem: String,
+    credentials: Credentials,
+    /// Folder with the keys of a server, if they are on this machine.
+    pub keys: Option<PathBuf>,
+    /// `host:port` of the known store members. Empty for an external store.
+    pub stores: Vec<String>,
+}
+
+impl Access {
+    /// Access with the administrator's certificate in `keys`. Without a server's configuration there, the store's only member
+    /// is at `store`.
+    ///
+    /// # Errors
+    /// When the keys can't be read.
+    pub fn by_keys(keys: &Path, api_server: String, store: Ipv4Addr) -> anyhow::Result<Self> {
+        let (env, pki) = (Env::production(), Pki::new(keys));
+        let (ca_pem, credentials) = (pki.ca()?, Credentials::Certificate(pki.identity(Holder::Admin)?));
+        Ok(Self {
+            client: api::client(&env, &[api_server], &ca_pem, credentials.clone())?,
+            env,
+            ca_pem,
+            credentials,
+            stores: stores(keys)?.unwrap_or_else(|| vec![format!("{store}:{}", members::CLIENT_PORT)]),
+            keys: Some(keys.to_owned()),
+        })
+    }
+
+    /// Access by a kubeconfig, and by the keys of a server if they are beside it.
+    ///
+    /// # Errors
+    /// When the files can't be used.
+    pub fn by_kubeconfig(file: &Path) -> anyhow::Result<Self> {
+        let remote = Self::remote(&kubeconfig::read(file)?)?;
+        let folder = file.parent().unwrap_or(Path::new("."));
+        Ok(Self {
+            stores: stores(folder)?.unwrap_or_default(),
+            keys: folder.join("server.yaml").exists().then(|| folder.to_owned()),
+            ..remote
+        })
+    }
+
+    /// Access through the API alone.
+    ///
+    /// # Errors
+    /// When the credentials can't be used.
+    pub fn remote(entry: &kubeconfig::Access) -> anyhow::Result<Self> {
+        let (env, credentials) = (Env::production(), entry.credentials.clone());
+        Ok(Self {
+            client: api::client(
+                &env,
+                std::slice::from_ref(&entry.server),
+                &entry.ca_pem,
+                credentials.clone(),
+            )?,
+            env,
+            ca_pem: entry.ca_pem.clone(),
+            credentials,
+            stores: Vec::new(),
+            keys: None,
+        })
+    }
+
+    /// A client of a single API server or node agent.
+    ///
+    /// # Errors
+    /// When the credentials can't be used.
+    pub fn client_of(&self, server: &str) -> anyhow::Result<kube::Client> {
+        api::client(
+            &self.env,
+            &[server.to_owned()],
+            &self.ca_pem,
+            self.credentials.clone(),
+        )
+    }
+
+    /// A client of the store's members. `None` for an external etcd, or without its keys.
+    ///
+    /// # Errors
+    /// When the keys can't be read.
+    pub fn members(&self) -> anyhow::Result<Option<Members>> {
+        match &self.keys {
+            Some(keys) if !self.stores.is_empty() => {
+                Members::new(&self.env, &Pki::new(keys), self.stores.clone()).map(Some)
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// `host:port` of every API server in the cluster's list.
+    ///
+    /// # Errors
+    /// When none answers.
+    pub async fn api_servers(&self) -> anyhow::Result<Vec<String>> {
+        let slices: Api<EndpointSlice> = Api::namespaced(self.client.clone(), "default");
+        let slice = api::bounded(slices.get("kubernetes")).await?;
+        let port = slice.ports.into_iter().flatten().find_map(|port| port.port);
+        let port = port.unwrap_or(i32::from(trireme_config::configuration::API_PORT));
+        let endpoints = slice.endpoints.into_iter().flatten();
+        Ok(endpoints
+            .flat_map(|endpoint| endpoint.addresses)
+            .map(|address| format!("{address}:{port}"))
+            .collect())
+    }
+}
+
+/// The store's members as the server with these keys knows them; none if the store is another product's. `None` without
+/// a server's configuration.
+fn stores(keys: &Path) -> anyhow::Result<Option<Vec<String>>> {
+    let file = keys.join("server.yaml");
+    if !file.exists() {
+        return Ok(None);
+    }
+    let server = server_of(&files::read(&file)?).with_context(|| format!("in {}", file.display()))?;
+    if !server.external.is_ours() {
+        return Ok(Some(Vec::new()));
+    }
+    Ok(Some(server.store_endpoints(&members::known(keys)?)))
+}
+
+/// A client of the cluster in a kubeconfig.
+///
+/// # Errors
+/// When the kubeconfig can't be used.
+pub fn client_of(env: &Env, file: &Path) -> anyhow::Result<kube::Client> {
+    let access = kubeconfig::read(file)?;
+    api::client(env, &[access.server], &access.ca_pem, access.credentials)
+}

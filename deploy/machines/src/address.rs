@@ -1,0 +1,157 @@
+//! The address of this machine, and what happens when it changes.
+//!
+//! - A worker whose address was detected follows a new one by itself. A file beside its configuration records that, so that
+//!   the configuration stays readable for earlier releases. An address that the user has given or edited is never changed.
+//! - A server changes its address only by `init` or `join` with `--address`.
+
+use crate::restart::Restart;
+use crate::setup::write_kubeconfig;
+use anyhow::Context as _;
+use jiff::Timestamp;
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+use trireme_config::configuration::api_servers;
+use trireme_config::flags::{Agent, Server};
+use trireme_config::machine::{self, Part};
+use trireme_config::pki::{Holder, OF_SERVERS, OF_STORES, Pki};
+use trireme_config::saved;
+use trireme_host::ip::is_local;
+use trireme_host::output::explain;
+use trireme_host::{files, yaml_edit};
+
+/// File with the detected address. While the address changes, it has both, one a line.
+const DETECTED: &str = "detected-address";
+const LOOK: Duration = Duration::from_secs(2);
+const CONNECTING: Duration = Duration::from_secs(3);
+
+/// Records a worker's detected address, or with `None` that the user has chosen one.
+///
+/// # Errors
+/// When the folder can't be written.
+pub fn note_detected(pki: &Path, address: Option<IpAddr>) -> anyhow::Result<()> {
+    match address {
+        Some(address) => files::write(
+            &pki.join(DETECTED),
+            format!("{address}\n").as_bytes(),
+            files::PUBLIC,
+        ),
+        None => files::remove(&pki.join(DETECTED)),
+    }
+}
+
+/// Whether the worker with these keys follows its machine away from `address`.
+pub fn is_detected(pki: &Path, address: IpAddr) -> bool {
+    let noted = std::fs::read_to_string(pki.join(DETECTED)).unwrap_or_default();
+    noted.lines().any(|line| line.parse() == Ok(address))
+}
+
+/// Whether the agent has to wait for [`follow`] before it can start.
+pub fn is_lost(agent: &Agent) -> bool {
+    followed_in(agent).is_some() && !is_local(agent.address)
+}
+
+/// Returns when the machine has lost the agent's address, and the configuration has its new one.
+pub async fn follow(agent: &Agent) -> Restart {
+    let Some(pki) = followed_in(agent) else {
+        return std::future::pending().await;
+    };
+    let mut told = String::new();
+    loop {
+        if !is_local(agent.address) {
+            match change(pki, agent).await.map_err(|error| explain(&error)) {
+                Ok(address) => {
+                    tracing::info!(from = %agent.address, to = %address, "the machine has a new address");
+                    return Restart;
+                }
+                Err(error) if error == told => {}
+                Err(error) => {
+                    tracing::warn!(error, lost = %agent.address, "failed to find the machine's new address");
+                    told = error;
+                }
+            }
+        }
+        sleep(LOOK).await;
+    }
+}
+
+/// The folder of the agent's configuration, if its address was detected.
+fn followed_in(agent: &Agent) -> Option<&Path> {
+    let file = agent.file.config.as_deref()?;
+    let pki = file.parent()?;
+    (file == machine::config(pki, Part::Agent) && is_detected(pki, agent.address)).then_some(pki)
+}
+
+async fn change(pki: &Path, agent: &Agent) -> anyhow::Result<IpAddr> {
+    let address = source(agent).await.context("no server can be reached")?;
+    let both = format!("{}\n{address}\n", agent.address);
+    files::write(&pki.join(DETECTED), both.as_bytes(), files::PUBLIC)?;
+    forget_serving_certificate(agent)?;
+    yaml_edit::change(&machine::config(pki, Part::Agent), &|_| false, |settings| {
+        settings.insert("address".to_owned(), address.to_string().into());
+        Ok(())
+    })?;
+    note_detected(pki, Some(address))?;
+    Ok(address)
+}
+
+/// The source address of a working connection to a server. A route alone may lead over a link that is of no use.
+async fn source(agent: &Agent) -> Option<IpAddr> {
+    let network = &agent.network;
+    for server in api_servers(agent) {
+        if let Ok(Ok(stream)) = timeout(CONNECTING, TcpStream::connect(&server)).await
+            && let IpAddr::V4(address) = stream.local_addr().ok()?.ip()
+            && !network.pod_cidr.v4.contains(&address)
+            && !network.service_cidr.v4.contains(&address)
+        {
+            return Some(address.into());
+        }
+    }
+    None
+}
+
+/// Makes the agent request a certificate for its new address when it starts.
+///
+/// # Errors
+/// When the folder can't be written.
+pub fn forget_serving_certificate(agent: &Agent) -> anyhow::Result<()> {
+    files::remove(&agent.folders.data.join("pki/kubelet-server.pem"))
+}
+
+/// Issues a server's certificates for its new address and endpoints. They lose the `former` address, which another machine
+/// may get.
+///
+/// # Errors
+/// When the keys of the CAs aren't here, or a file can't be written.
+pub fn certify(server: &Server, former: Option<IpAddr>) -> anyhow::Result<()> {
+    let pki = Pki::new(&server.keys.pki).with_validity(server.certificate_validity);
+    let holders = if server.store_only {
+        &OF_STORES[..]
+    } else {
+        &OF_SERVERS[..]
+    };
+    anyhow::ensure!(
+        pki.can_issue(holders),
+        "the keys of the CAs aren't in {}",
+        server.keys.pki.display()
+    );
+    let mut names = saved::names(server)?;
+    if let Some(former) = former {
+        let kept = pki.api_server_names()?.into_iter();
+        let kept: Vec<_> = kept
+            .filter(|name| *name != former.to_string() && !names.own.contains(name))
+            .collect();
+        names.own.extend(kept);
+        // A certificate that is replaced passes its names on.
+        for holder in [Holder::ApiServer, Holder::StoreMember] {
+            files::remove(&pki.identity_files(holder).cert)?;
+        }
+    }
+    pki.issue(holders, &names, Timestamp::now())?;
+    if server.store_only {
+        return Ok(());
+    }
+    write_kubeconfig(&server.keys.pki, server)
+}

@@ -1,0 +1,229 @@
+//! `trireme backup save`: writes a cluster's state, keys and settings to one encrypted file.
+//!
+//! - The file gets its name only when it is complete and synced.
+//! - The state comes from a member that is in touch with a quorum. Any other backup has to be asked for, and is marked.
+//! - The state is never on disk unsealed under a name.
+//! - Time and place of the last backup are recorded in the cluster.
+
+pub mod archive;
+pub mod schedule;
+mod sealed;
+
+use crate::access::Access;
+use crate::cli::Target;
+use crate::cli::operations::Save;
+use crate::quorum;
+use anyhow::{Context as _, bail};
+use archive::Contents;
+use futures::future::join_all;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::api::{Api, Patch, PatchParams};
+use kvstore_backup_cli::ConnectOptions;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use trireme_config::api;
+use trireme_config::pki::Pki;
+use trireme_host::files;
+use trireme_host::steps::Steps;
+
+/// How long a quorum is waited for. An election is over by then.
+const ELECTION: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_millis(500);
+/// ConfigMap that records the last backup.
+const RECORD: &str = "trireme-last-backup";
+const NAMESPACE: &str = "kube-system";
+
+/// Whether a backup may come from a member without a quorum.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Staleness {
+    Refused,
+    Allowed,
+}
+
+/// A complete backup.
+pub struct Written {
+    pub bytes: u64,
+    contents: Contents,
+}
+
+/// Time and place of the last backup.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Record {
+    pub time: String,
+    pub file: String,
+}
+
+/// Saves a backup of the cluster that `open` gives access to.
+///
+/// # Errors
+/// When the store has no quorum, keys are missing, or the file can't be written; an older file stays.
+pub async fn save(options: &Save, open: fn(&Target) -> anyhow::Result<Access>) -> anyhow::Result<()> {
+    let passphrase = options.passphrase.read(true)?;
+    let access = open(&options.target)?;
+    let steps = Steps::begin("saving the cluster:");
+    let staleness = if options.allow_stale {
+        Staleness::Allowed
+    } else {
+        Staleness::Refused
+    };
+    let saving = write(&access, &options.file, &passphrase, staleness);
+    let Written { bytes, contents } = steps.step("saving its store, keys and settings", saving).await?;
+    for path in contents.named.left_out() {
+        eprintln!(
+            "WARNING: {} isn't in the backup: it is unreadable or too large, or its path is relative",
+            path.display()
+        );
+    }
+    let place = format!("{} ({} KB)", options.file.display(), bytes >> 10);
+    if contents.about.stale {
+        eprintln!("WARNING: no quorum of the store can be reached, so the latest writes may be missing");
+        steps.finish(&format!("a backup that may be STALE is in {place}"));
+        return Ok(());
+    }
+    let noted = steps.step(
+        "recording it in the cluster",
+        remember(&access.client, &options.file),
+    );
+    if let Err(error) = noted.await {
+        eprintln!("the backup is complete, but `trireme status` won't show it: {error:#}");
+    }
+    steps.finish(&format!("the backup is in {place}"));
+    println!("it doesn't contain images or the contents of volumes");
+    Ok(())
+}
+
+/// Saves a backup to `file`.
+///
+/// # Errors
+/// As [`save`].
+pub async fn write(
+    access: &Access,
+    file: &Path,
+    passphrase: &[u8],
+    staleness: Staleness,
+) -> anyhow::Result<Written> {
+    let Some(keys) = &access.keys else {
+        bail!(
+            "a backup contains the keys of the servers: run this on a server, or name the folder with its keys with --pki"
+        );
+    };
+    if access.stores.is_empty() {
+        bail!(
+            "the cluster's store is external: back it up with its own tools, and keep a copy of {}",
+            keys.display()
+        );
+    }
+    let mut contents = Contents::of(keys)?;
+    let unsealed = beside(file, "store");
+    let snapshot = files::nameless(&unsealed)?;
+    let endpoint = match (current(access, keys).await?, staleness) {
+        (Some(endpoint), _) => endpoint,
+        (None, Staleness::Allowed) => {
+            contents.about.stale = true;
+            newest(access).await?
+        }
+        (None, Staleness::Refused) => bail!(
+            "no member of the store is in touch with a quorum, so the latest writes may be missing. Try another server, \
+             or use --allow-stale to save what there is"
+        ),
+    };
+    let fetched = fetch(access, keys, &endpoint, (&snapshot, &unsealed)).await;
+    fetched.with_context(|| format!("store member {endpoint}"))?;
+
+    let fresh = beside(file, "new");
+    let packing = || -> anyhow::Result<u64> {
+        let out = files::create_secret(&fresh)?;
+        let out = contents.pack(&snapshot, out, passphrase, &access.env.random)?;
+        out.sync_all()?;
+        files::rename(&fresh, file)?;
+        Ok(out.metadata()?.len())
+    };
+    let bytes = packing().with_context(|| format!("writing {}", file.display()));
+    if bytes.is_err() {
+        // The first error is reported.
+        let _left = files::remove(&fresh);
+    }
+    Ok(Written {
+        bytes: bytes?,
+        contents,
+    })
+}
+
+fn beside(file: &Path, ending: &str) -> PathBuf {
+    let mut name = file.as_os_str().to_owned();
+    name.push(format!(".{ending}.part"));
+    name.into()
+}
+
+/// A member that has every acknowledged write.
+async fn current(access: &Access, keys: &Path) -> anyhow::Result<Option<String>> {
+    let deadline = Instant::now() + ELECTION;
+    loop {
+        let found = quorum::find(&access.env, &Pki::new(keys), &access.stores).await?;
+        if found.is_some() || Instant::now() >= deadline {
+            return Ok(found.map(|found| found.endpoint));
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// The member that has applied the most, of those that answer.
+async fn newest(access: &Access) -> anyhow::Result<String> {
+    let members = access.members()?.context("the store's keys are at hand")?;
+    let asked = access.stores.iter().map(|endpoint| async {
+        let status = members.status(endpoint).await.ok()?;
+        Some((status.raft_applied_index, endpoint.clone()))
+    });
+    let newest = join_all(asked).await.into_iter().flatten().max();
+    Ok(newest.context("no member of the store answers")?.1)
+}
+
+async fn fetch(
+    access: &Access,
+    keys: &Path,
+    endpoint: &str,
+    (file, path): (&File, &Path),
+) -> anyhow::Result<()> {
+    let options = ConnectOptions {
+        endpoint: endpoint.to_owned(),
+        cacert: Some(keys.join("store-ca.crt")),
+        identity: Some((
+            keys.join("apiserver-store-client.crt"),
+            keys.join("apiserver-store-client.key"),
+        )),
+        ..ConnectOptions::default()
+    };
+    kvstore_backup_cli::save_into(options.client(&access.env).await?, file, path).await?;
+    Ok(())
+}
+
+/// When the cluster was last saved.
+///
+/// # Errors
+/// When the API server refuses.
+pub async fn last(client: &kube::Client) -> anyhow::Result<Option<Record>> {
+    let maps: Api<ConfigMap> = Api::namespaced(client.clone(), NAMESPACE);
+    let map = api::bounded(maps.get_opt(RECORD)).await?;
+    let data = map.and_then(|map| map.data).unwrap_or_default();
+    let text = |key: &str| data.get(key).cloned();
+    Ok(text("time")
+        .zip(text("file"))
+        .map(|(time, file)| Record { time, file }))
+}
+
+/// # Errors
+/// When the API server refuses.
+pub async fn remember(client: &kube::Client, file: &Path) -> anyhow::Result<()> {
+    let maps: Api<ConfigMap> = Api::namespaced(client.clone(), NAMESPACE);
+    let time = Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
+    let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": RECORD}, "data": {"time": time, "file": file.display().to_string()}});
+    let patch = PatchParams::apply("trireme").force();
+    api::bounded(maps.patch(RECORD, &patch, &Patch::Apply(map)))
+        .await
+        .map(drop)
+}

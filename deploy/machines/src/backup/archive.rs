@@ -1,0 +1,223 @@
+//! What is in a backup: a compressed tar archive, sealed with the passphrase.
+//!
+//! | entry | content | since format |
+//! |---|---|---|
+//! | `backup.json` | [`About`] | 1 |
+//! | `keys/NAME` | the keys that servers share; a restored server issues its own certificates | 1 |
+//! | `server.yaml` | the configuration of the server that saved it | 1 |
+//! | `agent.yaml` | that of its agent | 2 |
+//! | `files.json` | the files that its settings and its schedule name | 2 |
+//! | `store.snapshot` | the store, in etcd's snapshot format | 1 |
+
+use super::schedule::Plan;
+use super::sealed::{Opener, Sealer};
+use crate::named_files::NamedFiles;
+use anyhow::{Context as _, bail, ensure};
+use flate2::Compression;
+use flate2::read::GzDecoder;
+use flate2::write::GzEncoder;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{BufReader, BufWriter, Read, Seek as _, Write};
+use std::path::Path;
+use support::Random;
+use trireme_config::members::{self, Known};
+use trireme_config::pki::{EXTERNAL, SHARED, VOUCHED};
+use trireme_config::saved::server_of;
+use trireme_host::files;
+
+const FORMAT: u32 = 2;
+const ABOUT: &str = "backup.json";
+const STORE: &str = "store.snapshot";
+const SERVER: &str = "server.yaml";
+const AGENT: &str = "agent.yaml";
+const NAMED: &str = "files.json";
+const KEYS: &str = "keys/";
+/// The name of the schedule among the settings that name files.
+pub const SCHEDULE: &str = "backup-schedule";
+
+/// The description of a backup.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct About {
+    format: u32,
+    /// The release that saved it.
+    release: String,
+    pub time: String,
+    /// Whether it was saved without a quorum.
+    #[serde(default)]
+    pub stale: bool,
+    /// The members of the store at that time.
+    #[serde(default)]
+    pub members: Vec<Known>,
+    /// The schedule of the server that saved it.
+    #[serde(default)]
+    pub schedule: Option<Plan>,
+}
+
+/// Everything in a backup but the store.
+#[derive(Default)]
+pub struct Contents {
+    pub about: About,
+    /// By the names of their files.
+    pub keys: BTreeMap<String, String>,
+    /// `None` for a server that was configured by hand.
+    pub server: Option<String>,
+    pub agent: Option<String>,
+    pub named: NamedFiles,
+}
+
+/// The names of the keys in a backup.
+pub fn key_names() -> impl Iterator<Item = &'static str> {
+    SHARED.into_iter().chain(EXTERNAL).chain([VOUCHED])
+}
+
+impl Contents {
+    /// Reads those of the server whose keys are in this folder.
+    ///
+    /// # Errors
+    /// When a file can't be read or is damaged.
+    pub fn of(keys: &Path) -> anyhow::Result<Self> {
+        let read = |name: &str| {
+            let path = keys.join(name);
+            path.exists().then(|| files::read(&path)).transpose()
+        };
+        let mut contents = Self {
+            about: About {
+                format: FORMAT,
+                release: env!("CARGO_PKG_VERSION").to_owned(),
+                time: Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
+                stale: false,
+                members: members::known(keys)?,
+                schedule: Plan::read(keys)?,
+            },
+            server: read(SERVER)?,
+            agent: read(AGENT)?,
+            ..Self::default()
+        };
+        for name in key_names() {
+            contents
+                .keys
+                .extend(read(name)?.map(|text| (name.to_owned(), text)));
+        }
+        if let Some(text) = &contents.server {
+            let server = server_of(text)?;
+            let root = root_of(keys, &server.keys.pki);
+            contents.named = NamedFiles::of(&server, root)?;
+            if let Some(plan) = &contents.about.schedule {
+                contents.named.add(SCHEDULE, &plan.key_file, root);
+            }
+        }
+        Ok(contents)
+    }
+
+    /// Writes the backup to `out`, and returns that.
+    ///
+    /// # Errors
+    /// When it can't be written.
+    pub fn pack(
+        &self,
+        mut snapshot: &File,
+        out: File,
+        passphrase: &[u8],
+        random: &Random,
+    ) -> anyhow::Result<File> {
+        let sealer = Sealer::new(BufWriter::new(out), passphrase, random)?;
+        let mut archive = tar::Builder::new(GzEncoder::new(sealer, Compression::fast()));
+        let mut add = |name: &str, content: &[u8]| append(&mut archive, name, content.len() as u64, content);
+        // First, so that an earlier release refuses it for its format.
+        add(ABOUT, &serde_json::to_vec(&self.about)?)?;
+        for (name, text) in &self.keys {
+            add(&format!("{KEYS}{name}"), text.as_bytes())?;
+        }
+        for (name, text) in [(SERVER, &self.server), (AGENT, &self.agent)] {
+            if let Some(text) = text {
+                add(name, text.as_bytes())?;
+            }
+        }
+        add(NAMED, &serde_json::to_vec(&self.named)?)?;
+        snapshot.rewind()?;
+        append(&mut archive, STORE, snapshot.metadata()?.len(), snapshot)?;
+        let written = archive.into_inner()?.finish()?.finish()?;
+        Ok(written.into_inner().map_err(|error| error.into_error())?)
+    }
+
+    /// Decrypts a backup. Its store is written to `snapshot`.
+    ///
+    /// # Errors
+    /// When it is damaged, of a newer release, or sealed under another passphrase.
+    pub fn unpack(file: &Path, passphrase: &[u8], mut snapshot: &File) -> anyhow::Result<Self> {
+        let opening = || Opener::new(BufReader::new(File::open(file)?), passphrase);
+        let opener = opening().with_context(|| format!("opening {}", file.display()))?;
+        let mut archive = tar::Archive::new(GzDecoder::new(opener));
+        let (mut contents, mut has_store) = (Self::default(), false);
+        for entry in archive.entries()? {
+            let mut entry = entry?;
+            let name = entry.path()?.to_string_lossy().into_owned();
+            if name == STORE {
+                std::io::copy(&mut entry, &mut snapshot)?;
+                has_store = true;
+            } else {
+                contents.take(&name, std::io::read_to_string(entry)?)?;
+            }
+        }
+        ensure!(contents.about.format > 0, "it doesn't describe itself");
+        ensure!(has_store, "it holds no store");
+        Ok(contents)
+    }
+
+    fn take(&mut self, name: &str, text: String) -> anyhow::Result<()> {
+        match (name, name.strip_prefix(KEYS)) {
+            // Accept only plain file names, although the archive is our own.
+            (_, Some(key)) if key_names().any(|known| known == key) => {
+                self.keys.insert(key.to_owned(), text);
+            }
+            (SERVER, _) => self.server = Some(text),
+            (AGENT, _) => self.agent = Some(text),
+            (NAMED, _) => self.named = serde_json::from_str(&text)?,
+            (ABOUT, _) => {
+                self.about = serde_json::from_str(&text)?;
+                let About { format, release, .. } = &self.about;
+                ensure!(
+                    *format <= FORMAT,
+                    "it has format {format}, but this release knows {FORMAT}; use release {release} or later"
+                );
+            }
+            _ => bail!("it contains {name}, which this release doesn't know"),
+        }
+        Ok(())
+    }
+}
+
+/// The root folder of a machine whose folder `own` we see as `keys`.
+fn root_of<'a>(keys: &'a Path, own: &Path) -> &'a Path {
+    let below = own.strip_prefix("/").ok().filter(|below| keys.ends_with(below));
+    let root = below.and_then(|below| keys.ancestors().nth(below.components().count()));
+    root.unwrap_or(Path::new("/"))
+}
+
+fn append(
+    archive: &mut tar::Builder<impl Write>,
+    name: &str,
+    size: u64,
+    content: impl Read,
+) -> anyhow::Result<()> {
+    let mut header = tar::Header::new_gnu();
+    header.set_size(size);
+    header.set_mode(files::SECRET);
+    Ok(archive.append_data(&mut header, name, content)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::root_of;
+    use std::path::Path;
+
+    #[test]
+    fn a_machine_of_a_local_cluster_has_a_root_of_its_own() {
+        let root = |keys: &'static str| root_of(Path::new(keys), Path::new("/etc/trireme"));
+        assert_eq!(root("/nodes/a/root/etc/trireme"), Path::new("/nodes/a/root"));
+        assert_eq!([root("/etc/trireme"), root("copy")], [Path::new("/"); 2]);
+    }
+}

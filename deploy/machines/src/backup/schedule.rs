@@ -1,0 +1,228 @@
+//! Regular backups: a server saves the cluster at the interval in `backup.yaml`, beside its keys.
+//!
+//! The time of the last backup is that of the newest file, so a restart neither skips nor repeats one. Without a quorum,
+//! nothing is saved and nothing is deleted. A file dated in the future comes from a wrong clock: it neither counts nor is deleted.
+
+use super::super::access::Access;
+use super::{Staleness, remember, write};
+use crate::cli::operations::Schedule;
+use crate::passphrase::Passphrase;
+use anyhow::{Context as _, bail};
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+use tokio::time::sleep;
+use trireme_host::files;
+
+/// Interval between checks whether a backup is due.
+const LOOK: Duration = Duration::from_secs(20);
+pub const FILE: &str = "backup.yaml";
+const NAME: &str = "trireme-%Y%m%dT%H%M%SZ.backup";
+
+const INTERVAL: &str = "trireme_backup_interval_seconds";
+const LAST: &str = "trireme_backup_last_success_timestamp_seconds";
+
+/// What the last check has found. A scrape doesn't read the folder, which may be on a disk that hangs.
+static FOUND: Mutex<Option<Found>> = Mutex::new(None);
+
+#[derive(Debug, Clone, Copy)]
+struct Found {
+    every_seconds: u64,
+    last: Option<Timestamp>,
+}
+
+/// The content of `backup.yaml`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Plan {
+    every_seconds: u64,
+    pub folder: PathBuf,
+    keep: usize,
+    /// File whose content is the passphrase.
+    pub key_file: PathBuf,
+}
+
+impl Plan {
+    /// The schedule of the server with these keys, if it has one.
+    ///
+    /// # Errors
+    /// When the file is damaged.
+    pub fn read(keys: &Path) -> anyhow::Result<Option<Self>> {
+        let file = keys.join(FILE);
+        if !file.exists() {
+            return Ok(None);
+        }
+        let plan = yaml::from_slice_strict(files::read(&file)?.as_bytes());
+        plan.map(Some)
+            .with_context(|| format!("{} is damaged", file.display()))
+    }
+
+    /// Makes it the schedule of the server with these keys.
+    ///
+    /// # Errors
+    /// When a folder can't be written.
+    pub fn install(&self, keys: &Path) -> anyhow::Result<()> {
+        // An existing directory may have other uses. Each backup is private by itself.
+        if !self.folder.is_dir() {
+            files::private_folder(&self.folder)?;
+        }
+        files::write(&keys.join(FILE), yaml::to_string(self)?.as_bytes(), files::PUBLIC)
+    }
+
+    /// The bytes that a restore reads from the same file.
+    fn passphrase(&self) -> anyhow::Result<Vec<u8>> {
+        let key_file = Some(self.key_file.clone());
+        Passphrase { key_file }.read(false)
+    }
+}
+
+/// Sets or ends the schedule of this machine's server.
+///
+/// # Errors
+/// When there is no server here, or a file can't be read or written.
+pub fn set(options: &Schedule) -> anyhow::Result<()> {
+    if options.off {
+        files::remove(&options.pki.join(FILE))?;
+        println!("this server doesn't back up the cluster regularly");
+        return Ok(());
+    }
+    if !options.pki.join("server.yaml").exists() {
+        bail!("this machine isn't a server: run the command on a server");
+    }
+    let (Some(folder), Some(key_file)) = (&options.folder, &options.key_file) else {
+        bail!("--folder and --key-file are required");
+    };
+    let absolute = |path: &PathBuf| std::path::absolute(path);
+    let plan = Plan {
+        every_seconds: options.every.as_secs(),
+        folder: absolute(folder)?,
+        keep: options.keep,
+        key_file: absolute(key_file)?,
+    };
+    plan.passphrase()?;
+    plan.install(&options.pki)?;
+    let every = match plan.every_seconds {
+        seconds @ ..120 => format!("{seconds} seconds"),
+        seconds => format!("{} minutes", seconds / 60),
+    };
+    println!(
+        "this server backs up the cluster to {} every {every} and keeps the last {}",
+        plan.folder.display(),
+        plan.keep
+    );
+    Ok(())
+}
+
+/// Saves backups according to the schedule, until dropped.
+pub async fn follow(keys: &Path) {
+    loop {
+        if let Err(error) = look(keys).await {
+            tracing::warn!(
+                error = format!("{error:#}"),
+                "failed to save the scheduled backup; trying again"
+            );
+        }
+        sleep(LOOK).await;
+    }
+}
+
+/// The interval and the last success of this server's schedule, in Prometheus' text format.
+pub fn metrics() -> String {
+    let found = *FOUND.lock().unwrap_or_else(PoisonError::into_inner);
+    let gauge = |name: &str, help: &str, value: Option<String>| {
+        let sample = value.map(|value| format!("{name} {value}\n")).unwrap_or_default();
+        format!("# HELP {name} {help}\n# TYPE {name} gauge\n{sample}")
+    };
+    let interval = found.map(|found| found.every_seconds.to_string());
+    let last = found.map(|found| found.last.map_or(0, Timestamp::as_second).to_string());
+    gauge(INTERVAL, "Interval between scheduled backups.", interval)
+        + &gauge(
+            LAST,
+            "Time of the newest scheduled backup, in seconds since 1970; 0 if none is found.",
+            last,
+        )
+}
+
+fn publish(plan: Option<&Plan>, last: Option<Timestamp>) {
+    *FOUND.lock().unwrap_or_else(PoisonError::into_inner) = plan.map(|plan| Found {
+        every_seconds: plan.every_seconds,
+        last,
+    });
+}
+
+async fn look(keys: &Path) -> anyhow::Result<()> {
+    let Some(plan) = Plan::read(keys)? else {
+        publish(None, None);
+        return Ok(());
+    };
+    let now = Timestamp::now();
+    let saved = saved(&plan.folder, now);
+    let newest = saved.as_ref().ok().and_then(|saved| saved.last());
+    publish(Some(&plan), newest.map(|(time, _)| *time));
+    let mut saved = saved?;
+    let every = i64::try_from(plan.every_seconds).unwrap_or(i64::MAX);
+    if let Some((last, _)) = saved.last()
+        && now.as_second() - last.as_second() < every
+    {
+        return Ok(());
+    }
+    let access = Access::by_kubeconfig(&keys.join("admin.conf"))?;
+    let passphrase = plan.passphrase()?;
+    let path = plan.folder.join(now.strftime(NAME).to_string());
+    let bytes = write(&access, &path, &passphrase, Staleness::Refused)
+        .await?
+        .bytes;
+    publish(Some(&plan), Some(now));
+    tracing::info!(file = %path.display(), bytes, "the cluster is saved");
+    saved.push((now, path.clone()));
+    for (_, old) in saved.iter().rev().skip(plan.keep.max(1)) {
+        std::fs::remove_file(old).with_context(|| format!("removing {}", old.display()))?;
+    }
+    remember(&access.client, &path).await
+}
+
+/// The backups in the folder that a schedule has made until `now`, the oldest first.
+fn saved(folder: &Path, now: Timestamp) -> anyhow::Result<Vec<(Timestamp, PathBuf)>> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(folder).with_context(|| format!("reading {}", folder.display()))? {
+        let entry = entry?;
+        if let Ok(time) = time_of(&entry.file_name().to_string_lossy())
+            && time <= now
+        {
+            found.push((time, entry.path()));
+        }
+    }
+    found.sort();
+    Ok(found)
+}
+
+fn time_of(name: &str) -> anyhow::Result<Timestamp> {
+    let time = jiff::civil::DateTime::strptime(NAME, name)?;
+    Ok(time.to_zoned(jiff::tz::TimeZone::UTC)?.timestamp())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{NAME, saved, time_of};
+    use jiff::Timestamp;
+
+    #[test]
+    fn only_its_own_backups_of_the_past_are_counted() {
+        let time = Timestamp::from_second(1_800_000_000).expect("a time");
+        let name = time.strftime(NAME).to_string();
+        assert_eq!(time_of(&name).expect("a name"), time);
+        let folder = tempfile::tempdir().expect("a folder");
+        for other in [
+            "mine.backup",
+            "trireme-20990101T000000Z.backup",
+            &format!("{name}.new.part"),
+            &name,
+        ] {
+            std::fs::write(folder.path().join(other), "").expect("a file");
+        }
+        let found = saved(folder.path(), time).expect("read");
+        assert_eq!(found, [(time, folder.path().join(&name))]);
+    }
+}

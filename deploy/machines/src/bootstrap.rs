@@ -1,0 +1,104 @@
+//! How machines become a cluster: `trireme init` bootstraps one, `trireme join` never does.
+
+pub mod init;
+mod join;
+mod reconfigure;
+
+use crate::access::client_of;
+use crate::cli::{Cluster, Command, CreateToken, Target, TokenCommand};
+use crate::token::{Token, authority_hash};
+use crate::tokens::{self, Right, Source};
+use crate::{leave, rights, rotation};
+use anyhow::{Context as _, bail};
+use support::Env;
+use trireme_config::machine::{self, Part};
+use trireme_config::{kubeconfig, saved};
+use trireme_host::files;
+use trireme_host::runtime::multi_threaded;
+
+/// Returns an administrator's client of the local cluster with this name.
+pub type LocalClient = fn(&str) -> anyhow::Result<kube::Client>;
+
+/// Does what the command says.
+///
+/// # Errors
+/// The command's own.
+pub fn run(command: Command, local: LocalClient) -> anyhow::Result<()> {
+    multi_threaded()?.block_on(async {
+        match command {
+            Command::Init(options) => init::init(&options, support::asked_to_stop()?).await,
+            Command::Join(options) => join::join(&options, support::asked_to_stop()?).await,
+            Command::Leave(options) => leave::leave(&options).await,
+            Command::Token(TokenCommand::Create(options)) => create_token(&options, local).await,
+            Command::Token(TokenCommand::List(target)) => list_tokens(&target, local).await,
+            Command::Token(TokenCommand::Delete { id, target }) => {
+                tokens::delete(&administrator(&target, local)?, &id).await?;
+                println!("the token is revoked");
+                Ok(())
+            }
+        }
+    })
+}
+
+/// A client with an administrator's rights.
+fn administrator(target: &Target, local: LocalClient) -> anyhow::Result<kube::Client> {
+    match target.cluster() {
+        Cluster::Local(profile) => local(&profile),
+        Cluster::Any(file) => client_of(&Env::production(), &file),
+    }
+}
+
+async fn create_token(options: &CreateToken, local: LocalClient) -> anyhow::Result<()> {
+    let (env, target) = (Env::production(), &options.target);
+    let right = match (options.for_server, options.for_store) {
+        (true, _) => Right::Server,
+        (_, true) => Right::Store,
+        _ => Right::Node,
+    };
+    let hours = options.hours.unwrap_or(if right == Right::Node { 24 } else { 1 });
+    let client = administrator(target, local)?;
+    let hash = match target.cluster() {
+        // Such a cluster is reached from this machine only: its nodes know the authority.
+        Cluster::Local(_) => String::new(),
+        Cluster::Any(file) => authority_hash(&kubeconfig::read(&file)?.ca_pem)?,
+    };
+    let own = machine::config(&target.pki, Part::Server);
+    if own.exists()
+        && let Cluster::Any(file) = target.cluster()
+        && file == machine::admin_conf(&target.pki)
+    {
+        let server = saved::server_of(&files::read(&own)?)?;
+        if rotation::command::is_under_way(&env, &server).await? {
+            bail!(
+                "the cluster's keys are being replaced: create a token when `trireme keys rotate` has finished"
+            );
+        }
+        rights::publish(&client, &server.network, &server.own_store()?).await?;
+    }
+    if right == Right::Node {
+        let token = Token::new(&env.random, hash, false);
+        tokens::put(&client, &env.random, &token, right, hours, None).await?;
+        let plain = token.authority.is_empty();
+        println!("{}", if plain { token.bootstrap() } else { token.text() });
+        return Ok(());
+    }
+    let server = files::read(&own)
+        .context("create tokens for servers on a server that `trireme init` or `join` set up")?;
+    let source = Source {
+        pki: &target.pki,
+        server,
+    };
+    let token = Token::new(&env.random, hash, true);
+    tokens::put(&client, &env.random, &token, right, hours, Some(&source)).await?;
+    println!("{}", token.text());
+    Ok(())
+}
+
+async fn list_tokens(target: &Target, local: LocalClient) -> anyhow::Result<()> {
+    let tokens = tokens::list(&administrator(target, local)?).await?;
+    println!("{:<8} {:<8} EXPIRES", "ID", "FOR");
+    for token in tokens {
+        println!("{:<8} {:<8} {}", token.id, token.right, token.expiration);
+    }
+    Ok(())
+}

@@ -1,0 +1,348 @@
+//! `trireme init`: the first server of a cluster.
+//!
+//! - Only this command founds a store, before anything else runs. The configuration of the server only lets it join one,
+//!   so a server that has lost its data can't start an empty cluster.
+//! - `server.yaml` is written last. If it exists, all earlier steps are complete, and the same command applies the flags
+//!   that differ ([`again`]) and starts the server.
+
+use crate::bootstrap::reconfigure;
+use crate::cli::{Init, Machine};
+use crate::doctor::{self, Subject};
+use crate::setup::{self, Started};
+use crate::token::{Token, authority_hash};
+use crate::tokens::{self, Right, Source};
+use crate::{rights, unfinished, upgrade};
+use anyhow::{Context as _, bail, ensure};
+use jiff::Timestamp;
+use proto::etcdserverpb::RangeRequest;
+use proto::etcdserverpb::kv_client::KvClient;
+use std::path::PathBuf;
+use std::time::Duration;
+use support::Env;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use trireme_config::configuration::{check_agent, store_tls};
+use trireme_config::flags::{Agent, AgentPods, ConfigFile, ExternalStore, Keys, Server, StoreState};
+use trireme_config::machine::{self, Part};
+use trireme_config::pki::Pki;
+use trireme_config::saved;
+use trireme_host::ip::{self, ELSEWHERE};
+use trireme_host::steps::Steps;
+use trireme_host::{files, sudo};
+use trireme_roles::member::bootstrap_store;
+use trireme_roles::virtual_ip;
+
+/// One question to an external store.
+const ANSWER: Duration = Duration::from_secs(5);
+const NODE_HOURS: u32 = 24;
+const SERVER_HOURS: u32 = 1;
+
+/// Founds a cluster, or starts what was founded here.
+///
+/// # Errors
+/// What failed.
+pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<()> {
+    let machine = &options.machine;
+    sudo::require_root()?;
+    let env = Env::production();
+    let folders = &machine.folders;
+    unfinished::reject_if_restoring(&folders.pki)?;
+    crate::unfinished::reject_if_leaving(&folders.pki)?;
+    let steps;
+    if folders.config(Part::Server).exists() {
+        let server = folders.server()?;
+        ensure!(
+            !server.store_only,
+            "this machine is a store member; `trireme join ADDRESS --store` starts it"
+        );
+        let store_files = changed_files(&options.external, &server)?;
+        steps = Steps::begin("this machine is already a server; starting it:");
+        reconfigure::apply(&env, machine, &machine.given).await?;
+        for (path, text, mode) in store_files {
+            files::write(&path, text.as_bytes(), mode)?;
+            println!("  {} is replaced", path.display());
+        }
+    } else {
+        ensure!(
+            !folders.config(Part::Agent).exists() || folders.node()?.token_file.is_none(),
+            "this machine is a node of a cluster; run `trireme leave` first"
+        );
+        let server = plan(options)?;
+        let agent = agent(machine, &server);
+        server.timers.check()?;
+        virtual_ip::check(server.virtual_ip)?;
+        check_agent(&agent)?;
+        doctor::require(&Subject::planned(
+            Some(&server),
+            (!machine.no_node).then_some(&agent),
+        ))
+        .await?;
+        if machine.no_node {
+            machine.given.warn_of_unused(&[Part::Server]);
+        }
+        steps = Steps::begin(&format!(
+            "creating a cluster with {} as its first server:",
+            server.name
+        ));
+        found(&env, &steps, options, &server).await?;
+    }
+    start(&steps, options, cancel).await
+}
+
+/// Starts the parts of a machine that is a server, and waits until they are ready.
+///
+/// # Errors
+/// What failed.
+pub async fn start(steps: &Steps, options: &Init, cancel: CancellationToken) -> anyhow::Result<()> {
+    let (env, machine) = (Env::production(), &options.machine);
+    let server = machine.folders.server()?;
+    let since = env.clock.now();
+    let started = Started::new(machine)?;
+    let result = tokio::select! {
+        biased;
+        () = cancel.cancelled() => Err(anyhow::anyhow!("stopped before the server was ready")),
+        result = get_ready(&env, steps, options, &server, since) => result,
+    };
+    if let Err(error) = result {
+        started.abandon().await;
+        return Err(error);
+    }
+    started.stay(cancel).await;
+    Ok(())
+}
+
+/// The configuration of a server with these flags.
+///
+/// # Errors
+/// When the machine has no usable name or address, or flags contradict each other.
+pub fn plan(options: &Init) -> anyhow::Result<Server> {
+    let machine = &options.machine;
+    let name = match &machine.name {
+        Some(name) => name.clone(),
+        None => machine::host_name()?,
+    };
+    machine::check_name(&name)?;
+    let address = match machine.address {
+        Some(address) => address,
+        None => ip::towards(ELSEWHERE)?,
+    };
+    let external = &options.external;
+    if !external.urls.is_empty() && !external.is_plain() && external.store_ca.is_none() {
+        bail!("--store with https needs --store-ca, and usually --store-cert and --store-key");
+    }
+    Ok(Server {
+        file: ConfigFile::default(),
+        keys: Keys {
+            pki: machine.folders.pki.clone(),
+        },
+        address,
+        listen: vec![format!("0.0.0.0:{}", trireme_config::configuration::API_PORT)],
+        endpoints: options.endpoints.clone(),
+        virtual_ip: options.virtual_ip,
+        data: machine.folders.server_data.clone(),
+        name,
+        members: Vec::new(),
+        store_state: StoreState::Existing,
+        store_only: false,
+        certificate_validity: options.certificate_validity,
+        place: machine.place.clone(),
+        timers: machine.timers,
+        external: external.clone(),
+        network: options.network.clone(),
+        tolerations: options.tolerations.clone(),
+        monitoring: options.monitoring.clone(),
+        protection: Default::default(),
+    })
+}
+
+/// Creates everything that must exist before the parts are started.
+async fn found(env: &Env, steps: &Steps, options: &Init, server: &Server) -> anyhow::Result<()> {
+    let folders = &options.machine.folders;
+    let pki = Pki::new(&folders.pki).with_validity(server.certificate_validity);
+    if server.data.join("CURRENT").exists() && pki.ca().is_err() {
+        bail!(
+            "{} contains a store, but {} has no keys for it: restore them, or choose another folder with --server-data",
+            server.data.display(),
+            folders.pki.display()
+        );
+    }
+    let mut server = server.clone();
+    let keys = async {
+        pki.ensure_named(&saved::names(&server)?, &env.random, Timestamp::now())?;
+        server.external = keep_files(&server.external, &folders.pki)?;
+        setup::write_kubeconfig(&folders.pki, &server)
+    };
+    steps.step("creating keys and certificates", keys).await?;
+    if server.external.urls.is_empty() {
+        steps.step("founding the store", bootstrap_store(&server)).await?;
+    } else {
+        steps
+            .step("looking at the store", must_be_empty(env, &server))
+            .await?;
+    }
+    if !options.machine.no_node {
+        setup::prepare_node_of_server(&options.machine, &server, &agent(&options.machine, &server))?;
+    }
+    folders.write(Part::Server, &server)
+}
+
+/// A new cluster has new keys: it can't read the Secrets of an old one and doesn't trust its tokens.
+async fn must_be_empty(env: &Env, server: &Server) -> anyhow::Result<()> {
+    let options = server.apiserver(&[])?;
+    let tls = store_tls(&options)?;
+    let mut last = anyhow::anyhow!("no store is named");
+    for endpoint in &options.stores {
+        let mut client = KvClient::new(support::grpc_channel(env, endpoint, tls.clone()));
+        let request = RangeRequest {
+            key: "/registry/".into(),
+            range_end: "/registry0".into(),
+            count_only: true,
+            ..RangeRequest::default()
+        };
+        match timeout(ANSWER, client.range(request)).await {
+            Ok(Ok(answer)) => match answer.into_inner().count {
+                0 => return Ok(()),
+                count => bail!(
+                    "the store at {endpoint} holds a cluster already ({count} objects): join one of its servers, or \
+                     take another store"
+                ),
+            },
+            Ok(Err(status)) => last = anyhow::anyhow!("{endpoint}: {}", status.message()),
+            Err(_) => last = anyhow::anyhow!("{endpoint} does not answer within {} s", ANSWER.as_secs()),
+        }
+    }
+    Err(last)
+}
+
+/// Copies the certificates for the external store to the machine's folder, from which joining servers get them.
+fn keep_files(external: &ExternalStore, pki: &std::path::Path) -> anyhow::Result<ExternalStore> {
+    let keep = |from: &Option<PathBuf>, name: &str, mode: u32| -> anyhow::Result<Option<PathBuf>> {
+        let Some(from) = from else { return Ok(None) };
+        let to = pki.join(name);
+        files::write(&to, files::read(from)?.as_bytes(), mode)?;
+        Ok(Some(to))
+    };
+    let [ca, cert, key] = trireme_config::pki::EXTERNAL;
+    Ok(ExternalStore {
+        urls: external.urls.clone(),
+        store_ca: keep(&external.store_ca, ca, files::PUBLIC)?,
+        store_cert: keep(&external.store_cert, cert, files::PUBLIC)?,
+        store_key: keep(&external.store_key, key, files::SECRET)?,
+    })
+}
+
+/// The copies of [`keep_files`] that differ from what the flags name now, with their new content and their mode.
+fn changed_files(given: &ExternalStore, server: &Server) -> anyhow::Result<Vec<(PathBuf, String, u32)>> {
+    let (kept, mut changed) = (&server.external, Vec::new());
+    for (flag, given, kept, mode) in [
+        ("--store-ca", &given.store_ca, &kept.store_ca, files::PUBLIC),
+        ("--store-cert", &given.store_cert, &kept.store_cert, files::PUBLIC),
+        ("--store-key", &given.store_key, &kept.store_key, files::SECRET),
+    ] {
+        let Some(given) = given else { continue };
+        let kept = kept
+            .as_ref()
+            .with_context(|| format!("{flag}: this server was set up without it; edit server.yaml"))?;
+        if !given.exists() {
+            println!(
+                "warning: {flag}: {} doesn't exist, so its copy stays in use",
+                given.display()
+            );
+            continue;
+        }
+        let text = files::read(given)?;
+        if !files::read(kept).is_ok_and(|old| old == text) {
+            changed.push((kept.clone(), text, mode));
+        }
+    }
+    Ok(changed)
+}
+
+/// The agent of a machine that is a server.
+pub fn agent(machine: &Machine, server: &Server) -> Agent {
+    Agent {
+        file: ConfigFile::default(),
+        name: server.name.clone(),
+        address: server.address,
+        servers: vec![server.api_address()],
+        ca: machine.folders.pki.join("ca.crt"),
+        token_file: None,
+        place: machine.place.clone(),
+        folders: machine.folders.agent(),
+        runtime: machine.runtime.clone(),
+        pods: AgentPods::default(),
+        node_lease_duration_seconds: 12,
+        node_status_update_frequency: std::time::Duration::from_secs(5),
+        network: server.network.clone(),
+    }
+}
+
+async fn get_ready(
+    env: &Env,
+    steps: &Steps,
+    options: &Init,
+    server: &Server,
+    since: Timestamp,
+) -> anyhow::Result<()> {
+    if server.external.urls.is_empty() {
+        setup::wait_for_member(env, steps, server).await?;
+    }
+    let client = setup::wait_for_server(env, steps, server).await?;
+    let folders = &options.machine.folders;
+    let letting = async {
+        rights::publish(&client, &server.network, &server.own_store()?).await?;
+        upgrade::offer_to_nodes(&client).await?;
+        if options.no_tokens {
+            return Ok(None);
+        }
+        let hash = authority_hash(&Pki::new(&folders.pki).ca()?)?;
+        let source = Source {
+            pki: &folders.pki,
+            server: files::read(&folders.config(Part::Server))?,
+        };
+        let (for_servers, for_nodes) = (
+            Token::new(&env.random, hash.clone(), true),
+            Token::new(&env.random, hash, false),
+        );
+        let (client, random) = (&client, &env.random);
+        tokio::try_join!(
+            tokens::put(
+                client,
+                random,
+                &for_servers,
+                Right::Server,
+                SERVER_HOURS,
+                Some(&source)
+            ),
+            tokens::put(client, random, &for_nodes, Right::Node, NODE_HOURS, None),
+        )?;
+        anyhow::Ok(Some((for_servers, for_nodes)))
+    };
+    let tokens = steps.step("allowing machines to join", letting).await?;
+    if folders.config(Part::Agent).exists() {
+        let agent = folders.node()?;
+        setup::wait_for_node(env, steps, &agent, since).await?;
+        setup::mark_server(&client, &agent.name)
+            .await
+            .context("marking the node")?;
+    }
+    steps.finish("ready");
+    println!("\nkubectl --kubeconfig {} get nodes\n", folders.admin().display());
+    let Some((for_servers, for_nodes)) = tokens else {
+        println!("machines join with a token that `trireme token create` makes");
+        return Ok(());
+    };
+    let address = server
+        .shared_endpoints()
+        .into_iter()
+        .next()
+        .unwrap_or_else(|| server.address.to_string());
+    println!(
+        "nodes join within {NODE_HOURS} hours by\n  trireme join {address} --token {}\n\
+         servers within {SERVER_HOURS} hour by\n  trireme join {address} --server --token {}\n\
+         and later with a token that `trireme token create` makes",
+        for_nodes.text(),
+        for_servers.text()
+    );
+    Ok(())
+}

@@ -1,0 +1,481 @@
+//! `trireme join`: adds a machine to a cluster.
+//!
+//! This never founds a cluster. The machine's configuration is written last: if it exists, the same command applies the
+//! flags that differ ([`again`]) and starts the machine's parts, without token or network. All earlier steps can be repeated after a crash.
+
+use super::init;
+use crate::bootstrap::reconfigure;
+use crate::cli::{Join, Machine};
+use crate::discovery::{self, Stranger};
+use crate::doctor::{self, Subject};
+use crate::rights::{self, Settings};
+use crate::setup::{self, Started};
+use crate::token::{Token, hash_of};
+use crate::tokens::{self, Right};
+use crate::{address, unfinished};
+use anyhow::{Context as _, bail, ensure};
+use jiff::Timestamp;
+use kubeclient::Credentials;
+use std::net::IpAddr;
+use support::Env;
+use tokio_util::sync::CancellationToken;
+use trireme_config::configuration::{api_servers, check_agent};
+use trireme_config::flags::{Agent, AgentPods, ConfigFile, ExternalStore, Keys, Server, StoreState};
+use trireme_config::machine::{self, Part};
+use trireme_config::members::{self, DEDICATED, Known, Members};
+use trireme_config::pki::{OF_STORES, Pki};
+use trireme_config::{api, saved};
+use trireme_host::output::explain;
+use trireme_host::steps::Steps;
+use trireme_host::{files, ip, sudo};
+
+/// Joins a cluster, or starts a machine that has joined already.
+///
+/// # Errors
+/// What failed.
+pub async fn join(options: &Join, cancel: CancellationToken) -> anyhow::Result<()> {
+    let machine = &options.machine;
+    sudo::require_root()?;
+    unfinished::reject_if_restoring(&machine.folders.pki)?;
+    crate::unfinished::reject_if_leaving(&machine.folders.pki)?;
+    ensure!(
+        !machine.no_node || options.as_server || options.as_store,
+        "--no-node needs --server: a machine without either would have nothing to do"
+    );
+    let env = Env::production();
+    let steps;
+    let last = if options.as_server || options.as_store {
+        Part::Server
+    } else {
+        Part::Agent
+    };
+    if !machine.folders.config(last).exists() {
+        let joining = Joining::new(&env, options)?;
+        steps = Steps::begin(&format!(
+            "joining {} to the cluster of {}:",
+            joining.name, joining.first
+        ));
+        tokio::select! {
+            biased;
+            () = cancel.cancelled() => bail!("asked to stop"),
+            result = joining.prepare(&steps) => result?,
+        }
+    } else {
+        steps = Steps::begin("this machine has already joined; starting it:");
+        repeat(&env, options).await?;
+    }
+    let since = env.clock.now();
+    let started = Started::new(machine)?;
+    let result = tokio::select! {
+        biased;
+        () = cancel.cancelled() => Err(anyhow::anyhow!("stopped before the machine was ready")),
+        result = get_ready(&env, &steps, machine, since) => result,
+    };
+    if let Err(error) = result {
+        started.abandon().await;
+        return Err(error);
+    }
+    started.stay(cancel).await;
+    Ok(())
+}
+
+/// Applies the arguments to a machine that has joined.
+async fn repeat(env: &Env, options: &Join) -> anyhow::Result<()> {
+    let (machine, folders) = (&options.machine, &options.machine.folders);
+    let server = folders
+        .config(Part::Server)
+        .exists()
+        .then(|| folders.server())
+        .transpose()?;
+    if let Some(server) = &server {
+        let role = if server.store_only {
+            "store member"
+        } else {
+            "server"
+        };
+        let differs = if server.store_only {
+            options.as_server
+        } else {
+            options.as_store
+        };
+        ensure!(
+            !differs,
+            "this machine has joined as a {role}; run `trireme leave` to join in another role"
+        );
+    }
+    let ca_pem = files::read(&folders.pki.join("ca.crt"))?;
+    let is_ours = |token: &Token| {
+        let authorities = pem::parse_many(&ca_pem).unwrap_or_default();
+        authorities
+            .iter()
+            .any(|ca| hash_of(ca.contents()).is_ok_and(|hash| hash == token.authority))
+    };
+    let worker = server.is_none().then(|| folders.node()).transpose()?;
+    let (first, mut given) = (discovery::with_port(&options.server), machine.given.clone());
+    let is_new_address = worker
+        .as_ref()
+        .is_some_and(|agent| !api_servers(agent).contains(&first));
+    // A token from before the keys were replaced is foreign too, so the server decides.
+    if is_new_address || options.token.as_ref().is_some_and(|token| !is_ours(token)) {
+        match Stranger::at(&first).await {
+            Ok(stranger) => {
+                let address = stranger.verify(&ca_pem).with_context(|| {
+                    format!("{first} isn't a server of this machine's cluster; run `trireme leave` to join another one")
+                })?;
+                if worker
+                    .as_ref()
+                    .is_some_and(|agent| !api_servers(agent).contains(&address))
+                {
+                    given.insert("server", vec![address].into());
+                }
+            }
+            Err(error) => println!("warning: going on with the known servers: {}", explain(&error)),
+        }
+    }
+    reconfigure::apply(env, machine, &given).await?;
+    // A node that never got a certificate may need a newer token than that of its first attempt.
+    match (&options.token, worker.and_then(|agent| agent.token_file)) {
+        (Some(token), Some(file)) => files::write(&file, token.bootstrap().as_bytes(), files::SECRET),
+        _ => Ok(()),
+    }
+}
+
+/// What a server has told a machine that is about to join.
+struct Contact {
+    /// `host:port` for which the server's certificate is valid.
+    address: String,
+    ca_pem: String,
+    client: kube::Client,
+    settings: Settings,
+}
+
+/// A machine that is about to join.
+struct Joining<'a> {
+    env: &'a Env,
+    machine: &'a Machine,
+    right: Right,
+    token: &'a Token,
+    /// `host:port` of the first contact.
+    first: String,
+    name: String,
+    address: IpAddr,
+}
+
+impl<'a> Joining<'a> {
+    fn new(env: &'a Env, options: &'a Join) -> anyhow::Result<Self> {
+        let machine = &options.machine;
+        let token = options.token.as_ref().context(
+            "--token is missing; `trireme init` prints one, and `trireme token create` on a server creates others",
+        )?;
+        let first = discovery::with_port(&options.server);
+        let name = match &machine.name {
+            Some(name) => name.clone(),
+            None => machine::host_name()?,
+        };
+        machine::check_name(&name)?;
+        let address = match machine.address {
+            Some(address) => address,
+            None => ip::towards(&first)?,
+        };
+        let right = match (options.as_server, options.as_store) {
+            (true, _) => Right::Server,
+            (_, true) => Right::Store,
+            _ => Right::Node,
+        };
+        if right == Right::Node && machine.timers.is_set() {
+            bail!(
+                "--heartbeat-interval and --election-timeout need --server or --store: a node has no store member"
+            );
+        }
+        // A member that was added and can't start would count against the quorum.
+        machine.timers.check()?;
+        Ok(Self {
+            env,
+            machine,
+            right,
+            token,
+            first,
+            name,
+            address,
+        })
+    }
+
+    /// Checks the machine, then creates all files; the configuration is the last one.
+    async fn prepare(&self, steps: &Steps) -> anyhow::Result<()> {
+        let contact = self.contact(steps).await;
+        // The checks may know why there is no contact.
+        let checked = doctor::require(&self.subject(contact.as_ref().ok())).await;
+        let contact = match (contact, checked) {
+            (Err(error), Err(found)) => bail!("{}\n{found}", explain(&error)),
+            (contact, checked) => checked.and(contact)?,
+        };
+        let agent = self.agent(&contact);
+        check_agent(&agent)?;
+        if !self.has_node() {
+            self.machine.given.warn_of_unused(&[Part::Server]);
+        }
+        let (client, store) = (&contact.client, contact.settings.store.clone());
+        match self.right {
+            Right::Node => self.prepare_node(&agent, &contact.ca_pem),
+            Right::Server => self.prepare_server(steps, client, store).await,
+            Right::Store => self.prepare_store(steps, client, store, &contact.ca_pem).await,
+        }
+    }
+
+    async fn contact(&self, steps: &Steps) -> anyhow::Result<Contact> {
+        let finding = async {
+            let stranger = Stranger::at(&self.first).await?;
+            let ca_pem = stranger.authority(&self.token.authority)?;
+            Ok((stranger.verify(&ca_pem)?, ca_pem))
+        };
+        let (address, ca_pem) = steps.step("checking the cluster's authority", finding).await?;
+        let credentials = Credentials::Token(self.token.bootstrap());
+        let client = api::client(self.env, std::slice::from_ref(&address), &ca_pem, credentials)?;
+        let asking = rights::settings(&client);
+        let settings = steps.step("asking for the cluster's settings", asking).await?;
+        Ok(Contact {
+            address,
+            ca_pem,
+            client,
+            settings,
+        })
+    }
+
+    fn has_node(&self) -> bool {
+        self.right != Right::Store && !self.machine.no_node
+    }
+
+    fn subject(&self, contact: Option<&Contact>) -> Subject {
+        let folders = &self.machine.folders;
+        let store = contact.map_or(&[][..], |contact| &contact.settings.store);
+        // The cluster lists no members if its store is external.
+        let has_member = self.right == Right::Store || self.right == Right::Server && !store.is_empty();
+        let mut subject = Subject {
+            address: Some(self.address),
+            listen: Subject::default_listen(self.right == Right::Server),
+            member: has_member.then(|| folders.server_data.clone()),
+            node: self.has_node().then(|| doctor::Node {
+                data: folders.agent_data.clone(),
+                runtime: self.machine.runtime.clone(),
+            }),
+            network: contact.map(|contact| contact.settings.network.clone()),
+            servers: vec![contact.map_or(&self.first, |contact| &contact.address).clone()],
+            ..Subject::default()
+        };
+        if has_member {
+            subject.add_members(store);
+        }
+        subject
+    }
+
+    /// The agent of a worker.
+    fn agent(&self, contact: &Contact) -> Agent {
+        let folders = &self.machine.folders;
+        Agent {
+            file: ConfigFile::default(),
+            name: self.name.clone(),
+            address: self.address,
+            servers: vec![contact.address.clone()],
+            ca: folders.pki.join("ca.crt"),
+            token_file: Some(folders.pki.join("join-token")),
+            place: self.machine.place.clone(),
+            folders: folders.agent(),
+            runtime: self.machine.runtime.clone(),
+            pods: AgentPods::default(),
+            node_lease_duration_seconds: 12,
+            node_status_update_frequency: std::time::Duration::from_secs(5),
+            network: contact.settings.network.clone(),
+        }
+    }
+
+    fn prepare_node(&self, agent: &Agent, ca_pem: &str) -> anyhow::Result<()> {
+        let folders = &self.machine.folders;
+        files::private_folder(&folders.pki)?;
+        files::write(&agent.ca, ca_pem.as_bytes(), files::PUBLIC)?;
+        if let Some(file) = &agent.token_file {
+            files::write(file, self.token.bootstrap().as_bytes(), files::SECRET)?;
+        }
+        let follows = self.machine.address.is_none() && !folders.config(Part::Server).exists();
+        address::note_detected(&folders.pki, follows.then_some(self.address))?;
+        folders.write(Part::Agent, agent)
+    }
+
+    async fn prepare_server(
+        &self,
+        steps: &Steps,
+        client: &kube::Client,
+        store: Vec<String>,
+    ) -> anyhow::Result<()> {
+        let folders = &self.machine.folders;
+        let pki = Pki::new(&folders.pki);
+        let getting = async {
+            let bundle = tokens::fetch(client, self.token, Right::Server).await?;
+            let first = saved::server_of(&bundle.server).context("the configuration of the first server")?;
+            let server = self.server(&first);
+            files::private_folder(&folders.pki)?;
+            for (name, text) in &bundle.files {
+                let public = name.ends_with(".crt") || name.ends_with(".pub");
+                let mode = if public { files::PUBLIC } else { files::SECRET };
+                files::write(&folders.pki.join(name), text.as_bytes(), mode)?;
+            }
+            for remark in bundle.named.put_back(&server)? {
+                eprintln!("{remark}");
+            }
+            pki.ensure_named(&saved::names(&server)?, &self.env.random, Timestamp::now())?;
+            setup::write_kubeconfig(&folders.pki, &server)?;
+            anyhow::Ok(server)
+        };
+        let mut server = steps
+            .step(
+                "fetching the servers' shared keys and creating certificates",
+                getting,
+            )
+            .await?;
+        if server.external.is_ours() {
+            let joining = self.join_store(&pki, &server, store);
+            server.external.urls = steps.step("joining the store", joining).await?;
+        }
+        if !self.machine.no_node {
+            // It may have been a worker.
+            address::note_detected(&folders.pki, None)?;
+            let agent = init::agent(self.machine, &server);
+            setup::prepare_node_of_server(self.machine, &server, &agent)?;
+        }
+        folders.write(Part::Server, &server)
+    }
+
+    async fn prepare_store(
+        &self,
+        steps: &Steps,
+        client: &kube::Client,
+        store: Vec<String>,
+        ca_pem: &str,
+    ) -> anyhow::Result<()> {
+        let folders = &self.machine.folders;
+        let pki = Pki::new(&folders.pki);
+        let getting = async {
+            let bundle = tokens::fetch(client, self.token, Right::Store).await?;
+            let first = saved::server_of(&bundle.server).context("the configuration of the first server")?;
+            let mut server = self.server(&first);
+            server.name = format!("{DEDICATED}{}", self.name);
+            server.store_only = true;
+            files::private_folder(&folders.pki)?;
+            files::write(&folders.pki.join("ca.crt"), ca_pem.as_bytes(), files::PUBLIC)?;
+            for name in trireme_config::pki::SHARED_BY_STORES {
+                let text = bundle
+                    .files
+                    .get(name)
+                    .with_context(|| format!("{name} is missing"))?;
+                let mode = if name.ends_with(".crt") {
+                    files::PUBLIC
+                } else {
+                    files::SECRET
+                };
+                files::write(&folders.pki.join(name), text.as_bytes(), mode)?;
+            }
+            pki.issue(&OF_STORES, &server.names()?, Timestamp::now())?;
+            anyhow::Ok((server, first.external))
+        };
+        let (mut server, external) = steps
+            .step(
+                "fetching the store's shared keys and creating certificates",
+                getting,
+            )
+            .await?;
+        if !external.is_ours() {
+            bail!("the cluster's store is external: add members to it with its own tools");
+        }
+        server.external = ExternalStore::default();
+        let joining = self.join_store(&pki, &server, store);
+        steps.step("joining the store", joining).await?;
+        folders.write(Part::Server, &server)
+    }
+
+    /// Derives this machine's configuration from that of another server.
+    fn server(&self, first: &Server) -> Server {
+        let folders = &self.machine.folders;
+        let mut server = Server {
+            file: ConfigFile::default(),
+            keys: Keys {
+                pki: folders.pki.clone(),
+            },
+            address: self.address,
+            data: folders.server_data.clone(),
+            name: self.name.clone(),
+            members: Vec::new(),
+            store_state: StoreState::Existing,
+            store_only: false,
+            place: self.machine.place.clone(),
+            // The members of a store should agree on their timers.
+            timers: match self.machine.timers {
+                own if own.is_set() => own,
+                _ => first.timers,
+            },
+            ..first.clone()
+        };
+        // Copies of these files are part of the bundle.
+        let here = |file: &mut Option<std::path::PathBuf>| {
+            if let Some(name) = file.as_ref().and_then(|file| file.file_name()) {
+                *file = Some(folders.pki.join(name));
+            }
+        };
+        here(&mut server.external.store_ca);
+        here(&mut server.external.store_cert);
+        here(&mut server.external.store_key);
+        server
+    }
+
+    /// Adds this machine's member to the store and saves the list of the others. If the store is on separate machines, a
+    /// server has no member: then this gives the URLs of the store.
+    async fn join_store(
+        &self,
+        pki: &Pki,
+        server: &Server,
+        endpoints: Vec<String>,
+    ) -> anyhow::Result<Vec<String>> {
+        let store = Members::new(self.env, pki, endpoints)?;
+        let mut members: Vec<Known> = store.list().await?.iter().map(Known::from).collect();
+        let elsewhere = !server.store_only && members.iter().all(Known::is_dedicated);
+        if !elsewhere {
+            members = store
+                .ensure(&server.peer_url())
+                .await?
+                .iter()
+                .map(Known::from)
+                .collect();
+        }
+        members::remember(&server.keys.pki, &members)?;
+        let urls = members
+            .into_iter()
+            .filter(|_| elsewhere)
+            .flat_map(|member| member.client_urls);
+        Ok(urls.collect())
+    }
+}
+
+async fn get_ready(env: &Env, steps: &Steps, machine: &Machine, since: Timestamp) -> anyhow::Result<()> {
+    let (folders, parts) = (&machine.folders, machine.folders.parts());
+    let mut admin = None;
+    if parts.contains(&Part::Server) {
+        let server = folders.server()?;
+        // The API server is ready before the own member is, because it uses the others. Wait until the member counts, so
+        // that another one may fail.
+        if server.external.urls.is_empty() {
+            setup::wait_for_member(env, steps, &server).await?;
+        }
+        if !server.store_only {
+            admin = Some(setup::wait_for_server(env, steps, &server).await?);
+        }
+    }
+    if parts.contains(&Part::Agent) {
+        let agent = folders.node()?;
+        setup::wait_for_node(env, steps, &agent, since).await?;
+        if let Some(client) = &admin {
+            setup::mark_server(client, &agent.name)
+                .await
+                .context("marking the node")?;
+        }
+    }
+    steps.finish("ready");
+    Ok(())
+}

@@ -1,0 +1,178 @@
+//! `init` or `join` on a machine that is set up already: applies the flags that differ, or refuses them.
+//!
+//! Nothing is changed until all flags have been checked. The configuration is written last, so the same command finds the
+//! same differences after an interruption.
+
+use crate::cli::Machine;
+use crate::doctor::{self, Subject};
+use crate::given_flags::{Applied, Given};
+use crate::{address, processes};
+use anyhow::{Context as _, bail, ensure};
+use std::net::{IpAddr, SocketAddr};
+use support::Env;
+use trireme_config::configuration;
+use trireme_config::flags::{Agent, Server};
+use trireme_config::machine::{Folders, Part};
+use trireme_config::members::{CLIENT_PORT, Members};
+use trireme_config::pki::Pki;
+use trireme_config::saved::{agent_of, server_of};
+use trireme_host::{files, ip, yaml_edit};
+
+/// A part's configuration before and after.
+struct Changed<T> {
+    before: T,
+    after: T,
+    applied: Applied,
+}
+
+/// Applies `given` to the machine's configuration.
+///
+/// # Errors
+/// When a flag can't be applied, or the machine couldn't run with it.
+pub async fn apply(env: &Env, machine: &Machine, given: &Given) -> anyhow::Result<()> {
+    let folders = &machine.folders;
+    if let Some(running) = processes::supervisor(&folders.pki) {
+        bail!(
+            "this machine is already being run by process {}; stop that first",
+            running.identity.pid
+        );
+    }
+    ensure!(
+        !(machine.no_node && folders.config(Part::Agent).exists()),
+        "--no-node: this machine has a node. `kubectl drain` keeps pods away from it, `trireme leave` removes it"
+    );
+    let server = changed(folders, Part::Server, given, server_of)?;
+    let mut agent = changed(folders, Part::Agent, given, agent_of)?;
+    let moved = server
+        .as_ref()
+        .filter(|server| server.before.address != server.after.address);
+    let mut server_text = server.as_ref().map(|server| server.applied.text.clone());
+    if let Some(Changed {
+        before,
+        after,
+        applied,
+    }) = moved
+    {
+        refuse_copy(env, before).await?;
+        server_text = Some(listening(&applied.text, before, after.address)?);
+        let mut given = given.clone();
+        given.insert("server", vec![after.api_address()].into());
+        agent = changed(folders, Part::Agent, &given, agent_of)?;
+    }
+    check(folders, server.as_ref(), agent.as_ref()).await?;
+    given.warn_of_unused(&folders.parts());
+
+    let changes = server.iter().map(|server| (Part::Server, &server.applied));
+    let changes = changes.chain(agent.iter().map(|agent| (Part::Agent, &agent.applied)));
+    for (part, applied) in changes {
+        applied
+            .changes
+            .iter()
+            .for_each(|change| println!("  {}: {change}", part.role()));
+    }
+    if let Some(Changed {
+        before,
+        after,
+        applied,
+    }) = &agent
+    {
+        if before.address != after.address {
+            address::forget_serving_certificate(after)?;
+        }
+        if machine.address.is_some() {
+            address::note_detected(&folders.pki, None)?;
+        }
+        if !applied.changes.is_empty() {
+            files::write_theirs(&folders.config(Part::Agent), applied.text.as_bytes())?;
+        }
+    }
+    if let (
+        Some(Changed {
+            before,
+            after,
+            applied,
+        }),
+        Some(text),
+    ) = (&server, server_text)
+    {
+        if moved.is_some() || before.shared_endpoints() != after.shared_endpoints() {
+            address::certify(after, moved.map(|_| before.address))?;
+        }
+        if !applied.changes.is_empty() {
+            files::write_theirs(&folders.config(Part::Server), text.as_bytes())?;
+        }
+    }
+    Ok(())
+}
+
+fn changed<T>(
+    folders: &Folders,
+    part: Part,
+    given: &Given,
+    parse: fn(&str) -> anyhow::Result<T>,
+) -> anyhow::Result<Option<Changed<T>>> {
+    let file = folders.config(part);
+    if !file.exists() {
+        return Ok(None);
+    }
+    let text = files::read(&file)?;
+    let before = parse(&text).with_context(|| format!("in {}", file.display()))?;
+    let applied = given.apply(part, &text)?;
+    Ok(Some(Changed {
+        before,
+        after: parse(&applied.text)?,
+        applied,
+    }))
+}
+
+async fn check(
+    folders: &Folders,
+    server: Option<&Changed<Server>>,
+    agent: Option<&Changed<Agent>>,
+) -> anyhow::Result<()> {
+    let (server, agent) = (
+        server.map(|server| &server.after),
+        agent.map(|agent| &agent.after),
+    );
+    if let Some(server) = server {
+        server.timers.check()?;
+    }
+    agent.map_or(Ok(()), configuration::check_agent)?;
+    doctor::require_to_start(&Subject::of_machine(&folders.pki, server, agent)).await
+}
+
+/// A copy of a running server must not take the place of its member.
+async fn refuse_copy(env: &Env, before: &Server) -> anyhow::Result<()> {
+    if ip::is_local(before.address) || !before.external.urls.is_empty() {
+        return Ok(());
+    }
+    let known = trireme_config::members::known(&before.keys.pki)?;
+    let own = known
+        .iter()
+        .find(|member| member.is_of(before))
+        .and_then(|member| member.id);
+    let store = Members::new(env, &Pki::new(&before.keys.pki), Vec::new())?;
+    let there = store.status(&format!("{}:{CLIENT_PORT}", before.address)).await;
+    let there = there.ok().and_then(|status| status.header);
+    ensure!(
+        there.is_none_or(|header| own.is_some_and(|own| own != header.member_id)),
+        "this server's store member still runs at {}, on another machine; `trireme leave --force` cleans this copy",
+        before.address
+    );
+    Ok(())
+}
+
+/// The text of a server's configuration, with listeners at its former address moved to the new one.
+fn listening(text: &str, before: &Server, address: IpAddr) -> anyhow::Result<String> {
+    let moved = |listen: &String| match listen.parse::<SocketAddr>() {
+        Ok(socket) if socket.ip() == before.address => SocketAddr::new(address, socket.port()).to_string(),
+        _ => listen.clone(),
+    };
+    let listen: Vec<String> = before.listen.iter().map(moved).collect();
+    yaml_edit::edit(text, &|_| false, |settings| {
+        if listen != before.listen {
+            settings.insert("listen".to_owned(), listen.into());
+        }
+        Ok(())
+    })
+}

@@ -1,0 +1,115 @@
+//! Transfers the files that all servers share to a joining server, encrypted with a key that is part of the token.
+
+use crate::named_files::NamedFiles;
+use aes_gcm::aead::{Aead as _, KeyInit as _, Payload};
+use aes_gcm::{Aes256Gcm, Nonce};
+use anyhow::{Context as _, bail};
+use hmac::{Hmac, Mac as _};
+use serde::{Deserialize, Serialize};
+use sha2::Sha256;
+use std::collections::BTreeMap;
+use support::Random;
+
+/// First byte of a sealed bundle.
+const VERSION: u8 = 1;
+const NONCE: usize = 12;
+/// Separates this use of the token's key from others.
+const PURPOSE: &[u8] = b"trireme: what servers share, 1";
+
+/// Files of the folder with keys, and how servers are configured.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Bundle {
+    /// By their names.
+    pub files: BTreeMap<String, String>,
+    /// Configuration file of the server that made it.
+    pub server: String,
+    /// The files that this configuration names.
+    #[serde(default)]
+    pub named: NamedFiles,
+}
+
+impl Bundle {
+    /// Encrypts and authenticates the bundle. It can't be used with another token.
+    ///
+    /// # Errors
+    /// When encryption fails.
+    pub fn seal(&self, key: &str, token_id: &str, random: &Random) -> anyhow::Result<Vec<u8>> {
+        seal(&serde_json::to_vec(self)?, key, token_id, random)
+    }
+
+    /// # Errors
+    /// When it is damaged, of another release, or the key is wrong.
+    pub fn open(sealed: &[u8], key: &str, token_id: &str) -> anyhow::Result<Self> {
+        let text = open(sealed, key, token_id)?.context("the last part of the token is wrong")?;
+        serde_json::from_slice(&text).context("the servers' shared keys are damaged")
+    }
+}
+
+/// Encrypts and authenticates a text together with `about`, so that one text can't replace another.
+///
+/// # Errors
+/// When encryption fails.
+pub fn seal(text: &[u8], key: &str, about: &str, random: &Random) -> anyhow::Result<Vec<u8>> {
+    let mut nonce = [0; NONCE];
+    random.fill(&mut nonce);
+    let payload = Payload {
+        msg: text,
+        aad: about.as_bytes(),
+    };
+    let sealed = cipher(key)?
+        .encrypt(Nonce::from_slice(&nonce), payload)
+        .map_err(|_| anyhow::anyhow!("sealing failed"))?;
+    Ok([&[VERSION][..], &nonce, &sealed].concat())
+}
+
+/// Decrypts a sealed text. `None` if the key is wrong.
+///
+/// # Errors
+/// When it is truncated, or has the format of another release.
+pub fn open(sealed: &[u8], key: &str, about: &str) -> anyhow::Result<Option<Vec<u8>>> {
+    let Some((&[VERSION], rest)) = sealed.split_at_checked(1) else {
+        bail!("the servers' shared keys were sealed by another release: join with that one, then upgrade");
+    };
+    let (nonce, text) = rest
+        .split_at_checked(NONCE)
+        .context("the servers' shared keys are damaged")?;
+    let payload = Payload {
+        msg: text,
+        aad: about.as_bytes(),
+    };
+    Ok(cipher(key)?.decrypt(Nonce::from_slice(nonce), payload).ok())
+}
+
+impl std::fmt::Debug for Bundle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Bundle")
+    }
+}
+
+fn cipher(key: &str) -> anyhow::Result<Aes256Gcm> {
+    let mut mac = <Hmac<Sha256> as hmac::Mac>::new_from_slice(key.as_bytes())?;
+    mac.update(PURPOSE);
+    Ok(Aes256Gcm::new(&mac.finalize().into_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Bundle;
+    use std::collections::BTreeMap;
+    use support::Random;
+
+    #[test]
+    fn only_the_token_that_it_was_made_for_opens_it() {
+        let bundle = Bundle {
+            files: BTreeMap::from([("ca.key".to_owned(), "very secret".to_owned())]),
+            server: "name: a".to_owned(),
+            named: super::NamedFiles::default(),
+        };
+        let sealed = bundle.seal("key", "abcdef", &Random::seeded(1)).expect("sealed");
+        assert!(!sealed.windows(6).any(|window| window == b"secret"));
+        let opened = Bundle::open(&sealed, "key", "abcdef").expect("opened");
+        assert_eq!(opened.files, bundle.files);
+        assert!(Bundle::open(&sealed, "other", "abcdef").is_err());
+        assert!(Bundle::open(&sealed, "key", "ghijkl").is_err());
+    }
+}

@@ -1,0 +1,220 @@
+//! The commands that turn machines into a cluster.
+
+pub mod operations;
+
+use crate::given_flags::Given;
+use crate::token::{Token, TokenParser};
+use clap::{Args, Parser, Subcommand, ValueEnum};
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+use trireme_config::flags::{
+    AgentRuntime, ClusterNetwork, ConfigFile, ExternalStore, NodeMonitoring, Place, StoreTimers, Tolerations,
+    VirtualIp, duration,
+};
+use trireme_config::machine::Folders;
+
+/// The profile that commands mean when none is named.
+pub const DEFAULT_PROFILE: &str = "trireme";
+/// The variable for `--no-tokens`. It also applies to `trireme restore`.
+pub const NO_TOKENS: &str = "TRIREME_NO_TOKENS";
+
+/// The part of the command line that works on machines.
+#[derive(Debug, Parser)]
+#[command(name = "trireme", version, propagate_version = true, max_term_width = 100)]
+pub struct Cli {
+    #[command(subcommand)]
+    pub command: AnyCommand,
+}
+
+#[derive(Debug, Subcommand)]
+#[expect(clippy::large_enum_variant, reason = "a process has one")]
+pub enum AnyCommand {
+    #[command(flatten)]
+    Bootstrap(Command),
+    #[command(flatten)]
+    Operations(operations::Command),
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Make this machine the first server of a new cluster
+    Init(Init),
+    /// Make this machine a node, a server or a store member of a cluster
+    Join(Join),
+    /// Remove this machine from its cluster, and delete the cluster's data on it
+    Leave(Leave),
+    /// Manage the tokens with which machines join
+    #[command(subcommand)]
+    Token(TokenCommand),
+}
+
+impl Command {
+    pub fn machine_mut(&mut self) -> Option<&mut Machine> {
+        match self {
+            Self::Init(Init { machine, .. }) | Self::Join(Join { machine, .. }) => Some(machine),
+            Self::Leave(_) | Self::Token(_) => None,
+        }
+    }
+}
+
+/// What `init` and `join` have in common.
+#[derive(Debug, Clone, Args)]
+pub struct Machine {
+    #[command(flatten)]
+    pub file: ConfigFile,
+    /// Name of this machine and its node [default: the host name]
+    #[arg(long)]
+    pub name: Option<String>,
+    /// Address at which other machines reach this one [default: the source address of its connections to them]
+    #[arg(long)]
+    pub address: Option<IpAddr>,
+    /// Run no pods on this server
+    #[arg(long)]
+    pub no_node: bool,
+    /// Run in the foreground until SIGTERM instead of as systemd units
+    #[arg(long)]
+    pub foreground: bool,
+    #[command(flatten)]
+    pub place: Place,
+    #[command(flatten)]
+    pub timers: StoreTimers,
+    #[command(flatten)]
+    pub folders: Folders,
+    #[command(flatten)]
+    pub runtime: AgentRuntime,
+    #[arg(skip)]
+    pub given: Given,
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct Init {
+    #[command(flatten)]
+    pub machine: Machine,
+    /// Additional name or address of the API servers, such as that of a load balancer; repeatable
+    #[arg(long = "endpoint", value_name = "NAME-OR-IP")]
+    pub endpoints: Vec<String>,
+    #[command(flatten)]
+    pub virtual_ip: VirtualIp,
+    /// Validity of certificates; they are renewed after two thirds of it
+    #[arg(long, value_name = "DURATION", default_value = "8760h", value_parser = duration)]
+    pub certificate_validity: Duration,
+    /// Create and print no join tokens, for example because the output goes to a log
+    #[arg(long, env = NO_TOKENS)]
+    pub no_tokens: bool,
+    #[command(flatten)]
+    pub external: ExternalStore,
+    #[command(flatten)]
+    pub network: ClusterNetwork,
+    #[command(flatten)]
+    pub tolerations: Tolerations,
+    #[command(flatten)]
+    pub monitoring: NodeMonitoring,
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct Join {
+    /// Name or address of a server or load balancer of the cluster, optionally with `:PORT`
+    #[arg(value_name = "ADDRESS")]
+    pub server: String,
+    /// Token printed by `trireme init` or `trireme token create`
+    #[arg(long, env = "TRIREME_TOKEN", hide_env_values = true, value_parser = TokenParser)]
+    pub token: Option<Token>,
+    /// Join as a server: API server, scheduler, controllers, and a store member unless the store is external
+    #[arg(long = "server")]
+    pub as_server: bool,
+    /// Join only as a store member
+    #[arg(long = "store", conflicts_with = "as_server")]
+    pub as_store: bool,
+    #[command(flatten)]
+    pub machine: Machine,
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct Leave {
+    #[command(flatten)]
+    pub folders: Folders,
+    /// Leave even if this machine may have the only copy of the cluster's data
+    #[arg(long)]
+    pub delete_cluster: bool,
+    /// Leave without telling the cluster, for example because it has no quorum or was recovered without this machine
+    #[arg(long)]
+    pub force: bool,
+    /// Keep the folders of the node's persistent volumes
+    #[arg(long)]
+    pub keep_volumes: bool,
+    /// Delete the node's persistent volumes, whatever their reclaim policy is
+    #[arg(long, conflicts_with = "keep_volumes")]
+    pub delete_volumes: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum TokenCommand {
+    /// Create a token with which machines can join until it expires
+    Create(CreateToken),
+    /// List tokens
+    List(Target),
+    /// Revoke a token
+    Delete {
+        /// The token, or its first part
+        id: String,
+        #[command(flatten)]
+        target: Target,
+    },
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct CreateToken {
+    /// Create a token for servers
+    #[arg(long = "server")]
+    pub for_server: bool,
+    /// Create a token for store members
+    #[arg(long = "store", conflicts_with = "for_server")]
+    pub for_store: bool,
+    /// Validity in hours [default: 24; 1 for servers and store members]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=87_600))]
+    pub hours: Option<u32>,
+    #[command(flatten)]
+    pub target: Target,
+}
+
+/// Selects a cluster; by default that of this machine, or else the local cluster.
+#[derive(Debug, Clone, Args)]
+pub struct Target {
+    /// Name of a local cluster
+    #[arg(short, long, env = "TRIREME_PROFILE")]
+    pub profile: Option<String>,
+    /// Kubeconfig of an administrator [default: admin.conf in the folder given by --pki]
+    #[arg(long, value_name = "FILE")]
+    pub kubeconfig: Option<PathBuf>,
+    /// Folder with this machine's keys
+    #[arg(long, value_name = "FOLDER", default_value = "/etc/trireme")]
+    pub pki: PathBuf,
+}
+
+/// What a [`Target`] means.
+pub enum Cluster {
+    Local(String),
+    /// By this kubeconfig.
+    Any(PathBuf),
+}
+
+impl Target {
+    pub fn cluster(&self) -> Cluster {
+        let own = self.pki.join("admin.conf");
+        match (&self.kubeconfig, &self.profile) {
+            (Some(file), _) => Cluster::Any(file.clone()),
+            (None, Some(profile)) => Cluster::Local(profile.clone()),
+            // A user who may not look is told so, instead of being told about local clusters.
+            (None, None) if own.try_exists().unwrap_or(true) => Cluster::Any(own),
+            (None, None) => Cluster::Local(DEFAULT_PROFILE.to_owned()),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
+pub enum Output {
+    #[default]
+    Text,
+    Json,
+}

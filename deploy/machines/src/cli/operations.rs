@@ -1,0 +1,140 @@
+//! The commands that maintain a cluster.
+
+use crate::cli::{Machine, Target};
+use crate::passphrase::Passphrase;
+use clap::{Args, Subcommand};
+use std::path::PathBuf;
+use std::time::Duration;
+use trireme_config::flags::duration;
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// List, renew or replace certificates and keys, or create those of a cluster that is run without `init`
+    Keys(Keys),
+    /// Back up a cluster with its keys to an encrypted file
+    #[command(subcommand)]
+    Backup(Backup),
+    /// Restore a backup: make this machine the first server of the cluster; others join it
+    Restore(Box<Restore>),
+    /// Install another version on this machine, or in a whole local cluster
+    Upgrade(Upgrade),
+}
+
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+pub struct Keys {
+    #[command(subcommand)]
+    pub command: Option<KeyCommand>,
+    #[command(flatten)]
+    pub make: Option<MakeKeys>,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum KeyCommand {
+    /// List this machine's certificates and their expiry
+    List {
+        /// Folder with the keys
+        #[arg(long, value_name = "FOLDER", default_value = "/etc/trireme")]
+        pki: PathBuf,
+    },
+    /// Renew this server's certificates now; they are also renewed automatically
+    Renew {
+        /// Folder with the keys
+        #[arg(long, value_name = "FOLDER", default_value = "/etc/trireme")]
+        pki: PathBuf,
+    },
+    /// Replace the cluster's certificate authorities and service account key while it runs, for example after a server was
+    /// stolen
+    Rotate(Rotate),
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct Rotate {
+    /// Folder with the keys
+    #[arg(long, value_name = "FOLDER", default_value = "/etc/trireme")]
+    pub pki: PathBuf,
+    /// How long pods have to read their new tokens before the old ones are refused
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = duration)]
+    pub token_grace: Duration,
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct MakeKeys {
+    /// Folder with the cluster's keys and certificates
+    #[arg(long, value_name = "FOLDER")]
+    pub pki: PathBuf,
+    /// Address of an API server or store member; repeatable
+    #[arg(long = "address", required = true)]
+    pub addresses: Vec<std::net::IpAddr>,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Backup {
+    /// Back up now
+    Save(Save),
+    /// Let this server back up regularly
+    Schedule(Schedule),
+}
+
+#[derive(Debug, Args)]
+pub struct Save {
+    /// File to write; an existing one is replaced once the backup is complete
+    pub file: PathBuf,
+    /// Save even if the store has no quorum; the latest writes may be missing then
+    #[arg(long)]
+    pub allow_stale: bool,
+    #[command(flatten)]
+    pub passphrase: Passphrase,
+    #[command(flatten)]
+    pub target: Target,
+}
+
+#[derive(Debug, Args)]
+pub struct Schedule {
+    /// Interval between backups
+    #[arg(long, value_name = "DURATION", default_value = "6h", value_parser = duration)]
+    pub every: Duration,
+    /// Folder for the backups
+    #[arg(long, required_unless_present = "off")]
+    pub folder: Option<PathBuf>,
+    /// Number of backups to keep
+    #[arg(long, default_value_t = 28)]
+    pub keep: usize,
+    /// File that contains the passphrase
+    #[arg(long, value_name = "FILE", required_unless_present = "off")]
+    pub key_file: Option<PathBuf>,
+    /// Stop regular backups
+    #[arg(long)]
+    pub off: bool,
+    /// Folder with this machine's keys
+    #[arg(long, value_name = "FOLDER", default_value = "/etc/trireme")]
+    pub pki: PathBuf,
+}
+
+#[derive(Debug, Args)]
+pub struct Restore {
+    /// The backup
+    pub file: PathBuf,
+    #[command(flatten)]
+    pub passphrase: Passphrase,
+    /// Additional name or address of the API servers; those in the backup are kept; repeatable
+    #[arg(long = "endpoint", value_name = "NAME-OR-IP")]
+    pub endpoints: Vec<String>,
+    /// Replace the cluster that this machine belongs to. Its data is set aside; pods and volumes stay
+    #[arg(long)]
+    pub replace: bool,
+    #[command(flatten)]
+    pub machine: Machine,
+}
+
+#[derive(Debug, Args)]
+pub struct Upgrade {
+    /// Program to install [default: this one]
+    #[arg(long, value_name = "FILE")]
+    pub binary: Option<PathBuf>,
+    /// Don't wait for the cluster, and install a program that has failed on another machine
+    #[arg(long)]
+    pub force: bool,
+    #[command(flatten)]
+    pub target: Target,
+}

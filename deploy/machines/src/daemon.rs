@@ -1,0 +1,270 @@
+//! Runs a role in the foreground, configured by flags, until a signal stops it. Servers and agents also get the background
+//! tasks of their machine here.
+
+mod readiness;
+
+use crate::backup::schedule;
+use crate::restart::{Restart, restart};
+use crate::{address, maintenance, rotation, servers, unfinished};
+use anyhow::{Context as _, bail};
+use kvstore_server::{Member, MemberError};
+use prometheus::Registry;
+use std::process::ExitCode;
+use support::panics::supervise;
+use support::traces::TraceExport;
+use support::{Env, telemetry};
+use tokio::runtime::Builder;
+use tokio_util::sync::CancellationToken;
+use trireme_config::flags::{Agent, Command, Server, ServerAction, ServerRole, StoreState};
+use trireme_config::{configuration, machine, members};
+use trireme_host::output::explain;
+use trireme_host::runtime;
+use trireme_roles::components;
+use trireme_roles::member::{self, REMOVED};
+use trireme_roles::supervisor::Together;
+use trireme_roles::{balancer, server_label, traces};
+
+const AFTER_REMOVAL: &str = "It was removed, or the cluster was recovered without it. To join again, first run \
+                             `trireme leave --force --keep-volumes`";
+
+/// Runs the role until it ends.
+///
+/// # Errors
+/// The role's own.
+pub fn run(command: Command) -> anyhow::Result<ExitCode> {
+    let ended = match command {
+        Command::Server(ServerRole::LookAfter(action)) => look_after_servers(&action),
+        Command::Server(ServerRole::Run(options)) => {
+            let traces = traces::export(
+                "trireme-server",
+                options.protection.tracing_config_file.as_deref(),
+            );
+            until_stopped(traces, |cancel| server(*options, cancel))
+        }
+        Command::Kvstore(options) => return Ok(member::run("trireme kvstore", &options.arguments)),
+        Command::Apiserver(options) => {
+            let traces = traces::export("apiserver", options.protection.tracing_config_file.as_deref());
+            until_stopped(traces, |cancel| {
+                components::apiserver(*options, None, Registry::new(), schedule::metrics, cancel)
+            })
+        }
+        Command::Scheduler(options) => until_stopped(Ok(None), |cancel| {
+            components::scheduler(options, Registry::new(), cancel)
+        }),
+        Command::Controllers(options) => until_stopped(Ok(None), |cancel| {
+            components::controllers(options, Registry::new(), cancel)
+        }),
+        Command::Agent(options) => {
+            until_stopped(traces::export("agent", None), |cancel| agent(options, cancel))
+        }
+        Command::Balancer(options) => until_stopped(Ok(None), |cancel| balancer::run(options, cancel)),
+    };
+    match ended {
+        Err(error) if is_removed(&error) => {
+            eprintln!("trireme: {}. {AFTER_REMOVAL}", explain(&error));
+            Ok(ExitCode::from(REMOVED))
+        }
+        Err(error) if error.is::<Restart>() => Err(restart()),
+        ended => ended.map(|()| ExitCode::SUCCESS),
+    }
+}
+
+/// `trireme server list` and the other subcommands.
+fn look_after_servers(action: &ServerAction) -> anyhow::Result<()> {
+    runtime::multi_threaded()?.block_on(servers::run(action))
+}
+
+/// Whether this machine's member was removed from the store.
+fn is_removed(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(MemberError::Removed))
+}
+
+/// Runs a role until it ends, or until SIGTERM or SIGINT.
+///
+/// # Errors
+/// The role's own.
+fn until_stopped<F>(
+    traces: anyhow::Result<Option<TraceExport>>,
+    role: impl FnOnce(CancellationToken) -> F,
+) -> anyhow::Result<()>
+where
+    F: Future<Output = anyhow::Result<()>>,
+{
+    telemetry::init(telemetry::Format::Text);
+    support::panics::install_hook();
+    let runtime = Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .context("starting the runtime")?;
+    let _inside = runtime.enter();
+    // Dropped before the runtime, which carries the last spans to the collector.
+    let _traces = traces?
+        .map(|traces| traces.start(&Env::production()))
+        .transpose()?;
+    tokio::spawn(readiness::at_last());
+    runtime.block_on(async { role(support::asked_to_stop()?).await })
+}
+
+/// A whole control plane.
+///
+/// # Errors
+/// That of the first role that fails.
+pub async fn server(options: Server, cancel: CancellationToken) -> anyhow::Result<()> {
+    unfinished::reject_if_restoring(&options.keys.pki)?;
+    readiness::refresh_unit(machine::Part::Server, &options.file);
+    rotation::machine::finish(&options)?;
+    let mut together = Together::default();
+    let known = members::known(&options.keys.pki)?;
+    let mut store = None;
+    if options.external.urls.is_empty() {
+        check_place(&options, &known)?;
+        let member = Member::new(configuration::member(&options)?, Env::production());
+        store = member.as_ref().ok().and_then(Member::cluster);
+        if member.is_err() && !machine::moving(&options.keys.pki).exists() {
+            // Nothing else may start: it would use the members at the known addresses, whichever cluster they belong to now.
+            return member.map(drop).context("store");
+        }
+        let server = options.clone();
+        together.start("store", |stop| own_member(server, member, stop));
+    }
+    if !options.store_only {
+        let (client, controllers) = (options.api_client(), options.controllers());
+        let api = options.apiserver(&known)?;
+        // The API server serves the metrics of all three.
+        let metrics = Registry::new();
+        together.start("API server", |stop| {
+            components::apiserver(api, store, metrics.clone(), schedule::metrics, stop)
+        });
+        // Until its start-up objects exist, the API server refuses their requests.
+        let ready = CancellationToken::new();
+        let (server, signal) = (options.clone(), ready.clone());
+        tokio::spawn(supervise("readiness check", move || {
+            readiness::of_server(server.clone(), signal.clone())
+        }));
+        together.start("scheduler", |stop| {
+            once(
+                ready.clone(),
+                stop.clone(),
+                components::scheduler(client, metrics.clone(), stop),
+            )
+        });
+        together.start("controllers", |stop| {
+            once(
+                ready.clone(),
+                stop.clone(),
+                components::controllers(controllers, metrics, stop),
+            )
+        });
+        if options.virtual_ip.virtual_ip.is_some() {
+            together.start("virtual IP", |stop| {
+                once(
+                    ready,
+                    stop.clone(),
+                    trireme_roles::virtual_ip::run(options.clone(), stop),
+                )
+            });
+        }
+    }
+    together.start("upkeep", |stop| maintenance::run(options, stop));
+    together.run(cancel).await
+}
+
+/// Starts the role when `ready` is cancelled, unless it is stopped first.
+async fn once(
+    ready: CancellationToken,
+    stop: CancellationToken,
+    role: impl Future<Output = anyhow::Result<()>>,
+) -> anyhow::Result<()> {
+    tokio::select! {
+        biased;
+        () = stop.cancelled() => Ok(()),
+        () = ready.cancelled() => role.await,
+    }
+}
+
+/// Refuses to start a server that only joins a store if it has no data and knows no other member.
+fn check_place(options: &Server, known: &[members::Known]) -> anyhow::Result<()> {
+    let own = options.peer_url();
+    let alone = known.iter().all(|member| member.peer_urls.contains(&own));
+    if options.store_state == StoreState::Existing && alone && !options.data.join("CURRENT").exists() {
+        bail!(
+            "{} holds no store, and no other member is known that would have the data. This server does not begin an \
+             empty one: restore a backup, or remove {} and found a new cluster with `trireme init`",
+            options.data.display(),
+            options.keys.pki.display()
+        );
+    }
+    Ok(())
+}
+
+/// Runs a server's store member. If the store moves to separate machines, the server continues without one.
+async fn own_member(
+    server: Server,
+    member: Result<Member, MemberError>,
+    cancel: CancellationToken,
+) -> anyhow::Result<()> {
+    let running = async { kvstore(member?, server.store_only, cancel.clone()).await };
+    let Err(error) = running.await else {
+        return Ok(());
+    };
+    if !is_removed(&error) || !maintenance::moved(&server)? {
+        return Err(error);
+    }
+    tracing::info!("the store has moved: this server continues without a member");
+    cancel.cancelled().await;
+    Ok(())
+}
+
+/// A member of the store.
+///
+/// # Errors
+/// When it can't start, or its disk fails.
+async fn kvstore(member: Member, alone: bool, cancel: CancellationToken) -> anyhow::Result<()> {
+    if alone {
+        let ready = member.ready();
+        tokio::spawn(async move {
+            ready.cancelled().await;
+            readiness::notify();
+        });
+    }
+    Ok(member.run(cancel).await?)
+}
+
+/// A node agent.
+///
+/// # Errors
+/// When it can't start or its runtime fails for good.
+pub async fn agent(options: Agent, cancel: CancellationToken) -> anyhow::Result<()> {
+    readiness::refresh_unit(machine::Part::Agent, &options.file);
+    if address::is_lost(&options) {
+        let found = cancel.run_until_cancelled(address::follow(&options)).await;
+        return found.map_or(Ok(()), |anew| Err(anew.into()));
+    }
+    let config = configuration::agent(&options)?;
+    let (env, stop) = (Env::production(), cancel.child_token());
+    let (agent, since) = (options.clone(), env.clock.now());
+    tokio::spawn(supervise("readiness check", move || {
+        readiness::of_agent(agent.clone(), since)
+    }));
+    tokio::spawn(readiness::extend_stop(
+        options.pods.shutdown_grace_period,
+        cancel.clone(),
+    ));
+    let restart = async {
+        tokio::select! {
+            anew = supervise("upkeep task", || rotation::node::follow(&env, &options)) => anew,
+            anew = supervise("upkeep task", || address::follow(&options)) => anew,
+        }
+    };
+    let mut running = nodeagent_server::run_on_linux(config, env.clone(), stop.clone());
+    tokio::select! {
+        biased;
+        ended = &mut running => ended,
+        never = supervise("upkeep task", || server_label::apply(&env, &options)) => match never {},
+        anew = restart => {
+            stop.cancel();
+            running.await?;
+            Err(anew.into())
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Tells systemd when a role has started (`Type=notify`), and how long it takes to stop.
+//!
+//! A role has started when it is ready, or after a short time: the machine's boot must not wait for the cluster.
+
+use crate::setup::node_reports;
+use crate::systemd;
+use jiff::Timestamp;
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::time::Duration;
+use support::Env;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+use trireme_config::api;
+use trireme_config::flags::{Agent, ConfigFile, Server};
+use trireme_config::machine::{Part, config};
+use trireme_host::output::explain;
+
+const PAUSE: Duration = Duration::from_millis(200);
+const WARN_AFTER: Duration = Duration::from_secs(30);
+/// A role that isn't ready by then counts as started.
+const LONGEST_START: Duration = Duration::from_secs(15);
+/// What an agent needs to stop, beside the time of its pods.
+const STOP_MARGIN: Duration = Duration::from_secs(15);
+const SOCKET: &str = "NOTIFY_SOCKET";
+
+/// Notifies systemd and cancels `ready` once the server's API server is ready.
+pub async fn of_server(server: Server, ready: CancellationToken) {
+    let env = Env::production();
+    let mut warn_at = Instant::now() + WARN_AFTER;
+    // With credentials, because anonymous requests may be refused.
+    while let Err(error) = async { api::ready(&api::of_server(&env, &server)?).await }.await {
+        if Instant::now() >= warn_at {
+            warn_at += WARN_AFTER;
+            tracing::warn!(
+                error = explain(&error),
+                "the API server isn't ready; the scheduler and the controllers wait for it"
+            );
+        }
+        sleep(PAUSE).await;
+    }
+    ready.cancel();
+    tracing::info!("the server is ready");
+    notify();
+}
+
+/// Notifies systemd once the agent that started at `since` has reported its node as ready.
+pub async fn of_agent(agent: Agent, since: Timestamp) {
+    let env = Env::production();
+    while node_reports(&env, &agent, Some(since)).await.is_err() {
+        sleep(PAUSE).await;
+    }
+    tracing::info!("the node is ready");
+    notify();
+}
+
+/// Notifies systemd after a while, whatever the state of the cluster is.
+pub async fn at_last() {
+    sleep(LONGEST_START).await;
+    notify();
+}
+
+/// When the agent is asked to stop, asks systemd for the time that its pods may take.
+pub async fn extend_stop(grace: Duration, cancel: CancellationToken) {
+    cancel.cancelled().await;
+    send(&format!(
+        "EXTEND_TIMEOUT_USEC={}",
+        grace.saturating_add(STOP_MARGIN).as_micros()
+    ));
+}
+
+/// Gives a part that systemd has started the unit of this release.
+pub fn refresh_unit(part: Part, file: &ConfigFile) {
+    let file = file
+        .config
+        .as_deref()
+        .filter(|_| std::env::var_os(SOCKET).is_some());
+    let Some(pki) = file.and_then(|file| file.parent().filter(|pki| config(pki, part) == file)) else {
+        return;
+    };
+    match systemd::refresh(pki, part) {
+        Ok(true) => tracing::info!(unit = part.unit(), "the unit is replaced by that of this release"),
+        Ok(false) => {}
+        Err(error) => tracing::warn!(error = explain(&error), "failed to update the unit"),
+    }
+}
+
+pub fn notify() {
+    send("READY=1");
+}
+
+/// Follows sd_notify(3).
+fn send(message: &str) {
+    let Ok(socket) = std::env::var(SOCKET) else { return };
+    let address = match socket.strip_prefix('@') {
+        Some(name) => SocketAddr::from_abstract_name(name),
+        None => SocketAddr::from_pathname(&socket),
+    };
+    if let Err(error) =
+        address.and_then(|address| UnixDatagram::unbound()?.send_to_addr(message.as_bytes(), &address))
+    {
+        tracing::warn!(%error, "failed to notify the service manager");
+    }
+}

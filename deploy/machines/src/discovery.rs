@@ -1,0 +1,276 @@
+//! The first contact of a joining machine: it knows the hash of the cluster's CA and gets the certificate from a server.
+//!
+//! API servers send the CA's certificate after their own. It is only accepted if it has the hash in the token and has signed
+//! the certificate of an API server. No secret is sent before that. The user may call the server by any name.
+
+use crate::token::hash_of;
+use anyhow::{Context as _, bail};
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use x509_parser::extensions::GeneralName;
+
+const PATIENCE: Duration = Duration::from_secs(5);
+/// Only API servers have certificates for this name.
+const OF_API_SERVERS: &str = "kubernetes.default.svc";
+
+/// A server that has proved to own its certificate. Nothing else is known about it.
+pub struct Stranger {
+    /// `host:port`, as the user has called it.
+    called: String,
+    peer: SocketAddr,
+    /// Never empty.
+    chain: Vec<CertificateDer<'static>>,
+}
+
+/// `host:port` for what the user has typed.
+pub fn with_port(server: &str) -> String {
+    let port = trireme_config::configuration::API_PORT;
+    match server.trim_start_matches("https://").trim_end_matches('/') {
+        ip if ip.parse::<IpAddr>().is_ok_and(|ip| ip.is_ipv6()) => format!("[{ip}]:{port}"),
+        host if host.contains(':') && !host.ends_with(']') => host.to_owned(),
+        host => format!("{host}:{port}"),
+    }
+}
+
+/// Starts TLS with a server without trusting it.
+///
+/// # Errors
+/// When the handshake fails.
+pub async fn handshake(address: &str, stream: TcpStream) -> anyhow::Result<TlsStream<TcpStream>> {
+    let provider = Arc::new(ring::default_provider());
+    let config = ClientConfig::builder_with_provider(Arc::clone(&provider))
+        .with_safe_default_protocol_versions()?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(SignatureOnly(provider)))
+        .with_no_client_auth();
+    let name = ServerName::try_from(host(address).to_owned())
+        .with_context(|| format!("{address} isn't an address"))?;
+    Ok(TlsConnector::from(Arc::new(config)).connect(name, stream).await?)
+}
+
+impl Stranger {
+    /// # Errors
+    /// When nothing answers with TLS at `address` (`host:port`).
+    pub async fn at(address: &str) -> anyhow::Result<Self> {
+        let greet = async { handshake(address, TcpStream::connect(address).await?).await };
+        let stream = timeout(PATIENCE, greet)
+            .await
+            .with_context(|| format!("{address} does not answer within {} s", PATIENCE.as_secs()))?
+            .with_context(|| format!("connecting to {address}"))?;
+        let (stream, session) = stream.get_ref();
+        let chain = session.peer_certificates().filter(|chain| !chain.is_empty());
+        Ok(Self {
+            called: address.to_owned(),
+            peer: stream.peer_addr()?,
+            chain: chain
+                .with_context(|| format!("{address} has no certificate"))?
+                .to_vec(),
+        })
+    }
+
+    /// The certificate, in PEM, of the CA with this hash. [`Stranger::verify`] has to follow.
+    ///
+    /// # Errors
+    /// When the server doesn't show it.
+    pub fn authority(&self, hash: &str) -> anyhow::Result<String> {
+        let address = &self.called;
+        let found = self
+            .chain
+            .iter()
+            .find(|der| hash_of(der).is_ok_and(|own| own == hash));
+        match (found, &self.chain[..]) {
+            (Some(authority), _) => Ok(pem::encode_config(
+                &pem::Pem::new("CERTIFICATE", authority.to_vec()),
+                pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF),
+            )),
+            (None, [_, .., last]) => bail!(
+                "{address} belongs to another cluster: its authority is {}..., the token's {}...",
+                short(&hash_of(last)?),
+                short(hash)
+            ),
+            (None, _) => bail!(
+                "{address} does not show its authority: restart it with this release, or make its certificate anew with \
+                 `trireme keys`"
+            ),
+        }
+    }
+
+    /// Checks that it is an API server of the cluster with these CAs. Gives a `host:port` that its certificate is valid
+    /// for: the user's, or else one of its addresses.
+    ///
+    /// # Errors
+    /// When it isn't one, or its certificate isn't valid now.
+    pub fn verify(&self, ca_pem: &str) -> anyhow::Result<String> {
+        let mut roots = RootCertStore::empty();
+        for block in pem::parse_many(ca_pem)? {
+            roots.add(block.into_contents().into())?;
+        }
+        let provider = Arc::new(ring::default_provider());
+        let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build()?;
+        let is_valid_for = |name: &str| {
+            let name = ServerName::try_from(name)?;
+            verifier.verify_server_cert(&self.chain[0], &self.chain[1..], &name, &[], UnixTime::now())?;
+            anyhow::Ok(())
+        };
+        is_valid_for(OF_API_SERVERS)
+            .with_context(|| format!("checking the certificate of {}", self.called))?;
+        if is_valid_for(host(&self.called)).is_ok() {
+            return Ok(self.called.clone());
+        }
+        if is_valid_for(&self.peer.ip().to_string()).is_ok() {
+            return Ok(self.peer.to_string());
+        }
+        let own = self
+            .own_address()
+            .with_context(|| format!("the certificate of {} has no address", self.called))?;
+        Ok(SocketAddr::new(own, trireme_config::configuration::API_PORT).to_string())
+    }
+
+    /// The server's address. In its certificate, that follows those of the Service `kubernetes` and of loopback.
+    fn own_address(&self) -> Option<IpAddr> {
+        let (_, certificate) = x509_parser::parse_x509_certificate(&self.chain[0]).ok()?;
+        let names = &certificate.subject_alternative_name().ok()??.value.general_names;
+        let addresses = names.iter().filter_map(|name| match name {
+            GeneralName::IPAddress(bytes) => <[u8; 4]>::try_from(*bytes).ok().map(IpAddr::from),
+            _ => None,
+        });
+        addresses.skip_while(|address| !address.is_loopback()).nth(1)
+    }
+}
+
+fn host(address: &str) -> &str {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    host.trim_start_matches('[').trim_end_matches(']')
+}
+
+fn short(hash: &str) -> &str {
+    hash.get(..12).unwrap_or(hash)
+}
+
+/// Checks only that the server has the key of its certificate.
+#[derive(Debug)]
+struct SignatureOnly(Arc<CryptoProvider>);
+
+impl ServerCertVerifier for SignatureOnly {
+    fn verify_server_cert(
+        &self,
+        _end_entity: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _server_name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        _now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(
+            message,
+            cert,
+            signature,
+            &self.0.signature_verification_algorithms,
+        )
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(
+            message,
+            cert,
+            signature,
+            &self.0.signature_verification_algorithms,
+        )
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.signature_verification_algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Stranger;
+    use crate::token::authority_hash;
+    use jiff::Timestamp;
+    use support::tls::{Identity, ServerTls};
+    use support::{Env, Random};
+    use trireme_config::pki::{Holder, Pki};
+
+    fn keys() -> (tempfile::TempDir, Pki) {
+        let folder = tempfile::tempdir().expect("a folder");
+        let pki = Pki::new(folder.path());
+        let address = "10.0.0.1".parse().expect("an address");
+        pki.ensure(&[address], &Random::from_os(), Timestamp::now())
+            .expect("made");
+        (folder, pki)
+    }
+
+    async fn server_with(identity: &Identity) -> Stranger {
+        let tls = ServerTls::new(identity, None, false).expect("tls");
+        let listener = Env::production().net.listen("127.0.0.1:0").await.expect("a port");
+        let address = listener.local_addr().expect("an address").to_string();
+        tokio::spawn(async move {
+            let (stream, _) = listener.accept().await.expect("a client");
+            // The client disconnects without a request.
+            let _ended = tls.accept(stream).await;
+        });
+        Stranger::at(&address).await.expect("a handshake")
+    }
+
+    #[tokio::test]
+    async fn only_the_authority_that_the_token_names_is_taken() {
+        let ((_folder, pki), (_other_folder, other)) = (keys(), keys());
+        let server = server_with(&pki.identity(Holder::ApiServer).expect("an identity")).await;
+        let (ca, other) = (pki.ca().expect("a CA"), other.ca().expect("a CA"));
+        let found = server.authority(&authority_hash(&ca).expect("a hash"));
+        assert_eq!(found.expect("found").trim(), ca.trim());
+        assert_eq!(server.verify(&ca).expect("verified"), server.called);
+        let error = server
+            .authority(&authority_hash(&other).expect("a hash"))
+            .expect_err("refused");
+        assert!(
+            error.to_string().contains("belongs to another cluster"),
+            "{error}"
+        );
+        assert!(server.verify(&other).is_err());
+    }
+
+    #[tokio::test]
+    async fn showing_the_authority_is_not_enough() {
+        let (_folder, pki) = keys();
+        let ca = pki.ca().expect("a CA");
+        let mut identity = pki.identity(Holder::StoreMember).expect("an identity");
+        identity.cert_pem += &ca;
+        assert!(server_with(&identity).await.verify(&ca).is_err());
+    }
+
+    #[tokio::test]
+    async fn a_name_that_the_certificate_lacks_leads_to_an_address_that_it_has() {
+        let (_folder, pki) = keys();
+        let mut server = server_with(&pki.identity(Holder::ApiServer).expect("an identity")).await;
+        let ca = pki.ca().expect("a CA");
+        server.called = "m1.example.com:6443".to_owned();
+        assert_eq!(server.verify(&ca).expect("verified"), server.peer.to_string());
+        server.peer = "192.168.0.1:6443".parse().expect("an address");
+        assert_eq!(server.verify(&ca).expect("verified"), "10.0.0.1:6443");
+    }
+}

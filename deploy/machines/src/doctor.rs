@@ -1,0 +1,210 @@
+//! `trireme doctor`: checks a machine and its cluster, and says how to repair each problem. `init`, `join` and `restore` run the
+//! same checks before they change anything.
+//!
+//! Each module gathers some facts and judges them with pure functions. Nothing is changed. What can't be found out is reported as
+//! unknown.
+
+mod cluster;
+mod disks;
+mod finding;
+mod firewall;
+mod network;
+mod ports;
+mod programs;
+mod servers;
+mod subject;
+mod system;
+
+pub use subject::{Node, Subject};
+
+use crate::cli::Output;
+use crate::discovery;
+use anyhow::{bail, ensure};
+use clap::Args;
+use finding::{Finding, Verdict};
+use serde_json::json;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use trireme_config::flags::{AgentRuntime, ClusterNetwork};
+use trireme_config::machine::{Folders, Part};
+use trireme_host::ip;
+
+/// As `trireme status` has it for a cluster that isn't healthy.
+const HAS_ERRORS: u8 = 4;
+
+#[derive(Debug, Args)]
+pub struct Doctor {
+    /// Name or address of a server that this machine is going to join [default: check for `trireme init`]
+    #[arg(value_name = "ADDRESS")]
+    server: Option<String>,
+    /// This machine is going to join as a server
+    #[arg(long = "server", requires = "server")]
+    as_server: bool,
+    /// This machine is going to join as a store member
+    #[arg(long = "store", requires = "server", conflicts_with = "as_server")]
+    as_store: bool,
+    /// This server is going to run no pods
+    #[arg(long)]
+    no_node: bool,
+    /// Address that this machine is going to use [default: the source address of its connections]
+    #[arg(long)]
+    address: Option<IpAddr>,
+    /// Check only the cluster of this kubeconfig, and not this machine
+    #[arg(long, value_name = "FILE")]
+    kubeconfig: Option<PathBuf>,
+    /// Format of the report
+    #[arg(short, long, value_enum, default_value_t)]
+    output: Output,
+    #[command(flatten)]
+    folders: Folders,
+    #[command(flatten)]
+    network: ClusterNetwork,
+    #[command(flatten)]
+    runtime: AgentRuntime,
+}
+
+/// Prints all findings, and gives the exit code for them.
+///
+/// # Errors
+/// When the machine's configuration can't be read, or the flags don't apply to it.
+pub async fn run(options: &Doctor) -> anyhow::Result<ExitCode> {
+    let folders = &options.folders;
+    let findings = match &options.kubeconfig {
+        Some(file) => {
+            ensure!(
+                !options.describes_machine(),
+                "--kubeconfig checks only the cluster; omit the flags for this machine"
+            );
+            let (mut findings, subject) = cluster::examine(file, Subject::default()).await?;
+            findings.extend(servers::examine(&subject).await);
+            findings.push(programs::kubectl());
+            findings
+        }
+        None => {
+            let (mut subject, mut of_cluster) = (options.subject()?, Vec::new());
+            if subject.pki.is_some() && folders.admin().exists() {
+                (of_cluster, subject) = cluster::examine(&folders.admin(), subject).await?;
+            } else if subject.pki.is_some() && subject.node.is_some() {
+                of_cluster.push(cluster::own_node(&folders.node()?).await);
+            }
+            [examine(&subject).await, of_cluster].concat()
+        }
+    };
+    let count = |verdict| {
+        findings
+            .iter()
+            .filter(|finding| finding.verdict == verdict)
+            .count()
+    };
+    let [errors, warnings, unknown] = [Verdict::Error, Verdict::Warning, Verdict::Unknown].map(count);
+    match options.output {
+        Output::Json => {
+            let report =
+                json!({"checks": findings, "errors": errors, "warnings": warnings, "unknown": unknown});
+            println!("{}", serde_json::to_string_pretty(&report)?);
+        }
+        Output::Text => {
+            findings.iter().for_each(|finding| println!("{finding}"));
+            println!("errors: {errors}, warnings: {warnings}, unknown: {unknown}");
+        }
+    }
+    Ok(ExitCode::from(if errors == 0 { 0 } else { HAS_ERRORS }))
+}
+
+impl Doctor {
+    /// Whether flags say what this machine is going to be.
+    fn describes_machine(&self) -> bool {
+        let has_network = json!(self.network) != json!(ClusterNetwork::default());
+        self.server.is_some()
+            || self.address.is_some()
+            || self.no_node
+            || has_network
+            || self.runtime != AgentRuntime::default()
+    }
+
+    /// The machine as it is set up, or else as the flags describe it.
+    fn subject(&self) -> anyhow::Result<Subject> {
+        let folders = &self.folders;
+        let has = |part| folders.config(part).try_exists();
+        let server = has(Part::Server)?.then(|| folders.server()).transpose()?;
+        let agent = has(Part::Agent)?.then(|| folders.node()).transpose()?;
+        if server.is_some() || agent.is_some() {
+            ensure!(
+                !self.describes_machine(),
+                "this machine is part of a cluster already; `trireme doctor` without arguments checks it as it is set up"
+            );
+            return Ok(Subject::of_machine(&folders.pki, server.as_ref(), agent.as_ref()));
+        }
+        let first = self.server.as_deref().map(discovery::with_port);
+        let is_server = self.as_server || first.is_none();
+        let detected = || ip::towards(first.as_deref().unwrap_or(ip::ELSEWHERE)).ok();
+        let node = Node {
+            data: folders.agent_data.clone(),
+            runtime: self.runtime.clone(),
+        };
+        Ok(Subject {
+            address: self.address.or_else(detected),
+            listen: Subject::default_listen(is_server),
+            member: (is_server || self.as_store).then(|| folders.server_data.clone()),
+            node: (!self.as_store && !self.no_node).then_some(node),
+            network: Some(self.network.clone()),
+            servers: first.into_iter().collect(),
+            ..Subject::default()
+        })
+    }
+}
+
+async fn examine(subject: &Subject) -> Vec<Finding> {
+    let findings = [
+        programs::examine(subject).await,
+        system::examine(subject),
+        disks::examine(subject),
+        network::examine(subject),
+        ports::examine(subject),
+        vec![firewall::examine(subject)],
+        servers::examine(subject).await,
+    ];
+    findings.concat()
+}
+
+/// Runs all checks for a machine that is about to be set up, and prints the warnings.
+///
+/// # Errors
+/// All findings that are errors.
+pub async fn require(subject: &Subject) -> anyhow::Result<()> {
+    enforce(&examine(subject).await)
+}
+
+/// Checks only what a machine can't start without. A full disk or a missing server must not keep it from starting.
+///
+/// # Errors
+/// As [`require`].
+pub async fn require_to_start(subject: &Subject) -> anyhow::Result<()> {
+    let mut findings = vec![network::address(subject)];
+    findings.extend(subject.node.as_ref().map(programs::of_node));
+    findings.retain(|finding| finding.verdict == Verdict::Error);
+    enforce(&findings)
+}
+
+/// # Errors
+/// When other programs use ports of the machine's parts.
+pub fn require_ports(subject: &Subject) -> anyhow::Result<()> {
+    enforce(&ports::examine(subject))
+}
+
+/// # Errors
+/// When a program is missing that local clusters need.
+pub fn require_for_local_clusters() -> anyhow::Result<()> {
+    enforce(&[programs::of_local_clusters(), programs::kubectl()])
+}
+
+fn enforce(findings: &[Finding]) -> anyhow::Result<()> {
+    let with = |verdict| findings.iter().filter(move |finding| finding.verdict == verdict);
+    with(Verdict::Warning).for_each(|finding| println!("{finding}"));
+    let errors: Vec<String> = with(Verdict::Error).map(ToString::to_string).collect();
+    if !errors.is_empty() {
+        bail!("this machine can't run a cluster yet:\n{}", errors.join("\n"));
+    }
+    Ok(())
+}

@@ -1,0 +1,225 @@
+//! The machine's address, its name servers, and networks that overlap with the cluster's ranges.
+
+use super::finding::{Check, Finding};
+use super::{Subject, programs};
+use ipnet::IpNet;
+use serde::Deserialize;
+use std::net::IpAddr;
+use trireme_config::flags::ClusterNetwork;
+use trireme_host::ip::is_local;
+
+const ADDRESS: Check = Check("address");
+const RANGES: Check = Check("ranges");
+const OTHER_RANGES: &str =
+    "create the cluster with other ranges: `trireme init --pod-cidr RANGE --service-cidr RANGE`";
+
+/// An entry of `ip -json address`.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub struct Link {
+    pub ifname: String,
+    pub mtu: u32,
+    addr_info: Vec<LinkAddress>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct LinkAddress {
+    local: Option<IpAddr>,
+    /// Whether it expires, as one from DHCP does.
+    dynamic: bool,
+}
+
+/// An entry of `ip -json route`.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Route {
+    dst: String,
+    dev: String,
+}
+
+pub fn examine(subject: &Subject) -> Vec<Finding> {
+    let mut findings = vec![address(subject)];
+    if subject.node.is_none() && subject.listen.is_empty() {
+        return findings;
+    }
+    if let Some(network) = &subject.network {
+        let routes = programs::output("ip", &["-json", "route"]);
+        let routes: Option<Vec<Route>> = routes.and_then(|text| serde_json::from_str(&text).ok());
+        findings.push(ranges(subject, network, routes.as_deref()));
+    }
+    if subject.node.is_some() {
+        findings.push(name_servers(
+            std::fs::read_to_string("/etc/resolv.conf").ok().as_deref(),
+        ));
+    }
+    findings
+}
+
+/// The link that has this address.
+pub fn link_of(address: IpAddr) -> Option<Link> {
+    let links: Vec<Link> = serde_json::from_str(&programs::output("ip", &["-json", "address"])?).ok()?;
+    links
+        .into_iter()
+        .find(|link| link.addr_info.iter().any(|info| info.local == Some(address)))
+}
+
+pub fn address(subject: &Subject) -> Finding {
+    let Some(address) = subject.address else {
+        return ADDRESS.error(
+            "no route shows this machine's address",
+            "choose it with --address",
+        );
+    };
+    let infos = link_of(address).unwrap_or_default().addr_info;
+    let expires = infos
+        .iter()
+        .any(|info| info.local == Some(address) && info.dynamic);
+    of_address(subject, address, is_local(address).then_some(expires))
+}
+
+/// `expires` is `None` if the machine doesn't have the address.
+fn of_address(subject: &Subject, address: IpAddr, expires: Option<bool>) -> Finding {
+    let is_server = subject.member.is_some() || !subject.listen.is_empty();
+    match expires {
+        None if subject.follows_address => ADDRESS.warning(
+            format!("this machine no longer has {address}"),
+            "connect it to the servers; the agent then takes the new address",
+        ),
+        None => ADDRESS.error(
+            format!("this machine doesn't have the address {address}"),
+            "run `trireme init` or `trireme join` with --address and one that `ip address` shows",
+        ),
+        Some(true) if is_server => ADDRESS.warning(
+            format!("{address} is from DHCP, and a server doesn't follow a new address by itself"),
+            "reserve it in the DHCP server, or configure a fixed one",
+        ),
+        Some(_) => ADDRESS.ok(address.to_string()),
+    }
+}
+
+fn ranges(subject: &Subject, network: &ClusterNetwork, routes: Option<&[Route]>) -> Finding {
+    let (pods, services) = (IpNet::V4(network.pod_cidr.v4), IpNet::V4(network.service_cidr.v4));
+    let overlap = |a: &IpNet, b: &IpNet| a.contains(b) || b.contains(a);
+    if overlap(&pods, &services) {
+        return RANGES.error(
+            format!("those of pods ({pods}) and Services ({services}) overlap"),
+            OTHER_RANGES,
+        );
+    }
+    let named = [("pods", pods), ("Services", services)];
+    for (what, range) in named {
+        if let Some(address) = subject.address.filter(|address| range.contains(address)) {
+            return RANGES.error(
+                format!("this machine's address {address} is in that of {what}, {range}"),
+                OTHER_RANGES,
+            );
+        }
+    }
+    let Some(routes) = routes else {
+        return RANGES.unknown("`ip route` doesn't list the routes");
+    };
+    for route in routes {
+        let host = || route.dst.parse::<IpAddr>().ok().map(IpNet::from);
+        let Some(to) = route.dst.parse().ok().or_else(host) else {
+            continue;
+        };
+        // A machine that is set up has routes to pods. Those of a VPN that takes all traffic are like a default route.
+        let is_harmless = |range: &IpNet| subject.pki.is_some() && range.contains(&to) || to.prefix_len() < 8;
+        if let Some((what, range)) = named
+            .iter()
+            .find(|(_, range)| overlap(range, &to) && !is_harmless(range))
+        {
+            let message = format!(
+                "that of {what}, {range}, overlaps with {to} on {}, so pods can't reach all of it",
+                route.dev
+            );
+            return RANGES.warning(message, OTHER_RANGES);
+        }
+    }
+    RANGES.ok(format!("pods {pods}, Services {services}"))
+}
+
+/// `text` is resolv.conf(5).
+fn name_servers(text: Option<&str>) -> Finding {
+    let check = Check("name-servers");
+    let lines = text.unwrap_or_default().lines();
+    let servers = lines.filter_map(|line| {
+        line.trim_start()
+            .strip_prefix("nameserver")?
+            .split_whitespace()
+            .next()
+    });
+    match servers.collect::<Vec<_>>().join(", ") {
+        servers if servers.is_empty() => check.warning(
+            "/etc/resolv.conf has none, so no image can be pulled and pods can't resolve outside names",
+            "configure a name server for this machine",
+        ),
+        servers => check.ok(servers),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::finding::Verdict::{Error, Ok, Unknown, Warning};
+    use super::{ClusterNetwork, Route, Subject, name_servers, of_address, ranges};
+
+    fn machine(address: &str) -> Subject {
+        Subject {
+            address: address.parse().ok(),
+            ..Subject::default()
+        }
+    }
+
+    #[test]
+    fn ranges_are_compared_with_each_other_the_address_and_the_routes() {
+        let network = ClusterNetwork::default();
+        let routed = |subject: &Subject, dst: &str| {
+            let route = Route {
+                dst: dst.to_owned(),
+                dev: "eth1".to_owned(),
+            };
+            ranges(subject, &network, Some(&[route]))
+        };
+        let new = machine("192.168.1.2");
+        let set_up = Subject {
+            pki: Some("/p".into()),
+            ..new.clone()
+        };
+        let same = ClusterNetwork {
+            pod_cidr: "10.0.0.0/8".parse().expect("a range"),
+            ..network.clone()
+        };
+        for (finding, verdict) in [
+            (routed(&new, "default"), Ok),
+            (routed(&new, "0.0.0.0/1"), Ok),
+            (routed(&new, "10.244.3.0/24"), Warning),
+            (routed(&new, "10.96.0.7"), Warning),
+            (routed(&set_up, "10.244.3.0/24"), Ok),
+            (routed(&set_up, "10.0.0.0/8"), Warning),
+            (routed(&machine("10.96.4.4"), "default"), Error),
+            (ranges(&new, &same, None), Error),
+            (ranges(&new, &network, None), Unknown),
+        ] {
+            assert_eq!(finding.verdict, verdict, "{finding}");
+        }
+    }
+
+    #[test]
+    fn a_server_needs_a_fixed_address_and_a_node_a_name_server() {
+        let (worker, address) = (machine("10.0.0.1"), [10, 0, 0, 1].into());
+        let server = Subject {
+            listen: Subject::default_listen(true),
+            ..worker.clone()
+        };
+        for (finding, verdict) in [
+            (of_address(&worker, address, Some(true)), Ok),
+            (of_address(&server, address, Some(true)), Warning),
+            (of_address(&server, address, None), Error),
+            (name_servers(Some("nameserver 127.0.0.53\n")), Ok),
+            (name_servers(Some("# nameserver 10.0.0.2\n")), Warning),
+        ] {
+            assert_eq!(finding.verdict, verdict, "{finding}");
+        }
+    }
+}

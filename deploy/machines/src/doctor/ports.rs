@@ -1,0 +1,143 @@
+//! The ports of a machine's parts. If one is taken, the part would be restarted until the command gives up.
+
+use super::Subject;
+use super::finding::{Check, Finding};
+use crate::processes;
+use nodeagent_server::{OVERLAY_PORT, WIREGUARD_PORT};
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpListener};
+use trireme_config::flags::Cni;
+use trireme_config::machine::Part;
+use trireme_config::members::{CLIENT_PORT, PEER_PORT};
+
+const PORTS: Check = Check("ports");
+const SERVICES: Check = Check("services");
+/// The node agent's, as a kubelet's.
+pub const AGENT_PORT: u16 = 10250;
+
+/// A component that listens, the part that it belongs to, and where.
+type Listener = (&'static str, Part, SocketAddr);
+
+/// A port that other machines of the cluster connect to, with its protocol.
+pub type Port = (u16, &'static str);
+
+impl Subject {
+    fn listeners(&self) -> Vec<Listener> {
+        let mut listeners: Vec<_> = self
+            .listen
+            .iter()
+            .map(|at| ("API server", Part::Server, *at))
+            .collect();
+        let Some(address) = self.address else {
+            return listeners;
+        };
+        if self.member.is_some() {
+            listeners
+                .extend([CLIENT_PORT, PEER_PORT].map(|port| ("store", Part::Server, (address, port).into())));
+        }
+        if self.node.is_some() {
+            listeners.push(("node agent", Part::Agent, (address, AGENT_PORT).into()));
+        }
+        listeners
+    }
+
+    /// The ports that the machine's firewall has to open.
+    pub(super) fn open_ports(&self) -> Vec<Port> {
+        let mut ports: Vec<Port> = self
+            .listeners()
+            .iter()
+            .map(|(.., at)| (at.port(), "tcp"))
+            .collect();
+        let has_pod_routes = self.node.is_some() || !self.listen.is_empty();
+        match self
+            .network
+            .as_ref()
+            .map(|network| network.cni)
+            .unwrap_or_default()
+        {
+            Cni::Bridge if has_pod_routes => ports.push((OVERLAY_PORT, "udp")),
+            Cni::Wireguard if has_pod_routes => ports.push((WIREGUARD_PORT, "udp")),
+            _ => {}
+        }
+        ports
+    }
+}
+
+pub fn examine(subject: &Subject) -> Vec<Finding> {
+    let mut listeners = subject.listeners();
+    let mut findings = Vec::new();
+    if let Some(pki) = &subject.pki {
+        for part in [Part::Server, Part::Agent] {
+            if !listeners.iter().any(|(_, owner, _)| *owner == part) {
+                continue;
+            }
+            let runs = processes::of_part(pki, part).is_some();
+            findings.push(service(part, runs));
+            listeners.retain(|(_, owner, _)| !(runs && *owner == part));
+        }
+    }
+    if !listeners.is_empty() {
+        findings.push(free(&listeners));
+    }
+    findings
+}
+
+fn service(part: Part, runs: bool) -> Finding {
+    let (role, unit) = (part.role(), part.unit());
+    if runs {
+        return SERVICES.ok(format!("the {role} runs"));
+    }
+    SERVICES.error(
+        format!("the {role} doesn't run"),
+        format!("`journalctl -u {unit}` shows why; `systemctl restart {unit}` starts it"),
+    )
+}
+
+fn free(listeners: &[Listener]) -> Finding {
+    let is_busy = |at| TcpListener::bind(at).is_err_and(|error| error.kind() == ErrorKind::AddrInUse);
+    let named = |(what, _, at): &Listener| format!("{} ({what})", at.port());
+    let busy: Vec<String> = listeners
+        .iter()
+        .filter(|(.., at)| is_busy(*at))
+        .map(named)
+        .collect();
+    if busy.is_empty() {
+        return PORTS.ok(format!(
+            "free: {}",
+            listeners.iter().map(named).collect::<Vec<_>>().join(", ")
+        ));
+    }
+    PORTS.error(
+        format!(
+            "other programs on this machine listen on these ports: {}",
+            busy.join(", ")
+        ),
+        "stop them; `ss -lntp` shows which ones. Is another Kubernetes or etcd running here?",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::finding::Verdict;
+    use super::{Part, free};
+    use std::net::TcpListener;
+
+    #[test]
+    fn all_ports_that_are_in_use_are_named() {
+        let used = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
+        let addresses = used
+            .each_ref()
+            .map(|listener| listener.local_addr().expect("an address"));
+        let listeners = addresses.map(|address| ("store", Part::Server, address));
+        let finding = free(&listeners);
+        assert_eq!(finding.verdict, Verdict::Error);
+        for address in addresses {
+            assert!(
+                finding.message.contains(&format!("{} (store)", address.port())),
+                "{finding}"
+            );
+        }
+        let any = "127.0.0.1:0".parse().expect("an address");
+        assert_eq!(free(&[("store", Part::Server, any)]).verdict, Verdict::Ok);
+    }
+}

@@ -1,0 +1,212 @@
+//! The way to the cluster's other machines: open ports, the MTU of the path, and the servers' clocks.
+//!
+//! A server is asked without credentials and isn't verified, because a wrong clock would fail that. Even its refusal has a date.
+
+use super::finding::{Check, Finding};
+use super::network::link_of;
+use super::{Subject, system};
+use crate::discovery;
+use futures::StreamExt as _;
+use futures::future::join_all;
+use jiff::{SignedDuration, Timestamp};
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+const REACH: Check = Check("reachability");
+const CLOCK: Check = Check("clock");
+const MTU: Check = Check("mtu");
+const PATIENCE: Duration = Duration::from_secs(3);
+/// Connections at a time; a cluster may have thousands of nodes.
+const AT_ONCE: usize = 200;
+/// Fills a jumbo frame, so that the request meets the narrowest link of the path.
+const PADDING: usize = 9000;
+const LONGEST_HEAD: u64 = 16 << 10;
+/// Certificates are valid from so long before they are issued.
+const TOLERATED: SignedDuration = SignedDuration::from_mins(5);
+const NOTICEABLE: SignedDuration = SignedDuration::from_secs(2);
+
+/// What a request to a server has shown.
+struct Contact {
+    /// `None` if it accepted the connection, but didn't respond.
+    response: Option<Response>,
+    link_mtu: Option<u32>,
+}
+
+struct Response {
+    /// The least by which this machine's clock is ahead of the server's. Negative if it is behind.
+    ahead: Option<SignedDuration>,
+    path_mtu: Option<u32>,
+}
+
+pub async fn examine(subject: &Subject) -> Vec<Finding> {
+    let contacts = join_all(subject.servers.iter().map(|server| contact(server)));
+    let peers =
+        futures::stream::iter(&subject.peers).map(|(_, address)| async { connect(address).await.map(drop) });
+    let (contacts, peers) = tokio::join!(contacts, peers.buffered(AT_ONCE).collect::<Vec<_>>());
+    let has_server = contacts.iter().any(Result::is_ok);
+    let mut findings = Vec::new();
+    for (server, contact) in subject.servers.iter().zip(contacts) {
+        match contact {
+            Ok(contact) => findings.extend(of_server(server, &contact)),
+            Err(error) => findings.push(unreachable("API server", server, &error, !has_server)),
+        }
+    }
+    let failed = subject
+        .peers
+        .iter()
+        .zip(&peers)
+        .filter_map(|(peer, result)| Some((peer, result.as_ref().err()?)));
+    findings.extend(failed.map(|((what, address), error)| unreachable(what, address, error, false)));
+    match peers.iter().filter(|result| result.is_ok()).count() {
+        0 => {}
+        count => findings.push(REACH.ok(format!("open ports of store members and nodes: {count}"))),
+    }
+    findings
+}
+
+async fn connect(address: &str) -> io::Result<TcpStream> {
+    timeout(PATIENCE, TcpStream::connect(address)).await?
+}
+
+async fn contact(server: &str) -> io::Result<Contact> {
+    let stream = connect(server).await?;
+    let link_mtu = link_of(stream.local_addr()?.ip()).map(|link| link.mtu);
+    let response = timeout(PATIENCE, ask(server, stream)).await;
+    Ok(Contact {
+        response: response.ok().and_then(Result::ok),
+        link_mtu,
+    })
+}
+
+async fn ask(server: &str, stream: TcpStream) -> anyhow::Result<Response> {
+    let mut stream = discovery::handshake(server, stream).await?;
+    let request = format!(
+        "GET /livez/ping HTTP/1.1\r\nHost: {server}\r\nPadding: {}\r\n\r\n",
+        "0".repeat(PADDING)
+    );
+    let sent = Timestamp::now();
+    stream.write_all(request.as_bytes()).await?;
+    stream.flush().await?;
+    let (mut date, mut is_complete) = (None, false);
+    let mut lines = BufReader::new((&mut stream).take(LONGEST_HEAD)).lines();
+    while !is_complete && let Some(line) = lines.next_line().await? {
+        if let Some((_, value)) = line
+            .split_once(':')
+            .filter(|(name, _)| name.eq_ignore_ascii_case("date"))
+        {
+            date = jiff::fmt::rfc2822::DateTimeParser::new()
+                .parse_timestamp(value.trim())
+                .ok();
+        }
+        is_complete = line.is_empty();
+    }
+    anyhow::ensure!(is_complete, "the response is incomplete");
+    Ok(Response {
+        ahead: date.map(|date| ahead(sent, Timestamp::now(), date)),
+        path_mtu: rustix::net::sockopt::ip_mtu(stream.get_ref().0).ok(),
+    })
+}
+
+/// The server read its clock between `sent` and `received`, and cut off the fraction of the second.
+fn ahead(sent: Timestamp, received: Timestamp, date: Timestamp) -> SignedDuration {
+    let at_least = sent.duration_since(date) - SignedDuration::from_secs(1);
+    SignedDuration::ZERO
+        .max(at_least)
+        .min(received.duration_since(date))
+}
+
+fn of_server(server: &str, contact: &Contact) -> Vec<Finding> {
+    let Some(response) = &contact.response else {
+        return vec![
+            REACH.warning(
+                format!("{server} accepts connections, but doesn't respond to a large request"),
+                "check that it is an API server; if so, large packets may be lost on the way: lower the link's MTU with \
+                 `ip link set LINK mtu 1400`, or let ICMP pass",
+            ),
+            CLOCK.unknown(format!("{server} doesn't tell its time")),
+        ];
+    };
+    vec![
+        REACH.ok(format!("API server {server}")),
+        clock(server, response.ahead),
+        mtu(server, contact.link_mtu, response.path_mtu),
+    ]
+}
+
+fn clock(server: &str, ahead: Option<SignedDuration>) -> Finding {
+    let Some(ahead) = ahead else {
+        return CLOCK.unknown(format!("{server} doesn't tell its time"));
+    };
+    let side = if ahead.is_negative() { "behind" } else { "ahead of" };
+    let message = format!(
+        "this machine's clock is {} s {side} that of {server}",
+        ahead.abs().as_secs()
+    );
+    let repair = format!("on the machine whose time is wrong, {}", system::SET_CLOCK);
+    match ahead.abs() {
+        difference if difference >= TOLERATED => {
+            CLOCK.error(format!("{message}, so new certificates are refused"), repair)
+        }
+        difference if difference >= NOTICEABLE => CLOCK.warning(message, repair),
+        _ => CLOCK.ok(format!("it agrees with that of {server}")),
+    }
+}
+
+fn mtu(server: &str, link: Option<u32>, path: Option<u32>) -> Finding {
+    match link.zip(path) {
+        None => MTU.unknown(format!("that of the path to {server} can't be read")),
+        Some((link, path)) if path < link => MTU.warning(
+            format!("the path to {server} takes {path} bytes, but the link and so the pods use up to {link}"),
+            format!("ip link set LINK mtu {path}, and the same in the machine's network configuration"),
+        ),
+        Some((link, _)) => MTU.ok(format!("{link} bytes to {server}")),
+    }
+}
+
+fn unreachable(what: &str, address: &str, error: &io::Error, is_fatal: bool) -> Finding {
+    let port = address.rsplit(':').next().unwrap_or_default();
+    let repair = match error.kind() {
+        ErrorKind::ConnectionRefused => {
+            "start it; `trireme doctor` on that machine shows what is wrong there".to_owned()
+        }
+        ErrorKind::TimedOut | ErrorKind::HostUnreachable => {
+            format!("switch that machine on, or open {port}/tcp in its firewall and in those on the way")
+        }
+        _ => "check the name, and this machine's routes".to_owned(),
+    };
+    let message = format!("{what} {address}: {error}");
+    if is_fatal {
+        REACH.error(message, repair)
+    } else {
+        REACH.warning(message, repair)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::finding::Verdict::{Error, Ok, Unknown, Warning};
+    use super::{ahead, clock, mtu};
+    use jiff::Timestamp;
+
+    #[test]
+    fn a_slow_response_is_not_taken_for_a_wrong_clock() {
+        let at = |second| Timestamp::from_second(second).expect("a time");
+        let judged = |sent, received, date| clock("m1", Some(ahead(at(sent), at(received), at(date))));
+        for (finding, verdict) in [
+            (judged(1000, 1010, 1005), Ok),
+            (judged(1002, 1002, 1000), Ok),
+            (judged(1010, 1011, 1000), Warning),
+            (judged(1000, 1001, 1400), Error),
+            (clock("m1", None), Unknown),
+            (mtu("m1", Some(1500), Some(1500)), Ok),
+            (mtu("m1", Some(1500), Some(1400)), Warning),
+            (mtu("m1", None, Some(1400)), Unknown),
+        ] {
+            assert_eq!(finding.verdict, verdict, "{finding}");
+        }
+        assert!(judged(1000, 1001, 1400).message.contains("399 s behind"));
+    }
+}

@@ -1,0 +1,101 @@
+//! What a machine does or is going to do. This decides which checks apply.
+
+use crate::address;
+use apiserver_server::store_health::host;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use trireme_config::configuration::{API_PORT, api_servers};
+use trireme_config::flags::{Agent, AgentRuntime, ClusterNetwork, Server};
+use trireme_config::members::{self, Known};
+
+#[derive(Debug, Clone, Default)]
+pub struct Subject {
+    /// The folder with its configuration, if it is set up.
+    pub pki: Option<PathBuf>,
+    /// `None` if it has no route from which to detect one.
+    pub address: Option<IpAddr>,
+    /// Whether its agent follows a new address.
+    pub follows_address: bool,
+    /// Where its API server listens, if it has one.
+    pub listen: Vec<SocketAddr>,
+    /// The folder of its store member, if it has one.
+    pub member: Option<PathBuf>,
+    pub node: Option<Node>,
+    pub network: Option<ClusterNetwork>,
+    /// `host:port` of API servers on other machines.
+    pub servers: Vec<String>,
+    /// The other ports that it connects to: what listens there, and `host:port`.
+    pub peers: Vec<(&'static str, String)>,
+}
+
+#[derive(Debug, Clone)]
+pub struct Node {
+    pub data: PathBuf,
+    pub runtime: AgentRuntime,
+}
+
+impl Subject {
+    /// A machine that is set up with these parts.
+    pub fn of_machine(pki: &Path, server: Option<&Server>, agent: Option<&Agent>) -> Self {
+        let mut subject = Self::planned(server, agent);
+        subject.pki = Some(pki.to_owned());
+        subject.follows_address = subject.address.is_some_and(|own| address::is_detected(pki, own));
+        match (server, agent) {
+            (Some(server), _) => {
+                let known = members::known(pki).unwrap_or_default();
+                let others = known.iter().filter(|member| !member.is_of(server));
+                let ours = server
+                    .external
+                    .is_ours()
+                    .then(|| others.filter_map(Known::endpoint).collect());
+                subject.add_members(&ours.unwrap_or_else(|| server.external.endpoints()));
+            }
+            (None, Some(agent)) => subject.servers = api_servers(agent),
+            (None, None) => {}
+        }
+        subject
+    }
+
+    /// A machine that is going to have these parts.
+    pub fn planned(server: Option<&Server>, agent: Option<&Agent>) -> Self {
+        let listen = server
+            .iter()
+            .filter(|server| !server.store_only)
+            .flat_map(|server| &server.listen);
+        let with_member = server.filter(|server| server.external.urls.is_empty());
+        let network = server
+            .map(|server| &server.network)
+            .or(agent.map(|agent| &agent.network));
+        Self {
+            address: server
+                .map(|server| server.address)
+                .or(agent.map(|agent| agent.address)),
+            listen: listen.filter_map(|listen| listen.parse().ok()).collect(),
+            member: with_member.map(|server| server.data.clone()),
+            node: agent.map(|agent| Node {
+                data: agent.folders.data.clone(),
+                runtime: agent.runtime.clone(),
+            }),
+            network: network.cloned(),
+            ..Self::default()
+        }
+    }
+
+    /// Where the API server of a new machine listens.
+    pub fn default_listen(is_server: bool) -> Vec<SocketAddr> {
+        Vec::from_iter(is_server.then_some((Ipv4Addr::UNSPECIFIED, API_PORT).into()))
+    }
+
+    /// Adds the store members with these client addresses to the peers.
+    pub fn add_members(&mut self, endpoints: &[String]) {
+        for endpoint in endpoints {
+            self.peers.push(("store member", endpoint.clone()));
+            if self.member.is_some() {
+                self.peers.push((
+                    "store member",
+                    format!("{}:{}", host(endpoint), members::PEER_PORT),
+                ));
+            }
+        }
+    }
+}

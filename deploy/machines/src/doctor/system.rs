@@ -1,0 +1,135 @@
+//! The kernel, control groups, swap and the synchronisation of the clock.
+
+use super::Subject;
+use super::finding::{Check, Finding};
+use super::programs::{self, Version};
+use crate::systemd;
+use std::path::Path;
+
+/// The first with `pidfd_open`.
+const NEEDED_KERNEL: Version = Version(5, 3, 0);
+/// What kube-proxy asks for its rules in nftables.
+const GOOD_KERNEL: Version = Version(5, 13, 0);
+const CGROUPS: &str = "/sys/fs/cgroup";
+const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
+pub const SET_CLOCK: &str = "run `timedatectl set-ntp true`, or install chrony";
+
+pub fn examine(subject: &Subject) -> Vec<Finding> {
+    let read = |path: &str| std::fs::read_to_string(path).ok();
+    let mut findings = vec![kernel(read("/proc/sys/kernel/osrelease").as_deref())];
+    if subject.node.is_some() {
+        let unified = read(&format!("{CGROUPS}/cgroup.controllers"));
+        findings.push(cgroups(unified.as_deref(), |name| {
+            Path::new(CGROUPS).join(name).is_dir()
+        }));
+    }
+    findings.push(swap(read("/proc/swaps").as_deref(), subject.member.is_some()));
+    let ask = || programs::output("timedatectl", &["show", "--property=NTPSynchronized", "--value"]);
+    findings.push(ntp(systemd::is_running().then(ask).flatten().as_deref()));
+    findings
+}
+
+fn kernel(release: Option<&str>) -> Finding {
+    let check = Check("kernel");
+    let repair = format!("install Linux {GOOD_KERNEL} or later");
+    match release.and_then(Version::find) {
+        None => check.unknown("its version can't be read"),
+        Some(version) if version < NEEDED_KERNEL => {
+            check.error(format!("Linux {version} is too old"), repair)
+        }
+        Some(version) if version < GOOD_KERNEL => check.warning(
+            format!("Linux {version} may refuse the rules of Services"),
+            repair,
+        ),
+        Some(version) => check.ok(format!("Linux {version}")),
+    }
+}
+
+/// `unified` are the controllers of version 2. Version 1 has a hierarchy for each.
+fn cgroups(unified: Option<&str>, has_hierarchy: impl Fn(&str) -> bool) -> Finding {
+    let check = Check("cgroups");
+    let has = |name: &str| {
+        unified.map_or_else(
+            || has_hierarchy(name),
+            |all| all.split_whitespace().any(|one| one == name),
+        )
+    };
+    let missing: Vec<&str> = CONTROLLERS.into_iter().filter(|name| !has(name)).collect();
+    if missing.is_empty() {
+        return check.ok(if unified.is_some() {
+            "version 2"
+        } else {
+            "version 1"
+        });
+    }
+    check.warning(
+        format!(
+            "pods that need these controllers can't start: {}",
+            missing.join(", ")
+        ),
+        format!(
+            "add `cgroup_enable={}` to the kernel's command line, and reboot",
+            missing[0]
+        ),
+    )
+}
+
+/// `table` is proc_swaps(5).
+fn swap(table: Option<&str>, has_member: bool) -> Finding {
+    let check = Check("swap");
+    match table.map(|table| table.lines().count() > 1) {
+        None => check.unknown("/proc/swaps can't be read"),
+        Some(false) => check.ok("off"),
+        Some(true) => check.warning(
+            if has_member {
+                "swap is on: a store member that is swapped out misses heartbeats, and keys may reach the disk"
+            } else {
+                "swap is on: the agent's memory, with Secrets in it, may reach the disk"
+            },
+            "run `swapoff -a`, and remove swap from /etc/fstab",
+        ),
+    }
+}
+
+fn ntp(synchronised: Option<&str>) -> Finding {
+    let check = Check("ntp");
+    match synchronised.map(str::trim) {
+        Some("yes") => check.ok("the clock is synchronised"),
+        Some("no") => check.warning(
+            "the clock isn't synchronised; certificates depend on it",
+            SET_CLOCK,
+        ),
+        _ => check.unknown("timedatectl doesn't tell whether the clock is synchronised"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::finding::Verdict::{Error, Ok, Unknown, Warning};
+    use super::{cgroups, kernel, ntp, swap};
+
+    #[test]
+    fn the_system_is_judged_by_what_its_files_say() {
+        let head = "Filename Type Size Used Priority\n";
+        for (finding, verdict) in [
+            (kernel(Some("6.1.0-18-amd64\n")), Ok),
+            (kernel(Some("5.10.0-28-amd64")), Warning),
+            (kernel(Some("4.19.0")), Error),
+            (kernel(None), Unknown),
+            (cgroups(Some("cpuset cpu io memory pids\n"), |_| false), Ok),
+            (cgroups(Some("cpuset io memory pids"), |_| true), Warning),
+            (cgroups(None, |_| true), Ok),
+            (cgroups(None, |name| name != "memory"), Warning),
+            (swap(Some(head), true), Ok),
+            (
+                swap(Some(&format!("{head}/dev/sda2 partition 1 0 -2\n")), true),
+                Warning,
+            ),
+            (ntp(Some("yes\n")), Ok),
+            (ntp(Some("no\n")), Warning),
+            (ntp(None), Unknown),
+        ] {
+            assert_eq!(finding.verdict, verdict, "{finding}");
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! The parts of a machine as children of this process, treated as systemd treats its units.
+
+use anyhow::Context as _;
+use rustix::process::{Pid, Signal, getppid, kill_process, set_parent_process_death_signal};
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+use tokio::process::{Child, Command};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use trireme_config::machine::{Folders, Part};
+use trireme_roles::member::REMOVED;
+
+/// `RestartSec` of the units.
+const RESTART: Duration = Duration::from_secs(2);
+/// A server stops in several stages, each with its own timeout.
+const STOP: Duration = Duration::from_secs(30);
+/// Variable that makes a child end with its parent. It contains the parent's process id.
+const PARENT: &str = "TRIREME_PARENT";
+
+/// Running parts.
+pub struct Children(Vec<Running>);
+
+struct Running {
+    stop: CancellationToken,
+    ended: CancellationToken,
+}
+
+impl Children {
+    /// Starts the parts, and restarts them when they end, until [`Children::stop`].
+    ///
+    /// # Errors
+    /// When this program can't be found.
+    pub fn start(folders: &Folders, parts: &[Part]) -> anyhow::Result<Self> {
+        let program = std::env::current_exe().context("finding this program")?;
+        let supervise = |part: &Part| {
+            let running = Running {
+                stop: CancellationToken::new(),
+                ended: CancellationToken::new(),
+            };
+            let mut command = Command::new(&program);
+            command
+                .args([part.role(), "--config"])
+                .arg(folders.config(*part))
+                .env(PARENT, std::process::id().to_string())
+                .stdin(Stdio::null());
+            let (stop, guard) = (running.stop.clone(), running.ended.clone().drop_guard());
+            let part = *part;
+            tokio::spawn(async move {
+                supervise(part, command, stop).await;
+                drop(guard);
+            });
+            running
+        };
+        Ok(Self(parts.iter().map(supervise).collect()))
+    }
+
+    /// Stops the parts in the reverse order of their start.
+    pub async fn stop(self) {
+        for part in self.0.iter().rev() {
+            part.stop.cancel();
+            part.ended.cancelled().await;
+        }
+    }
+
+    /// Waits until all have ended for good.
+    pub async fn ended(&self) {
+        for part in &self.0 {
+            part.ended.cancelled().await;
+        }
+    }
+}
+
+async fn supervise(part: Part, mut command: Command, stop: CancellationToken) {
+    loop {
+        let ended = match command.spawn() {
+            Ok(mut child) => tokio::select! {
+                biased;
+                () = stop.cancelled() => return end(&mut child).await,
+                ended = child.wait() => ended,
+            },
+            Err(error) => Err(error),
+        };
+        if ended.as_ref().ok().and_then(ExitStatus::code) == Some(i32::from(REMOVED)) {
+            eprintln!(
+                "trireme {}: removed from the cluster; it is not started again",
+                part.role()
+            );
+            return;
+        }
+        match ended {
+            Ok(status) => eprintln!("trireme {}: ended ({status}), starting it again", part.role()),
+            Err(error) => eprintln!("trireme {}: {error}, trying again", part.role()),
+        }
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => return,
+            () = sleep(RESTART) => {}
+        }
+    }
+}
+
+async fn end(child: &mut Child) {
+    if let Some(pid) = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)) {
+        // It may have ended just now.
+        let _gone = kill_process(pid, Signal::TERM);
+    }
+    if timeout(STOP, child.wait()).await.is_err() {
+        let _gone = child.kill().await;
+    }
+}
+
+/// Called first by every process of this program: a child of [`Children`] ends when its parent does, however that
+/// ends.
+///
+/// # Errors
+/// When the parent has ended already.
+pub fn follow_parent() -> anyhow::Result<()> {
+    let Some(parent) = std::env::var(PARENT).ok().and_then(|pid| pid.parse::<i32>().ok()) else {
+        return Ok(());
+    };
+    set_parent_process_death_signal(Some(Signal::TERM)).context("following the parent process")?;
+    anyhow::ensure!(
+        getppid()
+            .map(Pid::as_raw_nonzero)
+            .is_some_and(|pid| pid.get() == parent),
+        "the process that started this one has ended"
+    );
+    Ok(())
+}

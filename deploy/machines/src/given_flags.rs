@@ -1,0 +1,333 @@
+//! What the flags of a repeated `init` or `join` mean for the saved configuration.
+//!
+//! A flag stands for the key of the same name in `server.yaml` and `agent.yaml`, so new flags need no code here. One that
+//! differs is applied or refused; one that isn't given keeps its saved value.
+
+use anyhow::bail;
+use clap::parser::ValueSource;
+use clap::{ArgAction, ArgMatches, Args as _, Command, CommandFactory as _};
+use serde_json::{Map, Value};
+use std::collections::BTreeMap;
+use trireme_config::flags::{Cli, ClusterNetwork};
+use trireme_config::machine::Part;
+use trireme_config::saved::{agent_of, server_of};
+use trireme_host::yaml_edit;
+
+/// Flags that aren't settings. The commands look at them.
+const OF_COMMAND: [&str; 9] = [
+    "config",
+    "foreground",
+    "no-node",
+    "no-tokens",
+    "pki",
+    "store-ca",
+    "store-cert",
+    "store-key",
+    "token",
+];
+/// The same for `join` only. Roles have other flags with these names.
+const OF_JOIN: [&str; 2] = ["server", "store"];
+/// Flags whose key has another name, and the part that has it.
+const RENAMED: [(&str, Part, &str); 3] = [
+    ("server-data", Part::Server, "data"),
+    ("agent-data", Part::Agent, "data"),
+    ("agent-run", Part::Agent, "run"),
+];
+/// Certificates and clients go on using the earlier values, so new ones are added.
+const ADDED: &str = "endpoint";
+
+/// The settings that the user has given, on the command line or by `--config`, by the names of their flags.
+#[derive(Debug, Clone, Default)]
+pub struct Given(BTreeMap<String, Value>);
+
+/// A setting that gets another value.
+#[derive(Debug, PartialEq)]
+pub struct Change {
+    pub key: String,
+    pub before: Value,
+    pub after: Value,
+}
+
+/// A configuration file with the flags applied.
+pub struct Applied {
+    pub text: String,
+    pub changes: Vec<Change>,
+}
+
+impl Given {
+    pub fn of(command: &Command, matches: &ArgMatches) -> Self {
+        let mut given = BTreeMap::new();
+        for argument in command.get_arguments() {
+            let (id, Some(flag)) = (argument.get_id().as_str(), argument.get_long()) else {
+                continue;
+            };
+            let is_setting =
+                !(OF_COMMAND.contains(&flag) || command.get_name() == "join" && OF_JOIN.contains(&flag));
+            let values = matches.try_get_raw(id).ok().flatten();
+            let Some(values) = values.filter(|_| is_setting) else {
+                continue;
+            };
+            if matches.value_source(id) == Some(ValueSource::DefaultValue) {
+                continue;
+            }
+            let is_folder = RENAMED.iter().any(|(renamed, ..)| *renamed == flag);
+            let mut values = values.map(|value| match std::path::absolute(value) {
+                Ok(path) if is_folder => Value::from(path.to_string_lossy()),
+                _ => Value::from(value.to_string_lossy()),
+            });
+            let value = match argument.get_action() {
+                ArgAction::SetTrue => Value::Bool(true),
+                ArgAction::Append => values.collect(),
+                _ => values.next().unwrap_or_default(),
+            };
+            given.insert(flag.to_owned(), value);
+        }
+        Self(given)
+    }
+
+    /// Adds a setting that isn't a flag of the command.
+    pub fn insert(&mut self, key: &str, value: Value) {
+        self.0.insert(key.to_owned(), value);
+    }
+
+    /// Prints a warning for each flag that none of the machine's parts has.
+    pub fn warn_of_unused(&self, parts: &[Part]) {
+        for flag in self.unused(parts) {
+            let lacking = if parts.contains(&Part::Agent) {
+                "is only a node"
+            } else {
+                "has no node"
+            };
+            println!("warning: --{flag} has no effect, because this machine {lacking}");
+        }
+    }
+
+    fn unused(&self, parts: &[Part]) -> Vec<&str> {
+        let roles: Vec<_> = parts.iter().map(|part| (*part, role(*part))).collect();
+        let flags = self.0.keys().map(String::as_str);
+        flags
+            .filter(|flag| roles.iter().all(|(part, role)| key(*part, role, flag).is_none()))
+            .collect()
+    }
+
+    /// Applies the flags to the text of a part's configuration. Its comments and other keys stay.
+    ///
+    /// # Errors
+    /// When the text is damaged, or flags differ that can't change. All of them are named.
+    pub fn apply(&self, part: Part, saved: &str) -> anyhow::Result<Applied> {
+        let (role, before) = (role(part), settings(part, saved)?);
+        let mut wanted = Vec::new();
+        for (flag, value) in &self.0 {
+            let Some(key) = key(part, &role, flag) else {
+                continue;
+            };
+            let value = match (key, value, before.get(key)) {
+                (ADDED, Value::Array(new), Some(Value::Array(old))) => {
+                    let new = new.iter().filter(|value| !old.contains(value));
+                    old.iter().chain(new).cloned().collect()
+                }
+                // A store member's name has a prefix.
+                ("name", Value::String(name), Some(Value::String(old)))
+                    if old.strip_prefix(trireme_config::members::DEDICATED) == Some(name) =>
+                {
+                    continue;
+                }
+                _ => value.clone(),
+            };
+            wanted.push((flag, key, value));
+        }
+        let edited = |values: &[(&String, &str, Value)]| {
+            yaml_edit::edit(saved, &|key| is_switch(&role, key), |settings| {
+                settings.extend(
+                    values
+                        .iter()
+                        .map(|(_, key, value)| ((*key).to_owned(), value.clone())),
+                );
+                Ok(())
+            })
+        };
+        // Values are compared as the role understands them: `1m` is `60s`.
+        let after = settings(part, &edited(&wanted)?)?;
+        wanted.retain(|(_, key, _)| before.get(*key) != after.get(*key));
+        let value = |settings: &Map<String, Value>, key: &str| settings.get(key).cloned().unwrap_or_default();
+        let refusals = wanted.iter().filter_map(|(flag, key, _)| {
+            let saved = shown(&value(&before, key));
+            Some(format!(
+                "--{flag} differs from this machine's setting ({saved}): {}",
+                why_fixed(key)?
+            ))
+        });
+        let refusals: Vec<String> = refusals.collect();
+        if !refusals.is_empty() {
+            bail!("nothing was changed:\n  {}", refusals.join("\n  "));
+        }
+        let changes = wanted.iter().map(|(_, key, _)| Change {
+            key: (*key).to_owned(),
+            before: value(&before, key),
+            after: value(&after, key),
+        });
+        Ok(Applied {
+            text: edited(&wanted)?,
+            changes: changes.collect(),
+        })
+    }
+}
+
+impl std::fmt::Display for Change {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "{} changes from {} to {}",
+            self.key,
+            shown(&self.before),
+            shown(&self.after)
+        )
+    }
+}
+
+fn shown(value: &Value) -> String {
+    match value {
+        Value::Null => "the default".to_owned(),
+        Value::String(text) => text.clone(),
+        Value::Array(values) => values.iter().map(shown).collect::<Vec<_>>().join(", "),
+        other => other.to_string(),
+    }
+}
+
+/// Why a setting can't change on a machine that is set up, if it can't.
+fn why_fixed(key: &str) -> Option<&'static str> {
+    match key {
+        "name" => Some("a machine keeps its name until `trireme leave`"),
+        "data" | "run" => Some("stop the machine, move the folder and edit its configuration"),
+        "store" => Some("edit server.yaml if the same store has other addresses"),
+        "container-runtime-endpoint" => {
+            Some("its pods would stay in the former runtime; run `trireme leave` first")
+        }
+        _ if has(&ClusterNetwork::augment_args(Command::new("network")), key) => {
+            Some("all machines of a cluster share it, and it is chosen when the cluster is created")
+        }
+        _ => None,
+    }
+}
+
+fn role(part: Part) -> Command {
+    let role = Cli::command().find_subcommand(part.role()).cloned();
+    role.expect("each part is a command")
+}
+
+fn has(command: &Command, flag: &str) -> bool {
+    command
+        .get_arguments()
+        .any(|argument| argument.get_long() == Some(flag))
+}
+
+fn is_switch(role: &Command, key: &str) -> bool {
+    let mut arguments = role.get_arguments();
+    arguments.any(|argument| {
+        argument.get_long() == Some(key) && matches!(argument.get_action(), ArgAction::SetTrue)
+    })
+}
+
+/// The key in a part's configuration that a flag stands for.
+fn key<'a>(part: Part, role: &Command, flag: &'a str) -> Option<&'a str> {
+    match RENAMED.iter().find(|(renamed, ..)| *renamed == flag) {
+        Some((_, owner, key)) => (*owner == part).then_some(key),
+        None => has(role, flag).then_some(flag),
+    }
+}
+
+/// All settings of a part, including the defaults.
+fn settings(part: Part, text: &str) -> anyhow::Result<Map<String, Value>> {
+    let value = match part {
+        Part::Server => serde_json::to_value(server_of(text)?),
+        Part::Agent => serde_json::to_value(agent_of(text)?),
+    };
+    Ok(serde_json::from_value(value?)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Given, OF_COMMAND, OF_JOIN, Part, key, role};
+    use crate::cli::Cli;
+    use clap::CommandFactory as _;
+
+    const SERVER: &str =
+        "# Ours\npki: /p\naddress: 10.0.0.1\nname: m1 # in rack 4\nendpoint:\n- a\nanonymous-auth: false\n";
+
+    fn given(line: &str) -> Given {
+        let program = Cli::command();
+        let matches = program
+            .clone()
+            .get_matches_from(format!("trireme {line}").split(' '));
+        let (name, matches) = matches.subcommand().expect("a command");
+        Given::of(program.find_subcommand(name).expect("it exists"), matches)
+    }
+
+    #[test]
+    fn every_flag_is_a_setting_of_some_part_or_known_to_the_command() {
+        let roles = [Part::Server, Part::Agent].map(|part| (part, role(part)));
+        for name in ["init", "join"] {
+            let program = Cli::command();
+            let arguments = program.find_subcommand(name).expect("it exists").get_arguments();
+            for flag in arguments.filter_map(|argument| argument.get_long()) {
+                let is_setting = roles.iter().any(|(part, role)| key(*part, role, flag).is_some());
+                assert!(
+                    is_setting || OF_COMMAND.contains(&flag) || OF_JOIN.contains(&flag),
+                    "{name} --{flag}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn flags_that_mean_the_same_change_nothing() {
+        let flags = "init --name m1 --endpoint a --node-startup-grace-period 60s --service-cidr 10.96.0.0/16 --foreground";
+        let applied = given(flags).apply(Part::Server, SERVER).expect("applied");
+        assert_eq!((applied.text.as_str(), applied.changes.len()), (SERVER, 0));
+        let of_store = SERVER.replace("m1", "store/m1");
+        let applied = given("join a --store --name m1").apply(Part::Server, &of_store);
+        assert_eq!(applied.expect("applied").text, of_store);
+    }
+
+    #[test]
+    fn flags_that_differ_are_applied_and_the_rest_of_the_file_stays() {
+        let flags = given("init --endpoint b --zone 010 --election-timeout 2000");
+        let applied = flags.apply(Part::Server, SERVER).expect("applied");
+        let changes: Vec<String> = applied.changes.iter().map(ToString::to_string).collect();
+        let expected = [
+            "election-timeout changes from the default to 2000",
+            "endpoint changes from a to a, b",
+            "zone changes from the default to 010",
+        ];
+        assert_eq!(changes, expected);
+        assert!(
+            applied.text.starts_with(&SERVER.replace("- a\n", "- a\n- b\n")),
+            "{}",
+            applied.text
+        );
+    }
+
+    #[test]
+    fn all_flags_that_cannot_change_are_named() {
+        let flags = given("init --name m2 --pod-cidr 10.1.0.0/16 --server-data /disk --zone z");
+        let refusal = flags
+            .apply(Part::Server, SERVER)
+            .err()
+            .expect("refused")
+            .to_string();
+        for words in [
+            "--name differs",
+            "(m1)",
+            "--pod-cidr differs",
+            "--server-data differs",
+        ] {
+            assert!(refusal.contains(words), "{refusal}");
+        }
+    }
+
+    #[test]
+    fn a_flag_for_a_part_that_the_machine_lacks_is_found() {
+        let flags = given("init --no-node --registry-mirror a=b --zone z");
+        assert_eq!(flags.unused(&[Part::Server]), ["registry-mirror"]);
+    }
+}

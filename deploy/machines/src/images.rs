@@ -1,0 +1,102 @@
+//! `trireme image load` for any cluster: each node's agent imports the archive and keeps it. The server on which the command is run
+//! also keeps it, for nodes that are down or join later (`maintenance/images.rs`).
+
+use crate::access::Access;
+use anyhow::{Context as _, bail};
+use k8s_openapi::api::core::v1::Node;
+use kube::api::{Api, ListParams};
+use sha2::{Digest as _, Sha256};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::time::timeout;
+use trireme_config::api;
+use trireme_config::machine::{Part, config};
+use trireme_config::saved::server_of;
+use trireme_host::files;
+use trireme_host::output::explain;
+
+/// Some gigabytes over a slow network.
+const PATIENCE: Duration = Duration::from_secs(1800);
+
+/// Sends an image archive to every node that can be reached; gives the images' names.
+///
+/// # Errors
+/// After all nodes were tried: when a runtime has refused the archive, or a node will never get it.
+pub async fn load(access: &Access, archive: &[u8]) -> anyhow::Result<Vec<String>> {
+    let nodes: Api<Node> = Api::all(access.client.clone());
+    let nodes = api::bounded(nodes.list(&ListParams::default())).await?.items;
+    let kept = access
+        .keys
+        .as_deref()
+        .map(|keys| keep(keys, archive))
+        .transpose()?;
+    let (mut names, mut refusals, mut missed) = (None, Vec::new(), Vec::new());
+    for node in nodes {
+        let name = node.metadata.name.clone().unwrap_or_default();
+        match async { send(&agent_of(access, &node)?, archive).await }.await {
+            Ok(loaded) => {
+                println!("{name}: loaded");
+                names = Some(loaded);
+            }
+            Err(error) if matches!(error.downcast_ref(), Some(kube::Error::Api(_))) => {
+                refusals.push(format!("node {name}: {}", explain(&error)));
+            }
+            Err(error) => {
+                println!("{name}: not reached: {}", explain(&error));
+                missed.push(name);
+            }
+        }
+    }
+    if !refusals.is_empty() {
+        // Otherwise the server would offer a damaged archive for ever.
+        if let (Some(file), None) = (&kept, &names) {
+            files::remove(file)?;
+        }
+        bail!("{}", refusals.join("; "));
+    }
+    match (missed.join(", "), kept) {
+        (missed, _) if missed.is_empty() => {}
+        (missed, Some(_)) => {
+            println!("this server sends the archive to these nodes when they are back: {missed}")
+        }
+        (missed, None) => bail!(
+            "these nodes lack the archive: {missed}; run the command on a server, which keeps it for them"
+        ),
+    }
+    Ok(names.unwrap_or_default())
+}
+
+/// A client of the node's agent.
+///
+/// # Errors
+/// When the node has no address.
+pub fn agent_of(access: &Access, node: &Node) -> anyhow::Result<kube::Client> {
+    let address = api::internal_address(node).context("it has no address")?;
+    access.client_of(&format!("{address}:10250"))
+}
+
+/// Has an agent import an archive; gives the images' names.
+///
+/// # Errors
+/// When it isn't reached, or refuses.
+pub async fn send(agent: &kube::Client, archive: &[u8]) -> anyhow::Result<Vec<String>> {
+    let request = http::Request::post("/images/import").body(archive.to_vec())?;
+    match timeout(PATIENCE, agent.request_text(request)).await {
+        Ok(answer) => Ok(serde_json::from_str(&answer?)?),
+        Err(_) => bail!("it takes longer than {} minutes", PATIENCE.as_secs() / 60),
+    }
+}
+
+/// Where a server keeps archives: in its data folder.
+pub fn kept(server_data: &Path) -> PathBuf {
+    server_data.join("images")
+}
+
+fn keep(keys: &Path, archive: &[u8]) -> anyhow::Result<PathBuf> {
+    let server = server_of(&files::read(&config(keys, Part::Server))?)?;
+    let folder = kept(&server.data);
+    files::private_folder(&folder)?;
+    let file = folder.join(format!("{}.tar", hex::encode(Sha256::digest(archive))));
+    files::write(&file, archive, files::PUBLIC)?;
+    Ok(file)
+}

@@ -1,0 +1,98 @@
+//! `trireme keys`: lists certificates with their expiry, renews them, and creates the keys of clusters that are configured
+//! by hand.
+
+use crate::cli::operations::{KeyCommand, Keys, MakeKeys};
+use crate::setup::write_kubeconfig;
+use anyhow::{Context as _, bail};
+use jiff::Timestamp;
+use std::path::Path;
+use support::Env;
+use trireme_config::kubeconfig;
+use trireme_config::pki::{Holder, OF_SERVERS, OF_STORES, Pki};
+use trireme_config::saved::server_of;
+use trireme_host::files;
+
+/// Certificates that expire sooner are marked.
+const SOON_DAYS: i64 = 30;
+
+/// Does what the command says.
+///
+/// # Errors
+/// When a file is missing, damaged or can't be written.
+pub fn run(keys: &Keys) -> anyhow::Result<()> {
+    match (&keys.command, &keys.make) {
+        (Some(KeyCommand::List { pki }), _) => list(pki),
+        (Some(KeyCommand::Renew { pki }), _) => renew(pki),
+        (Some(KeyCommand::Rotate(options)), _) => crate::rotation::command::rotate(options),
+        (None, Some(options)) => make(options),
+        (None, None) => {
+            bail!("give --pki and --address, or one of the commands `list`, `renew` and `rotate`")
+        }
+    }
+}
+
+fn list(folder: &Path) -> anyhow::Result<()> {
+    let (now, mut ends) = (Timestamp::now(), Pki::new(folder).ends());
+    if ends.is_empty() {
+        bail!("{} contains no certificates", folder.display());
+    }
+    ends.sort_by_key(|end| end.until);
+    println!("{:<28} {:<12} DAYS LEFT", "CERTIFICATE", "ENDS");
+    for end in ends {
+        let days = (end.until.as_second() - now.as_second()).div_euclid(24 * 3600);
+        let hint = match days {
+            ..0 => "  has ended",
+            0..SOON_DAYS => "  `trireme keys renew` renews it",
+            _ => "",
+        };
+        let until = end.until.strftime("%Y-%m-%d").to_string();
+        println!("{:<28} {until:<12} {days}{hint}", end.name);
+    }
+    Ok(())
+}
+
+/// Renews all certificates of this machine's server. Its components reload them while they run.
+fn renew(folder: &Path) -> anyhow::Result<()> {
+    let file = folder.join("server.yaml");
+    let server = server_of(&files::read(&file)?).with_context(|| {
+        format!(
+            "in {}; nodes renew their certificates by themselves",
+            file.display()
+        )
+    })?;
+    let pki = Pki::new(folder).with_validity(server.certificate_validity);
+    let holders = if server.store_only {
+        &OF_STORES[..]
+    } else {
+        &OF_SERVERS[..]
+    };
+    if !pki.can_issue(holders) {
+        bail!("the authorities' keys aren't in {}", folder.display());
+    }
+    let issued = pki.issue_anew(holders, &server.names()?, Timestamp::now())?;
+    if !server.store_only {
+        write_kubeconfig(folder, &server)?;
+    }
+    println!("renewed: {}", issued.join(", "));
+    Ok(())
+}
+
+fn make(options: &MakeKeys) -> anyhow::Result<()> {
+    let (env, pki) = (Env::production(), Pki::new(&options.pki));
+    pki.ensure(&options.addresses, &env.random, env.clock.now())?;
+    let first = options.addresses.first().context("an address is required")?;
+    let path = options.pki.join("admin.conf");
+    let entry = kubeconfig::Entry {
+        name: "trireme",
+        server: &format!("{first}:6443"),
+        ca_pem: &pki.ca()?,
+        identity: &pki.identity(Holder::Admin)?,
+    };
+    kubeconfig::add(&path, &entry)?;
+    println!(
+        "keys are in {}; kubectl --kubeconfig {}",
+        options.pki.display(),
+        path.display()
+    );
+    Ok(())
+}

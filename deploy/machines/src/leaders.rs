@@ -1,0 +1,104 @@
+//! Who leads the scheduler and the controllers, and whether they work.
+//!
+//! The API server judges the leases, so the clock of the administrator's machine doesn't matter.
+
+use anyhow::{Context as _, ensure};
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::ComponentStatus;
+use kube::Api;
+use serde::Serialize;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use trireme_config::api;
+use trireme_host::output::explain;
+
+/// An ordinary change of leader is over within this time.
+pub const HANDOVER: Duration = Duration::from_secs(3);
+const POLL: Duration = Duration::from_millis(100);
+/// The name that is shown, and upstream's name.
+const COMPONENTS: [(&str, &str); 2] = [("scheduler", "scheduler"), ("controllers", "controller-manager")];
+
+#[derive(Debug, Serialize)]
+pub struct Leader {
+    pub of: &'static str,
+    /// The holder of the lease. Empty after an orderly stop.
+    pub holder: Option<String>,
+    pub healthy: bool,
+    /// Why it isn't healthy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
+}
+
+impl std::fmt::Display for Leader {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "{}: led by {}",
+            self.of,
+            self.holder.as_deref().unwrap_or("nobody")
+        )?;
+        match &self.message {
+            Some(message) => write!(f, "; NOT WORKING: {message}"),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The leaders as soon as all of them work, or as they are after `patience`.
+pub async fn within(client: &kube::Client, patience: Duration) -> Vec<Leader> {
+    let deadline = Instant::now() + patience;
+    loop {
+        let leaders = futures::future::join_all(COMPONENTS.map(|names| leader(client, names))).await;
+        if leaders.iter().all(|leader| leader.healthy) || Instant::now() >= deadline {
+            return leaders;
+        }
+        sleep(POLL).await;
+    }
+}
+
+/// Waits until all leaders work.
+///
+/// # Errors
+/// When one doesn't after `patience`.
+pub async fn wait(client: &kube::Client, patience: Duration) -> anyhow::Result<()> {
+    for leader in within(client, patience).await {
+        ensure!(leader.healthy, "{leader}");
+    }
+    Ok(())
+}
+
+async fn leader(client: &kube::Client, (of, component): (&'static str, &str)) -> Leader {
+    let (holder, works) = match holder(client, component).await {
+        Ok(holder) => (Some(holder), works(client, component).await),
+        Err(error) => (None, Err(error)),
+    };
+    Leader {
+        of,
+        holder,
+        healthy: works.is_ok(),
+        message: works.err().map(|error| explain(&error)),
+    }
+}
+
+async fn holder(client: &kube::Client, component: &str) -> anyhow::Result<String> {
+    let leases: Api<Lease> = Api::namespaced(client.clone(), "kube-system");
+    let lease = api::bounded(leases.get_opt(&format!("kube-{component}"))).await?;
+    let holder = lease.and_then(|lease| lease.spec?.holder_identity);
+    holder
+        .filter(|holder| !holder.is_empty())
+        .context("no leader has been elected yet")
+}
+
+async fn works(client: &kube::Client, component: &str) -> anyhow::Result<()> {
+    let statuses: Api<ComponentStatus> = Api::all(client.clone());
+    // A server of the first release has none. There, the holder is all that can be known.
+    let status = api::bounded(statuses.get_opt(component)).await?;
+    for condition in status.and_then(|status| status.conditions).unwrap_or_default() {
+        ensure!(
+            condition.status == "True",
+            "{}",
+            condition.message.unwrap_or_default()
+        );
+    }
+    Ok(())
+}

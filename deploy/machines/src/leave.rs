@@ -1,0 +1,301 @@
+//! `trireme leave`: removes this machine from its cluster.
+//!
+//! 1. Everything that can refuse comes first ([`verdict`]), and the store's removal of the member last of that. A refusal
+//!    changes nothing.
+//! 2. A marker is written. From here on, the command needs nothing of the cluster, and `init` and `join` refuse.
+//! 3. The machine's parts and pods are stopped. Only then is the Node deleted, because a running agent registers it again.
+//! 4. Everything is removed ([`traces`]); the configuration and the marker are last.
+
+mod traces;
+mod verdict;
+
+use crate::cli::Leave;
+use crate::unfinished::LEAVE_MARKER;
+use crate::{processes, records, servers, systemd};
+use anyhow::{Context as _, ensure};
+use apiserver_server::store_health::host;
+use futures::future::join_all;
+use k8s_openapi::api::core::v1::Node;
+use kubeclient::Credentials;
+use std::time::Duration;
+use support::Env;
+use tokio::time::timeout;
+use trireme_config::api;
+use trireme_config::configuration::{API_PORT, api_servers};
+use trireme_config::flags::{Agent, Server};
+use trireme_config::machine::{Folders, Part};
+use trireme_config::members::{self, Known, Members};
+use trireme_config::pki::{Holder, Pki};
+use trireme_config::store::Notes;
+use trireme_host::output::explain;
+use trireme_host::steps::Steps;
+use trireme_host::{files, sudo};
+use verdict::{Copies, Membership};
+
+/// The administrator's settings for registries, beside the keys. They stay.
+const REGISTRIES: &str = "registries.yaml";
+const WITHOUT_RUNTIME: &str = "the container runtime has to remove the pods; --force leaves without it";
+/// How long to wait for another server to accept a connection.
+const CONNECTING: Duration = Duration::from_secs(5);
+/// The remaining servers may have to elect a leader first.
+const FORGETTING: Duration = Duration::from_secs(20);
+
+/// Leaves the cluster.
+///
+/// # Errors
+/// A refusal, or the step that failed.
+pub async fn leave(options: &Leave) -> anyhow::Result<()> {
+    sudo::require_root()?;
+    let pki = &options.folders.pki;
+    let is_continued = pki.join(LEAVE_MARKER).exists();
+    if options.folders.parts().is_empty() && !is_continued {
+        if !pki.join("ca.crt").exists() {
+            println!(
+                "this machine isn't part of a cluster: {} has no configuration",
+                pki.display()
+            );
+            return Ok(());
+        }
+        ensure!(
+            options.force,
+            "{} has keys, but no configuration. If `init` or `join` was interrupted, run it again, or remove what it left \
+             with --force",
+            pki.display()
+        );
+    }
+    let machine = Leaving::read(options, is_continued)?;
+    let folders = &machine.folders;
+    verdict::of_volumes(options, &traces::volumes(folders)?)?;
+    if let Some(agent) = machine.agent.as_ref().filter(|_| !options.force) {
+        agent.runtime.reach().await.context(WITHOUT_RUNTIME)?;
+    }
+    let steps = Steps::begin("leaving the cluster:");
+    let mut tells = !options.force && !options.delete_cluster;
+    if !is_continued {
+        let checking = async { verdict::of_data(options, &machine.copies(options).await) };
+        let departure = steps
+            .step("looking for other copies of the data", checking)
+            .await?;
+        if let (Some(id), Some(server)) = (departure.member, &machine.server) {
+            let store = servers::store(&machine.env, server)?;
+            steps.step("leaving the store", store.remove(id)).await?;
+        }
+        tells = departure.tells_cluster;
+        files::write(&pki.join(LEAVE_MARKER), b"", files::PUBLIC)?;
+    }
+    steps
+        .step("stopping everything that runs here", machine.stop(options))
+        .await?;
+    if tells {
+        machine.tell_cluster(&steps).await;
+    } else if !options.delete_cluster {
+        println!(
+            "  the cluster isn't told; if it still lists this machine, use `trireme server remove` or `kubectl delete node`"
+        );
+    }
+    if machine.agent.is_some() || machine.server.as_ref().is_some_and(|server| !server.store_only) {
+        let node = machine.agent.as_ref().map(|agent| agent.name.as_str());
+        let removing = async { Ok(nodeagent_server::remove_network(node).await?) };
+        steps.step("removing the pod network", removing).await?;
+    }
+    let removing = async { machine.remove_files(options.keep_volumes) };
+    steps
+        .step("removing keys, data and configuration", removing)
+        .await?;
+    steps.finish("this machine has left its cluster");
+    Ok(())
+}
+
+/// The machine as its configuration describes it.
+struct Leaving {
+    env: Env,
+    folders: Folders,
+    server: Option<Server>,
+    agent: Option<Agent>,
+}
+
+impl Leaving {
+    fn read(options: &Leave, is_continued: bool) -> anyhow::Result<Self> {
+        fn usable<T>(read: Option<anyhow::Result<T>>, may_lack: bool) -> anyhow::Result<Option<T>> {
+            match read.transpose() {
+                Err(error) if may_lack => {
+                    println!("warning: going on without a configuration: {}", explain(&error));
+                    Ok(None)
+                }
+                read => read.context("correct the file, or leave with --force"),
+            }
+        }
+        let (given, may_lack) = (&options.folders, options.force || is_continued);
+        let has = |part| given.config(part).exists();
+        let server = usable(has(Part::Server).then(|| given.server()), may_lack)?;
+        let agent = usable(has(Part::Agent).then(|| given.node()), may_lack)?;
+        Ok(Self {
+            env: Env::production(),
+            folders: given.as_saved(server.as_ref(), agent.as_ref())?,
+            server,
+            agent,
+        })
+    }
+
+    /// Finds out who else has the cluster's data. With `--force`, no quorum is asked.
+    async fn copies(&self, options: &Leave) -> Copies {
+        let has_store = self.folders.server_data.join("CURRENT").exists();
+        let Some(server) = &self.server else {
+            // On a worker, that folder isn't ours unless `init` or `join --server` has been tried.
+            let was_server = self.folders.pki.join("store-ca.key").exists();
+            return Copies::unasked(has_store && was_server);
+        };
+        if !server.external.urls.is_empty() {
+            return Copies::OfKeys {
+                elsewhere: self.other_server_answers(server).await,
+            };
+        }
+        let known = members::known(&server.keys.pki).unwrap_or_default();
+        let endpoints = server.store_endpoints(&known);
+        let Ok(store) = Members::new(&self.env, &Pki::new(&server.keys.pki), endpoints.clone()) else {
+            return Copies::unasked(has_store);
+        };
+        let own = store.own(server, &known).await;
+        let is_own = |endpoint: &str| own.is_at_its_address && host(endpoint) == server.address.to_string();
+        let others = endpoints.iter().filter(|endpoint| !is_own(endpoint));
+        let answers = join_all(others.map(|endpoint| store.status(endpoint)));
+        let listing = async {
+            if options.force {
+                return Membership::Unasked;
+            }
+            match store.list().await {
+                Ok(members) => match own.among(&members) {
+                    None => Membership::Gone,
+                    Some(own)
+                        if members
+                            .iter()
+                            .any(|other| other.id != own.id && !other.is_learner) =>
+                    {
+                        Membership::OneOfSeveral(own.id)
+                    }
+                    Some(_) => Membership::Alone,
+                },
+                Err(error) => Membership::NoQuorum(explain(&error)),
+            }
+        };
+        let (answers, membership) = tokio::join!(answers, listing);
+        let elsewhere = answers.into_iter().flatten().any(|status| {
+            !status.is_learner
+                && status
+                    .header
+                    .is_some_and(|header| Some(header.member_id) != own.id)
+        });
+        Copies::OfData {
+            here: has_store,
+            elsewhere,
+            knows_others: known.iter().any(|member| !member.is_of(server)),
+            membership,
+        }
+    }
+
+    async fn other_server_answers(&self, server: &Server) -> bool {
+        let listed = async { records::all(&Notes::new(&self.env, server)?).await };
+        let machines = listed.await.unwrap_or_default();
+        let others = machines.iter().filter(|other| other.name != server.name);
+        let addresses = others.filter_map(|other| other.api.as_deref());
+        let attempts = addresses.map(|address| timeout(CONNECTING, self.env.net.connect(address)));
+        join_all(attempts)
+            .await
+            .iter()
+            .any(|attempt| matches!(attempt, Ok(Ok(_))))
+    }
+
+    async fn stop(&self, options: &Leave) -> anyhow::Result<()> {
+        let pki = &self.folders.pki;
+        for part in [Part::Agent, Part::Server] {
+            if systemd::is_installed(pki, part) {
+                systemd::remove(part)?;
+            }
+        }
+        processes::stop(pki).await?;
+        if let Some(agent) = &self.agent {
+            match traces::release_runtime(agent).await {
+                Err(error) if options.force => {
+                    println!("warning: the runtime keeps its pods: {}", explain(&error))
+                }
+                released => released.context(WITHOUT_RUNTIME)?,
+            }
+        }
+        traces::end_pods(&self.folders, self.agent.as_ref()).await
+    }
+
+    /// Removes the Node and the server's record. The machine is cleaned even if that fails.
+    async fn tell_cluster(&self, steps: &Steps) {
+        if let Some(agent) = &self.agent {
+            let is_removed = match &self.server {
+                Some(server) => {
+                    let removed = steps
+                        .step("removing the node", self.forget_node(server, agent))
+                        .await;
+                    removed
+                        .inspect_err(|error| println!("  {}", explain(error)))
+                        .is_ok()
+                }
+                // A node has no right to delete itself.
+                None => false,
+            };
+            if !is_removed {
+                println!(
+                    "  an administrator may remove its entry: kubectl delete node {}",
+                    agent.name
+                );
+            }
+        }
+        if let Some(server) = &self.server {
+            records::withdraw(&self.env, server).await;
+        }
+    }
+
+    /// Asks the other servers, because this machine's has stopped.
+    async fn forget_node(&self, server: &Server, agent: &Agent) -> anyhow::Result<()> {
+        let known = members::known(&server.keys.pki)?;
+        let beside_members = known.iter().filter(|member| !member.is_dedicated());
+        let beside_members = beside_members.filter_map(Known::endpoint);
+        let mut others = api_servers(agent);
+        others.extend(beside_members.map(|endpoint| format!("{}:{API_PORT}", host(&endpoint))));
+        others.retain(|other| *other != server.api_address());
+        ensure!(!others.is_empty(), "no other server is known");
+        let pki = Pki::new(&server.keys.pki);
+        let admin = Credentials::Certificate(pki.identity(Holder::Admin)?);
+        let client = api::client(&self.env, &others, &pki.ca()?, admin)?;
+        let forget = async || {
+            let nodes = kube::Api::<Node>::all(client.clone());
+            let node = api::bounded(nodes.get_opt(&agent.name)).await?;
+            // A machine that has replaced this one may have its name.
+            let address = node.as_ref().and_then(api::internal_address);
+            if address.is_none_or(|address| address == agent.address.to_string()) {
+                api::forget_node(&client, &agent.name).await?;
+            }
+            anyhow::Ok(())
+        };
+        api::wait_for(FORGETTING, || async {
+            Ok(forget().await.map_err(|error| explain(&error)))
+        })
+        .await
+    }
+
+    fn remove_files(&self, keep_volumes: bool) -> anyhow::Result<()> {
+        let folders = &self.folders;
+        if self.agent.is_some() || folders.config(Part::Agent).exists() {
+            traces::remove_node_files(folders, keep_volumes)?;
+        }
+        // The store goes before its keys, which show that it is ours.
+        if folders.config(Part::Server).exists() || folders.pki.join("store-ca.key").exists() {
+            traces::empty(&folders.server_data, &[])?;
+        }
+        let last = [
+            folders.config(Part::Agent),
+            folders.config(Part::Server),
+            folders.pki.join(LEAVE_MARKER),
+        ];
+        let names = last.iter().filter_map(|file| file.file_name()?.to_str());
+        traces::empty(&folders.pki, &names.chain([REGISTRIES]).collect::<Vec<_>>())?;
+        last.iter().try_for_each(|file| files::remove(file))?;
+        traces::empty(&folders.pki, &[REGISTRIES])
+    }
+}

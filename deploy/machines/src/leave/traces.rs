@@ -1,0 +1,128 @@
+//! What a node leaves on its machine, and how it is removed. Every function can be repeated.
+
+use crate::processes::{self, STOP};
+use anyhow::Context as _;
+use nodeagent_server::NodeAgentConfig;
+use std::io::ErrorKind::NotFound;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use trireme_config::flags::Agent;
+use trireme_config::machine::Folders;
+use trireme_host::process::{self, Identity};
+use trireme_host::{files, leftovers};
+
+/// Containers get this long to end.
+const CONTAINERS: Duration = Duration::from_secs(30);
+/// The folder of a node's persistent volumes, in its data folder.
+const VOLUMES: &str = "volumes";
+const KUBELET: &str = "/var/lib/kubelet";
+/// The agent's folders in [`KUBELET`]. Others, such as `seccomp`, are the administrator's.
+const OF_KUBELET: [&str; 5] = [
+    "pods",
+    "plugins",
+    "plugins_registry",
+    "device-plugins",
+    "pod-resources",
+];
+const LOGS: [&str; 2] = ["/var/log/pods", "/var/log/containers"];
+
+/// The folders of the node's persistent volumes.
+///
+/// # Errors
+/// When they can't be listed.
+pub fn volumes(folders: &Folders) -> anyhow::Result<Vec<PathBuf>> {
+    let mut volumes = entries(&folders.agent_data.join(VOLUMES))?;
+    volumes.retain(|volume| !volume.ends_with("lost+found"));
+    Ok(volumes)
+}
+
+/// Removes the pods of a node whose agent has stopped from the machine's own runtime and from systemd.
+///
+/// # Errors
+/// When the runtime doesn't answer, or refuses.
+pub async fn release_runtime(agent: &Agent) -> anyhow::Result<()> {
+    let folders = agent.folders.clone();
+    let mut config = NodeAgentConfig::new(&agent.name, agent.address, folders.data, folders.run);
+    agent.runtime.locate(&mut config);
+    nodeagent_server::remove_pods(&config).await
+}
+
+/// Ends the pods of a node whose agent has stopped, and removes their control groups.
+///
+/// # Errors
+/// When a process doesn't end.
+pub async fn end_pods(folders: &Folders, agent: Option<&Agent>) -> anyhow::Result<()> {
+    let group = agent.map(|agent| format!("trireme-{}", agent.name));
+    if let Some(group) = &group {
+        process::end(&leftovers::members_of_cgroup(group), CONTAINERS).await?;
+    }
+    // Only the containers' shims are left.
+    process::end(&with_argument(&folders.agent_run.join("containerd.sock")), STOP).await?;
+    group.inspect(|group| leftovers::remove_cgroups(group));
+    Ok(())
+}
+
+/// Removes the node's mounts, data and logs.
+///
+/// # Errors
+/// When something can't be unmounted or removed.
+pub fn remove_node_files(folders: &Folders, keep_volumes: bool) -> anyhow::Result<()> {
+    let kubelet = Path::new(KUBELET);
+    // Volumes are mounted here, so these go before the folders that they come from.
+    OF_KUBELET
+        .iter()
+        .try_for_each(|name| remove(&kubelet.join(name)))?;
+    leftovers::unmount_from_itself(kubelet)?;
+    let _has_other_files = std::fs::remove_dir(kubelet);
+    empty(&folders.agent_run, &[])?;
+    empty(&folders.agent_data, if keep_volumes { &[VOLUMES] } else { &[] })?;
+    LOGS.iter().try_for_each(|folder| empty(Path::new(folder), &[]))
+}
+
+/// Removes what is in a folder except the names in `kept`, and the folder unless it is a mount point or something is kept.
+///
+/// # Errors
+/// When something can't be unmounted or removed.
+pub fn empty(folder: &Path, kept: &[&str]) -> anyhow::Result<()> {
+    let mut entries = entries(folder)?;
+    entries.retain(|path| !kept.iter().any(|name| path.ends_with(name)));
+    entries.iter().try_for_each(|path| remove(path))?;
+    let _mounted = std::fs::remove_dir(folder);
+    Ok(())
+}
+
+/// Unmounts first, so that nothing of a mounted volume is deleted.
+fn remove(path: &Path) -> anyhow::Result<()> {
+    leftovers::unmount_below(path)?;
+    if path.symlink_metadata().is_ok_and(|found| found.is_dir()) {
+        files::remove_folder(path)
+    } else {
+        files::remove(path)
+    }
+}
+
+fn entries(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let listed =
+        std::fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    let mut paths: Vec<PathBuf> = match listed {
+        Err(error) if error.kind() == NotFound => Vec::new(),
+        listed => listed.with_context(|| format!("reading {}", folder.display()))?,
+    };
+    paths.sort();
+    Ok(paths)
+}
+
+/// Processes in this machine's network namespace that have this path among their arguments.
+fn with_argument(path: &Path) -> Vec<Identity> {
+    let network = |pid: &str| std::fs::read_link(format!("/proc/{pid}/ns/net")).ok();
+    let own = network("self");
+    let path = path.as_os_str().as_encoded_bytes();
+    let is_ours = |pid: &i32| {
+        let words = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        words.split(|byte| *byte == 0).any(|word| word == path) && network(&pid.to_string()) == own
+    };
+    processes::pids()
+        .filter(is_ours)
+        .filter_map(Identity::of)
+        .collect()
+}

@@ -1,0 +1,193 @@
+//! Decides whether a machine may leave. What is unknown never counts as a copy of the data.
+
+use crate::cli::Leave;
+use anyhow::{bail, ensure};
+use std::fmt::Write as _;
+use std::path::PathBuf;
+
+const ONLY_COPY: &str =
+    "this machine has the only copy of the cluster's data; use --delete-cluster to delete it";
+const PERHAPS_ONLY_COPY: &str = "no other member of the store answers, so this machine may have the only copy of the \
+     cluster's data. `trireme server reset-quorum` continues with it; --delete-cluster deletes it";
+const ONLY_KEYS: &str = "no other server answers, so this machine may have the only copy of the cluster's keys, without \
+     which the data in its store is useless; use --delete-cluster to delete them";
+
+/// What the cluster would lose with this machine.
+#[derive(Debug)]
+pub enum Copies {
+    /// It is a worker.
+    Nothing,
+    /// It is a server whose store is elsewhere.
+    OfKeys { elsewhere: bool },
+    OfData {
+        /// Whether its folder has a store.
+        here: bool,
+        /// Whether a voter on another machine answers.
+        elsewhere: bool,
+        /// Whether the saved list has other members.
+        knows_others: bool,
+        membership: Membership,
+    },
+}
+
+/// What a quorum of the store says about this machine's member.
+#[derive(Debug)]
+pub enum Membership {
+    OneOfSeveral(u64),
+    Alone,
+    Gone,
+    NoQuorum(String),
+    Unasked,
+}
+
+/// What to do in the cluster.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Departure {
+    /// The id of the member to remove.
+    pub member: Option<u64>,
+    /// Whether to remove the Node and the server's record.
+    pub tells_cluster: bool,
+}
+
+impl Copies {
+    /// For a machine that has no means to ask.
+    pub fn unasked(has_store: bool) -> Self {
+        if !has_store {
+            return Self::Nothing;
+        }
+        Self::OfData {
+            here: true,
+            elsewhere: false,
+            knows_others: true,
+            membership: Membership::Unasked,
+        }
+    }
+}
+
+/// # Errors
+/// When the last copy could be lost without `--delete-cluster`, or the store can't be told without `--force`.
+pub fn of_data(options: &Leave, copies: &Copies) -> anyhow::Result<Departure> {
+    let departure = |member, tells: bool| Departure {
+        member,
+        tells_cluster: tells && !options.force,
+    };
+    let (here, elsewhere, knows_others, membership) = match copies {
+        Copies::Nothing => return Ok(departure(None, true)),
+        Copies::OfKeys { elsewhere } => {
+            ensure!(*elsewhere || options.delete_cluster, ONLY_KEYS);
+            return Ok(departure(None, *elsewhere));
+        }
+        Copies::OfData {
+            here,
+            elsewhere,
+            knows_others,
+            membership,
+        } => (*here, *elsewhere, *knows_others, membership),
+    };
+    match membership {
+        Membership::OneOfSeveral(id) => return Ok(departure(Some(*id), true)),
+        Membership::Gone if elsewhere => return Ok(departure(None, true)),
+        _ if options.delete_cluster => {}
+        Membership::Alone => bail!(ONLY_COPY),
+        _ if here && !elsewhere && !knows_others => bail!(ONLY_COPY),
+        _ if here && !elsewhere => bail!(PERHAPS_ONLY_COPY),
+        Membership::NoQuorum(reason) if knows_others => bail!(
+            "the store has no quorum ({reason}); `trireme leave --force` leaves without the cluster and deletes this \
+             machine's copy of its data; if the other servers are lost for good, use `trireme server reset-quorum` instead"
+        ),
+        _ => {}
+    }
+    Ok(departure(None, false))
+}
+
+/// # Errors
+/// When there are volumes, and the user hasn't said what happens to them.
+pub fn of_volumes(options: &Leave, volumes: &[PathBuf]) -> anyhow::Result<()> {
+    if volumes.is_empty() || options.keep_volumes || options.delete_volumes {
+        return Ok(());
+    }
+    let mut text = "this node has persistent volumes, and no other node has their contents:\n".to_owned();
+    for volume in volumes {
+        // Writing to a string can't fail.
+        let _ = writeln!(text, "  {}", volume.display());
+    }
+    bail!("{text}`kubectl get pv` shows their claims. Use --keep-volumes or --delete-volumes")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Copies, Membership, of_data, of_volumes};
+    use crate::cli::{AnyCommand, Cli, Command as Bootstrap, Leave};
+    use clap::Parser as _;
+
+    fn leave(flags: &str) -> Leave {
+        match Cli::parse_from(format!("trireme leave {flags}").split_whitespace()).command {
+            AnyCommand::Bootstrap(Bootstrap::Leave(options)) => options,
+            other => panic!("another command: {other:?}"),
+        }
+    }
+
+    fn data(elsewhere: bool, membership: Membership) -> Copies {
+        Copies::OfData {
+            here: true,
+            elsewhere,
+            knows_others: true,
+            membership,
+        }
+    }
+
+    fn no_quorum() -> Membership {
+        Membership::NoQuorum("no answer".to_owned())
+    }
+
+    #[test]
+    fn only_delete_cluster_deletes_what_may_be_the_last_copy() {
+        for copies in [
+            data(false, Membership::Alone),
+            // Another cluster's member, or a learner, answers at a known address.
+            data(true, Membership::Alone),
+            data(false, Membership::Gone),
+            data(false, no_quorum()),
+            data(false, Membership::Unasked),
+            Copies::unasked(true),
+            Copies::OfKeys { elsewhere: false },
+        ] {
+            for flags in ["", "--force"] {
+                let refusal = of_data(&leave(flags), &copies).expect_err("refused").to_string();
+                assert!(refusal.contains("only copy"), "{copies:?}: {refusal}");
+            }
+            let departure = of_data(&leave("--delete-cluster"), &copies).expect("allowed");
+            assert_eq!((departure.member, departure.tells_cluster), (None, false));
+        }
+    }
+
+    #[test]
+    fn a_member_leaves_by_its_id_and_a_removed_one_needs_no_flag() {
+        let departure = |copies| of_data(&leave(""), &copies).expect("allowed");
+        assert_eq!(departure(data(true, Membership::OneOfSeveral(7))).member, Some(7));
+        let removed = departure(data(true, Membership::Gone));
+        assert_eq!((removed.member, removed.tells_cluster), (None, true));
+    }
+
+    #[test]
+    fn a_minority_needs_force() {
+        let refusal = of_data(&leave(""), &data(true, no_quorum())).expect_err("refused");
+        assert!(refusal.to_string().contains("--force"), "{refusal}");
+        let forced = of_data(&leave("--force"), &data(true, Membership::Unasked)).expect("allowed");
+        assert!(!forced.tells_cluster);
+    }
+
+    #[test]
+    fn volumes_are_named_unless_a_flag_decides() {
+        let volumes = ["/v/pvc-1".into(), "/v/pvc-2".into()];
+        for flags in ["", "--force --delete-cluster"] {
+            let refusal = of_volumes(&leave(flags), &volumes)
+                .expect_err("refused")
+                .to_string();
+            assert!(refusal.contains("  /v/pvc-1\n  /v/pvc-2\n"), "{refusal}");
+        }
+        for flags in ["--keep-volumes", "--delete-volumes"] {
+            of_volumes(&leave(flags), &volumes).expect("allowed");
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! The life of a machine in a cluster: `init`, `join`, `leave`, backup and restore, upgrade, key rotation and `doctor`.
+//!
+//! This crate doesn't know local clusters. Commands that also work on them take a function that opens one.
+
+pub mod access;
+mod address;
+pub mod backup;
+pub mod bootstrap;
+mod bundle;
+pub mod cli;
+pub mod daemon;
+mod discovery;
+pub mod doctor;
+pub mod foreground;
+pub mod given_flags;
+pub mod images;
+pub mod keys;
+pub mod leaders;
+mod leave;
+mod maintenance;
+mod named_files;
+pub mod overview;
+mod passphrase;
+pub mod processes;
+mod quorum;
+mod records;
+mod reset_quorum;
+mod restart;
+pub mod restore;
+pub mod rights;
+mod rotation;
+mod servers;
+pub mod setup;
+pub mod systemd;
+pub mod token;
+pub mod tokens;
+mod unfinished;
+pub mod upgrade;

@@ -1,0 +1,53 @@
+//! Background tasks of a server. All servers run them at the same time without conflicts.
+
+mod certificates;
+mod images;
+mod store;
+mod taints;
+
+use crate::backup::schedule;
+use crate::{records, rotation};
+use support::Env;
+use support::panics::supervise;
+use tokio_util::sync::CancellationToken;
+use trireme_config::api;
+use trireme_config::flags::Server;
+
+pub use store::moved;
+
+/// After a panic, only the task that panicked starts again.
+const UNIT: &str = "upkeep task";
+
+/// Runs until cancelled.
+///
+/// # Errors
+/// When the keys can't be read, or [`Restart`](crate::restart::Restart) when they have been replaced.
+pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()> {
+    let env = Env::production();
+    let all = async {
+        let client = (!server.store_only)
+            .then(|| api::of_server(&env, &server))
+            .transpose()?;
+        let of_control_plane = async {
+            let Some(client) = &client else { return };
+            tokio::join!(
+                supervise(UNIT, || taints::apply(client)),
+                supervise(UNIT, || schedule::follow(&server.keys.pki)),
+                supervise(UNIT, || images::spread(&env, &server)),
+            );
+        };
+        tokio::join!(
+            supervise(UNIT, || certificates::renew(&env, &server)),
+            supervise(UNIT, || store::follow(&env, &server, client.as_ref())),
+            supervise(UNIT, || records::keep(&env, &server)),
+            of_control_plane,
+        );
+        Ok(())
+    };
+    tokio::select! {
+        biased;
+        () = cancel.cancelled() => Ok(()),
+        ended = all => ended,
+        anew = supervise(UNIT, || rotation::machine::follow(&env, &server)) => Err(anew.into()),
+    }
+}

@@ -1,0 +1,68 @@
+//! Renews certificates before they expire. Components reload the files when they change.
+
+use crate::setup::write_kubeconfig;
+use jiff::Timestamp;
+use std::time::Duration;
+use support::Env;
+use tokio::time::{Instant, sleep};
+use trireme_config::flags::Server;
+use trireme_config::machine::admin_conf;
+use trireme_config::pki::{OF_SERVERS, OF_STORES, Pki};
+
+/// Interval between checks of the certificates. It is shorter if certificates are valid for a few minutes only.
+const LOOK: Duration = Duration::from_secs(60);
+/// A certificate that expires sooner wasn't renewed. This is logged as a warning.
+const WARNING: Duration = Duration::from_secs(30 * 24 * 3600);
+/// Interval between warnings.
+const REPEAT: Duration = Duration::from_secs(24 * 3600);
+
+/// Renews certificates until dropped.
+pub async fn renew(env: &Env, server: &Server) {
+    let pki = Pki::new(&server.keys.pki).with_validity(server.certificate_validity);
+    let holders = if server.store_only {
+        &OF_STORES[..]
+    } else {
+        &OF_SERVERS[..]
+    };
+    let look = LOOK.min(server.certificate_validity / 6);
+    let mut warned: Option<Instant> = None;
+    loop {
+        let now = env.clock.now();
+        // Without the authorities' keys, an administrator provides the certificates.
+        if pki.can_issue(holders) {
+            let renewed = server
+                .names()
+                .and_then(|names| pki.renew(holders, &names, &server.shared_endpoints(), now));
+            match renewed {
+                Ok(issued) if issued.is_empty() => {}
+                Ok(issued) => {
+                    tracing::info!(?issued, "certificates are renewed");
+                    if admin_conf(&server.keys.pki).exists()
+                        && let Err(error) = write_kubeconfig(&server.keys.pki, server)
+                    {
+                        tracing::warn!(
+                            error = format!("{error:#}"),
+                            "renewing the administrator's kubeconfig"
+                        );
+                    }
+                }
+                Err(error) => tracing::warn!(error = format!("{error:#}"), "renewing certificates"),
+            }
+        }
+        if warned.is_none_or(|at| at.elapsed() >= REPEAT) {
+            for (name, end) in ending(&pki, now) {
+                warned = Some(Instant::now());
+                tracing::warn!(certificate = name, %end, "a certificate expires soon and isn't renewed");
+            }
+        }
+        sleep(look).await;
+    }
+}
+
+/// Certificates with a long validity that expire soon.
+fn ending(pki: &Pki, now: Timestamp) -> Vec<(&'static str, Timestamp)> {
+    let soon = now + WARNING;
+    let mut ends = [pki.ends(), pki.authorities()].concat();
+    ends.retain(|end| end.until < soon && end.until.duration_since(end.from).unsigned_abs() > WARNING * 3);
+    ends.into_iter().map(|end| (end.name, end.until)).collect()
+}

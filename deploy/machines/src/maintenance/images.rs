@@ -1,0 +1,117 @@
+//! Sends loaded images to nodes that join later, or were down.
+//!
+//! A server has archives if `trireme image load` was run on it, or if it is also a node. It asks each new node for its archives
+//! and sends the missing ones. Several servers may do this at the same time: an agent stores an archive only once.
+
+use crate::access::Access;
+use crate::images::{agent_of, kept, send};
+use anyhow::Context as _;
+use k8s_openapi::api::core::v1::Node;
+use kube::api::{Api, ListParams};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::time::Duration;
+use support::Env;
+use tokio::time::sleep;
+use trireme_config::api::bounded;
+use trireme_config::flags::Server;
+use trireme_config::machine::{Part, admin_conf, config};
+use trireme_config::saved::agent_of as agent_options;
+use trireme_host::files;
+
+const LOOK: Duration = Duration::from_secs(10);
+/// Servers look at different times, so that usually only one of them sends.
+const JITTER: f64 = 0.5;
+
+/// The nodes, by uid, that have all of these archives.
+#[derive(Default)]
+struct Complete {
+    archives: BTreeMap<String, PathBuf>,
+    nodes: BTreeSet<String>,
+}
+
+/// Runs until dropped.
+pub async fn spread(env: &Env, server: &Server) {
+    let mut complete = Complete::default();
+    loop {
+        sleep(env.random.jitter(LOOK, JITTER)).await;
+        if let Err(error) = look(server, &mut complete).await {
+            tracing::debug!(error = format!("{error:#}"), "sending images to new nodes");
+        }
+    }
+}
+
+async fn look(server: &Server, complete: &mut Complete) -> anyhow::Result<()> {
+    let archives = archives(server)?;
+    if !archives.keys().eq(complete.archives.keys()) {
+        complete.archives.clone_from(&archives);
+        complete.nodes.clear();
+    }
+    let keys = &server.keys.pki;
+    if archives.is_empty() || !admin_conf(keys).exists() {
+        return Ok(());
+    }
+    let access = Access::by_kubeconfig(&admin_conf(keys))?;
+    let nodes: Api<Node> = Api::all(access.client.clone());
+    // Full nodes are large, and most of them are complete.
+    for node in bounded(nodes.list_metadata(&ListParams::default())).await?.items {
+        let uid = node.metadata.uid.unwrap_or_default();
+        if complete.nodes.contains(&uid) {
+            continue;
+        }
+        let name = node.metadata.name.unwrap_or_default();
+        match complete_node(&access, &bounded(nodes.get(&name)).await?, &archives).await {
+            Ok(sent) => {
+                if sent > 0 {
+                    tracing::info!(node = name, archives = sent, "sent the loaded images to the node");
+                }
+                complete.nodes.insert(uid);
+            }
+            Err(error) => {
+                tracing::debug!(
+                    node = name,
+                    error = format!("{error:#}"),
+                    "sending images to this node"
+                );
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The loaded archives on this machine, by name. The name is the archive's digest.
+fn archives(server: &Server) -> anyhow::Result<BTreeMap<String, PathBuf>> {
+    let mut folders = vec![kept(&server.data)];
+    let agent = config(&server.keys.pki, Part::Agent);
+    if agent.exists() {
+        folders.push(agent_options(&files::read(&agent)?)?.folders.data.join("images"));
+    }
+    let entries = folders
+        .iter()
+        .flat_map(|folder| std::fs::read_dir(folder).into_iter().flatten().flatten());
+    let named = entries.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path()));
+    // Archives with other names were placed there for this node only.
+    let is_loaded = |name: &str| {
+        name.strip_suffix(".tar")
+            .is_some_and(|digest| digest.len() == 64 && digest.bytes().all(|byte| byte.is_ascii_hexdigit()))
+    };
+    Ok(named.filter(|(name, _)| is_loaded(name)).collect())
+}
+
+/// Sends the archives that the node lacks; gives their number.
+async fn complete_node(
+    access: &Access,
+    node: &Node,
+    archives: &BTreeMap<String, PathBuf>,
+) -> anyhow::Result<usize> {
+    let agent = agent_of(access, node)?;
+    let request = http::Request::get("/images/archives").body(Vec::new())?;
+    let present: Vec<String> = serde_json::from_str(&bounded(agent.request_text(request)).await?)?;
+    let mut sent = 0;
+    for (name, path) in archives.iter().filter(|(name, _)| !present.contains(name)) {
+        let archive = std::fs::read(path).with_context(|| format!("reading {}", path.display()))?;
+        send(&agent, &archive).await.with_context(|| name.clone())?;
+        sent += 1;
+    }
+    Ok(sent)
+}

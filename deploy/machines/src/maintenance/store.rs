@@ -1,0 +1,156 @@
+//! Keeps the list of store members up to date: in a file for this machine, and published for joining machines.
+//!
+//! This also moves a store to separate machines. As soon as it has as many members there as on servers, the members on
+//! servers leave one after the other, and the API servers use the remaining ones. This server's API server must know them
+//! before its own member leaves. The file [`moving`] records that the member was removed for this reason, and not because
+//! the server was removed from the cluster.
+
+use crate::{overview, rights};
+use proto::etcdserverpb::Member;
+use serde_json::Value;
+use std::time::Duration;
+use support::Env;
+use tokio::time::sleep;
+use trireme_config::api::bounded;
+use trireme_config::flags::{ExternalStore, Server};
+use trireme_config::machine::{Part, config, moving};
+use trireme_config::members::{self, Known, Members};
+use trireme_config::pki::Pki;
+use trireme_host::files;
+
+/// Interval between updates.
+const LOOK: Duration = Duration::from_secs(5);
+const FIRST: Duration = Duration::from_secs(1);
+
+/// Runs until dropped. Without `client`, nothing is published.
+pub async fn follow(env: &Env, server: &Server, client: Option<&kube::Client>) {
+    if !server.external.is_ours() {
+        return std::future::pending().await;
+    }
+    let mut pause = FIRST;
+    loop {
+        match once(env, server, client).await {
+            Ok(()) => pause = LOOK,
+            Err(error) => tracing::debug!(error = format!("{error:#}"), "asking for the store's members"),
+        }
+        sleep(pause).await;
+    }
+}
+
+async fn once(env: &Env, server: &Server, client: Option<&kube::Client>) -> anyhow::Result<()> {
+    let pki = &server.keys.pki;
+    let store = Members::new(env, &Pki::new(pki), server.store_endpoints(&members::known(pki)?))?;
+    let members = store.list().await?;
+    let known: Vec<Known> = members.iter().map(Known::from).collect();
+    members::remember(pki, &known)?;
+    let Some(client) = client else { return Ok(()) };
+    rights::publish_store(client, &clients(&known)).await?;
+    if let Some(own) = leaves_next(server, &members)
+        && all_are_healthy(&store).await
+        && api_server_uses(client, &known).await?
+    {
+        tracing::info!("the store has members on separate machines: this server's member leaves");
+        files::write(&moving(pki), b"", files::PUBLIC)?;
+        store.remove(own).await?;
+    }
+    Ok(())
+}
+
+/// Client addresses of the members, without those that were never started.
+fn clients(known: &[Known]) -> Vec<String> {
+    known.iter().filter_map(Known::endpoint).collect()
+}
+
+/// The id of this server's member, if it is the next to leave.
+fn leaves_next(server: &Server, members: &[Member]) -> Option<u64> {
+    let (dedicated, of_servers): (Vec<&Member>, Vec<&Member>) = members
+        .iter()
+        .partition(|member| Known::from(*member).is_dedicated());
+    let voters = dedicated.iter().filter(|member| !member.is_learner).count();
+    let last = of_servers.iter().max_by(|a, b| a.name.cmp(&b.name))?;
+    let is_own = last.peer_ur_ls.contains(&server.peer_url());
+    (voters > 0 && voters >= of_servers.len() && is_own && server.external.urls.is_empty()).then_some(last.id)
+}
+
+async fn all_are_healthy(store: &Members) -> bool {
+    let members = overview::store(store, Vec::new()).await;
+    members.iter().all(|member| member.healthy)
+}
+
+/// Whether the API server also uses the members on separate machines.
+async fn api_server_uses(client: &kube::Client, known: &[Known]) -> anyhow::Result<bool> {
+    let request = http::Request::get("/console/api/store").body(Vec::new())?;
+    let used: Value = bounded(client.request(request)).await?;
+    let used: Vec<&str> = used["members"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|member| member["endpoint"].as_str())
+        .collect();
+    let mut dedicated = known.iter().filter(|member| member.is_dedicated());
+    Ok(dedicated.all(|member| {
+        member
+            .endpoint()
+            .is_some_and(|endpoint| used.contains(&&*endpoint))
+    }))
+}
+
+/// After this server's member was removed: whether the store has only moved. The server then starts without a member from
+/// now on. The member's folder stays as a precaution; its files can't be moved, because the database may still be closing.
+///
+/// # Errors
+/// When a file can't be read or written.
+pub fn moved(server: &Server) -> anyhow::Result<bool> {
+    let pki = &server.keys.pki;
+    let marker = moving(pki);
+    if !marker.exists() {
+        return Ok(false);
+    }
+    let known = members::known(pki)?;
+    let urls = known
+        .iter()
+        .filter(|member| member.is_dedicated())
+        .flat_map(|member| member.client_urls.clone());
+    let next = Server {
+        external: ExternalStore {
+            urls: urls.collect(),
+            ..ExternalStore::default()
+        },
+        ..server.clone()
+    };
+    if server.file.config.as_deref() == Some(config(pki, Part::Server).as_path()) {
+        trireme_config::machine::write_config(pki, Part::Server, &next)?;
+    }
+    files::remove(&marker)?;
+    Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::leaves_next;
+    use proto::etcdserverpb::Member;
+    use trireme_config::saved::server_of;
+
+    fn members(names: &[&str]) -> Vec<Member> {
+        let member = |(number, name): (usize, &&str)| Member {
+            id: number as u64 + 1,
+            name: (*name).to_owned(),
+            peer_ur_ls: vec![format!("https://10.0.0.{}:2380", number + 1)],
+            ..Member::default()
+        };
+        names.iter().enumerate().map(member).collect()
+    }
+
+    #[test]
+    fn members_on_servers_leave_one_after_the_other_once_there_are_as_many_elsewhere() {
+        let server =
+            |number| server_of(&format!("pki: /p\naddress: 10.0.0.{number}\nname: m")).expect("a server");
+        let next = |number, names: &[&str]| leaves_next(&server(number), &members(names));
+        assert_eq!(next(1, &["a"]), None);
+        assert_eq!(next(1, &["a", "store/t"]), Some(1));
+        let moving = ["a", "b", "c", "store/t", "store/u"];
+        assert_eq!(next(3, &moving), None);
+        let moving = ["a", "b", "c", "store/t", "store/u", "store/v"];
+        assert_eq!((next(2, &moving), next(3, &moving)), (None, Some(3)));
+    }
+}

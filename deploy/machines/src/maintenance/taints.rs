@@ -1,0 +1,107 @@
+//! Servers run ordinary pods only while there is no other node.
+//!
+//! The node of a new server has the annotation [`PENDING`]. Once a node that isn't a server is ready, one write replaces
+//! the annotation with the taint that kubeadm gives its control planes. Running pods stay. This happens once, so an
+//! administrator can remove the taint for good.
+
+use crate::setup::{CONTROL_PLANE, PENDING};
+use k8s_openapi::api::core::v1::{Node, Taint};
+use kube::api::{Api, ListParams, PostParams};
+use std::time::Duration;
+use tokio::time::sleep;
+use trireme_config::api::bounded;
+
+const LOOK: Duration = Duration::from_secs(3);
+/// Interval while no server has the annotation.
+const IDLE: Duration = Duration::from_secs(10);
+/// Page size when looking for a ready node.
+const WORKERS: u32 = 20;
+
+/// Runs until dropped.
+pub async fn apply(client: &kube::Client) {
+    loop {
+        let pause = match once(client).await {
+            Ok(0) => IDLE,
+            Ok(_) => LOOK,
+            Err(error) => {
+                tracing::debug!(error = format!("{error:#}"), "looking at the servers' taints");
+                LOOK
+            }
+        };
+        sleep(pause).await;
+    }
+}
+
+/// Gives the number of servers that still have the annotation.
+async fn once(client: &kube::Client) -> anyhow::Result<usize> {
+    let nodes: Api<Node> = Api::all(client.clone());
+    let servers = bounded(nodes.list(&ListParams::default().labels(CONTROL_PLANE))).await?;
+    let waiting: Vec<Node> = servers.items.into_iter().filter(is_pending).collect();
+    if waiting.is_empty() {
+        return Ok(0);
+    }
+    let workers = ListParams::default()
+        .labels(&format!("!{CONTROL_PLANE}"))
+        .limit(WORKERS);
+    if !bounded(nodes.list(&workers)).await?.items.iter().any(is_ready) {
+        return Ok(waiting.len());
+    }
+    for node in waiting {
+        let name = node.metadata.name.clone().unwrap_or_default();
+        // Includes the resource version: after a conflict, the next round tries again.
+        bounded(nodes.replace(&name, &PostParams::default(), &tainted(node))).await?;
+        tracing::info!(
+            node = name,
+            "the cluster has workers: ordinary pods are no longer scheduled to this server"
+        );
+    }
+    Ok(0)
+}
+
+fn is_pending(node: &Node) -> bool {
+    node.metadata
+        .annotations
+        .as_ref()
+        .is_some_and(|annotations| annotations.contains_key(PENDING))
+}
+
+fn is_ready(node: &Node) -> bool {
+    let conditions = node.status.as_ref().and_then(|status| status.conditions.as_ref());
+    conditions
+        .into_iter()
+        .flatten()
+        .any(|condition| condition.type_ == "Ready" && condition.status == "True")
+}
+
+fn tainted(mut node: Node) -> Node {
+    if let Some(annotations) = &mut node.metadata.annotations {
+        annotations.remove(PENDING);
+    }
+    let taints = node.spec.get_or_insert_default().taints.get_or_insert_default();
+    if !taints.iter().any(|taint| taint.key == CONTROL_PLANE) {
+        taints.push(Taint {
+            key: CONTROL_PLANE.to_owned(),
+            effect: "NoSchedule".to_owned(),
+            ..Taint::default()
+        });
+    }
+    node
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{is_pending, tainted};
+    use crate::setup::PENDING;
+    use serde_json::json;
+
+    #[test]
+    fn the_taint_comes_once_and_beside_others() {
+        let node = json!({"metadata": {"name": "m1", "annotations": {PENDING: "true"}},
+            "spec": {"taints": [{"key": "mine", "effect": "NoExecute"}]}});
+        let node = tainted(serde_json::from_value(node).expect("a node"));
+        assert!(!is_pending(&node));
+        let taints = node.spec.clone().and_then(|spec| spec.taints).expect("taints");
+        assert_eq!(taints.len(), 2);
+        assert_eq!(tainted(node.clone()), node);
+    }
+}

@@ -1,0 +1,243 @@
+//! The files that a server's settings name, such as an audit policy or the kubeconfig of a webhook. They go wherever the
+//! settings go: into backups, and to joining servers.
+//!
+//! - Every flag of `trireme server` whose value is a `FILE` counts, so a new flag needs no change here.
+//! - Files return to their own paths, because they may name each other. An existing file is never replaced.
+
+use anyhow::Context as _;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use clap::CommandFactory as _;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use trireme_config::flags::{Cli, ExternalStore, Server};
+use trireme_host::files;
+
+/// Settings that name a file which the server writes.
+const WRITTEN: [&str; 1] = ["audit-log-path"];
+/// Keys with which a kubeconfig or an AuthorizationConfiguration names further files.
+const NAMING: [&str; 5] = [
+    "certificate-authority",
+    "client-certificate",
+    "client-key",
+    "tokenFile",
+    "kubeConfigFile",
+];
+/// A larger file isn't taken along: joining servers get these files in a Secret, which holds 1 MiB.
+const LARGEST_BYTES: u64 = 384 << 10;
+
+/// Files by their paths. They may hold credentials, so this doesn't implement `Debug`.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct NamedFiles(BTreeMap<PathBuf, NamedFile>);
+
+#[derive(Clone, Serialize, Deserialize)]
+struct NamedFile {
+    /// The settings that need it.
+    settings: BTreeSet<String>,
+    /// In base64. `None` if it couldn't be taken along.
+    content: Option<String>,
+}
+
+/// A setting whose file is neither among the [`NamedFiles`] nor on this machine.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Missing {
+    pub setting: String,
+    pub path: PathBuf,
+}
+
+impl NamedFiles {
+    /// Reads the files of `server`. `root` is the root folder of its machine, which differs from ours in a local cluster.
+    ///
+    /// # Errors
+    /// When the settings can't be serialized.
+    pub fn of(server: &Server, root: &Path) -> anyhow::Result<Self> {
+        let mut named = Self::default();
+        for (setting, path) in settings(server)? {
+            if !WRITTEN.contains(&setting.as_str()) {
+                named.add(&setting, &path, root);
+            }
+        }
+        Ok(named)
+    }
+
+    /// Adds a file, and those that it names.
+    pub fn add(&mut self, setting: &str, path: &Path, root: &Path) {
+        let content = read(path, root);
+        let file = self.0.entry(path.to_owned()).or_insert_with(|| NamedFile {
+            settings: BTreeSet::new(),
+            content: content.as_ref().map(|bytes| STANDARD.encode(bytes)),
+        });
+        if !file.settings.insert(setting.to_owned()) {
+            return;
+        }
+        let document = content.and_then(|bytes| yaml::from_slice::<Value>(&bytes).ok());
+        for further in document.iter().flat_map(named_in) {
+            self.add(setting, &path.parent().unwrap_or(path).join(further), root);
+        }
+    }
+
+    /// The paths of the files that couldn't be taken along.
+    pub fn left_out(&self) -> impl Iterator<Item = &Path> {
+        let left_out = self.0.iter().filter(|(_, file)| file.content.is_none());
+        left_out.map(|(path, _)| path.as_path())
+    }
+
+    /// The settings that wouldn't find their files on this machine, even after [`NamedFiles::put_back`].
+    ///
+    /// # Errors
+    /// When the settings can't be serialized.
+    pub fn missing(&self, server: &Server) -> anyhow::Result<Vec<Missing>> {
+        let mut needed = settings(server)?;
+        needed.retain(|(setting, path)| !WRITTEN.contains(&setting.as_str()) && !self.0.contains_key(path));
+        for (path, file) in self.0.iter().filter(|(_, file)| file.content.is_none()) {
+            needed.extend(
+                file.settings
+                    .iter()
+                    .map(|setting| (setting.clone(), path.clone())),
+            );
+        }
+        needed.retain(|(_, path)| !(path.is_absolute() && path.is_file()));
+        let missing = needed
+            .into_iter()
+            .map(|(setting, path)| Missing { setting, path });
+        Ok(missing.collect())
+    }
+
+    /// Writes the files that this machine lacks, and creates the folders into which `server` writes. Returns a remark for each
+    /// file that exists with other content.
+    ///
+    /// # Errors
+    /// When a folder can't be written.
+    pub fn put_back(&self, server: &Server) -> anyhow::Result<Vec<String>> {
+        let mut remarks = Vec::new();
+        for (path, file) in &self.0 {
+            let Some(content) = &file.content else { continue };
+            let content = STANDARD.decode(content);
+            let content = content.with_context(|| format!("the copy of {} is damaged", path.display()))?;
+            if !path.exists() {
+                make_parent(path)?;
+                files::write(path, &content, files::SECRET)?;
+            } else if std::fs::read(path).ok() != Some(content) {
+                remarks.push(format!(
+                    "{} exists on this machine with other content, which is kept",
+                    path.display()
+                ));
+            }
+        }
+        for (setting, path) in settings(server)? {
+            if WRITTEN.contains(&setting.as_str()) {
+                make_parent(&path)?;
+            }
+        }
+        Ok(remarks)
+    }
+}
+
+/// The settings of `server` that name a file. Those of an external store are among the keys that servers share.
+fn settings(server: &Server) -> anyhow::Result<Vec<(String, PathBuf)>> {
+    let values = serde_json::to_value(Server {
+        external: ExternalStore::default(),
+        ..server.clone()
+    })?;
+    let program = Cli::command();
+    let command = program
+        .find_subcommand("server")
+        .context("a role has a command")?;
+    let flags = command.get_arguments();
+    let flags = flags.filter(|flag| flag.get_value_names().is_some_and(|names| names == ["FILE"]));
+    let mut settings = Vec::new();
+    for name in flags.filter_map(|flag| flag.get_long()) {
+        let paths = match &values[name] {
+            Value::Array(paths) => &paths[..],
+            path => std::slice::from_ref(path),
+        };
+        let paths = paths.iter().filter_map(Value::as_str);
+        settings.extend(paths.map(|path| (name.to_owned(), PathBuf::from(path))));
+    }
+    Ok(settings)
+}
+
+/// `None` for a relative path, whose meaning depends on how the server is started.
+fn read(path: &Path, root: &Path) -> Option<Vec<u8>> {
+    // A machine of a local cluster has only some folders of its own.
+    let own = root.join(path.strip_prefix("/").ok()?);
+    let found = if own.exists() { own.as_path() } else { path };
+    let is_small = |file: std::fs::Metadata| file.is_file() && file.len() <= LARGEST_BYTES;
+    found
+        .metadata()
+        .is_ok_and(is_small)
+        .then(|| std::fs::read(found).ok())?
+}
+
+fn named_in(value: &Value) -> Vec<&str> {
+    match value {
+        Value::Array(items) => items.iter().flat_map(named_in).collect(),
+        Value::Object(fields) => fields
+            .iter()
+            .flat_map(|(key, field)| match field.as_str() {
+                Some(path) if NAMING.contains(&key.as_str()) && !path.is_empty() => vec![path],
+                _ => named_in(field),
+            })
+            .collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// An existing folder has other uses, and keeps its mode.
+fn make_parent(path: &Path) -> anyhow::Result<()> {
+    match path.parent() {
+        Some(parent) if path.is_absolute() && !parent.exists() => files::private_folder(parent),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Missing, NamedFiles};
+    use std::fs::{read_to_string, write};
+    use std::path::Path;
+    use trireme_config::saved::server_of;
+
+    #[test]
+    fn files_return_with_those_that_they_name() {
+        let top = tempfile::tempdir().expect("a folder");
+        let folder = top.path().join("etc");
+        std::fs::create_dir(&folder).expect("made");
+        let at = |name: &str| folder.join(name);
+        let authorizers = format!("authorizers: [{{kubeConfigFile: {}}}]", at("webhook").display());
+        let contents = [
+            ("policy", "rules: []"),
+            ("authorizers", &authorizers),
+            ("webhook", "users: [{user: {client-key: key, tokenFile: gone}}]"),
+            ("key", "secret"),
+        ];
+        for (name, content) in contents {
+            write(at(name), content).expect("written");
+        }
+        let text = "pki: /p\naddress: 10.0.0.1\naudit-policy-file: @/policy\naudit-log-path: @/logs/audit\n\
+                    authorization-config: @/authorizers";
+        let server = server_of(&text.replace('@', &folder.to_string_lossy())).expect("a server");
+        let named = NamedFiles::of(&server, Path::new("/")).expect("read");
+        assert_eq!(named.left_out().collect::<Vec<_>>(), [at("gone")]);
+
+        std::fs::remove_dir_all(&folder).expect("removed");
+        assert_eq!(NamedFiles::default().missing(&server).expect("listed").len(), 2);
+        let gone = Missing {
+            setting: "authorization-config".to_owned(),
+            path: at("gone"),
+        };
+        assert_eq!(named.missing(&server).expect("listed"), [gone]);
+        assert!(named.put_back(&server).expect("written").is_empty());
+        for (name, content) in contents {
+            assert_eq!(read_to_string(at(name)).expect(name), content);
+        }
+        assert!(at("logs").is_dir() && !at("logs/audit").exists());
+
+        write(at("policy"), "mine").expect("written");
+        let remarks = named.put_back(&server).expect("written");
+        assert!(remarks.len() == 1 && remarks[0].contains("policy"), "{remarks:?}");
+        assert_eq!(read_to_string(at("policy")).expect("kept"), "mine");
+    }
+}

@@ -1,0 +1,214 @@
+//! The state of a cluster: store with quorum, leader and lag, API servers, leaders, nodes, certificates, the last backup.
+//!
+//! Each component is asked directly, so that an unreachable one is shown as such. What can't be found out is recorded as
+//! unknown. [`verdict`] and [`regions`] judge the result, and [`text`] prints it.
+
+mod regions;
+mod round_trips;
+mod servers;
+mod store;
+#[cfg(test)]
+mod tests;
+mod text;
+mod verdict;
+
+pub use servers::answers;
+pub use store::{StoreMember, store};
+
+use crate::access::Access;
+use crate::backup;
+use crate::leaders::{self, Leader};
+use apiserver_server::store_health::Quorum;
+use k8s_openapi::api::core::v1::Node;
+use kube::api::{Api, ListParams};
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use trireme_config::api;
+use trireme_config::flags::Place;
+use trireme_config::pki::Pki;
+use trireme_host::output::explain;
+
+#[derive(Debug, Default, Serialize)]
+pub struct Overview {
+    /// Members of the store, by name.
+    pub store: Vec<StoreMember>,
+    pub quorum: Quorum,
+    /// The store's alarms, such as `NOSPACE`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub alarms: Vec<String>,
+    /// API servers, dead ones too.
+    pub servers: Vec<Part>,
+    pub leaders: Vec<Leader>,
+    pub nodes: Vec<Part>,
+    /// Only [`Overview::for_status`] fills this and the regions.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub round_trips: Vec<round_trips::RoundTrip>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub regions: Vec<regions::Region>,
+    /// The certificates on this machine, by expiry.
+    pub certificates: Vec<Certificate>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_backup: Option<backup::Record>,
+    /// The fields that are empty because they are unknown, with the reason.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unknown: BTreeMap<Section, String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Section {
+    Store,
+    Servers,
+    Leaders,
+    Nodes,
+    LastBackup,
+}
+
+/// An API server or a node.
+#[derive(Debug, Default, Serialize)]
+pub struct Part {
+    /// `host:port` of an API server, or the name of a node.
+    pub name: String,
+    pub healthy: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
+    /// The name of an API server's machine.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub machine: Option<String>,
+    /// An API server's version of Trireme.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub release: Option<String>,
+    #[serde(flatten)]
+    pub place: Place,
+    /// Whether a node takes ordinary pods while it is ready.
+    #[serde(skip)]
+    pub takes_pods: bool,
+}
+
+#[derive(Debug, Serialize)]
+pub struct Certificate {
+    pub name: String,
+    pub ends: String,
+}
+
+impl Overview {
+    /// Asks all components. `keys` are the folders of further servers whose certificates are checked.
+    pub async fn of(access: &Access, keys: &[PathBuf]) -> Self {
+        let (mut overview, client) = Self::of_control_plane(access).await;
+        overview.certificates = certificates(access.keys.iter().chain(keys));
+        let client = match client {
+            Ok(client) => client,
+            Err(reason) => {
+                let sections = [Section::Leaders, Section::Nodes, Section::LastBackup];
+                overview
+                    .unknown
+                    .extend(sections.map(|section| (section, reason.to_owned())));
+                return overview;
+            }
+        };
+        let (leaders, nodes, backup) = tokio::join!(
+            leaders::within(&client, leaders::HANDOVER),
+            nodes(&client),
+            backup::last(&client)
+        );
+        overview.leaders = leaders;
+        overview.nodes = overview.or_unknown(Section::Nodes, nodes);
+        overview.last_backup = overview.or_unknown(Section::LastBackup, backup);
+        overview
+    }
+
+    /// The same, with the round trips between members and what the loss of each region would do.
+    pub async fn for_status(access: &Access, keys: &[PathBuf]) -> Self {
+        let mut overview = Self::of(access, keys).await;
+        overview.round_trips = round_trips::measure(access, &overview).await;
+        overview.regions = regions::judge(&overview);
+        overview
+    }
+
+    /// Only the store and the API servers. Also gives a client that works, or the reason why there is none.
+    pub async fn of_control_plane(access: &Access) -> (Self, Result<kube::Client, &'static str>) {
+        let mut overview = Self::default();
+        let (health, listed) = tokio::join!(store::health(access), access.api_servers());
+        let health = overview.or_unknown(Section::Store, health.map(Some));
+        let machines = health.as_ref().map_or(&[][..], |health| &health.machines);
+        overview.servers = servers::ask(access, listed.as_deref().unwrap_or_default(), machines).await;
+        if let Some(health) = health {
+            overview.store = store::members(&health);
+            (overview.quorum, overview.alarms) = (health.quorum, health.alarms);
+        }
+        let ready = overview.servers.iter().find(|server| server.healthy);
+        let client = match (&listed, ready) {
+            _ if overview.quorum == Quorum::Lost => Err("no quorum of the store can be reached"),
+            (Ok(_), _) => Ok(access.client.clone()),
+            (Err(_), Some(ready)) => access.client_of(&ready.name).or(Err("no API server answers")),
+            (Err(_), None) => Err("no API server answers"),
+        };
+        if overview.servers.is_empty() {
+            let reason = listed.map_or_else(|error| explain(&error), |_| "none is listed".to_owned());
+            overview.unknown.insert(Section::Servers, reason);
+        }
+        (overview, client)
+    }
+
+    fn or_unknown<T: Default>(&mut self, section: Section, found: anyhow::Result<T>) -> T {
+        found.unwrap_or_else(|error| {
+            self.unknown.insert(section, explain(&error));
+            T::default()
+        })
+    }
+}
+
+impl Part {
+    fn new(name: String, said: Result<(), String>) -> Self {
+        Self {
+            name,
+            healthy: said.is_ok(),
+            message: said.err(),
+            ..Self::default()
+        }
+    }
+}
+
+async fn nodes(client: &kube::Client) -> anyhow::Result<Vec<Part>> {
+    let nodes: Api<Node> = Api::all(client.clone());
+    let listed = api::bounded(nodes.list(&ListParams::default())).await?;
+    Ok(listed.items.into_iter().map(node).collect())
+}
+
+fn node(node: Node) -> Part {
+    let takes_pods = controllers::node_takes_pods(&node);
+    let conditions = node.status.and_then(|status| status.conditions);
+    let ready = conditions
+        .into_iter()
+        .flatten()
+        .find(|condition| condition.type_ == "Ready");
+    let said = match ready {
+        Some(ready) if ready.status == "True" => Ok(()),
+        Some(ready) => Err(ready.message.or(ready.reason).unwrap_or(ready.status)),
+        None => Err("has not reported yet".to_owned()),
+    };
+    Part {
+        place: Place::of_labels(&node.metadata.labels.unwrap_or_default()),
+        takes_pods,
+        ..Part::new(node.metadata.name.unwrap_or_default(), said)
+    }
+}
+
+fn certificates<'a>(folders: impl Iterator<Item = &'a PathBuf>) -> Vec<Certificate> {
+    let mut ends = Vec::new();
+    for folder in folders {
+        for end in Pki::new(folder).ends() {
+            let file = folder.join(format!("{}.crt", end.name));
+            ends.push((end.until, file.display().to_string()));
+        }
+    }
+    ends.sort();
+    ends.dedup();
+    ends.into_iter()
+        .map(|(end, name)| Certificate {
+            name,
+            ends: end.strftime("%Y-%m-%d").to_string(),
+        })
+        .collect()
+}

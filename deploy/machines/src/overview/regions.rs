@@ -1,0 +1,100 @@
+//! Whether the cluster, as it is now, would survive the loss of each of its regions.
+
+use super::{Overview, Section};
+use apiserver_server::store_health::majority;
+use serde::Serialize;
+use std::collections::BTreeSet;
+use trireme_config::flags::Place;
+
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub struct Region {
+    pub name: String,
+    pub zones: BTreeSet<String>,
+    /// `None` if that depends on parts whose state or region is unknown.
+    pub survives_loss: Option<bool>,
+    /// Healthy voters.
+    pub members_left: Left,
+    /// Ready API servers.
+    pub servers_left: Left,
+    /// Ready nodes that take pods.
+    pub nodes_left: Left,
+}
+
+/// How many working parts of a kind are outside of a region.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct Left {
+    pub at_least: usize,
+    /// With those that have no region. `None` if the parts are unknown.
+    pub at_most: Option<usize>,
+    pub needed: usize,
+}
+
+impl Left {
+    /// `working` are the places of the parts that work.
+    fn outside<'a>(region: &str, working: Option<impl Iterator<Item = &'a Place>>, needed: usize) -> Self {
+        let outside: Option<Vec<&Place>> = working.map(|places| {
+            places
+                .filter(|place| place.region.as_deref() != Some(region))
+                .collect()
+        });
+        Self {
+            at_least: outside
+                .iter()
+                .flatten()
+                .filter(|place| place.region.is_some())
+                .count(),
+            at_most: outside.map(|places| places.len()),
+            needed,
+        }
+    }
+
+    pub fn is_enough(self) -> Option<bool> {
+        if self.at_least >= self.needed {
+            return Some(true);
+        }
+        self.at_most.filter(|most| *most < self.needed).map(|_| false)
+    }
+}
+
+/// The regions of all members, API servers and nodes, by name.
+pub(super) fn judge(overview: &Overview) -> Vec<Region> {
+    let places = || {
+        let parts = overview.servers.iter().chain(&overview.nodes);
+        let members = overview.store.iter().map(|member| &member.place);
+        members.chain(parts.map(|part| &part.place))
+    };
+    let is_known = |section| !overview.unknown.contains_key(&section);
+    let region = |name: &String| {
+        let members = overview
+            .voters()
+            .filter(|member| member.healthy || member.was_skipped);
+        let members = is_known(Section::Store).then(|| members.map(|member| &member.place));
+        let servers = overview.servers.iter().filter(|server| server.healthy);
+        let servers = is_known(Section::Servers).then(|| servers.map(|server| &server.place));
+        let nodes = overview
+            .nodes
+            .iter()
+            .filter(|node| node.healthy && node.takes_pods);
+        let nodes = is_known(Section::Nodes).then(|| nodes.map(|node| &node.place));
+        let left = [
+            Left::outside(name, members, majority(overview.voters().count())),
+            Left::outside(name, servers, 1),
+            Left::outside(name, nodes, 1),
+        ];
+        let enough = left.map(Left::is_enough);
+        let here = places().filter(|place| place.region.as_ref() == Some(name));
+        Region {
+            name: name.clone(),
+            zones: here.filter_map(|place| place.zone.clone()).collect(),
+            survives_loss: match enough.contains(&Some(false)) {
+                true => Some(false),
+                false => (!enough.contains(&None)).then_some(true),
+            },
+            members_left: left[0],
+            servers_left: left[1],
+            nodes_left: left[2],
+        }
+    };
+    let names: BTreeSet<&String> = places().filter_map(|place| place.region.as_ref()).collect();
+    names.into_iter().map(region).collect()
+}

@@ -1,0 +1,108 @@
+//! The members of the store: asked directly if its keys are at hand, otherwise through an API server.
+
+use crate::access::Access;
+use anyhow::Context as _;
+use apiserver_server::store_health::{MemberHealth, StoreHealth};
+use serde::Serialize;
+use std::time::Duration;
+use trireme_config::flags::Place;
+use trireme_config::members::{self, Known, Members};
+
+/// An API server waits for each silent member in up to three steps.
+const THROUGH_API: Duration = Duration::from_secs(15);
+
+#[derive(Debug, Default, Serialize)]
+pub struct StoreMember {
+    pub name: String,
+    /// In hexadecimal.
+    pub id: String,
+    pub endpoint: String,
+    /// Whether it is known to make progress.
+    pub healthy: bool,
+    pub leads: bool,
+    /// A learner doesn't count for the quorum.
+    pub learner: bool,
+    /// The number of log entries that it has yet to apply.
+    pub lag: Option<u64>,
+    pub bytes: Option<i64>,
+    /// The version of etcd that it speaks.
+    pub version: String,
+    /// The version of Trireme.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub release: Option<String>,
+    #[serde(flatten)]
+    pub place: Place,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
+    /// An API server doesn't ask the members of an external store that aren't among its endpoints.
+    #[serde(skip)]
+    pub was_skipped: bool,
+}
+
+/// Asks all members of the store. `known` are the members of the last known list.
+pub async fn store(members: &Members, known: Vec<Known>) -> Vec<StoreMember> {
+    self::members(&with_names(members.health().await, known))
+}
+
+pub(super) async fn health(access: &Access) -> anyhow::Result<StoreHealth> {
+    if let (Some(members), Some(keys)) = (access.members()?, &access.keys) {
+        return Ok(with_names(members.health().await, members::known(keys)?));
+    }
+    let request = http::Request::get("/console/api/store").body(Vec::new())?;
+    let answer = tokio::time::timeout(THROUGH_API, access.client.request_text(request)).await;
+    let text = answer.ok().context("the API server doesn't answer")??;
+    serde_json::from_str(&text)
+        .ok()
+        .context("the API server runs an earlier release")
+}
+
+/// If no member answers, their names come from the saved list.
+fn with_names(mut health: StoreHealth, known: Vec<Known>) -> StoreHealth {
+    for known in known {
+        let is_meant =
+            |member: &&mut MemberHealth| member.name.is_empty() && member.endpoint == known.endpoint();
+        if let Some(member) = health.members.iter_mut().find(is_meant) {
+            member.name = known.name;
+        }
+    }
+    health
+}
+
+/// Each member once. Endpoints of former members are left out.
+pub(super) fn members(health: &StoreHealth) -> Vec<StoreMember> {
+    let has_list = health.members.iter().any(|member| member.peer.is_some());
+    let current = health
+        .members
+        .iter()
+        .filter(|member| member.peer.is_some() || !has_list);
+    let mut members: Vec<StoreMember> = current.map(|member| describe(member, health)).collect();
+    members.sort_by(|a, b| (&a.name, &a.id, b.healthy).cmp(&(&b.name, &b.id, a.healthy)));
+    members.dedup_by(|a, b| a.id == b.id);
+    members
+}
+
+fn describe(member: &MemberHealth, health: &StoreHealth) -> StoreMember {
+    let machine = health
+        .machines
+        .iter()
+        .find(|machine| member.peer.as_ref() == Some(&machine.address));
+    let by_peer = member
+        .peer
+        .as_ref()
+        .map(|peer| format!("{peer}:{}", members::CLIENT_PORT));
+    StoreMember {
+        name: member.name.clone(),
+        id: member.id.clone(),
+        endpoint: member.endpoint.clone().or(by_peer).unwrap_or_default(),
+        healthy: member.healthy == Some(true),
+        leads: member.leader,
+        learner: member.learner,
+        lag: member.lag,
+        bytes: member.bytes,
+        version: member.version.clone().unwrap_or_default(),
+        release: machine.map(|machine| machine.release.clone()),
+        place: machine.map(Place::from).unwrap_or_default(),
+        message: member.error.clone(),
+        was_skipped: member.healthy.is_none(),
+    }
+}

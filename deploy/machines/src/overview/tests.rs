@@ -1,0 +1,174 @@
+use super::round_trips::mean_ms;
+use super::servers::failed_checks;
+use super::{Leader, Overview, Part, Section, StoreMember, regions};
+use apiserver_server::store_health::Quorum;
+use trireme_config::flags::Place;
+
+/// Machine `n` has the address `10.0.0.n`.
+fn cluster(store: &[bool], servers: &[bool]) -> Overview {
+    let member = |(number, healthy): (usize, &bool)| StoreMember {
+        endpoint: format!("10.0.0.{number}:2379"),
+        healthy: *healthy,
+        ..StoreMember::default()
+    };
+    let server = |(number, healthy): (usize, &bool)| Part {
+        name: format!("10.0.0.{number}:6443"),
+        healthy: *healthy,
+        ..Part::default()
+    };
+    Overview {
+        store: store.iter().enumerate().map(member).collect(),
+        servers: servers.iter().enumerate().map(server).collect(),
+        ..Overview::default()
+    }
+}
+
+#[test]
+fn a_cluster_is_healthy_only_if_all_parts_are_known_to_work() {
+    let is_healthy = |change: fn(&mut Overview)| {
+        let mut overview = cluster(&[true; 3], &[true; 3]);
+        overview.leaders.push(Leader {
+            of: "scheduler",
+            holder: Some("a".to_owned()),
+            healthy: true,
+            message: None,
+        });
+        change(&mut overview);
+        overview.is_healthy()
+    };
+    assert!(is_healthy(|_| {}));
+    assert!(!is_healthy(|overview| overview.store[2].healthy = false));
+    assert!(!is_healthy(|overview| overview.servers[2].healthy = false));
+    assert!(!is_healthy(|overview| overview.leaders[0].healthy = false));
+    assert!(!is_healthy(|overview| overview.nodes.push(Part::default())));
+    assert!(!is_healthy(|overview| overview.alarms.push("NOSPACE".to_owned())));
+    assert!(!is_healthy(|overview| overview
+        .unknown
+        .extend([(Section::Nodes, String::new())])));
+}
+
+#[test]
+fn no_machine_is_stopped_while_the_others_need_it() {
+    let spare = |store: &[bool], servers: &[bool]| cluster(store, servers).can_spare("10.0.0.0").is_ok();
+    assert!(spare(&[true, true, true], &[true, true, true]));
+    assert!(spare(&[false, true, true], &[false, true, true]));
+    assert!(!spare(&[true, true, false], &[true, true, false]));
+    assert!(spare(&[true, true, true, true, false], &[true; 5]));
+    assert!(!spare(&[true, true, true, false, false], &[true; 5]));
+    // Waiting wouldn't help.
+    assert!(spare(&[true], &[true]));
+    assert!(spare(&[true, true], &[true]));
+    // An API server without a member of the store.
+    assert!(!spare(&[], &[true, false]));
+    let mut with_learner = cluster(&[true, true, false, true], &[true; 2]);
+    with_learner.store[3].learner = true;
+    assert!(with_learner.can_spare("10.0.0.0").is_err());
+    let mut blind = cluster(&[], &[]);
+    blind.unknown.insert(Section::Servers, String::new());
+    assert!(blind.can_spare("10.0.0.0").is_err());
+}
+
+#[test]
+fn a_machine_is_well_if_all_its_parts_are() {
+    let overview = cluster(&[true, false, true, true], &[true, true, false]);
+    let well = [0, 1, 2, 3, 4].map(|number| overview.is_well(&format!("10.0.0.{number}")).is_ok());
+    assert_eq!(well, [true, false, false, true, false]);
+}
+
+#[test]
+fn without_a_quorum_nothing_is_counted_as_zero() {
+    let mut overview = cluster(&[false; 3], &[false; 3]);
+    overview.quorum = Quorum::Lost;
+    let unknown = [Section::Leaders, Section::Nodes, Section::LastBackup];
+    overview.unknown = unknown.map(|section| (section, "why".to_owned())).into();
+    let text = overview.lines().join("\n");
+    for wanted in [
+        "NO QUORUM",
+        "reset-quorum",
+        "nodes: unknown; why",
+        "last backup: unknown; why",
+    ] {
+        assert!(text.contains(wanted), "{text}");
+    }
+    assert!(!text.contains("0 of 0"), "{text}");
+    let readyz = "[+]ping ok\n[-]etcd failed: reason withheld\n[+]shutdown ok\nreadyz check failed\n";
+    assert_eq!(failed_checks(readyz), "can't use the store");
+}
+
+#[test]
+fn a_cut_off_member_does_not_speak_for_the_majority() {
+    let text = |answering: usize| {
+        let mut overview = cluster(&[false; 3], &[false; 3]);
+        overview.quorum = Quorum::Lost;
+        for member in &mut overview.store[..answering] {
+            member.version = "3.6.0".to_owned();
+        }
+        overview.lines().join("\n")
+    };
+    assert!(text(1).contains("may be working without this machine"));
+    assert!(!text(1).contains("nothing can be written"));
+    assert!(text(2).contains("nothing can be written"));
+}
+
+/// Machines with a member, an API server and a node each, in these regions. `-` is none.
+fn spread(regions: &[&str]) -> Overview {
+    let mut overview = cluster(&vec![true; regions.len()], &vec![true; regions.len()]);
+    for (number, region) in regions.iter().enumerate() {
+        let place = Place {
+            region: (*region != "-").then(|| (*region).to_owned()),
+            zone: None,
+        };
+        overview.store[number].place = place.clone();
+        overview.servers[number].place = place.clone();
+        overview.nodes.push(Part {
+            healthy: true,
+            takes_pods: true,
+            place,
+            ..Part::default()
+        });
+    }
+    overview
+}
+
+fn survives(overview: &Overview) -> Vec<Option<bool>> {
+    regions::judge(overview)
+        .iter()
+        .map(|region| region.survives_loss)
+        .collect()
+}
+
+#[test]
+fn a_region_may_be_lost_if_a_quorum_a_server_and_a_node_are_left() {
+    let (yes, no) = (Some(true), Some(false));
+    assert_eq!(survives(&spread(&["a", "b", "c"])), [yes, yes, yes]);
+    assert_eq!(survives(&spread(&["a", "a", "b"])), [no, yes]);
+    assert_eq!(survives(&spread(&["a", "a", "b", "b"])), [no, no]);
+    assert_eq!(survives(&spread(&["a", "b", "-"])), [None, None]);
+    assert_eq!(survives(&spread(&["-", "-", "-"])), []);
+    let after = |change: fn(&mut Overview)| {
+        let mut overview = spread(&["a", "b", "c"]);
+        change(&mut overview);
+        survives(&overview)
+    };
+    assert_eq!(after(|overview| overview.store[2].healthy = false), [no, no, yes]);
+    assert_eq!(after(|overview| overview.servers.truncate(1)), [no, yes, yes]);
+    let one_worker = after(|overview| {
+        overview.nodes[1..]
+            .iter_mut()
+            .for_each(|node| node.takes_pods = false)
+    });
+    assert_eq!(one_worker, [no, yes, yes]);
+    let blind = after(|overview| overview.unknown.extend([(Section::Nodes, String::new())]));
+    assert_eq!(blind, [None; 3]);
+}
+
+#[test]
+fn a_round_trip_is_the_mean_between_two_scrapes() {
+    let scrape = |sum: f64, count: u32| {
+        let name = "etcd_network_peer_round_trip_time_seconds";
+        format!("{name}_sum{{To=\"a1\"}} {sum}\n{name}_count{{To=\"a1\"}} {count}\n")
+    };
+    assert_eq!(mean_ms(&scrape(1.0, 1000), &scrape(1.24, 1003), "a1"), Some(80.0));
+    assert_eq!(mean_ms(&scrape(1.0, 1000), &scrape(1.0, 1000), "a1"), None);
+    assert_eq!(mean_ms("", &scrape(1.0, 1000), "a"), None);
+}

@@ -1,0 +1,174 @@
+//! Finds and stops the processes that `init`, `join` or `restore` have started on this machine.
+//!
+//! If machines are namespaces, the processes of other machines are visible too. Only those in our own network and mount
+//! namespaces count.
+
+use crate::cli::operations::Command as Operation;
+use crate::cli::{AnyCommand, Cli, Command as Bootstrap};
+use crate::systemd::{self, LAST_LINES};
+use clap::{CommandFactory as _, Parser as _};
+use std::ffi::OsString;
+use std::io::{Read as _, Seek as _, SeekFrom};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use trireme_config::config_file;
+use trireme_config::machine::{Part, config};
+use trireme_host::process::{self, Identity};
+
+/// Time for the server and the agent to stop in order.
+pub const STOP: Duration = Duration::from_secs(40);
+const LAST_BYTES: u64 = 16 << 10;
+/// The commands that may run the parts of a machine in the foreground.
+const SUPERVISING: [&str; 3] = ["init", "join", "restore"];
+
+/// A process of this program.
+#[derive(Debug, Clone)]
+pub struct Running {
+    pub identity: Identity,
+    words: Vec<String>,
+}
+
+impl Running {
+    fn of(pid: i32) -> Option<Self> {
+        let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).ok()?;
+        Some(Self {
+            identity: Identity::of(pid)?,
+            words: line
+                .trim_end_matches('\0')
+                .split('\0')
+                .map(str::to_owned)
+                .collect(),
+        })
+    }
+
+    /// The program that it runs. This can be read even after the file was replaced.
+    pub fn image(&self) -> PathBuf {
+        self.entry("exe")
+    }
+
+    /// The path from which it was started, and from which it would be started again.
+    pub fn program(&self) -> Option<PathBuf> {
+        let path = std::fs::read_link(self.image()).ok()?;
+        let path = path.to_string_lossy();
+        Some(path.strip_suffix(" (deleted)").unwrap_or(&path).into())
+    }
+
+    /// The end of its output, if that goes to a file.
+    pub fn last_words(&self) -> Option<String> {
+        let log = self.entry("fd/2");
+        let size = log.metadata().ok().filter(|found| found.is_file())?.len();
+        let (mut file, mut end) = (std::fs::File::open(log).ok()?, Vec::new());
+        file.seek(SeekFrom::Start(size.saturating_sub(LAST_BYTES))).ok()?;
+        file.take(LAST_BYTES).read_to_end(&mut end).ok()?;
+        let text = String::from_utf8_lossy(&end);
+        let lines: Vec<&str> = text.lines().collect();
+        Some(lines[lines.len().saturating_sub(LAST_LINES)..].join("\n"))
+    }
+
+    fn entry(&self, name: &str) -> PathBuf {
+        format!("/proc/{}/{name}", self.identity.pid).into()
+    }
+
+    fn parent(&self) -> Option<i32> {
+        let status = std::fs::read_to_string(self.entry("status")).ok()?;
+        let parent = status.lines().find_map(|line| line.strip_prefix("PPid:"))?;
+        parent.trim().parse().ok()
+    }
+
+    fn is_here(&self) -> bool {
+        ["ns/net", "ns/mnt"].iter().all(|namespace| {
+            let own = std::fs::read_link(format!("/proc/self/{namespace}")).ok();
+            own.is_some() && own == std::fs::read_link(self.entry(namespace)).ok()
+        })
+    }
+
+    /// The configuration file with which it runs `part`.
+    fn config_of(&self, part: Part) -> Option<&Path> {
+        match &self.words[..] {
+            [_, role, flag, file] if role == part.role() && flag == "--config" => Some(Path::new(file)),
+            _ => None,
+        }
+    }
+
+    /// The folder with the keys, if it is `init`, `join` or `restore`.
+    fn supervised(&self) -> Option<PathBuf> {
+        if !SUPERVISING.contains(&self.words.get(1)?.as_str()) {
+            return None;
+        }
+        let words: Vec<OsString> = self.words.iter().map(OsString::from).collect();
+        // Its configuration file may be gone.
+        let words = config_file::expand(&Cli::command(), words.clone()).unwrap_or(words);
+        let machine = match Cli::try_parse_from(words).ok()?.command {
+            AnyCommand::Bootstrap(Bootstrap::Init(init)) => init.machine,
+            AnyCommand::Bootstrap(Bootstrap::Join(join)) => join.machine,
+            AnyCommand::Operations(Operation::Restore(restore)) => restore.machine,
+            _ => return None,
+        };
+        self.program()?
+            .file_name()?
+            .to_str()?
+            .starts_with("trireme")
+            .then_some(machine.folders.pki)
+    }
+}
+
+/// The ids of all processes.
+pub fn pids() -> impl Iterator<Item = i32> {
+    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+}
+
+fn all() -> impl Iterator<Item = Running> {
+    let own = i32::try_from(std::process::id()).unwrap_or_default();
+    pids().filter(move |pid| *pid != own).filter_map(Running::of)
+}
+
+/// The process of a part of the machine with this folder of keys.
+pub fn of_part(pki: &Path, part: Part) -> Option<Running> {
+    let file = config(pki, part);
+    let runs_part = |process: &Running| process.config_of(part) == Some(&file);
+    // Settings such as `PrivateTmp` give a unit a mount namespace of its own.
+    let of_unit = || Running::of(systemd::main_pid(pki, part)?).filter(runs_part);
+    all()
+        .find(|process| runs_part(process) && process.is_here())
+        .or_else(of_unit)
+}
+
+/// The process of a part that `supervisor` runs, on whichever machine.
+pub fn below(supervisor: Identity, part: Part) -> Option<Running> {
+    all().find(|process| process.config_of(part).is_some() && process.parent() == Some(supervisor.pid))
+}
+
+/// The command that runs the machine's parts in the foreground. It is found even while they don't start.
+pub fn supervisor(pki: &Path) -> Option<Running> {
+    let parts = [Part::Server, Part::Agent].into_iter();
+    let mut parents = parts.filter_map(|part| Running::of(of_part(pki, part)?.parent()?));
+    let is_supervising = |process: &Running| {
+        process
+            .words
+            .get(1)
+            .is_some_and(|word| SUPERVISING.contains(&word.as_str()))
+    };
+    parents
+        .find(is_supervising)
+        .or_else(|| all().find(|process| process.supervised().as_deref() == Some(pki) && process.is_here()))
+}
+
+/// Stops the machine's server and agent, and what would restart them. Pods keep running.
+///
+/// # Errors
+/// When systemd refuses, or a process doesn't end.
+pub async fn stop(pki: &Path) -> anyhow::Result<()> {
+    if let Some(supervisor) = supervisor(pki) {
+        process::end(&[supervisor.identity], STOP).await?;
+    }
+    for part in [Part::Agent, Part::Server] {
+        if systemd::program(pki, part).is_some() {
+            systemd::stop(part)?;
+        }
+        if let Some(running) = of_part(pki, part) {
+            process::end(&[running.identity], STOP).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,60 @@
+//! `trireme server reset-quorum`: continues with the data of this machine's member alone, as a new cluster.
+
+use crate::{processes, quorum, systemd, unfinished};
+use anyhow::{Context as _, bail, ensure};
+use support::Env;
+use trireme_config::machine::{Folders, Part};
+use trireme_config::members::{self, Known};
+use trireme_config::pki::Pki;
+use trireme_roles::member::recover_store;
+
+/// Does what the command says.
+///
+/// # Errors
+/// When this machine has no member, the store has a quorum, or the member runs.
+pub async fn reset_quorum(folders: &Folders) -> anyhow::Result<()> {
+    let (server, pki) = (folders.server()?, &folders.pki);
+    unfinished::reject_if_restoring(pki)?;
+    ensure!(
+        server.external.urls.is_empty(),
+        "this server has no member of the store: run the command on one of {}",
+        server.external.urls.join(", ")
+    );
+    let own = server.peer_url();
+    let known = members::known(pki)?;
+    let others = known.iter().filter(|member| !member.peer_urls.contains(&own));
+    let others: Vec<String> = others.filter_map(Known::endpoint).collect();
+    let current = quorum::find(&Env::production(), &Pki::new(pki), &others).await?;
+    if let Some(current) = current.filter(|current| current.lists(&own)) {
+        bail!(
+            "the store still has a quorum: its member at {} works. `trireme server remove` removes lost servers",
+            current.endpoint
+        );
+    }
+    let has_unit = systemd::program(pki, Part::Server).is_some();
+    if has_unit {
+        systemd::stop(Part::Server)?;
+    }
+    ensure!(
+        processes::of_part(pki, Part::Server).is_none(),
+        "this server is running; stop it first"
+    );
+    let recovered = recover_store(&server).context("resetting the store to this member")?;
+    members::remember(pki, &[])?;
+    if recovered.was_corrupt {
+        eprintln!(
+            "WARNING: a check had found that this member's data differs from the others'; consider restoring a backup"
+        );
+    }
+    println!(
+        "{} is the only member of a new cluster, {:x}, and has kept its data. The other members stop when they reach it; \
+         run `trireme leave --force --keep-volumes` on their machines, and join them again",
+        server.name, recovered.cluster
+    );
+    if has_unit {
+        systemd::start(folders, &folders.parts())?;
+    } else {
+        println!("start this server as usual");
+    }
+    Ok(())
+}

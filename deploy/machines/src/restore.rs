@@ -1,0 +1,219 @@
+//! `trireme restore`: creates the first server of a cluster from a backup. Other machines join it.
+//!
+//! - The backup is restored into folders of its own first. Until that has succeeded, nothing on the machine is stopped or changed.
+//! - What the machine had is set aside, never deleted. The node's pods, images and volumes stay.
+//! - The store is a new cluster, at a revision above all earlier ones ([`recover_store`]).
+//! - After an interruption, the server doesn't start until the command has been repeated.
+
+mod exchange;
+mod settings;
+
+use crate::backup::archive::Contents;
+use crate::bootstrap::init;
+use crate::cli::operations::Restore;
+use crate::doctor::{self, Subject};
+use crate::{address, processes, quorum, setup, systemd, unfinished};
+use anyhow::{Context as _, bail, ensure};
+use exchange::Exchange;
+use kvstore_backup_cli::RestoreOptions;
+use settings::{Former, Settings};
+use std::fs::File;
+use std::os::fd::AsRawFd as _;
+use support::Env;
+use trireme_config::flags::{Keys, Server};
+use trireme_config::machine::{Folders, Part};
+use trireme_config::members::{self, Known};
+use trireme_config::pki::{Pki, SHARED};
+use trireme_config::saved;
+use trireme_host::steps::Steps;
+use trireme_host::{files, sudo};
+use trireme_roles::member::{bootstrap_store, recover_store};
+
+/// Restores a backup and starts the server.
+///
+/// # Errors
+/// When it would replace a cluster without `--replace`, the backup can't be used, or the server doesn't get ready.
+pub async fn restore(options: &Restore) -> anyhow::Result<()> {
+    sudo::require_root()?;
+    unfinished::reject_if_leaving(&options.machine.folders.pki)?;
+    let env = Env::production();
+    let former = Former::read(&options.machine.folders)?;
+    let machine = former.machine(&options.machine);
+    let folders = &machine.folders;
+    let exchange = Exchange::begin(folders)?;
+    let may_replace = options.replace || exchange.is_repeated();
+    if !may_replace {
+        refuse_used(folders)?;
+    }
+    let passphrase = options.passphrase.read(false)?;
+    let steps = Steps::begin("restoring a cluster:");
+    let snapshot = files::nameless(&exchange.store().with_extension("snapshot"))?;
+    let opening = async { Contents::unpack(&options.file, &passphrase, &snapshot) };
+    let contents = steps.step("opening the backup", opening).await?;
+    let settings = Settings::new(options, machine.clone(), &contents, &former)?;
+    let server = &settings.server;
+    let subject = Subject::planned(Some(server), settings.agent.as_ref());
+    if folders.parts().is_empty() {
+        doctor::require(&subject).await?;
+    } else {
+        doctor::require_to_start(&subject).await?;
+    }
+    let staging = async { stage(&env, &exchange, server, &contents, snapshot) };
+    steps.step("restoring the store", staging).await?;
+    let others = others(server, &former, &contents)?;
+    if !others.is_empty() {
+        let looking = refuse_living(&env, &exchange, server, &others, may_replace);
+        steps.step("looking for the former servers", looking).await?;
+    }
+
+    if !folders.parts().is_empty() {
+        let stopping = processes::stop(&folders.pki);
+        steps
+            .step("stopping this machine's server and agent", stopping)
+            .await?;
+        doctor::require_ports(&subject)?;
+    }
+    let installing = install(exchange, &settings, &contents);
+    let remarks = steps
+        .step("installing data, keys and settings", installing)
+        .await?;
+    println!("  state of the cluster at {}", contents.about.time);
+    for remark in settings.remarks.iter().chain(&remarks) {
+        println!("  {remark}");
+    }
+    init::start(&steps, &settings.init, support::asked_to_stop()?).await
+}
+
+fn refuse_used(folders: &Folders) -> anyhow::Result<()> {
+    ensure!(
+        folders.parts().is_empty(),
+        "this machine belongs to a cluster. --replace restores the backup in its place; `trireme init` starts it as it is"
+    );
+    ensure!(
+        !exchange::has_store(&folders.server_data),
+        "{} already contains a store; --replace sets it aside",
+        folders.server_data.display()
+    );
+    Ok(())
+}
+
+/// Creates keys, certificates and the store of `server` in the folders of `exchange`.
+fn stage(
+    env: &Env,
+    exchange: &Exchange,
+    server: &Server,
+    contents: &Contents,
+    snapshot: File,
+) -> anyhow::Result<()> {
+    let staged = Server {
+        keys: Keys { pki: exchange.keys() },
+        data: exchange.store(),
+        ..server.clone()
+    };
+    // A new key would be created instead, and Secrets or tokens would be unreadable.
+    if let Some(name) = SHARED.iter().find(|name| !contents.keys.contains_key(**name)) {
+        bail!("the backup lacks {name}");
+    }
+    for (name, text) in &contents.keys {
+        let is_public = name.ends_with(".crt") || name.ends_with(".pub");
+        let mode = if is_public { files::PUBLIC } else { files::SECRET };
+        files::write(&staged.keys.pki.join(name), text.as_bytes(), mode)?;
+    }
+    let pki = Pki::new(&staged.keys.pki).with_validity(server.certificate_validity);
+    pki.ensure_named(&saved::names(server)?, &env.random, env.clock.now())?;
+    kvstore_backup_cli::restore(&RestoreOptions {
+        file: format!("/proc/self/fd/{}", snapshot.as_raw_fd()).into(),
+        data_dir: staged.data.clone(),
+        name: server.name.clone(),
+        initial_cluster: format!("{}={}", server.name, server.peer_url()),
+        initial_cluster_token: String::new(),
+        peer_urls: vec![server.peer_url()],
+        skip_hash_check: false,
+        bump_revision: 0,
+        mark_compacted: false,
+    })?;
+    recover_store(&staged).map(drop)
+}
+
+/// `host:port` of the former cluster's store members on other machines, if this machine takes the place of one of its servers.
+/// A copy at another address leaves the original alone.
+fn others(server: &Server, former: &Former, contents: &Contents) -> anyhow::Result<Vec<String>> {
+    let own = server.peer_url();
+    let is_own = |member: &Known| member.peer_urls.contains(&own);
+    let mut known = contents.about.members.clone();
+    if former.server.is_some() {
+        known.extend(members::known(&server.keys.pki)?);
+    } else if !known.iter().any(is_own) && settings::saved_by(contents)? != Some(server.address) {
+        return Ok(Vec::new());
+    }
+    let others = known.iter().filter(|member| !is_own(member));
+    let mut others: Vec<String> = others.filter_map(Known::endpoint).collect();
+    others.sort();
+    others.dedup();
+    Ok(others)
+}
+
+/// Refuses to end a working cluster by mistake, and to start beside one that wouldn't notice.
+async fn refuse_living(
+    env: &Env,
+    exchange: &Exchange,
+    server: &Server,
+    others: &[String],
+    may_replace: bool,
+) -> anyhow::Result<()> {
+    let (saved, present) = (Pki::new(&exchange.keys()), Pki::new(&server.keys.pki));
+    let (with_saved, with_present) = tokio::join!(
+        quorum::find(env, &saved, others),
+        // The keys may have been replaced since the backup. An empty machine has none.
+        quorum::find(env, &present, others)
+    );
+    let (current, notices) = match (with_saved?, with_present.unwrap_or_default()) {
+        (Some(current), _) => {
+            let notices = current.lists(&server.peer_url());
+            (current, notices)
+        }
+        (None, Some(current)) => (current, false),
+        (None, None) => return Ok(()),
+    };
+    let endpoint = current.endpoint;
+    ensure!(
+        notices,
+        "the former cluster still works (its store answers at {endpoint}), and would go on beside the restored one: stop \
+         its other servers and store members first"
+    );
+    ensure!(
+        may_replace,
+        "the cluster still works (its store answers at {endpoint}), and a restore at this address would stop it. `trireme \
+         join` replaces a lost server; --replace goes back to the backup"
+    );
+    Ok(())
+}
+
+/// Puts the restored cluster in place of what the machine had. Returns remarks for the user.
+async fn install(
+    exchange: Exchange,
+    settings: &Settings,
+    contents: &Contents,
+) -> anyhow::Result<Vec<String>> {
+    let (server, machine) = (&settings.server, &settings.init.machine);
+    let folders = &machine.folders;
+    let mut remarks = contents.named.put_back(server)?;
+    remarks.extend(exchange.swap()?);
+    setup::write_kubeconfig(&folders.pki, server)?;
+    bootstrap_store(server).await.context("starting the store")?;
+    if let Some(plan) = &settings.schedule {
+        plan.install(&folders.pki)?;
+    }
+    address::note_detected(&folders.pki, None)?;
+    if let Some(agent) = &settings.agent {
+        setup::prepare_node_of_server(machine, server, agent)?;
+    } else {
+        if systemd::program(&folders.pki, Part::Agent).is_some() {
+            systemd::remove(Part::Agent)?;
+        }
+        files::remove(&folders.config(Part::Agent))?;
+    }
+    folders.write(Part::Server, server)?;
+    exchange.finish()?;
+    Ok(remarks)
+}

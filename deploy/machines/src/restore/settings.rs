@@ -1,0 +1,358 @@
+//! The settings of a restored server: all of those in the backup, except what describes the machine. Whatever doesn't return
+//! is named.
+
+use crate::backup::archive::{Contents, SCHEDULE};
+use crate::backup::schedule::Plan;
+use crate::bootstrap::init;
+use crate::cli::operations::Restore;
+use crate::cli::{AnyCommand, Cli, Command, Init, Machine};
+use crate::named_files::Missing;
+use anyhow::{Context as _, bail};
+use clap::Parser as _;
+use serde_json::{Map, Value};
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+use trireme_config::flags::{Agent, Server};
+use trireme_config::machine::{Folders, Part};
+use trireme_config::members::DEDICATED;
+use trireme_config::saved::{agent_of, server_of};
+use trireme_roles::virtual_ip;
+
+/// What this machine was before.
+#[derive(Default)]
+pub struct Former {
+    pub server: Option<Server>,
+    agent: Option<Agent>,
+    schedule: Option<Plan>,
+}
+
+/// What this machine becomes.
+pub struct Settings {
+    /// How it is started.
+    pub init: Init,
+    pub server: Server,
+    pub agent: Option<Agent>,
+    pub schedule: Option<Plan>,
+    /// What the user has to know.
+    pub remarks: Vec<String>,
+}
+
+impl Former {
+    /// # Errors
+    /// When a configuration file is damaged.
+    pub fn read(folders: &Folders) -> anyhow::Result<Self> {
+        let has = |part| folders.config(part).exists();
+        let read = || {
+            anyhow::Ok(Self {
+                server: has(Part::Server).then(|| folders.server()).transpose()?,
+                agent: has(Part::Agent).then(|| folders.node()).transpose()?,
+                schedule: Plan::read(&folders.pki)?,
+            })
+        };
+        read().context("this machine's configuration can't be read; correct or remove the file")
+    }
+
+    /// The machine of the flags, completed by what it was.
+    pub fn machine(&self, flags: &Machine) -> Machine {
+        let mut machine = flags.clone();
+        if let Some(agent) = &self.agent {
+            machine.name.get_or_insert_with(|| agent.name.clone());
+            machine.address.get_or_insert(agent.address);
+            machine.folders.agent_data.clone_from(&agent.folders.data);
+            machine.folders.agent_run.clone_from(&agent.folders.run);
+        }
+        let of_server = self.server.as_ref().map(|server| &server.place);
+        if let Some(place) = of_server.or(self.agent.as_ref().map(|agent| &agent.place)) {
+            machine.place.region = machine.place.region.or_else(|| place.region.clone());
+            machine.place.zone = machine.place.zone.or_else(|| place.zone.clone());
+        }
+        if let Some(server) = &self.server {
+            let name = server.name.strip_prefix(DEDICATED).unwrap_or(&server.name);
+            machine.name.get_or_insert_with(|| name.to_owned());
+            machine.address.get_or_insert(server.address);
+            machine.folders.server_data.clone_from(&server.data);
+            machine.no_node |= self.agent.is_none();
+        }
+        machine
+    }
+}
+
+impl Settings {
+    /// # Errors
+    /// When a configuration in the backup can't be read, or the machine has no usable name or address.
+    pub fn new(
+        options: &Restore,
+        machine: Machine,
+        contents: &Contents,
+        former: &Former,
+    ) -> anyhow::Result<Self> {
+        let init = Init {
+            machine,
+            ..defaults()?
+        };
+        let mut remarks = Vec::new();
+        if contents.about.stale {
+            remarks.push(
+                "WARNING: this backup was saved without a quorum; writes before that time may be missing"
+                    .to_owned(),
+            );
+        }
+        let mut server = init::plan(&init)?;
+        match saved(contents)? {
+            Some(saved) => server = on_this_machine(saved, server, &mut remarks),
+            None => remarks.push("NOT RESTORED: the server's settings, which were given as flags".to_owned()),
+        }
+        for endpoint in &options.endpoints {
+            if !server.endpoints.contains(endpoint) {
+                server.endpoints.push(endpoint.clone());
+            }
+        }
+        // A copy of a cluster that still runs would take the address from the original.
+        let had_it = former
+            .server
+            .as_ref()
+            .is_some_and(|before| before.virtual_ip == server.virtual_ip);
+        if !had_it && let Err(error) = virtual_ip::check(server.virtual_ip) {
+            remarks.push(format!("NOT RESTORED: {error:#}"));
+            server.virtual_ip = Default::default();
+        }
+        let missing = contents.named.missing(&server)?;
+        let server = without(server, &missing, &mut remarks)?;
+        if let Some(before) = former.server.as_ref().filter(|before| !before.store_only) {
+            remarks.extend(changes(before, &server)?);
+        }
+        let saved_schedule = contents.about.schedule.clone();
+        let saved_schedule = saved_schedule.filter(|_| missing.iter().all(|file| file.setting != SCHEDULE));
+        // A copy of a cluster that still runs would delete the backups of the original to make room for its own.
+        let is_copy = former.server.is_none() && saved_by(contents)? != Some(server.address);
+        let (shared, saved_schedule) = match saved_schedule {
+            Some(plan) if is_copy && has_files(&plan.folder) => (Some(plan), None),
+            other => (None, other),
+        };
+        remarks.extend(shared.map(|plan| {
+            format!(
+                "NOT RESTORED: the schedule of backups, because {} may still be used by the server that saved this one",
+                plan.folder.display()
+            )
+        }));
+        let schedule = former.schedule.clone().or(saved_schedule);
+        remarks.push(match &schedule {
+            Some(plan) => format!("scheduled backups continue in {}", plan.folder.display()),
+            None => "no backups are scheduled; `trireme backup schedule` does that".to_owned(),
+        });
+        let agent = (!init.machine.no_node).then(|| agent(&init.machine, &server, contents, former));
+        let agent = agent.transpose()?;
+        let static_pods = agent
+            .as_ref()
+            .and_then(|agent| agent.pods.pod_manifest_path.as_ref());
+        if let Some(folder) = static_pods.filter(|folder| !folder.exists()) {
+            remarks.push(format!("NOT RESTORED: the static pods in {}", folder.display()));
+        }
+        remarks.push("images and the contents of volumes aren't part of a backup".to_owned());
+        Ok(Self {
+            init,
+            server,
+            agent,
+            schedule,
+            remarks,
+        })
+    }
+}
+
+/// The address of the server that saved the backup.
+///
+/// # Errors
+/// When its configuration can't be read.
+pub fn saved_by(contents: &Contents) -> anyhow::Result<Option<IpAddr>> {
+    Ok(saved(contents)?.map(|server| server.address))
+}
+
+fn has_files(folder: &Path) -> bool {
+    std::fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some())
+}
+
+fn saved(contents: &Contents) -> anyhow::Result<Option<Server>> {
+    let saved = contents.server.as_deref().map(server_of).transpose();
+    saved.context("the server's configuration in the backup")
+}
+
+/// What `trireme init` does without any flag.
+fn defaults() -> anyhow::Result<Init> {
+    match Cli::try_parse_from(["trireme", "init"])?.command {
+        AnyCommand::Bootstrap(Command::Init(init)) => Ok(init),
+        other => bail!("{other:?} is another command"),
+    }
+}
+
+/// The `saved` server on the machine of `new`, with the only member of the store.
+fn on_this_machine(saved: Server, new: Server, remarks: &mut Vec<String>) -> Server {
+    if !saved.external.urls.is_empty() {
+        remarks.push(
+            "the store now runs on this server; `trireme join --store` moves it to other machines".to_owned(),
+        );
+    }
+    if new.place.labels().is_empty() && !saved.place.labels().is_empty() {
+        remarks.push(
+            "NOT RESTORED: region and zone, which describe a machine; use --region and --zone".to_owned(),
+        );
+    }
+    let moved = |listen: &String| match listen.parse::<SocketAddr>() {
+        Ok(socket) if socket.ip() == saved.address => SocketAddr::new(new.address, socket.port()).to_string(),
+        _ => listen.clone(),
+    };
+    Server {
+        listen: saved.listen.iter().map(moved).collect(),
+        keys: new.keys,
+        address: new.address,
+        data: new.data,
+        name: new.name,
+        members: new.members,
+        store_state: new.store_state,
+        store_only: new.store_only,
+        external: new.external,
+        place: new.place,
+        timers: if new.timers.is_set() {
+            new.timers
+        } else {
+            saved.timers
+        },
+        ..saved
+    }
+}
+
+/// The agent that this machine had, or else that of the server in the backup.
+fn agent(machine: &Machine, server: &Server, contents: &Contents, former: &Former) -> anyhow::Result<Agent> {
+    let new = init::agent(machine, server);
+    let saved = contents.agent.as_deref().map(agent_of).transpose();
+    let saved = saved.context("the agent's configuration in the backup")?;
+    let Some(mut kept) = former.agent.clone().or(saved) else {
+        return Ok(new);
+    };
+    if new.runtime != Default::default() {
+        kept.runtime = new.runtime;
+    }
+    Ok(Agent {
+        name: new.name,
+        address: new.address,
+        servers: new.servers,
+        ca: new.ca,
+        token_file: new.token_file,
+        folders: new.folders,
+        network: new.network,
+        place: new.place,
+        ..kept
+    })
+}
+
+/// Removes the settings whose files are missing, with those that begin with the same word: they depend on each other.
+fn without(server: Server, missing: &[Missing], remarks: &mut Vec<String>) -> anyhow::Result<Server> {
+    if missing.is_empty() {
+        return Ok(server);
+    }
+    let mut values = values(&server)?;
+    for Missing { setting, path } in missing {
+        let is_related = |name: &String| name.split('-').next() == setting.split('-').next();
+        let mut names: Vec<String> = values.keys().filter(|name| is_related(name)).cloned().collect();
+        values.retain(|name, _| !is_related(name));
+        if names.is_empty() {
+            names.push(setting.clone());
+        }
+        remarks.push(format!(
+            "NOT RESTORED: {}, because {} is neither in the backup nor on this machine",
+            names.join(", "),
+            path.display()
+        ));
+    }
+    server_of(&yaml::to_string(&values)?)
+}
+
+/// Names the settings that change on a machine that was a server.
+fn changes(before: &Server, after: &Server) -> anyhow::Result<Option<String>> {
+    let (before, after) = (values(before)?, values(after)?);
+    let names = before
+        .keys()
+        .chain(after.keys().filter(|name| !before.contains_key(*name)));
+    let changed: Vec<&str> = names
+        .filter(|name| before.get(*name) != after.get(*name))
+        .map(String::as_str)
+        .collect();
+    Ok((!changed.is_empty()).then(|| format!("these settings of the server change: {}", changed.join(", "))))
+}
+
+/// The settings by the names of their flags.
+fn values(server: &Server) -> anyhow::Result<Map<String, Value>> {
+    Ok(serde_json::from_value(serde_json::to_value(server)?)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Former, Settings, values};
+    use crate::backup::archive::Contents;
+    use crate::cli::operations::Command;
+    use crate::cli::{AnyCommand, Cli};
+    use clap::Parser as _;
+    use trireme_config::saved::server_of;
+
+    const SAVED: &str = "pki: /old\naddress: 10.0.0.1\nname: old\nlisten: [10.0.0.1:6443]\nanonymous-auth: false\n\
+                         oidc-issuer-url: https://id.example.com\noidc-client-id: k\nservice-cidr: 10.43.0.0/16\n";
+
+    fn restored(saved: &str, former: &Former, flags: &[&str]) -> Settings {
+        let words = [&["trireme", "restore", "FILE"], flags].concat();
+        let AnyCommand::Operations(Command::Restore(options)) = Cli::parse_from(words).command else {
+            panic!("another command");
+        };
+        let contents = Contents {
+            server: Some(saved.to_owned()),
+            ..Contents::default()
+        };
+        Settings::new(&options, former.machine(&options.machine), &contents, former).expect("settings")
+    }
+
+    #[test]
+    fn only_the_settings_that_describe_the_machine_change() {
+        let settings = restored(SAVED, &Former::default(), &["--name=new", "--address=10.0.0.2"]);
+        let (before, after) = (server_of(SAVED).expect("a server"), &settings.server);
+        let (before, mut changed) = (values(&before).expect("values"), values(after).expect("values"));
+        changed.retain(|name, value| before.get(name) != Some(value));
+        let mut changed: Vec<&String> = changed.keys().collect();
+        changed.sort();
+        assert_eq!(changed, ["address", "listen", "name", "pki", "store-state"]);
+        assert_eq!(after.listen, ["10.0.0.2:6443"]);
+        assert_eq!(after.protection.reviewers.anonymous_auth, Some(false));
+    }
+
+    #[test]
+    fn a_setting_without_its_file_is_left_out_and_named() {
+        let saved = format!("{SAVED}audit-policy-file: /nowhere/policy\naudit-log-path: /nowhere/log\n");
+        let settings = restored(&saved, &Former::default(), &["--name=new", "--address=10.0.0.2"]);
+        let protection = &settings.server.protection;
+        assert!(protection.audit_log_path.is_none() && protection.oidc_issuer_url.is_some());
+        let remark = &settings.remarks[0];
+        for words in [
+            "NOT RESTORED",
+            "audit-policy-file",
+            "audit-log-path",
+            "/nowhere/policy",
+        ] {
+            assert!(remark.contains(words), "{remark}");
+        }
+    }
+
+    #[test]
+    fn a_server_keeps_its_name_and_folders_and_is_told_what_changes() {
+        let own = "pki: /etc/trireme\naddress: 10.0.0.3\nname: mine\ndata: /disk\nstore-state: existing";
+        let former = Former {
+            server: Some(server_of(own).expect("a server")),
+            ..Former::default()
+        };
+        let settings = restored(SAVED, &former, &[]);
+        let server = &settings.server;
+        assert_eq!((&*server.name, server.data.to_str()), ("mine", Some("/disk")));
+        assert!(settings.agent.is_none());
+        assert!(
+            settings.remarks[0].contains("anonymous-auth"),
+            "{:?}",
+            settings.remarks
+        );
+    }
+}

@@ -1,0 +1,186 @@
+//! Objects that a cluster needs so that machines can join: RBAC rules and published settings.
+//!
+//! Names and rights of joining nodes follow kubeadm (`cmd/kubeadm/app/phases/bootstraptoken/node/tlsbootstrap.go`),
+//! so that documentation and tools written for it apply.
+
+use anyhow::{Context as _, bail};
+use clap::ValueEnum as _;
+use k8s_openapi::api::core::v1::ConfigMap;
+use k8s_openapi::api::rbac::v1::{ClusterRoleBinding, Role, RoleBinding};
+use kube::api::{Api, Patch, PatchParams, PostParams};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use trireme_config::api::{bounded, is_status};
+use trireme_config::flags::{ClusterNetwork, Cni};
+
+/// The group of tokens made for joining nodes.
+pub const JOINERS: &str = "system:bootstrappers:kubeadm:default-node-token";
+const NODES: &str = "system:nodes";
+/// Binding, cluster role, group.
+const BINDINGS: &[(&str, &str, &str)] = &[
+    ("kubeadm:kubelet-bootstrap", "system:node-bootstrapper", JOINERS),
+    (
+        "kubeadm:node-autoapprove-bootstrap",
+        "system:certificates.k8s.io:certificatesigningrequests:nodeclient",
+        JOINERS,
+    ),
+    (
+        "kubeadm:node-autoapprove-certificate-rotation",
+        "system:certificates.k8s.io:certificatesigningrequests:selfnodeclient",
+        NODES,
+    ),
+];
+pub const SYSTEM: &str = "kube-system";
+/// ConfigMap, and the role and binding that let joining nodes read it.
+const SETTINGS: &str = "trireme-settings";
+const STORE: &str = "store";
+const RBAC: &str = "rbac.authorization.k8s.io";
+
+/// Allows joining nodes to request certificates, which are approved automatically.
+///
+/// # Errors
+/// When the API server refuses.
+pub async fn allow(client: &kube::Client) -> anyhow::Result<()> {
+    for (name, role, group) in BINDINGS {
+        let binding = json!({
+            "metadata": {"name": name},
+            "roleRef": {"apiGroup": RBAC, "kind": "ClusterRole", "name": role},
+            "subjects": [{"apiGroup": RBAC, "kind": "Group", "name": group}],
+        });
+        create::<ClusterRoleBinding>(&Api::all(client.clone()), binding).await?;
+    }
+    Ok(())
+}
+
+/// Settings that a machine needs before it has joined.
+pub struct Settings {
+    pub network: ClusterNetwork,
+    /// `host:port` of the store's members, if they are the cluster's own.
+    pub store: Vec<String>,
+}
+
+/// Publishes the cluster's settings for joining machines.
+///
+/// # Errors
+/// When the API server refuses.
+pub async fn publish(
+    client: &kube::Client,
+    network: &ClusterNetwork,
+    store: &[String],
+) -> anyhow::Result<()> {
+    let settings = json!({
+        "metadata": {"name": SETTINGS, "namespace": SYSTEM},
+        "data": {
+            "service-cidr": network.service_cidr.to_string(),
+            "pod-cidr": network.pod_cidr.to_string(),
+            "cni": network.cni.name(),
+            STORE: store.join(","),
+        },
+    });
+    create::<ConfigMap>(&Api::namespaced(client.clone(), SYSTEM), settings).await?;
+    let rules = json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [SETTINGS], "verbs": ["get"]}]);
+    let joiners = json!([{"apiGroup": RBAC, "kind": "Group", "name": "system:bootstrappers"}]);
+    let_read(client, SETTINGS, &Value::Null, &rules, &joiners).await
+}
+
+/// Publishes the addresses of the store if they have changed.
+///
+/// # Errors
+/// When the API server refuses.
+pub async fn publish_store(client: &kube::Client, endpoints: &[String]) -> anyhow::Result<()> {
+    let maps: Api<ConfigMap> = Api::namespaced(client.clone(), SYSTEM);
+    let text = endpoints.join(",");
+    let Some(map) = bounded(maps.get_opt(SETTINGS)).await? else {
+        // `trireme init` makes it, and `trireme token create`.
+        return Ok(());
+    };
+    if map.data.is_some_and(|data| data.get(STORE) == Some(&text)) {
+        return Ok(());
+    }
+    let patch = Patch::Merge(json!({"data": {STORE: text}}));
+    bounded(maps.patch(SETTINGS, &PatchParams::default(), &patch))
+        .await
+        .map(drop)
+}
+
+/// The published settings, or the defaults if there are none.
+///
+/// # Errors
+/// When the API server refuses or doesn't answer.
+pub async fn settings(client: &kube::Client) -> anyhow::Result<Settings> {
+    let maps: Api<ConfigMap> = Api::namespaced(client.clone(), SYSTEM);
+    let map = match bounded(maps.get(SETTINGS)).await {
+        Ok(map) => map,
+        Err(error) if is_status(&error, 401) => {
+            bail!("the token has expired or was revoked; `trireme token create` creates another one")
+        }
+        // Without rights, a client can't distinguish a missing object from a forbidden one.
+        Err(error) if is_status(&error, 404) || is_status(&error, 403) => {
+            return Ok(Settings {
+                network: ClusterNetwork::default(),
+                store: Vec::new(),
+            });
+        }
+        Err(error) => return Err(error.context("asking for the cluster's settings")),
+    };
+    let data = map.data.unwrap_or_default();
+    let text = |key: &str| {
+        data.get(key)
+            .with_context(|| format!("ConfigMap {SETTINGS} has no {key}"))
+    };
+    let store = data.get(STORE).map_or("", String::as_str);
+    Ok(Settings {
+        network: ClusterNetwork {
+            service_cidr: text("service-cidr")?.parse()?,
+            pod_cidr: text("pod-cidr")?.parse()?,
+            // Clusters of earlier releases don't say.
+            cni: match data.get("cni") {
+                Some(name) => Cni::from_str(name, false).map_err(anyhow::Error::msg)?,
+                None => Cni::default(),
+            },
+        },
+        store: store
+            .split(',')
+            .filter(|store| !store.is_empty())
+            .map(str::to_owned)
+            .collect(),
+    })
+}
+
+/// A role in `kube-system` with these rules, bound to these subjects.
+///
+/// # Errors
+/// When the API server refuses.
+pub async fn let_read(
+    client: &kube::Client,
+    name: &str,
+    owners: &Value,
+    rules: &Value,
+    subjects: &Value,
+) -> anyhow::Result<()> {
+    let metadata = json!({"name": name, "namespace": SYSTEM, "ownerReferences": owners});
+    let role = json!({"metadata": metadata, "rules": rules});
+    create::<Role>(&Api::namespaced(client.clone(), SYSTEM), role).await?;
+    let binding = json!({
+        "metadata": metadata,
+        "roleRef": {"apiGroup": RBAC, "kind": "Role", "name": name},
+        "subjects": subjects,
+    });
+    create::<RoleBinding>(&Api::namespaced(client.clone(), SYSTEM), binding).await
+}
+
+/// Creates the object unless it is there.
+///
+/// # Errors
+/// When the API server refuses.
+pub async fn create<K>(api: &Api<K>, object: Value) -> anyhow::Result<()>
+where
+    K: kube::Resource + Clone + std::fmt::Debug + serde::Serialize + DeserializeOwned,
+{
+    let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
+    let object = serde_json::from_value::<K>(object).with_context(|| format!("making {name}"))?;
+    match bounded(api.create(&PostParams::default(), &object)).await {
+        Err(error) if !is_status(&error, 409) => Err(error).with_context(|| format!("creating {name}")),
+        _ => Ok(()),
+    }
+}

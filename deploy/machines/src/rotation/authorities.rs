@@ -1,0 +1,336 @@
+//! The keys that a rotation replaces, and the files that follow from them in each step.
+
+use crate::bundle;
+use anyhow::Context as _;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use std::collections::BTreeMap;
+use std::path::Path;
+use support::Random;
+use support::tls::CertificateAuthority;
+use trireme_config::pki::{ENCRYPTION_KEY, Pki, VOUCHED, new_encryption_key};
+use trireme_host::files;
+use x509_parser::prelude::FromDer as _;
+use x509_parser::x509::SubjectPublicKeyInfo;
+
+/// Contents of files, by file name.
+pub type Files = BTreeMap<&'static str, String>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Step {
+    Trust,
+    Use,
+    Forget,
+}
+
+impl Step {
+    pub const ALL: [Self; 3] = [Self::Trust, Self::Use, Self::Forget];
+}
+
+/// A private key with its certificate or public key.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Key {
+    pub public: String,
+    pub private: String,
+}
+
+impl Key {
+    /// Creates an authority. Its name is unique, so that certificates of the old one can be told apart.
+    fn authority(name: &str, random: &Random, now: Timestamp) -> anyhow::Result<Self> {
+        let name = format!("{name}-{}", random.characters(b"0123456789abcdef", 8));
+        let authority = CertificateAuthority::generate(&name, now)?;
+        Ok(Self {
+            public: authority.cert_pem().to_owned(),
+            private: authority.key_pem().to_owned(),
+        })
+    }
+
+    fn read(folder: &Path, public: &str, private: &str) -> anyhow::Result<Self> {
+        Ok(Self {
+            public: files::read(&folder.join(public))?,
+            private: files::read(&folder.join(private))?,
+        })
+    }
+
+    fn as_authority(&self) -> anyhow::Result<CertificateAuthority> {
+        Ok(CertificateAuthority::from_pem(&self.public, &self.private)?)
+    }
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Pair {
+    old: Key,
+    new: Key,
+}
+
+impl Pair {
+    /// What machines trust after a step, and the private key in use. Its certificate or public key comes first.
+    pub fn after(&self, step: Step) -> Key {
+        let both = |first: &Key, second: &Key| lines(&first.public, &second.public);
+        match step {
+            Step::Trust => Key {
+                public: both(&self.old, &self.new),
+                private: self.old.private.clone(),
+            },
+            Step::Use => Key {
+                public: both(&self.new, &self.old),
+                private: self.new.private.clone(),
+            },
+            Step::Forget => self.new.clone(),
+        }
+    }
+}
+
+fn lines(first: &str, second: &str) -> String {
+    format!("{}\n{second}", first.trim_end())
+}
+
+/// The key for Secrets in the store, and its successor.
+#[derive(Clone, Serialize, Deserialize)]
+struct Encryption {
+    old: String,
+    new: String,
+}
+
+impl Encryption {
+    /// The keys that a server knows after a step; it encrypts with the first one.
+    fn after(&self, step: Step) -> String {
+        match step {
+            Step::Trust => lines(&self.old, &self.new),
+            Step::Use => lines(&self.new, &self.old),
+            Step::Forget => self.new.clone(),
+        }
+    }
+}
+
+/// All keys that are replaced.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Keys {
+    /// Of the Kubernetes API.
+    pub api: Pair,
+    /// The new API authority, signed by the old one.
+    vouched: String,
+    pub store: Pair,
+    /// Signs tokens of service accounts.
+    accounts: Pair,
+    /// Signs the certificate with which API servers call aggregated ones, if there are any.
+    pub front_proxy: Option<Pair>,
+    /// A rotation that an earlier release has begun keeps the key.
+    #[serde(default)]
+    encryption: Option<Encryption>,
+}
+
+impl Keys {
+    /// Generates a successor for each key in a server's folder.
+    ///
+    /// # Errors
+    /// When a key is missing or damaged.
+    pub fn make(
+        folder: &Path,
+        front_proxy: Option<Key>,
+        random: &Random,
+        now: Timestamp,
+    ) -> anyhow::Result<Self> {
+        let api = Pair {
+            old: Key::read(folder, "ca.crt", "ca.key").context("the authority's key is needed")?,
+            new: Key::authority("kubernetes", random, now)?,
+        };
+        let pair = rcgen::KeyPair::generate()?;
+        let vouched = api.old.as_authority()?.vouch_for(&api.new.as_authority()?, now)?;
+        let front_proxy = front_proxy.map(|old| {
+            let new = Key::authority("front-proxy-ca", random, now)?;
+            anyhow::Ok(Pair { old, new })
+        });
+        Ok(Self {
+            vouched,
+            api,
+            store: Pair {
+                old: Key::read(folder, "store-ca.crt", "store-ca.key")?,
+                new: Key::authority("trireme-store", random, now)?,
+            },
+            accounts: Pair {
+                old: Key::read(folder, "sa.pub", "sa.key")?,
+                new: Key {
+                    public: pair.public_key_pem(),
+                    private: pair.serialize_pem(),
+                },
+            },
+            front_proxy: front_proxy.transpose()?,
+            encryption: Some(Encryption {
+                old: files::read(&folder.join(ENCRYPTION_KEY))?.trim().to_owned(),
+                new: new_encryption_key(random),
+            }),
+        })
+    }
+
+    /// Whether the key for Secrets in the store is replaced, too.
+    pub fn replace_encryption(&self) -> bool {
+        self.encryption.is_some()
+    }
+
+    /// The `kid` of tokens that are signed with the new key.
+    ///
+    /// # Errors
+    /// When the key is damaged.
+    pub fn account_key_id(&self) -> anyhow::Result<String> {
+        let block = pem::parse(&self.accounts.new.public)?;
+        let (_, key) = SubjectPublicKeyInfo::from_der(block.contents())?;
+        Ok(URL_SAFE_NO_PAD.encode(Sha256::digest(&key.subject_public_key.data)))
+    }
+}
+
+/// The keys as they are kept in the store during the rotation: encrypted with keys that only the machines have.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Sealed {
+    servers: Vec<u8>,
+    /// The same, encrypted with the new key for Secrets: in the end, servers have no other.
+    #[serde(default)]
+    servers_anew: Vec<u8>,
+    /// The part for store members on machines of their own, encrypted with the old and with the new key of their authority.
+    stores: [Vec<u8>; 2],
+}
+
+impl Sealed {
+    /// # Errors
+    /// When the folder has no encryption key.
+    pub fn new(keys: &Keys, id: &str, folder: &Path, random: &Random) -> anyhow::Result<Self> {
+        let for_stores = serde_json::to_vec(&keys.store)?;
+        let sealed = |key: &Key| bundle::seal(&for_stores, key.private.trim(), id, random);
+        let own = Pki::new(folder).encryption_keys()?;
+        let for_servers = serde_json::to_vec(keys)?;
+        let anew = |encryption: &Encryption| bundle::seal(&for_servers, &encryption.new, id, random);
+        Ok(Self {
+            servers: bundle::seal(&for_servers, &hex::encode(own[0]), id, random)?,
+            servers_anew: keys.encryption.as_ref().map_or(Ok(Vec::new()), anew)?,
+            stores: [sealed(&keys.store.old)?, sealed(&keys.store.new)?],
+        })
+    }
+
+    /// # Errors
+    /// When the folder isn't that of a server of this cluster.
+    pub fn keys(&self, id: &str, folder: &Path) -> anyhow::Result<Keys> {
+        for own in Pki::new(folder).encryption_keys()? {
+            for sealed in [&self.servers, &self.servers_anew] {
+                if !sealed.is_empty()
+                    && let Some(text) = bundle::open(sealed, &hex::encode(own), id)?
+                {
+                    return Ok(serde_json::from_slice(&text)?);
+                }
+            }
+        }
+        anyhow::bail!("{ENCRYPTION_KEY} isn't the cluster's")
+    }
+
+    /// Contents of a machine's files after a step.
+    ///
+    /// # Errors
+    /// When the folder has none of the keys that decrypt them.
+    pub fn files(&self, id: &str, step: Step, folder: &Path, store_only: bool) -> anyhow::Result<Files> {
+        let mut files = Files::new();
+        let mut add = |public: &'static str, private: &'static str, key: Key| {
+            files.insert(public, key.public);
+            files.insert(private, key.private);
+        };
+        if store_only {
+            let own = files::read(&folder.join("store-ca.key"))?;
+            for sealed in &self.stores {
+                if let Some(text) = bundle::open(sealed, own.trim(), id)? {
+                    let pair: Pair = serde_json::from_slice(&text)?;
+                    add("store-ca.crt", "store-ca.key", pair.after(step));
+                    return Ok(files);
+                }
+            }
+            anyhow::bail!("store-ca.key isn't the cluster's");
+        }
+        let keys = self.keys(id, folder)?;
+        add("ca.crt", "ca.key", keys.api.after(step));
+        add("store-ca.crt", "store-ca.key", keys.store.after(step));
+        add("sa.pub", "sa.key", keys.accounts.after(step));
+        if let Some(encryption) = &keys.encryption {
+            files.insert(ENCRYPTION_KEY, encryption.after(step));
+        }
+        if step != Step::Trust {
+            files.insert(VOUCHED, keys.vouched);
+        }
+        Ok(files)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Keys, Sealed, Step};
+    use jiff::Timestamp;
+    use std::path::Path;
+    use support::Random;
+    use trireme_config::pki::{Holder, Names, OF_SERVERS, Pki, is_issued_by};
+
+    fn folder() -> tempfile::TempDir {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (random, now) = (Random::from_os(), Timestamp::now());
+        Pki::new(folder.path()).ensure(&[], &random, now).expect("made");
+        folder
+    }
+
+    fn write(folder: &Path, sealed: &Sealed, step: Step, store_only: bool) {
+        for (name, text) in sealed.files("id", step, folder, store_only).expect("opened") {
+            std::fs::write(folder.join(name), text).expect("written");
+        }
+    }
+
+    #[test]
+    fn each_step_leaves_a_folder_that_can_issue_and_the_last_one_nothing_old() {
+        let folder = folder();
+        let pki = Pki::new(folder.path());
+        let (random, now, names) = (Random::from_os(), Timestamp::now(), Names::of(&[]));
+        let before = pki.ca().expect("an authority");
+        let encrypted_with = pki.encryption_keys().expect("a key");
+        let keys = Keys::make(folder.path(), None, &random, now).expect("made");
+        let sealed = Sealed::new(&keys, "id", folder.path(), &random).expect("sealed");
+        let issuer = |step: Step| {
+            write(folder.path(), &sealed, step, false);
+            pki.issue_anew(&OF_SERVERS, &names, now).expect("issued");
+            pki.identity(Holder::Admin).expect("an identity").cert_pem
+        };
+        assert!(is_issued_by(&issuer(Step::Trust), &before).expect("certificates"));
+        let known = pki.encryption_keys().expect("keys");
+        assert!(known.len() == 2 && known[0] == encrypted_with[0]);
+        for step in [Step::Use, Step::Forget] {
+            let issued = issuer(step);
+            assert!(!is_issued_by(&issued, &before).expect("certificates"));
+            assert!(is_issued_by(&issued, &pki.ca().expect("an authority")).expect("certificates"));
+        }
+        assert!(!pki.ca().expect("an authority").contains(before.trim()));
+        assert_eq!(
+            pki.account_public_keys().expect("keys").matches("BEGIN").count(),
+            1
+        );
+        assert_eq!(pki.encryption_keys().expect("a key"), known[1..]);
+        // Who has finished can still read the record.
+        assert!(sealed.keys("id", folder.path()).is_ok());
+    }
+
+    #[test]
+    fn members_of_the_store_can_go_on_from_any_step_and_read_nothing_else() {
+        let (server, member) = (folder(), tempfile::tempdir().expect("a folder"));
+        for name in trireme_config::pki::SHARED_BY_STORES {
+            std::fs::copy(server.path().join(name), member.path().join(name)).expect("copied");
+        }
+        let random = Random::from_os();
+        let keys = Keys::make(server.path(), None, &random, Timestamp::now()).expect("made");
+        let sealed = Sealed::new(&keys, "id", server.path(), &random).expect("sealed");
+        for step in [Step::Trust, Step::Use, Step::Use, Step::Forget, Step::Forget] {
+            write(member.path(), &sealed, step, true);
+        }
+        assert!(sealed.files("id", Step::Forget, member.path(), false).is_err());
+        assert!(sealed.files("id", Step::Forget, folder().path(), true).is_err());
+        assert!(
+            sealed
+                .files("another", Step::Forget, server.path(), false)
+                .is_err()
+        );
+    }
+}

@@ -1,0 +1,353 @@
+//! `trireme keys rotate`: takes a cluster through the steps of a rotation and reports what it waits for.
+//!
+//! The command itself changes what is in the store: the authority for calls to aggregated API servers, the authorities that these
+//! trust, and service account tokens in Secrets.
+
+use super::authorities::{Keys, Sealed, Step};
+use super::board::{Board, Record};
+use super::node::{AUTHORITIES, BUNDLE, SPREAD, TRUSTS, fingerprint};
+use super::{front_proxy, secrets};
+use crate::access::Access;
+use crate::cli::operations::Rotate;
+use crate::overview::Overview;
+use crate::{records, rights, servers, tokens};
+use anyhow::{Context as _, ensure};
+use apiserver_server::store_health::host;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use k8s_openapi::api::core::v1::{ConfigMap, Node, Secret};
+use kube::api::{Api, ListParams, Patch, PatchParams};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+use support::Env;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep};
+use trireme_config::api::bounded;
+use trireme_config::flags::Server;
+use trireme_config::machine::{Part, admin_conf, config};
+use trireme_config::saved::server_of;
+use trireme_host::runtime::single_threaded;
+use trireme_host::steps::{Steps, Waiting};
+use trireme_host::{files, sudo};
+
+/// How long a machine may take or be unreachable. After that the command fails; it continues when it is run again.
+const PATIENCE: Duration = Duration::from_secs(1800);
+/// An API server that has not been listed for this long is gone.
+const RETURN: Duration = Duration::from_secs(90);
+const SYSTEM: &str = "kube-system";
+/// The ConfigMap that tells aggregated API servers which authorities to trust.
+const AUTHENTICATION: &str = "extension-apiserver-authentication";
+const ACCOUNT_TOKEN: &str = "kubernetes.io/service-account-token";
+/// How many agents restart in a second.
+const AGENTS: usize = 50;
+
+/// Whether a rotation is in progress. No machine can join during one.
+///
+/// # Errors
+/// When the store doesn't answer.
+pub async fn is_under_way(env: &Env, server: &Server) -> anyhow::Result<bool> {
+    Ok(Board::new(env, server)?.record().await?.is_some())
+}
+
+/// Replaces the cluster's authorities and keys, or continues an interrupted rotation.
+///
+/// # Errors
+/// When a step fails; the same command continues from there.
+pub fn rotate(options: &Rotate) -> anyhow::Result<()> {
+    sudo::require_root()?;
+    let file = config(&options.pki, Part::Server);
+    let text = files::read(&file)
+        .context("run this command on a server that was set up by `trireme init` or `trireme join`")?;
+    let server = server_of(&text).with_context(|| format!("in {}", file.display()))?;
+    ensure!(
+        !server.store_only,
+        "this machine runs only a store member: run the command on a server"
+    );
+    single_threaded()?.block_on(async {
+        let env = Env::production();
+        let board = Board::new(&env, &server)?;
+        let steps = Steps::begin("replacing the cluster's certificate authorities and keys:");
+        let record = match board.record().await? {
+            Some(record) => {
+                println!("  continuing where the last attempt stopped");
+                record
+            }
+            None => {
+                let record = begin(&env, &board, &options.pki).await?;
+                board.write(&record).await?;
+                record
+            }
+        };
+        let rotation = Rotation {
+            keys: record.keys.keys(&record.id, &options.pki)?,
+            pki: options.pki.clone(),
+            record: Mutex::new(record),
+            env,
+            server,
+            board,
+        };
+        rotation.run(&steps, options.token_grace).await?;
+        steps.finish("all certificates come from the new authorities, and the old ones are refused");
+        println!(
+            "\nReplace copies of the administrator's kubeconfig: the new one is {}\n\
+             Join tokens were revoked: `trireme token create` makes new ones\n\
+             Older backups contain the old keys: save a new one",
+            admin_conf(&options.pki).display()
+        );
+        Ok(())
+    })
+}
+
+async fn begin(env: &Env, board: &Board, pki: &std::path::Path) -> anyhow::Result<Record> {
+    let front_proxy = front_proxy::read(env, board.store(), pki).await?;
+    let id = env.random.characters(b"abcdefghijklmnopqrstuvwxyz0123456789", 12);
+    let keys = Keys::make(pki, front_proxy, &env.random, env.clock.now())?;
+    Ok(Record {
+        keys: Sealed::new(&keys, &id, pki, &env.random)?,
+        id,
+        step: Step::Trust,
+        turn: None,
+    })
+}
+
+/// Opened for each use, because the administrator's certificate changes during the rotation.
+fn access(pki: &std::path::Path) -> anyhow::Result<Access> {
+    Access::by_kubeconfig(&admin_conf(pki))
+}
+
+struct Rotation {
+    env: Env,
+    pki: PathBuf,
+    server: Server,
+    board: Board,
+    record: Mutex<Record>,
+    keys: Keys,
+}
+
+impl Rotation {
+    async fn run(&self, steps: &Steps, grace: Duration) -> anyhow::Result<()> {
+        let first = self.record.lock().await.step;
+        for step in Step::ALL.into_iter().filter(|step| *step >= first) {
+            let (machine, nodes) = match step {
+                Step::Trust => ("trusts the new authorities", "nodes trust the new authorities"),
+                Step::Use => ("uses the new keys", "nodes get new certificates"),
+                Step::Forget => ("forgets the old keys", "nodes forget the old authorities"),
+            };
+            {
+                let mut record = self.record.lock().await;
+                (record.step, record.turn) = (step, None);
+                self.board.write(&record).await?;
+            }
+            if step == Step::Trust {
+                let revoking = until(|| self.revoke_tokens());
+                steps.step("revoking join tokens", revoking).await?;
+            }
+            until(|| self.tell_aggregated(step)).await?;
+            for (address, has_api) in until(|| self.machines()).await? {
+                let began = Instant::now();
+                let turn = until(|| self.advance(&address, has_api, began));
+                steps.step(&format!("{address} {machine}"), turn).await?;
+            }
+            let following = async {
+                until(|| self.publish(step, true)).await?;
+                until(|| self.nodes_follow(step)).await
+            };
+            steps.step(nodes, following).await?;
+            if step == Step::Use {
+                let renewing = until(|| self.renew_tokens());
+                steps
+                    .step("replacing service account tokens in Secrets", renewing)
+                    .await?;
+                if self.keys.replace_encryption() {
+                    self.encrypt_anew(steps).await?;
+                }
+                let waiting = async {
+                    sleep(grace).await;
+                    Ok(())
+                };
+                let what = format!("giving pods {} s to read their new tokens", grace.as_secs());
+                steps.step(&what, waiting).await?;
+            }
+        }
+        until(|| self.publish(Step::Forget, false)).await?;
+        self.board.clear().await
+    }
+
+    /// The addresses of servers and store members, and whether each runs an API server.
+    async fn machines(&self) -> anyhow::Result<BTreeMap<String, bool>> {
+        let mut machines = BTreeMap::new();
+        if self.server.external.is_ours() {
+            for member in servers::store(&self.env, &self.server)?.list().await? {
+                machines.insert(servers::address(&member).to_owned(), false);
+            }
+        }
+        for server in access(&self.pki)?.api_servers().await? {
+            machines.insert(host(&server).to_owned(), true);
+        }
+        // A server that is down isn't listed. It would return with keys that nobody accepts.
+        for machine in records::all(self.board.store()).await? {
+            if machine.api.is_some() && (!machine.member || machines.contains_key(&machine.address)) {
+                machines.insert(machine.address, true);
+            }
+        }
+        Ok(machines)
+    }
+
+    /// Succeeds once the machine has finished its step and is ready again; otherwise starts what can be started and fails with
+    /// what it waits for. `began` is when the machine's turn came.
+    async fn advance(&self, address: &str, has_api: bool, began: Instant) -> anyhow::Result<()> {
+        let mut record = self.record.lock().await;
+        if !self.machines().await?.contains_key(address) {
+            // An API server of an earlier release has no record, and isn't listed while it restarts.
+            ensure!(began.elapsed() >= RETURN, "it isn't ready again");
+            return Ok(());
+        }
+        let done = self.board.done().await?;
+        let done = done
+            .get(address)
+            .filter(|done| done.id == record.id && done.step == record.step);
+        ensure!(
+            done.is_none_or(|done| done.encryption) || !has_api || !self.keys.replace_encryption(),
+            "it runs an earlier release: upgrade it"
+        );
+        let (overview, _) = Overview::of_control_plane(&access(&self.pki)?).await;
+        if done.is_some() {
+            let is_listed = overview
+                .servers
+                .iter()
+                .any(|server| host(&server.name) == address);
+            ensure!(is_listed || !has_api, "it isn't ready again");
+            return overview.is_well(address).map_err(anyhow::Error::msg);
+        }
+        if record.turn.as_deref() != Some(address) {
+            overview.can_spare(address).map_err(anyhow::Error::msg)?;
+            record.turn = Some(address.to_owned());
+            self.board.write(&record).await?;
+        }
+        anyhow::bail!("it hasn't restarted; if it is lost, `trireme server remove` removes it")
+    }
+
+    /// The bundle that belongs to a server's join token contains the old keys.
+    async fn revoke_tokens(&self) -> anyhow::Result<()> {
+        let client = access(&self.pki)?.client;
+        for token in tokens::list(&client).await? {
+            tokens::delete(&client, &token.id).await?;
+        }
+        Ok(())
+    }
+
+    /// Publishes the authorities that aggregated API servers should trust.
+    async fn tell_aggregated(&self, step: Step) -> anyhow::Result<()> {
+        let client = access(&self.pki)?.client;
+        let maps: Api<ConfigMap> = Api::namespaced(client, SYSTEM);
+        let data = json!({"client-ca-file": self.keys.api.after(step).public});
+        if let Some(pair) = &self.keys.front_proxy {
+            front_proxy::write(&self.env, self.board.store(), &self.pki, pair.after(step)).await?;
+        }
+        merge(&maps, AUTHENTICATION, &json!({"data": data})).await
+    }
+
+    async fn nodes_follow(&self, step: Step) -> anyhow::Result<()> {
+        let nodes: Api<Node> = Api::all(access(&self.pki)?.client);
+        let nodes = bounded(nodes.list(&ListParams::default())).await?.items;
+        let wanted = fingerprint(&self.keys.api.after(step).public);
+        let lacks = |node: &&Node| {
+            let annotations = node.metadata.annotations.as_ref();
+            annotations.and_then(|all| all.get(TRUSTS)) != Some(&wanted)
+        };
+        let late: Vec<&Node> = nodes.iter().filter(lacks).collect();
+        let name = late.first().and_then(|node| node.metadata.name.as_deref());
+        ensure!(
+            late.is_empty(),
+            "{} of {} nodes have not followed yet, such as {}; `kubectl delete node` removes one that is lost",
+            late.len(),
+            nodes.len(),
+            name.unwrap_or_default()
+        );
+        Ok(())
+    }
+
+    /// Publishes the authorities that nodes should trust, and whether the rotation is still in progress.
+    async fn publish(&self, step: Step, waits: bool) -> anyhow::Result<()> {
+        let client = access(&self.pki)?.client;
+        let mut data = json!({BUNDLE: self.keys.api.after(step).public});
+        if waits {
+            let nodes: Api<Node> = Api::all(client.clone());
+            let count = bounded(nodes.list(&ListParams::default())).await?.items.len();
+            data[SPREAD] = (count / AGENTS).to_string().into();
+        }
+        let map =
+            json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": AUTHORITIES}, "data": data});
+        let maps: Api<ConfigMap> = Api::namespaced(client.clone(), SYSTEM);
+        let params = PatchParams::apply("trireme").force();
+        bounded(maps.patch(AUTHORITIES, &params, &Patch::Apply(map))).await?;
+        let rules = json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [AUTHORITIES], "verbs": ["get"]}]);
+        let nodes =
+            json!([{"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": "system:nodes"}]);
+        rights::let_read(&client, AUTHORITIES, &Value::Null, &rules, &nodes).await
+    }
+
+    /// All API servers encrypt with the new key by now.
+    async fn encrypt_anew(&self, steps: &Steps) -> anyhow::Result<()> {
+        let encrypting = until(|| secrets::encrypt_anew(self.board.store(), &self.pki, &self.env.random));
+        let unreadable = steps
+            .step("encrypting stored Secrets with the new key", encrypting)
+            .await?;
+        if !unreadable.is_empty() {
+            println!(
+                "  no key decrypts these, which stay as they are: {}",
+                unreadable.join(", ")
+            );
+        }
+        Ok(())
+    }
+
+    /// Removes tokens that the old key has signed from Secrets: the API servers then add new ones.
+    async fn renew_tokens(&self) -> anyhow::Result<()> {
+        let secrets: Api<Secret> = Api::all(access(&self.pki)?.client);
+        let tokens = ListParams::default().fields(&format!("type={ACCOUNT_TOKEN}"));
+        let signer = self.keys.account_key_id()?;
+        for secret in bounded(secrets.list(&tokens)).await?.items {
+            let (Some(namespace), Some(name)) = (secret.metadata.namespace, secret.metadata.name) else {
+                continue;
+            };
+            let token = secret.data.and_then(|mut data| data.remove("token"));
+            if token.is_some_and(|token| signer_of(&token.0).as_deref() != Some(&*signer)) {
+                let own: Api<Secret> = Api::namespaced(access(&self.pki)?.client, &namespace);
+                merge(&own, &name, &json!({"data": {"token": null}})).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn merge<K>(api: &Api<K>, name: &str, patch: &Value) -> anyhow::Result<()>
+where
+    K: Clone + std::fmt::Debug + serde::de::DeserializeOwned,
+{
+    let patched = bounded(api.patch(name, &PatchParams::default(), &Patch::Merge(patch))).await;
+    patched.map(drop).with_context(|| format!("changing {name}"))
+}
+
+/// The key id in a token's header.
+fn signer_of(token: &[u8]) -> Option<String> {
+    let header = token.split(|byte| *byte == b'.').next()?;
+    let header: Value = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(header).ok()?).ok()?;
+    header["kid"].as_str().map(str::to_owned)
+}
+
+/// Repeats `attempt` until it succeeds: servers restart meanwhile, so any request may fail.
+async fn until<T, F>(mut attempt: impl FnMut() -> F) -> anyhow::Result<T>
+where
+    F: Future<Output = anyhow::Result<T>>,
+{
+    let mut waiting = Waiting::new(PATIENCE);
+    loop {
+        match attempt().await {
+            Ok(done) => return Ok(done),
+            Err(reason) => waiting.because(&format!("{reason:#}")).await?,
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! How servers and store members follow a rotation: when it is a machine's turn, it writes its files and restarts.
+//!
+//! All new files are written to a folder of their own before the first old one is replaced. If the process ends in between, its
+//! next start finishes the replacement before it reads any of them.
+
+use super::authorities::{Files, Step};
+use super::board::{Board, Done};
+use crate::restart::Restart;
+use crate::setup::write_kubeconfig;
+use anyhow::Context as _;
+use std::path::Path;
+use std::time::Duration;
+use support::Env;
+use tokio::time::sleep;
+use trireme_config::flags::Server;
+use trireme_config::machine::admin_conf;
+use trireme_config::pki::{ENCRYPTION_KEY, OF_SERVERS, OF_STORES, Pki};
+use trireme_host::files;
+
+/// How often the store is asked: a read of one key at the machine's own member.
+const LOOK: Duration = Duration::from_secs(2);
+/// Subfolder for the new files.
+const NEXT: &str = "next";
+/// File in it that is written last: everything else is there.
+const COMPLETE: &str = "complete";
+
+/// Follows rotations until this machine has new files and must restart.
+pub async fn follow(env: &Env, server: &Server) -> Restart {
+    let (mut board, mut confirmed) = (None, None);
+    loop {
+        match look(env, server, &mut board, &mut confirmed).await {
+            Ok(true) => return Restart,
+            Ok(false) => {}
+            Err(error) => {
+                // The store's members may have changed.
+                board = None;
+                tracing::debug!(
+                    error = format!("{error:#}"),
+                    "checking whether keys must be replaced"
+                );
+            }
+        }
+        sleep(LOOK).await;
+    }
+}
+
+/// Performs this machine's next step, if there is one; says whether files were replaced.
+async fn look(
+    env: &Env,
+    server: &Server,
+    board: &mut Option<Board>,
+    confirmed: &mut Option<Done>,
+) -> anyhow::Result<bool> {
+    let board = match board {
+        Some(board) => board,
+        None => board.insert(Board::new(env, server)?),
+    };
+    let Some(record) = board.record().await? else {
+        return Ok(false);
+    };
+    let (pki, address) = (&server.keys.pki, server.address.to_string());
+    if confirmed
+        .as_ref()
+        .is_some_and(|done| done.id == record.id && done.step == record.step)
+    {
+        return Ok(false);
+    }
+    let files = record
+        .keys
+        .files(&record.id, record.step, pki, server.store_only)?;
+    let done = Done {
+        id: record.id.clone(),
+        step: record.step,
+        encryption: files.contains_key(ENCRYPTION_KEY),
+    };
+    // The process restarts right after its files are replaced, so it already uses them.
+    if are_in(pki, &files) {
+        board.tell(&address, &done).await?;
+        *confirmed = Some(done);
+        return Ok(false);
+    }
+    if record.turn.as_ref() != Some(&address) {
+        return Ok(false);
+    }
+    tracing::info!(step = ?record.step, "replacing the cluster's certificate authorities and keys");
+    prepare(env, server, &files, record.step)?;
+    finish(server)?;
+    Ok(true)
+}
+
+fn are_in(pki: &Path, files: &Files) -> bool {
+    let is_there = |(name, text): (&&str, &String)| {
+        std::fs::read_to_string(pki.join(name)).is_ok_and(|present| present == *text)
+    };
+    files.iter().all(is_there)
+}
+
+/// Writes all files that change with the step to the subfolder.
+fn prepare(env: &Env, server: &Server, shared: &Files, step: Step) -> anyhow::Result<()> {
+    let pki = &server.keys.pki;
+    let next = pki.join(NEXT);
+    files::remove_folder(&next)?;
+    files::private_folder(&next)?;
+    for (name, text) in shared {
+        files::write(&next.join(name), text.as_bytes(), mode(name))?;
+    }
+    if step == Step::Use {
+        let holders = if server.store_only {
+            &OF_STORES[..]
+        } else {
+            &OF_SERVERS[..]
+        };
+        for holder in holders {
+            // The new certificates keep the names of the old ones.
+            let (from, to) = (
+                Pki::new(pki).identity_files(*holder),
+                Pki::new(&next).identity_files(*holder),
+            );
+            for (from, to) in [(from.cert, to.cert), (from.key, to.key)] {
+                if from.exists() {
+                    let name = to.file_name().unwrap_or_default().to_string_lossy().into_owned();
+                    files::write(&to, files::read(&from)?.as_bytes(), mode(&name))?;
+                }
+            }
+        }
+        Pki::new(&next)
+            .with_validity(server.certificate_validity)
+            .issue_anew(holders, &server.names()?, env.clock.now())?;
+    }
+    files::write(&next.join(COMPLETE), b"", files::PUBLIC)
+}
+
+fn mode(name: &str) -> u32 {
+    if name.ends_with(".crt") || name.ends_with(".pub") {
+        files::PUBLIC
+    } else {
+        files::SECRET
+    }
+}
+
+/// Replaces the machine's files if the subfolder holds a complete set.
+///
+/// # Errors
+/// When the folder can't be written.
+pub fn finish(server: &Server) -> anyhow::Result<()> {
+    let pki = &server.keys.pki;
+    let next = pki.join(NEXT);
+    if !next.join(COMPLETE).exists() {
+        return Ok(());
+    }
+    for entry in std::fs::read_dir(&next).with_context(|| format!("reading {}", next.display()))? {
+        let (path, name) = entry.map(|entry| (entry.path(), entry.file_name()))?;
+        let is_key = [".crt", ".pub", ".key"]
+            .iter()
+            .any(|ending| name.to_string_lossy().ends_with(ending));
+        if is_key {
+            files::rename(&path, &pki.join(&name))
+                .with_context(|| format!("replacing {}", pki.join(&name).display()))?;
+        }
+    }
+    if admin_conf(pki).exists() && !server.store_only {
+        write_kubeconfig(pki, server)?;
+    }
+    files::remove_folder(&next)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{COMPLETE, NEXT, are_in, finish, prepare};
+    use crate::rotation::authorities::{Keys, Sealed, Step};
+    use support::Env;
+    use trireme_config::pki::{Holder, Pki, is_issued_by};
+    use trireme_config::saved::server_of;
+
+    #[test]
+    fn a_machine_that_is_interrupted_has_all_old_or_all_new_files() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (env, path) = (Env::production(), folder.path());
+        let text = format!("pki: {}\naddress: 10.0.0.1\nname: m", path.display());
+        let server = server_of(&text).expect("a server");
+        let (pki, now) = (Pki::new(path), env.clock.now());
+        pki.ensure(&["10.0.0.7".parse().expect("an address")], &env.random, now)
+            .expect("made");
+        let before = pki.ca().expect("an authority");
+        let keys = Keys::make(path, None, &env.random, now).expect("made");
+        let sealed = Sealed::new(&keys, "id", path, &env.random).expect("sealed");
+        let files = sealed.files("id", Step::Use, path, false).expect("opened");
+        prepare(&env, &server, &files, Step::Use).expect("prepared");
+        std::fs::remove_file(path.join(NEXT).join(COMPLETE)).expect("removed");
+        finish(&server).expect("nothing to do");
+        assert_eq!(pki.ca().expect("an authority"), before);
+
+        prepare(&env, &server, &files, Step::Use).expect("prepared");
+        // As if the process had ended after the first file.
+        std::fs::rename(path.join(NEXT).join("ca.key"), path.join("ca.key")).expect("replaced");
+        finish(&server).expect("finished");
+        assert!(are_in(path, &files) && !path.join(NEXT).exists());
+        let shown = pki.identity(Holder::ApiServer).expect("an identity").cert_pem;
+        assert!(is_issued_by(&shown, &pki.ca().expect("an authority")).expect("certificates"));
+    }
+}

@@ -1,0 +1,127 @@
+//! How nodes follow a rotation: through a ConfigMap that only nodes may read.
+//!
+//! An agent that finds other authorities there writes them to its file and restarts, which also gives its pods new tokens. It
+//! then requests certificates from the authority that issues now, and confirms this with an annotation on its node. On a
+//! server, the file is the server's: the agent only restarts.
+
+use crate::restart::Restart;
+use crate::setup::as_node;
+use anyhow::Context as _;
+use k8s_openapi::api::core::v1::{ConfigMap, Node};
+use kube::api::{Api, Patch, PatchParams};
+use serde_json::json;
+use sha2::{Digest as _, Sha256};
+use std::path::Path;
+use std::time::Duration;
+use support::Env;
+use tokio::time::sleep;
+use trireme_config::api::{bounded, is_status};
+use trireme_config::flags::Agent;
+use trireme_config::machine::{Part, config};
+use trireme_config::pki::is_issued_by;
+use trireme_host::files;
+
+/// The ConfigMap in `kube-system`, and its key for the authorities' certificates.
+pub const AUTHORITIES: &str = "trireme-authorities";
+pub const BUNDLE: &str = "ca.crt";
+/// Key that is present during a rotation: agents restart at random times within so many seconds.
+pub const SPREAD: &str = "spread-seconds";
+/// Annotation of a node: identifies the authorities that it trusts and uses.
+pub const TRUSTS: &str = "trireme.io/trusts";
+/// How often the ConfigMap is read during a rotation, after an error, and otherwise.
+const BUSY: Duration = Duration::from_secs(2);
+const RETRY: Duration = Duration::from_secs(5);
+const QUIET: Duration = Duration::from_secs(30);
+
+/// The value of [`TRUSTS`] for these authorities.
+pub fn fingerprint(bundle: &str) -> String {
+    let mut text = hex::encode(Sha256::digest(bundle.trim()));
+    text.truncate(16);
+    text
+}
+
+/// What the ConfigMap asks of an agent.
+enum Found {
+    /// No rotation is in progress.
+    Quiet,
+    /// A rotation is in progress, and there is nothing to do yet.
+    Busy,
+    /// The agent's file holds other authorities than the process uses.
+    New,
+}
+
+/// Follows the cluster's authorities until the agent must restart to use other ones.
+pub async fn follow(env: &Env, agent: &Agent) -> Restart {
+    let Ok(used) = files::read(&agent.ca) else {
+        return std::future::pending().await;
+    };
+    let mut confirmed = false;
+    loop {
+        let pause = match look(env, agent, &used, &mut confirmed).await {
+            Ok(Found::New) => return Restart,
+            Ok(Found::Busy) => BUSY,
+            Ok(Found::Quiet) => env.random.jitter(QUIET, 0.5),
+            Err(error) => {
+                tracing::debug!(error = format!("{error:#}"), "reading the cluster's authorities");
+                RETRY
+            }
+        };
+        sleep(pause).await;
+    }
+}
+
+async fn look(env: &Env, agent: &Agent, used: &str, confirmed: &mut bool) -> anyhow::Result<Found> {
+    let Some(client) = as_node(env, agent)? else {
+        return Ok(Found::Quiet);
+    };
+    let maps: Api<ConfigMap> = Api::namespaced(client.clone(), "kube-system");
+    let map = match bounded(maps.get_opt(AUTHORITIES)).await {
+        Ok(Some(map)) => map,
+        // There has been no rotation yet.
+        Ok(None) => return Ok(Found::Quiet),
+        Err(error) if is_status(&error, 403) => return Ok(Found::Quiet),
+        Err(error) => return Err(error),
+    };
+    let data = map.data.unwrap_or_default();
+    let published = data.get(BUNDLE).context("the ConfigMap has no authorities")?;
+    let spread = data.get(SPREAD).and_then(|text| text.parse::<u64>().ok());
+    let unchanged = if spread.is_some() {
+        Found::Busy
+    } else {
+        Found::Quiet
+    };
+    if published.trim() == used.trim() {
+        if !*confirmed && has_certificates_of(&agent.folders.data, used)? {
+            let nodes: Api<Node> = Api::all(client);
+            let patch = json!({"metadata": {"annotations": {TRUSTS: fingerprint(used)}}});
+            bounded(nodes.patch(&agent.name, &PatchParams::default(), &Patch::Merge(patch))).await?;
+            *confirmed = true;
+        }
+        return Ok(unchanged);
+    }
+    if is_of_server(&agent.ca) {
+        let is_written = files::read(&agent.ca)?.trim() == published.trim();
+        return Ok(if is_written { Found::New } else { unchanged });
+    }
+    let most = spread.unwrap_or(0) * 1000;
+    sleep(Duration::from_millis(env.random.below(0..most + 1))).await;
+    tracing::info!("the cluster's certificate authorities have changed");
+    files::write(&agent.ca, published.as_bytes(), files::PUBLIC)?;
+    Ok(Found::New)
+}
+
+fn is_of_server(ca: &Path) -> bool {
+    ca.parent()
+        .is_some_and(|folder| config(folder, Part::Server).exists())
+}
+
+/// Whether the first of the authorities has issued the node's certificates.
+fn has_certificates_of(data: &Path, authorities: &str) -> anyhow::Result<bool> {
+    for name in ["kubelet-client.pem", "kubelet-server.pem"] {
+        let file = data.join("pki").join(name);
+        if !file.exists() || !is_issued_by(&files::read(&file)?, authorities)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}

@@ -1,0 +1,207 @@
+//! `trireme server list | remove | reset-quorum`: manages the members of the store.
+
+use crate::access::{Access, client_of};
+use crate::overview::{self, Overview};
+use crate::records;
+use crate::reset_quorum::reset_quorum;
+use anyhow::{Context as _, bail, ensure};
+use apiserver_server::store_health::{Quorum, host};
+use proto::etcdserverpb::Member;
+use std::time::Duration;
+use support::Env;
+use tokio::time::timeout;
+use trireme_config::api;
+use trireme_config::flags::{Server, ServerAction};
+use trireme_config::machine::Folders;
+use trireme_config::members::{DEDICATED, Members};
+use trireme_config::pki::Pki;
+use trireme_config::store::Notes;
+
+/// How long to wait for a server that is said to be lost.
+const CONNECTING: Duration = Duration::from_secs(2);
+
+/// Does what the command says.
+///
+/// # Errors
+/// The command's own.
+pub async fn run(action: &ServerAction) -> anyhow::Result<()> {
+    match action {
+        ServerAction::List { folders } => list(folders).await,
+        ServerAction::Remove { name, folders } => remove(name, folders).await,
+        ServerAction::ResetQuorum { folders } => reset_quorum(folders).await,
+    }
+}
+
+/// A client of the store with this server's configuration. The own member is asked first.
+///
+/// # Errors
+/// When the store is another product's, or the keys can't be read.
+pub fn store(env: &Env, server: &Server) -> anyhow::Result<Members> {
+    if !server.external.is_ours() {
+        bail!(
+            "the cluster's store is external ({}): use its own tools",
+            server.external.urls.join(", ")
+        );
+    }
+    let known = trireme_config::members::known(&server.keys.pki)?;
+    Members::new(env, &Pki::new(&server.keys.pki), server.store_endpoints(&known))
+}
+
+async fn list(folders: &Folders) -> anyhow::Result<()> {
+    let server = folders.server()?;
+    let overview = if server.store_only {
+        // It has no access to the API.
+        let known = trireme_config::members::known(&folders.pki)?;
+        Overview {
+            store: overview::store(&store(&Env::production(), &server)?, known).await,
+            ..Overview::default()
+        }
+    } else {
+        let access = Access::by_kubeconfig(&folders.admin())?;
+        Overview::of_control_plane(&access).await.0
+    };
+    if server.external.is_ours() {
+        table(&overview).iter().for_each(|line| println!("{line}"));
+        ensure!(
+            overview.quorum != Quorum::Lost && overview.store.iter().any(|member| member.healthy),
+            "the store has no quorum, or can't be reached; `trireme status` shows more"
+        );
+        return Ok(());
+    }
+    println!("API SERVER");
+    for api in &overview.servers {
+        let state = if api.healthy { "serving" } else { "down" };
+        println!(
+            "{:<16} {:<24} {state}",
+            host(&api.name),
+            api.machine.as_deref().unwrap_or("-")
+        );
+    }
+    println!(
+        "the cluster has an external store: {}",
+        server.external.urls.join(", ")
+    );
+    Ok(())
+}
+
+/// One line for each member, then one for each server without a member.
+fn table(overview: &Overview) -> Vec<String> {
+    let line = |[name, address, store, api, lag, rest]: [&str; 6]| {
+        let name = if name.is_empty() { "-" } else { name };
+        format!("{name:<24} {address:<16} {store:<10} {api:<10} {lag:>8} {rest}")
+    };
+    let state = |api: &overview::Part| if api.healthy { "serving" } else { "down" };
+    let mut lines = vec![line(["NAME", "ADDRESS", "STORE", "API", "LAG", "VERSION"])];
+    for member in &overview.store {
+        let address = host(&member.endpoint);
+        let role = match (member.healthy, member.leads, member.learner) {
+            (false, ..) => "down",
+            (_, true, _) => "leader",
+            (.., true) => "learner",
+            _ => "voter",
+        };
+        let api = match overview.servers.iter().find(|api| host(&api.name) == address) {
+            Some(api) => state(api),
+            None if member.name.starts_with(DEDICATED) => "-",
+            None => "unknown",
+        };
+        let lag = member
+            .lag
+            .map_or_else(|| "unknown".to_owned(), |lag| lag.to_string());
+        let rest = member.message.as_ref().or(member.release.as_ref());
+        lines.push(line([
+            &member.name,
+            address,
+            role,
+            api,
+            &lag,
+            rest.map_or("unknown", |rest| rest),
+        ]));
+    }
+    for api in &overview.servers {
+        let address = host(&api.name);
+        if overview
+            .store
+            .iter()
+            .all(|member| host(&member.endpoint) != address)
+        {
+            let name = api.machine.as_deref().unwrap_or_default();
+            let rest = api.message.as_ref().or(api.release.as_ref());
+            lines.push(line([
+                name,
+                address,
+                "-",
+                state(api),
+                "-",
+                rest.map_or("unknown", |rest| rest),
+            ]));
+        }
+    }
+    lines
+}
+
+/// The host of a member's first peer URL.
+pub fn address(member: &Member) -> &str {
+    member.peer_ur_ls.first().map_or("", |url| host(url))
+}
+
+async fn remove(name: &str, folders: &Folders) -> anyhow::Result<()> {
+    let env = Env::production();
+    let server = folders.server()?;
+    let notes = Notes::new(&env, &server)?;
+    let dedicated = format!("{DEDICATED}{name}");
+    let is_meant = |own: &str, address: &str| own == name || own == dedicated || address == name;
+    let store = server
+        .external
+        .is_ours()
+        .then(|| store(&env, &server))
+        .transpose()?;
+    let members = match &store {
+        Some(store) => store.list().await?,
+        None => Vec::new(),
+    };
+    let member = members
+        .iter()
+        .find(|member| is_meant(&member.name, address(member)));
+    let mut machines = records::all(&notes).await?;
+    machines.retain(|machine| match member {
+        Some(member) => machine.address == address(member),
+        None => is_meant(&machine.name, &machine.address),
+    });
+    let name = match (member, &machines[..]) {
+        (Some(member), _) if !member.name.is_empty() => &member.name,
+        (_, [machine]) => &machine.name,
+        (Some(_), _) => name,
+        (None, []) => bail!("no server `{name}`; `trireme server list` lists them"),
+        (None, _) => bail!("several servers are called `{name}`; name one by its address"),
+    };
+    if let (Some(store), Some(member)) = (&store, member) {
+        ensure!(members.len() > 1, "{name} has the only copy of the data");
+        store.remove(member.id).await?;
+        println!("{name} has left the store");
+    } else if let Some(api) = machines.iter().find_map(|machine| machine.api.as_ref()) {
+        // Unlike a member, an API server doesn't learn that it was removed.
+        ensure!(
+            !matches!(timeout(CONNECTING, env.net.connect(api)).await, Ok(Ok(_))),
+            "{name} is still running; run `trireme leave` on it"
+        );
+    }
+    for machine in &machines {
+        records::remove(&notes, &machine.address).await?;
+    }
+    if member.is_none() {
+        println!("{name} is no longer a server of the cluster");
+    }
+    if !name.starts_with(DEDICATED) {
+        let client = client_of(&env, &folders.admin())?;
+        api::forget_node(&client, name)
+            .await
+            .context("removing its node")?;
+        println!("node {name} is removed");
+    }
+    println!(
+        "{name} may still have the keys of the cluster's authorities: unless you erase its disk, replace them with \
+         `trireme keys rotate`"
+    );
+    Ok(())
+}

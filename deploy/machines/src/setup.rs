@@ -1,0 +1,281 @@
+//! The last part of `init` and `join`: starts the machine's parts and waits until they are ready.
+
+use crate::cli::Machine;
+use crate::foreground::Children;
+use crate::systemd;
+use anyhow::Context as _;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
+use kube::api::{Api, Patch, PatchParams};
+use kubeclient::Credentials;
+use serde_json::json;
+use std::path::Path;
+use std::time::Duration;
+use support::Env;
+use support::tls::Identity;
+use tokio_util::sync::CancellationToken;
+use trireme_config::configuration::api_servers;
+use trireme_config::flags::{Agent, Server};
+use trireme_config::machine::{Part, admin_conf};
+use trireme_config::members::{self, CLIENT_PORT, Members};
+use trireme_config::pki::{Holder, Pki};
+use trireme_config::{api, kubeconfig};
+use trireme_host::files;
+use trireme_host::output::explain;
+use trireme_host::steps::Steps;
+
+/// Annotation of a server's node that has no taint yet.
+pub const PENDING: &str = "trireme.io/taint-when-workers-join";
+/// A first start on a slow, busy machine.
+const PATIENCE: Duration = Duration::from_secs(180);
+/// Label of nodes that are servers, as kubeadm has it.
+pub const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
+
+/// The machine's parts, started.
+pub enum Started {
+    BySystemd,
+    Here(Children),
+}
+
+impl Started {
+    /// Starts all parts of the machine, with systemd if it is running and `--foreground` isn't given.
+    ///
+    /// # Errors
+    /// When systemd refuses, or this program can't be found.
+    pub fn new(machine: &Machine) -> anyhow::Result<Self> {
+        let (folders, parts) = (&machine.folders, machine.folders.parts());
+        if !machine.foreground {
+            if systemd::is_running() {
+                systemd::start(folders, &parts)?;
+                return Ok(Self::BySystemd);
+            }
+            println!("  systemd isn't running: everything runs in the foreground until SIGTERM or Ctrl-C");
+        }
+        Ok(Self::Here(Children::start(folders, &parts)?))
+    }
+
+    /// Stops the parts in the foreground after a failure. With systemd, they are restarted.
+    pub async fn abandon(self) {
+        if let Self::Here(children) = self {
+            children.stop().await;
+        }
+    }
+
+    /// Waits for a signal to stop if the parts run in the foreground. Returns at once with systemd.
+    pub async fn stay(self, cancel: CancellationToken) {
+        if let Self::Here(children) = self {
+            tokio::select! {
+                biased;
+                () = cancel.cancelled() => {}
+                () = children.ended() => {}
+            }
+            children.stop().await;
+        }
+    }
+}
+
+/// Writes the configuration of this machine's node, with a certificate.
+///
+/// # Errors
+/// When a file can't be written.
+pub fn prepare_node_of_server(machine: &Machine, server: &Server, agent: &Agent) -> anyhow::Result<()> {
+    let folders = &machine.folders;
+    let file = folders.agent_data.join("pki/kubelet-client.pem");
+    if !file.exists() {
+        let identity = Pki::new(&server.keys.pki).node_identity(&agent.name, Timestamp::now())?;
+        files::private_folder(&folders.agent_data.join("pki"))?;
+        let text = format!("{}{}", identity.cert_pem, identity.key_pem);
+        files::write(&file, text.as_bytes(), files::SECRET)?;
+    }
+    folders.write(Part::Agent, agent)
+}
+
+/// Writes the administrator's kubeconfig, with a context for this server and one for each endpoint.
+///
+/// # Errors
+/// When a key is missing or the file can't be written.
+pub fn write_kubeconfig(folder: &Path, server: &Server) -> anyhow::Result<()> {
+    let pki = Pki::new(folder);
+    let (ca_pem, identity) = (pki.ca()?, pki.identity(Holder::Admin)?);
+    let endpoints = server.shared_endpoints().into_iter().map(|endpoint| {
+        let address = match endpoint.parse::<std::net::IpAddr>() {
+            Ok(ip) => std::net::SocketAddr::new(ip, 6443).to_string(),
+            Err(_) => format!("{endpoint}:6443"),
+        };
+        (format!("trireme@{endpoint}"), address)
+    });
+    // The last one written is the current one.
+    for (name, address) in endpoints.chain([("trireme".to_owned(), server.api_address())]) {
+        let entry = kubeconfig::Entry {
+            name: &name,
+            server: &address,
+            ca_pem: &ca_pem,
+            identity: &identity,
+        };
+        kubeconfig::add(&admin_conf(folder), &entry)?;
+    }
+    Ok(())
+}
+
+/// Waits for this machine's API server; gives a client with the administrator's rights.
+///
+/// # Errors
+/// When it isn't ready in time.
+pub async fn wait_for_server(env: &Env, steps: &Steps, server: &Server) -> anyhow::Result<kube::Client> {
+    let pki = Pki::new(&server.keys.pki);
+    let credentials = Credentials::Certificate(pki.identity(Holder::Admin)?);
+    let client = api::client(env, &[server.api_address()], &pki.ca()?, credentials)?;
+    let ready = api::wait_for(PATIENCE, || async {
+        Ok(api::ready(&client).await.map_err(|error| explain(&error)))
+    });
+    steps
+        .step("waiting for the API server to be ready", ready)
+        .await?;
+    Ok(client)
+}
+
+/// Waits until this machine's store member is a voter. If the store knows it by a former address, that is corrected.
+///
+/// # Errors
+/// When it doesn't in time.
+pub async fn wait_for_member(env: &Env, steps: &Steps, server: &Server) -> anyhow::Result<()> {
+    let (pki, peer_url) = (Pki::new(&server.keys.pki), server.peer_url());
+    let known = members::known(&server.keys.pki)?;
+    let itself = Members::new(env, &pki, vec![format!("{}:{CLIENT_PORT}", server.address)])?;
+    let all = Members::new(env, &pki, server.store_endpoints(&known))?;
+    let saved = known.iter().find(|member| member.is_of(server));
+    let has_moved = saved.is_some_and(|member| !member.peer_urls.contains(&peer_url));
+    let attempt = async || {
+        // A member that the others can't reach has no quorum, so they are asked too.
+        let store = if has_moved { &all } else { &itself };
+        let members = store.list().await?;
+        let own = store.own(server, &known).await;
+        let own = own.among(&members).context("it isn't a member yet")?;
+        if !own.peer_ur_ls.contains(&peer_url) {
+            store.update(own.id, &peer_url).await?;
+        }
+        let is_voter =
+            !own.name.is_empty() && !own.is_learner && own.client_ur_ls.contains(&server.client_url());
+        anyhow::ensure!(is_voter, "it isn't a member yet");
+        if has_moved {
+            itself.list().await?;
+        }
+        anyhow::Ok(())
+    };
+    let waiting = api::wait_for(PATIENCE, || async {
+        Ok(attempt().await.map_err(|error| explain(&error)))
+    });
+    steps
+        .step("waiting for the store member to take part", waiting)
+        .await
+}
+
+/// Waits for the machine's node, with a line for the user. Its agent was started at `since`.
+///
+/// # Errors
+/// When it isn't ready in time.
+pub async fn wait_for_node(env: &Env, steps: &Steps, agent: &Agent, since: Timestamp) -> anyhow::Result<()> {
+    let what = format!("waiting for node {} to be ready", agent.name);
+    let waiting = async {
+        node_reports(env, agent, Some(since)).await?;
+        unit_has_started(agent).await
+    };
+    steps.step(&what, waiting).await
+}
+
+/// Waits for the agent's node, as that node, and for its unit.
+///
+/// # Errors
+/// When it isn't ready in time.
+pub async fn node_is_ready(env: &Env, agent: &Agent) -> anyhow::Result<()> {
+    node_reports(env, agent, None).await?;
+    unit_has_started(agent).await
+}
+
+/// The agent notifies systemd only after it has seen its own report.
+async fn unit_has_started(agent: &Agent) -> anyhow::Result<()> {
+    let is_starting = || {
+        agent
+            .ca
+            .parent()
+            .is_some_and(|pki| systemd::is_starting(pki, Part::Agent))
+    };
+    api::wait_for(PATIENCE, || async {
+        Ok(if is_starting() {
+            Err("its unit is still starting".to_owned())
+        } else {
+            Ok(())
+        })
+    })
+    .await
+}
+
+/// Waits for the agent's node. A condition from before `since` doesn't count: an earlier agent has written it.
+///
+/// # Errors
+/// When it isn't ready in time.
+pub async fn node_reports(env: &Env, agent: &Agent, since: Option<Timestamp>) -> anyhow::Result<()> {
+    let client = api::wait_for(PATIENCE, || async {
+        let client = as_node(env, agent)?;
+        Ok(client.ok_or_else(|| "the cluster hasn't admitted it".to_owned()))
+    });
+    let client = client.await?;
+    api::wait_for(PATIENCE, || async {
+        let condition = api::ready_condition(&client, &agent.name).await;
+        Ok(condition
+            .unwrap_or_else(|error| Err(explain(&error)))
+            .and_then(|condition| {
+                if since.is_some_and(|since| !api::is_reported(&condition, since, env.clock.now())) {
+                    return Err("its agent hasn't reported since it was started".to_owned());
+                }
+                // A network plugin can only be installed after this.
+                if agent.network.cni.is_built_in() {
+                    api::is_true(condition)
+                } else {
+                    Ok(())
+                }
+            }))
+    })
+    .await
+}
+
+/// A client with the rights of this machine's node; `None` while it has no certificate.
+///
+/// # Errors
+/// When a file can't be read.
+pub fn as_node(env: &Env, agent: &Agent) -> anyhow::Result<Option<kube::Client>> {
+    let file = agent.folders.data.join("pki/kubelet-client.pem");
+    if !file.exists() {
+        return Ok(None);
+    }
+    let text = files::read(&file)?;
+    let at = text
+        .find("-----BEGIN PRIVATE KEY")
+        .context("the node's certificate has no key")?;
+    let (cert_pem, key_pem) = text.split_at(at);
+    let credentials = Credentials::Certificate(Identity {
+        cert_pem: cert_pem.to_owned(),
+        key_pem: key_pem.to_owned(),
+    });
+    api::client(env, &api_servers(agent), &files::read(&agent.ca)?, credentials).map(Some)
+}
+
+/// Labels the node as a control plane, which agents aren't allowed to do. Done once, so that later changes are kept.
+///
+/// # Errors
+/// When the API server refuses.
+pub async fn mark_server(client: &kube::Client, node: &str) -> anyhow::Result<()> {
+    let nodes: Api<Node> = Api::all(client.clone());
+    let present = api::bounded(nodes.get(node))
+        .await?
+        .metadata
+        .labels
+        .unwrap_or_default();
+    if present.contains_key(CONTROL_PLANE) {
+        return Ok(());
+    }
+    let patch = json!({"metadata": {"labels": {CONTROL_PLANE: ""}, "annotations": {PENDING: "true"}}});
+    api::bounded(nodes.patch(node, &PatchParams::default(), &Patch::Merge(patch)))
+        .await
+        .map(drop)
+}

@@ -1,0 +1,298 @@
+//! Units for systemd.
+
+use anyhow::Context as _;
+use sha2::{Digest as _, Sha256};
+use std::path::{Path, PathBuf};
+use trireme_config::machine::{Folders, Part, config};
+use trireme_host::command;
+use trireme_roles::member::REMOVED;
+
+/// How much of a log is shown with an error.
+pub const LAST_LINES: usize = 20;
+const UNITS: &str = "/etc/systemd/system";
+/// The first line of a unit. The digest of the other lines follows, and shows whether somebody has edited them.
+const HEAD: &str = "# Written by trireme; change it with `systemctl edit`. ";
+
+/// Whether systemd manages this machine (`sd_booted`).
+pub fn is_running() -> bool {
+    Path::new("/run/systemd/system").is_dir()
+}
+
+/// Writes the units of these parts, and starts them now and at each boot. Doesn't wait for them.
+///
+/// # Errors
+/// When a unit can't be written, or systemd refuses it.
+pub fn start(folders: &Folders, parts: &[Part]) -> anyhow::Result<()> {
+    let program = std::env::current_exe().context("finding this program")?;
+    for part in parts {
+        let text = unit(*part, &program, &folders.config(*part));
+        trireme_host::files::write(&file(*part), text.as_bytes(), trireme_host::files::PUBLIC)?;
+    }
+    command::run("systemctl", &["daemon-reload"])?;
+    for part in parts {
+        command::run("systemctl", &["enable", &part.unit()])?;
+        command::run("systemctl", &["restart", "--no-block", &part.unit()])?;
+    }
+    Ok(())
+}
+
+/// Stops the part, until it is started or the machine boots.
+///
+/// # Errors
+/// When systemd refuses.
+pub fn stop(part: Part) -> anyhow::Result<()> {
+    command::run("systemctl", &["stop", &part.unit()]).map(drop)
+}
+
+/// Restarts the part, even after systemd has given up on it. Doesn't wait for it.
+///
+/// # Errors
+/// When systemd refuses.
+pub fn restart(part: Part) -> anyhow::Result<()> {
+    // This fails for a unit that isn't loaded, which has nothing to reset.
+    let _not_loaded = command::run("systemctl", &["reset-failed", &part.unit()]);
+    command::run("systemctl", &["restart", "--no-block", &part.unit()]).map(drop)
+}
+
+/// The program of the part's unit, if systemd runs the part with this folder of keys.
+pub fn program(pki: &Path, part: Part) -> Option<PathBuf> {
+    let unit = std::fs::read_to_string(file(part))
+        .ok()
+        .filter(|_| is_running())?;
+    let arguments = format!(" {} --config {}", part.role(), argument(&config(pki, part)));
+    let command = unit.lines().find_map(|line| line.strip_prefix("ExecStart="))?;
+    command.strip_suffix(&arguments).map(unquoted)
+}
+
+/// Whether systemd has a unit for the part with this folder of keys, even an edited one.
+pub fn is_installed(pki: &Path, part: Part) -> bool {
+    let names_config = |unit: String| unit.contains(&argument(&config(pki, part)));
+    is_running() && std::fs::read_to_string(file(part)).is_ok_and(names_config)
+}
+
+/// Replaces the unit of a running part by that of this release, unless somebody has edited it. Gives whether it did.
+///
+/// # Errors
+/// When the unit can't be written, or systemd refuses it.
+pub fn refresh(pki: &Path, part: Part) -> anyhow::Result<bool> {
+    let Some(program) = program(pki, part) else {
+        return Ok(false);
+    };
+    let (present, config) = (trireme_host::files::read(&file(part))?, config(pki, part));
+    let wanted = unit(part, &program, &config);
+    if present == wanted || !is_unedited(&present, part, &program, &config) {
+        return Ok(false);
+    }
+    trireme_host::files::write(&file(part), wanted.as_bytes(), trireme_host::files::PUBLIC)?;
+    command::run("systemctl", &["daemon-reload"])?;
+    // The unit's value applies only from the next start. A container may not be allowed to lower it.
+    let _not_allowed = std::fs::write("/proc/self/oom_score_adj", oom_score(part).to_string());
+    Ok(true)
+}
+
+/// The process of the part's unit, if systemd runs the part with this folder of keys.
+pub fn main_pid(pki: &Path, part: Part) -> Option<i32> {
+    program(pki, part)?;
+    let shown = command::run(
+        "systemctl",
+        &["show", "--property=MainPID", "--value", &part.unit()],
+    );
+    shown.ok()?.trim().parse().ok().filter(|pid| *pid != 0)
+}
+
+/// Whether systemd runs the part with this folder of keys, and waits for its notification.
+pub fn is_starting(pki: &Path, part: Part) -> bool {
+    let state = || {
+        command::run(
+            "systemctl",
+            &["show", "--property=ActiveState", "--value", &part.unit()],
+        )
+    };
+    program(pki, part).is_some() && state().is_ok_and(|state| state.trim() == "activating")
+}
+
+/// The end of the part's journal.
+pub fn last_words(part: Part) -> Option<String> {
+    let (unit, lines) = (part.unit(), LAST_LINES.to_string());
+    let flags = [
+        "--unit",
+        &unit,
+        "--lines",
+        &lines,
+        "--output",
+        "cat",
+        "--no-pager",
+    ];
+    command::run("journalctl", &flags).ok()
+}
+
+/// Stops the part and removes its unit; one that isn't there is fine.
+///
+/// # Errors
+/// When systemd refuses.
+pub fn remove(part: Part) -> anyhow::Result<()> {
+    let file = file(part);
+    if !file.exists() {
+        return Ok(());
+    }
+    command::run("systemctl", &["disable", "--now", &part.unit()])?;
+    // Otherwise a unit that has failed stays in systemd's list.
+    let _not_loaded = command::run("systemctl", &["reset-failed", &part.unit()]);
+    std::fs::remove_file(&file).with_context(|| format!("removing {}", file.display()))?;
+    command::run("systemctl", &["daemon-reload"]).map(drop)
+}
+
+fn file(part: Part) -> PathBuf {
+    Path::new(UNITS).join(part.unit())
+}
+
+/// The text of a unit.
+pub fn unit(part: Part, program: &Path, config: &Path) -> String {
+    let (role, score) = (part.role(), oom_score(part));
+    let (what, special) = particulars(part);
+    let after = match part {
+        Part::Server => "",
+        // Units stop in the reverse order, so the API and the runtime are there while pods end.
+        Part::Agent => " trireme-server.service containerd.service crio.service",
+    };
+    let installed = program
+        .display()
+        .to_string()
+        .replace('%', "%%")
+        .replace('\n', " ");
+    let (program, config) = (quoted(program), argument(config));
+    let body = format!(
+        "[Unit]\n\
+         Description={what}\n\
+         Wants=network-online.target\n\
+         After=network-online.target time-sync.target nftables.service firewalld.service ufw.service{after}\n\
+         ConditionFileIsExecutable={installed}\n\
+         StartLimitIntervalSec=0\n\
+         \n\
+         [Service]\n\
+         Type=notify\n\
+         ExecStart={program} {role} --config {config}\n\
+         {COMMON}\
+         OOMScoreAdjust={score}\n\
+         {special}\
+         {INSTALL}"
+    );
+    format!("{HEAD}{}\n{body}", digest(&body))
+}
+
+/// The program tells systemd when it has started, and for how long it is going to stop.
+const COMMON: &str = "Restart=always\nRestartSec=2\nTimeoutStartSec=infinity\nTimeoutStopSec=60\n\
+                      LimitNOFILE=1048576\nLimitNPROC=infinity\nTasksMax=infinity\n";
+const INSTALL: &str = "\n[Install]\nWantedBy=multi-user.target\n";
+
+/// The description of a part, and the lines that only its unit has.
+fn particulars(part: Part) -> (&'static str, String) {
+    match part {
+        Part::Server => ("Trireme server", format!("RestartPreventExitStatus={REMOVED}\n")),
+        // Pods are children of the agent. They keep running without it, and the next agent finds them.
+        Part::Agent => (
+            "Trireme node agent",
+            "KillMode=process\nDelegate=yes\n".to_owned(),
+        ),
+    }
+}
+
+/// As upstream has it for the pods of a control plane, and for the kubelet.
+fn oom_score(part: Part) -> i32 {
+    match part {
+        Part::Server => -997,
+        Part::Agent => -999,
+    }
+}
+
+fn digest(body: &str) -> String {
+    hex::encode(&Sha256::digest(body)[..8])
+}
+
+fn is_unedited(text: &str, part: Part, program: &Path, config: &Path) -> bool {
+    if let Some((written, body)) = text.strip_prefix(HEAD).and_then(|rest| rest.split_once('\n')) {
+        return written == digest(body);
+    }
+    // The first units had no digest.
+    let (role, (what, special)) = (part.role(), particulars(part));
+    let (program, config) = (program.display(), config.display());
+    text == format!(
+        "[Unit]\nDescription={what}\nWants=network-online.target\nAfter=network-online.target\n\n[Service]\nType=notify\n\
+         ExecStart={program} {role} --config {config}\n{COMMON}{special}{INSTALL}"
+    )
+}
+
+/// A path as a word of a command line in systemd.service(5).
+fn quoted(path: &Path) -> String {
+    let text = path.display().to_string();
+    if text
+        .chars()
+        .all(|c| c.is_alphanumeric() || "/._-+@:,=".contains(c))
+    {
+        return text;
+    }
+    let escaped = text
+        .replace('\\', "\\\\")
+        .replace('"', "\\\"")
+        .replace('\n', "\\n");
+    format!("\"{}\"", escaped.replace('%', "%%"))
+}
+
+/// systemd replaces variables in arguments, but not in the program.
+fn argument(path: &Path) -> String {
+    quoted(path).replace('$', "$$")
+}
+
+/// systemd accepts no program with quotes or backslashes in its path.
+fn unquoted(program: &str) -> PathBuf {
+    program.trim_matches('"').replace("%%", "%").into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Part, is_unedited, quoted, unit, unquoted};
+    use std::path::Path;
+    use std::process::Command;
+
+    #[test]
+    fn systemd_understands_the_units() {
+        let folder = tempfile::tempdir().expect("a folder");
+        for part in [Part::Server, Part::Agent] {
+            let file = folder.path().join(part.unit());
+            let text = unit(
+                part,
+                Path::new("/bin/true"),
+                Path::new("/etc/100% \"$mine\"/x.yaml"),
+            );
+            std::fs::write(&file, text).expect("written");
+            let output = Command::new("systemd-analyze")
+                .arg("verify")
+                .arg(&file)
+                .output()
+                .expect("systemd-analyze");
+            let said = String::from_utf8_lossy(&output.stderr);
+            let ours: Vec<&str> = said.lines().filter(|line| line.contains("trireme")).collect();
+            assert!(output.status.success() && ours.is_empty(), "{said}");
+        }
+    }
+
+    #[test]
+    fn only_units_that_nobody_has_edited_are_replaced() {
+        let (program, config) = (
+            Path::new("/usr/bin/trireme"),
+            Path::new("/etc/trireme/agent.yaml"),
+        );
+        let released = "[Unit]\nDescription=Trireme node agent\nWants=network-online.target\nAfter=network-online.target\n\n\
+                        [Service]\nType=notify\nExecStart=/usr/bin/trireme agent --config /etc/trireme/agent.yaml\n\
+                        Restart=always\nRestartSec=2\nTimeoutStartSec=infinity\nTimeoutStopSec=60\nLimitNOFILE=1048576\n\
+                        LimitNPROC=infinity\nTasksMax=infinity\nKillMode=process\nDelegate=yes\n\n\
+                        [Install]\nWantedBy=multi-user.target\n";
+        for text in [released, &unit(Part::Agent, program, config)] {
+            assert!(is_unedited(text, Part::Agent, program, config), "{text}");
+            let edited = text.replace("RestartSec=2", "RestartSec=9");
+            assert!(!is_unedited(&edited, Part::Agent, program, config));
+        }
+        let odd = Path::new("/opt/100% mine/trireme");
+        assert_eq!(unquoted(&quoted(odd)), odd);
+    }
+}

@@ -1,0 +1,230 @@
+//! Creates, lists and revokes tokens in the cluster.
+//!
+//! A token is stored as a bootstrap token Secret, as in kubeadm. A token for a server or store member has a second Secret
+//! with the encrypted files that these share. Only this token may read it, and it is deleted with the first one.
+
+use crate::bundle::Bundle;
+use crate::named_files::NamedFiles;
+use crate::rights::{self, JOINERS, SYSTEM, create};
+use crate::token::Token;
+use anyhow::{Context as _, bail};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use jiff::{Timestamp, ToSpan as _};
+use k8s_openapi::api::core::v1::Secret;
+use kube::api::{Api, DeleteParams, ListParams};
+use serde_json::json;
+use std::path::Path;
+use support::Random;
+use trireme_config::api::{bounded, is_status};
+use trireme_config::pki::{EXTERNAL, SHARED, SHARED_BY_STORES, VOUCHED};
+use trireme_config::saved::server_of;
+use trireme_host::files;
+
+/// Prefix of a token's Secret, by upstream.
+const SECRETS: &str = "bootstrap-token-";
+/// Prefix of the second Secret.
+const SHARED_SECRETS: &str = "trireme-join-";
+const BUNDLE: &str = "bundle";
+/// Groups of the tokens for servers and store members.
+const SERVERS: &str = "system:bootstrappers:trireme:servers";
+const STORES: &str = "system:bootstrappers:trireme:stores";
+
+/// The kind of machine that may join with a token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Right {
+    Node,
+    Server,
+    Store,
+}
+
+impl Right {
+    fn group(self) -> &'static str {
+        match self {
+            Self::Node => JOINERS,
+            Self::Server => SERVERS,
+            Self::Store => STORES,
+        }
+    }
+
+    /// Files that it gets.
+    fn files(self) -> &'static [&'static str] {
+        match self {
+            Self::Node => &[],
+            Self::Server => &SHARED,
+            Self::Store => &SHARED_BY_STORES,
+        }
+    }
+
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Node => "node",
+            Self::Server => "server",
+            Self::Store => "store",
+        }
+    }
+}
+
+/// Where the files for joining machines come from.
+pub struct Source<'a> {
+    /// Folder with the cluster's keys.
+    pub pki: &'a Path,
+    /// Configuration file of the server.
+    pub server: String,
+}
+
+/// Creates a token that is valid for `hours`. `source` is needed for servers and store members.
+///
+/// # Errors
+/// When the API server refuses, or a key is missing.
+pub async fn put(
+    client: &kube::Client,
+    random: &Random,
+    token: &Token,
+    right: Right,
+    hours: u32,
+    source: Option<&Source<'_>>,
+) -> anyhow::Result<()> {
+    rights::allow(client).await?;
+    let expiration = Timestamp::now()
+        .checked_add(i64::from(hours).hours())?
+        .strftime("%Y-%m-%dT%H:%M:%SZ")
+        .to_string();
+    let name = format!("{SECRETS}{}", token.id);
+    let secrets: Api<Secret> = Api::namespaced(client.clone(), SYSTEM);
+    let object = json!({
+        "metadata": {"name": name, "namespace": SYSTEM},
+        "type": "bootstrap.kubernetes.io/token",
+        "stringData": {
+            "token-id": token.id,
+            "token-secret": token.secret,
+            "expiration": expiration,
+            "usage-bootstrap-authentication": "true",
+            "usage-bootstrap-signing": "true",
+            "auth-extra-groups": right.group(),
+        },
+    });
+    create::<Secret>(&secrets, object).await?;
+    let (Some(key), Some(source)) = (&token.key, source) else {
+        return Ok(());
+    };
+    let owner = bounded(secrets.get(&name)).await?.metadata.uid;
+    let owners = json!([{"apiVersion": "v1", "kind": "Secret", "name": name, "uid": owner}]);
+    let bundle = bundle(right, source)?.seal(key, &token.id, random)?;
+    let shared = format!("{SHARED_SECRETS}{}", token.id);
+    let object = json!({
+        "metadata": {"name": shared, "namespace": SYSTEM, "ownerReferences": owners},
+        "data": {BUNDLE: STANDARD.encode(bundle)},
+    });
+    create::<Secret>(&secrets, object).await?;
+    let rules =
+        json!([{"apiGroups": [""], "resources": ["secrets"], "resourceNames": [shared], "verbs": ["get"]}]);
+    let user = format!("system:bootstrap:{}", token.id);
+    let subjects = json!([{"apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": user}]);
+    rights::let_read(client, &shared, &owners, &rules, &subjects).await
+}
+
+fn bundle(right: Right, source: &Source<'_>) -> anyhow::Result<Bundle> {
+    let read = |name: &&str| anyhow::Ok(((*name).to_owned(), files::read(&source.pki.join(name))?));
+    let more = EXTERNAL
+        .iter()
+        .chain([&VOUCHED])
+        .filter(|name| right == Right::Server && source.pki.join(name).exists());
+    Ok(Bundle {
+        files: right
+            .files()
+            .iter()
+            .chain(more)
+            .map(read)
+            .collect::<anyhow::Result<_>>()?,
+        server: source.server.clone(),
+        named: match right {
+            Right::Server => NamedFiles::of(&server_of(&source.server)?, Path::new("/"))?,
+            Right::Node | Right::Store => NamedFiles::default(),
+        },
+    })
+}
+
+/// Downloads the files for a joining machine, with its token.
+///
+/// # Errors
+/// When the token is for another kind of machine, or has expired.
+pub async fn fetch(client: &kube::Client, token: &Token, right: Right) -> anyhow::Result<Bundle> {
+    let word = right.word();
+    let Some(key) = &token.key else {
+        bail!("this token is for nodes; create one with `trireme token create --{word}`");
+    };
+    let secrets: Api<Secret> = Api::namespaced(client.clone(), SYSTEM);
+    let secret = match bounded(secrets.get(&format!("{SHARED_SECRETS}{}", token.id))).await {
+        Ok(secret) => secret,
+        Err(error) if is_status(&error, 401) => {
+            bail!("the token has expired or was revoked; create one with `trireme token create --{word}`")
+        }
+        Err(error) => return Err(error.context("asking for the servers' shared keys")),
+    };
+    let data = secret.data.unwrap_or_default();
+    let sealed = data.get(BUNDLE).context("the servers' shared keys are missing")?;
+    let bundle = Bundle::open(&sealed.0, key, &token.id)?;
+    if let Some(missing) = right
+        .files()
+        .iter()
+        .find(|name| !bundle.files.contains_key(**name))
+    {
+        tracing::debug!(missing, "the bundle belongs to another kind of token");
+        bail!("this token is for members of the store; create one with `trireme token create --{word}`");
+    }
+    Ok(bundle)
+}
+
+/// A token in a list, without its secret part.
+pub struct Listed {
+    pub id: String,
+    pub right: String,
+    pub expiration: String,
+}
+
+/// All tokens of the cluster.
+///
+/// # Errors
+/// When the API server refuses.
+pub async fn list(client: &kube::Client) -> anyhow::Result<Vec<Listed>> {
+    let secrets: Api<Secret> = Api::namespaced(client.clone(), SYSTEM);
+    let tokens = ListParams::default().fields("type=bootstrap.kubernetes.io/token");
+    let found = bounded(secrets.list(&tokens)).await?;
+    let listed = found.items.into_iter().map(|secret| {
+        let data = secret.data.unwrap_or_default();
+        let text = |key: &str| {
+            let value = data
+                .get(key)
+                .map(|value| String::from_utf8_lossy(&value.0).into_owned());
+            value.unwrap_or_default()
+        };
+        let groups = text("auth-extra-groups");
+        let known = [Right::Node, Right::Server, Right::Store];
+        let right = known
+            .iter()
+            .find(|right| groups.split(',').any(|group| group.trim() == right.group()));
+        Listed {
+            id: text("token-id"),
+            right: right.map_or(groups.clone(), |right| right.word().to_owned()),
+            expiration: text("expiration"),
+        }
+    });
+    Ok(listed.collect())
+}
+
+/// Revokes a token immediately.
+///
+/// # Errors
+/// When there is none, or the API server refuses.
+pub async fn delete(client: &kube::Client, id: &str) -> anyhow::Result<()> {
+    // The complete token is accepted as well.
+    let id = id.split('.').next().unwrap_or(id);
+    let secrets: Api<Secret> = Api::namespaced(client.clone(), SYSTEM);
+    match bounded(secrets.delete(&format!("{SECRETS}{id}"), &DeleteParams::default())).await {
+        Err(error) if is_status(&error, 404) => {
+            bail!("there is no token {id}; `trireme token list` lists them")
+        }
+        answer => answer.map(drop),
+    }
+}

@@ -1,0 +1,71 @@
+//! Tells a program that doesn't start from one that starts slowly: by its processes, not by a deadline.
+
+use anyhow::{Context as _, ensure};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use trireme_host::process::Identity;
+
+/// A part that has ended is started again after 2 s. If none is seen for this long, they end too quickly to be seen, or
+/// nothing starts them.
+const ABSENT: Duration = Duration::from_secs(15);
+/// One end may have a passing cause.
+const ENDS: u32 = 2;
+/// A process that has worked for this long has started.
+pub const STEADY: Duration = Duration::from_secs(10);
+const LOOK: Duration = Duration::from_millis(200);
+
+/// Completes only if the process that `find` finds keeps ending, or doesn't appear.
+pub async fn noticed(find: impl Fn() -> Option<Identity>) -> anyhow::Error {
+    let (mut ended, mut seen) = (0, Instant::now());
+    loop {
+        if let Some(process) = find() {
+            while process.is_alive() {
+                sleep(LOOK).await;
+            }
+            (ended, seen) = (ended + 1, Instant::now());
+        }
+        if ended == ENDS {
+            return anyhow::anyhow!("it has ended {ENDS} times");
+        }
+        if seen.elapsed() >= ABSENT {
+            return anyhow::anyhow!("it ends at once, or nothing starts it again");
+        }
+        sleep(LOOK).await;
+    }
+}
+
+/// Watches a process that works now. A release may end as soon as its first loops have something to do.
+///
+/// # Errors
+/// When it ends within [`STEADY`].
+pub async fn outlasts(process: Option<Identity>) -> anyhow::Result<()> {
+    let process = process.context("it isn't running")?;
+    sleep(STEADY).await;
+    ensure!(process.is_alive(), "it has ended");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ABSENT, noticed, outlasts};
+    use tokio::time::timeout;
+    use trireme_host::process::Identity;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_process_that_ends_or_is_absent_counts() {
+        let own = Identity::of(std::process::id() as i32);
+        assert!(timeout(ABSENT * 20, noticed(|| own)).await.is_err());
+        assert!(noticed(|| None).await.to_string().contains("at once"));
+
+        let mut child = std::process::Command::new("sleep")
+            .arg("60")
+            .spawn()
+            .expect("started");
+        let gone = Identity::of(child.id() as i32);
+        child.kill().expect("it runs");
+        child.wait().expect("collected");
+        assert!(noticed(|| gone).await.to_string().contains("2 times"));
+        assert!(outlasts(own).await.is_ok());
+        assert!(outlasts(gone).await.is_err());
+    }
+}

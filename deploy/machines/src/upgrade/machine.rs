@@ -1,0 +1,259 @@
+//! `trireme upgrade` on a machine made by `init` or `join`.
+//!
+//! The program is replaced on disk and each part is stopped gracefully; systemd, or the command in the foreground, starts it
+//! again with the new program.
+//!
+//! - A machine waits for its turn ([`super::turns`]), and a server until the others can do without it. A machine that is down
+//!   waits for nothing, because the upgrade may be its repair.
+//! - If a part doesn't start, the whole machine returns to the previous program, and the other machines stop.
+
+use super::release::{Installed, Release};
+use super::service::{Config, Goal, Service};
+use super::turns::{Attempt, Board, Outcome, Permission, offer_to_nodes};
+use super::{TURN, until};
+use crate::access::Access;
+use crate::overview::{self, Overview};
+use crate::setup::as_node;
+use anyhow::{Context as _, bail, ensure};
+use std::path::Path;
+use std::time::Duration;
+use support::Env;
+use trireme_config::api;
+use trireme_config::flags::Server;
+use trireme_config::machine::{Part, admin_conf};
+use trireme_config::members::{self, Members};
+use trireme_config::pki::Pki;
+use trireme_config::store::Notes;
+use trireme_host::output::explain;
+use trireme_host::steps::{Steps, Waiting};
+
+/// How long to try to tell the other machines. After that, the turn expires by itself.
+const TELLING: Duration = Duration::from_secs(30);
+
+struct Machine {
+    env: Env,
+    /// The server comes first. Never empty.
+    services: Vec<Service>,
+    attempt: Attempt,
+    steps: Steps,
+}
+
+/// Installs the release on this machine and restarts everything with it.
+///
+/// # Errors
+/// When the machine isn't set up, the release has failed elsewhere, or a part doesn't get ready.
+pub async fn upgrade(pki: &Path, release: &Release, force: bool) -> anyhow::Result<()> {
+    let env = Env::production();
+    let mut services = Vec::new();
+    for part in [Part::Server, Part::Agent] {
+        services.extend(Service::find(&env, pki, part)?);
+    }
+    let name = match services.first().map(|service| &service.config) {
+        Some(Config::Server(server)) => server.name.clone(),
+        Some(Config::Agent(agent)) => agent.name.clone(),
+        None => bail!(
+            "this machine isn't part of a cluster: {} has no configuration",
+            pki.display()
+        ),
+    };
+    let machine = Machine {
+        env,
+        services,
+        steps: Steps::begin(&format!("upgrading {name}:")),
+        attempt: Attempt {
+            machine: name,
+            release: release.digest.clone(),
+        },
+    };
+    if !machine.services.iter().any(Service::is_restarted) {
+        machine.install(release)?;
+        let program = machine.services[0].program.display();
+        machine
+            .steps
+            .finish(&format!("{program} is the new release; nothing runs it yet"));
+        return Ok(());
+    }
+    let goal = if !force && machine.is_up().await {
+        Goal::Ready
+    } else {
+        Goal::Started
+    };
+    machine.upgrade(release, goal).await
+}
+
+impl Machine {
+    /// Whether its first part runs. One that keeps ending doesn't count.
+    async fn is_up(&self) -> bool {
+        self.services[0].running().is_some() && self.services[0].serves().await
+    }
+
+    async fn upgrade(&self, release: &Release, goal: Goal) -> anyhow::Result<()> {
+        let installing = async {
+            if goal == Goal::Ready {
+                self.steps
+                    .step("waiting for this machine's turn", self.wait())
+                    .await?;
+            }
+            self.install(release)
+        };
+        let installed = match installing.await {
+            Ok(installed) => installed,
+            Err(error) => {
+                self.tell(Outcome::NotTried, Duration::ZERO).await;
+                return Err(error);
+            }
+        };
+        let is_new = installed.iter().any(|installed| installed.previous.is_some());
+        let wanted = match goal {
+            Goal::Ready if is_new && !self.is_proven().await => Goal::Steady,
+            goal => goal,
+        };
+        for (index, service) in self.services.iter().enumerate() {
+            let step = format!("upgrading its {}", service.part.role());
+            if let Err(error) = self.steps.step(&step, service.restart(wanted)).await {
+                eprintln!("{}", service.last_words());
+                let back = self.roll_back(&installed, &self.services[..=index], goal).await;
+                self.tell(Outcome::Failed, TELLING).await;
+                let now = back.unwrap_or_else(|error| explain(&error));
+                bail!("{}; {now}", explain(&error));
+            }
+        }
+        let patience = if goal == Goal::Ready {
+            TELLING
+        } else {
+            Duration::ZERO
+        };
+        self.tell(Outcome::Worked, patience).await;
+        if let Some(previous) = installed.iter().find_map(|installed| installed.previous.as_ref()) {
+            println!("  the previous program is {}", previous.display());
+        }
+        self.steps.finish("this machine runs the new release");
+        Ok(())
+    }
+
+    async fn is_proven(&self) -> bool {
+        match self.boards() {
+            Ok(boards) => boards[0].has_proven(&self.attempt).await,
+            Err(_) => false,
+        }
+    }
+
+    fn install(&self, release: &Release) -> anyhow::Result<Vec<Installed>> {
+        let mut installed = Vec::new();
+        for (index, service) in self.services.iter().enumerate() {
+            if self.services[..index]
+                .iter()
+                .all(|other| other.program != service.program)
+            {
+                let working = service.running().map(|running| running.image());
+                installed.push(release.install(&service.program, working.as_deref())?);
+            }
+        }
+        Ok(installed)
+    }
+
+    /// Returns what the machine runs now.
+    async fn roll_back(
+        &self,
+        installed: &[Installed],
+        restarted: &[Service],
+        goal: Goal,
+    ) -> anyhow::Result<String> {
+        ensure!(
+            installed.iter().any(|installed| installed.previous.is_some()),
+            "it ran the same program before, so there is none to return to"
+        );
+        installed.iter().try_for_each(Installed::undo)?;
+        for service in restarted {
+            let step = format!("returning its {} to the previous program", service.part.role());
+            self.steps.step(&step, service.restart(goal)).await?;
+        }
+        Ok("this machine runs the previous release again".to_owned())
+    }
+
+    /// Waits until it is this machine's turn and the others can do without it.
+    async fn wait(&self) -> anyhow::Result<()> {
+        let mut waiting = Waiting::new(TURN);
+        loop {
+            let reason = match self.ask().await {
+                Ok(Permission::Go) => return Ok(()),
+                Ok(Permission::Stop(machine)) => bail!(
+                    "this release has failed on {machine}, so it isn't installed here. Upgrade {machine} first, or use --force"
+                ),
+                Ok(Permission::Wait(machine)) => format!("{machine} is being upgraded"),
+                Err(error) => format!("{} (--force doesn't wait)", explain(&error)),
+            };
+            waiting.because(&reason).await?;
+        }
+    }
+
+    async fn ask(&self) -> anyhow::Result<Permission> {
+        let boards = self.boards()?;
+        let permission = boards[0].take(&self.attempt).await?;
+        if let (Permission::Go, Config::Server(server)) = (&permission, &self.services[0].config) {
+            let overview = overview(&self.env, server).await?;
+            overview
+                .can_spare(&server.address.to_string())
+                .map_err(anyhow::Error::msg)?;
+            if let Some(Board::Nodes(admin)) = boards.get(1) {
+                offer_to_nodes(admin).await?;
+            }
+        }
+        Ok(permission)
+    }
+
+    /// The record in which this machine takes its turn, then any other that it can reach.
+    fn boards(&self) -> anyhow::Result<Vec<Board>> {
+        Ok(match &self.services[0].config {
+            Config::Agent(agent) => {
+                let client = as_node(&self.env, agent)?.context("the cluster hasn't admitted this node")?;
+                vec![Board::Nodes(client)]
+            }
+            Config::Server(server) if server.store_only => {
+                vec![Board::Servers(Notes::new(&self.env, server)?)]
+            }
+            Config::Server(server) => vec![
+                Board::Servers(Notes::new(&self.env, server)?),
+                Board::Nodes(api::of_server(&self.env, server)?),
+            ],
+        })
+    }
+
+    /// Ends the turn. The first attempt is made however short `patience` is.
+    async fn tell(&self, outcome: Outcome, patience: Duration) {
+        // That a release works on a server without an agent says nothing about nodes.
+        let has_agent = self.services.iter().any(|service| service.part == Part::Agent);
+        let concerned = if outcome == Outcome::Failed || has_agent {
+            2
+        } else {
+            1
+        };
+        let telling = until(patience, async || {
+            for board in self.boards()?.iter().take(concerned) {
+                board.finish(&self.attempt, outcome).await?;
+            }
+            Ok(())
+        });
+        if let Err(error) = telling.await {
+            eprintln!(
+                "failed to tell the other machines how the upgrade went: {}",
+                explain(&error)
+            );
+        }
+    }
+}
+
+/// The state of the cluster, as far as this machine may see it: a store member sees only the other members.
+async fn overview(env: &Env, server: &Server) -> anyhow::Result<Overview> {
+    let pki = &server.keys.pki;
+    if !server.store_only {
+        let access = Access::by_kubeconfig(&admin_conf(pki))?;
+        return Ok(Overview::of_control_plane(&access).await.0);
+    }
+    let known = members::known(pki)?;
+    let members = Members::new(env, &Pki::new(pki), server.store_endpoints(&known))?;
+    Ok(Overview {
+        store: overview::store(&members, known).await,
+        ..Overview::default()
+    })
+}

@@ -1,0 +1,208 @@
+//! The server or the agent of this machine, with whatever starts it.
+
+use super::crashes::{self, STEADY};
+use super::{PATIENCE, until};
+use crate::processes::{self, Running, STOP};
+use crate::setup::node_is_ready;
+use crate::{overview, systemd};
+use anyhow::{Context as _, anyhow, ensure};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use support::Env;
+use tokio::time::timeout;
+use trireme_config::api;
+use trireme_config::flags::{Agent, Server};
+use trireme_config::machine::{Part, config};
+use trireme_config::members::{self, CLIENT_PORT, Members};
+use trireme_config::pki::Pki;
+use trireme_config::saved::{agent_of, server_of};
+use trireme_host::{files, process};
+
+/// Port of an agent's endpoints.
+const AGENT_PORT: u16 = 10250;
+
+pub enum Config {
+    Server(Box<Server>),
+    Agent(Box<Agent>),
+}
+
+enum Starter {
+    Systemd,
+    /// `init`, `join` or `restore` in the foreground.
+    Foreground(Running),
+    /// Another service manager, or nobody.
+    Unknown,
+}
+
+/// What a restarted part has to reach.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Goal {
+    Ready,
+    /// It also stays so. This is for a release that has worked nowhere yet.
+    Steady,
+    /// It keeps running and listens. Without a working cluster, it can't do more.
+    Started,
+}
+
+pub struct Service {
+    pub part: Part,
+    pub config: Config,
+    /// The file from which it is started.
+    pub program: PathBuf,
+    pki: PathBuf,
+    starter: Starter,
+    env: Env,
+}
+
+impl Service {
+    /// `None` if the part isn't set up on this machine.
+    ///
+    /// # Errors
+    /// When its configuration can't be read.
+    pub fn find(env: &Env, pki: &Path, part: Part) -> anyhow::Result<Option<Self>> {
+        let file = config(pki, part);
+        if !file.exists() {
+            return Ok(None);
+        }
+        let text = files::read(&file)?;
+        let config = match part {
+            Part::Server => server_of(&text).map(|server| Config::Server(Box::new(server))),
+            Part::Agent => agent_of(&text).map(|agent| Config::Agent(Box::new(agent))),
+        };
+        let (starter, program) = match (systemd::program(pki, part), processes::supervisor(pki)) {
+            (Some(program), _) => (Starter::Systemd, Some(program)),
+            (None, Some(command)) => (Starter::Foreground(command.clone()), command.program()),
+            (None, None) => (Starter::Unknown, None),
+        };
+        let program = program.or_else(|| processes::of_part(pki, part)?.program());
+        Ok(Some(Self {
+            part,
+            config: config.with_context(|| format!("in {}", file.display()))?,
+            program: program.map_or_else(std::env::current_exe, Ok)?,
+            pki: pki.to_owned(),
+            starter,
+            env: env.clone(),
+        }))
+    }
+
+    pub fn running(&self) -> Option<Running> {
+        processes::of_part(&self.pki, self.part)
+    }
+
+    /// Whether something would start it from the new program.
+    pub fn is_restarted(&self) -> bool {
+        !matches!(self.starter, Starter::Unknown) || self.running().is_some()
+    }
+
+    /// Whether it has got as far as to listen, as its API server, member or agent does even without a quorum.
+    pub async fn serves(&self) -> bool {
+        let member = match &self.config {
+            Config::Server(server) if server.external.urls.is_empty() => Some(server.address),
+            _ => None,
+        };
+        let member = member.map(|address| SocketAddr::new(address, CLIENT_PORT).to_string());
+        match member {
+            Some(member) if self.connect(&member).await.is_ok() => true,
+            _ => self.listens().await.is_ok(),
+        }
+    }
+
+    /// Stops it, and waits until its next process has reached the goal.
+    ///
+    /// # Errors
+    /// When it keeps ending, or doesn't get there in time.
+    pub async fn restart(&self, goal: Goal) -> anyhow::Result<()> {
+        let old = self.running().map(|running| running.identity);
+        if matches!(self.starter, Starter::Systemd) {
+            systemd::restart(self.part)?;
+            until(PATIENCE, async || {
+                ensure!(
+                    !old.is_some_and(|old| old.is_alive()),
+                    "the old process is still running"
+                );
+                Ok(())
+            })
+            .await?;
+        } else {
+            process::end(old.as_slice(), STOP).await?;
+        }
+        let outlasts = async || crashes::outlasts(self.running().map(|running| running.identity)).await;
+        let ready = until(PATIENCE, async || {
+            self.is_ready().await?;
+            if goal == Goal::Steady {
+                outlasts().await?;
+            }
+            Ok(())
+        });
+        let started = until(PATIENCE, async || {
+            self.listens().await?;
+            outlasts().await
+        });
+        tokio::select! {
+            biased;
+            ready = ready => ready,
+            started = started, if goal == Goal::Started => started,
+            error = crashes::noticed(|| Some(self.running()?.identity)) => Err(error),
+        }
+    }
+
+    /// The end of its log, for an error message.
+    pub fn last_words(&self) -> String {
+        let words = match &self.starter {
+            Starter::Systemd => systemd::last_words(self.part),
+            Starter::Foreground(command) => command.last_words(),
+            Starter::Unknown => self.running().and_then(|running| running.last_words()),
+        };
+        match words {
+            Some(words) => format!("--- last lines of its log\n{}\n---", words.trim_end()),
+            None => "its log isn't a file; see the output of the command that runs it".to_owned(),
+        }
+    }
+
+    async fn listens(&self) -> anyhow::Result<()> {
+        let address = match &self.config {
+            // Served once the agent has found its pods again.
+            Config::Agent(agent) => SocketAddr::new(agent.address, AGENT_PORT).to_string(),
+            Config::Server(server) if server.store_only => {
+                SocketAddr::new(server.address, CLIENT_PORT).to_string()
+            }
+            Config::Server(server) => server.api_address(),
+        };
+        self.connect(&address).await
+    }
+
+    async fn connect(&self, address: &str) -> anyhow::Result<()> {
+        let connected = timeout(STEADY, self.env.net.connect(address)).await?;
+        connected
+            .map(drop)
+            .with_context(|| format!("nothing listens on {address}"))
+    }
+
+    async fn is_ready(&self) -> anyhow::Result<()> {
+        self.listens().await?;
+        let server = match &self.config {
+            Config::Agent(agent) => return node_is_ready(&self.env, agent).await,
+            Config::Server(server) => server,
+        };
+        if !server.store_only {
+            api::ready(&api::of_server(&self.env, server)?).await?;
+        }
+        if !server.external.urls.is_empty() {
+            return Ok(());
+        }
+        // An API server is also ready while it uses the other members.
+        let known = members::known(&self.pki)?;
+        let members = Members::new(&self.env, &Pki::new(&self.pki), server.store_endpoints(&known))?;
+        let own = SocketAddr::new(server.address, CLIENT_PORT).to_string();
+        let store = overview::store(&members, known).await;
+        let own = store.into_iter().find(|member| member.endpoint == own);
+        let own = own.context("the store doesn't list this machine's member")?;
+        match own.healthy {
+            true => Ok(()),
+            false => Err(anyhow!(
+                "its member of the store: {}",
+                own.message.unwrap_or_default()
+            )),
+        }
+    }
+}

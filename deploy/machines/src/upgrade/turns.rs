@@ -1,0 +1,272 @@
+//! How machines that are upgraded at the same time take turns, and learn that a release has failed.
+//!
+//! - Servers and store members share a record in the store, and are upgraded one at a time.
+//! - Nodes have no access to the store; they share a ConfigMap. One node tries a release, and then all others follow at once.
+//! - A server that fails tells both. Servers never depend on what a node has written.
+
+use crate::rights::{self, SYSTEM};
+use anyhow::{Context as _, ensure};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::api::{Api, Patch, PatchParams};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use trireme_config::api::{bounded, is_status};
+use trireme_config::store::Notes;
+
+/// Key of the servers' record.
+const KEY: &str = "/registry/trireme/upgrade";
+/// The nodes' ConfigMap, its role and its binding.
+const NAME: &str = "trireme-upgrade";
+const RECORD: &str = "record";
+/// A turn that isn't renewed for this long was interrupted. It covers the restart of both parts, and the way back.
+const TURN_SECONDS: i64 = 900;
+/// Earlier releases know nothing of failures, but wait half an hour for their turn. A failure looks like a longer turn to them.
+const FAILURE_SECONDS: i64 = 3600;
+
+/// A machine, and the digest of the release that it installs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attempt {
+    pub machine: String,
+    pub release: String,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct Record {
+    /// The machine that is being upgraded, and the end of its turn in seconds since 1970.
+    holder: String,
+    until: i64,
+    /// Whether that turn has ended early.
+    over: bool,
+    failed: Option<Attempt>,
+    /// The last release that has worked on a machine.
+    proven: Option<String>,
+}
+
+/// What a machine may do now.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Permission {
+    Go,
+    /// It is the turn of the machine with this name.
+    Wait(String),
+    /// The release has failed on the machine with this name.
+    Stop(String),
+}
+
+impl Record {
+    /// The record to write in order to take the turn, or the answer without one.
+    fn take(&self, attempt: &Attempt, is_node: bool, now: i64) -> Result<Self, Permission> {
+        // The machine on which it has failed may try again.
+        let failed = self.failed.as_ref();
+        let failed = failed.filter(|failed| failed.release == attempt.release);
+        if let Some(failed) = failed.filter(|failed| failed.machine != attempt.machine) {
+            return Err(Permission::Stop(failed.machine.clone()));
+        }
+        if is_node && self.proven.as_ref() == Some(&attempt.release) {
+            return Err(Permission::Go);
+        }
+        if !self.over && self.holder != attempt.machine && self.until >= now {
+            return Err(Permission::Wait(self.holder.clone()));
+        }
+        Ok(Self {
+            holder: attempt.machine.clone(),
+            until: now + TURN_SECONDS,
+            over: false,
+            ..self.clone()
+        })
+    }
+
+    /// The record after an attempt. The turn of another machine goes on.
+    fn finish(mut self, attempt: &Attempt, outcome: Outcome, now: i64) -> Self {
+        if self.holder == attempt.machine {
+            self.over = true;
+            self.until = if outcome == Outcome::Failed {
+                now + FAILURE_SECONDS
+            } else {
+                0
+            };
+        }
+        match outcome {
+            Outcome::Worked => {
+                self.proven = Some(attempt.release.clone());
+                self.failed.take_if(|failed| failed == attempt);
+            }
+            Outcome::Failed => self.failed = Some(attempt.clone()),
+            Outcome::NotTried => {}
+        }
+        self
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    Worked,
+    Failed,
+    NotTried,
+}
+
+/// Where a record is.
+pub enum Board {
+    Servers(Notes),
+    Nodes(kube::Client),
+}
+
+/// Creates the nodes' record unless it exists, with their right to change it.
+///
+/// # Errors
+/// When the API server refuses.
+pub async fn offer_to_nodes(admin: &kube::Client) -> anyhow::Result<()> {
+    let rules = json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [NAME], "verbs": ["get", "patch"]}]);
+    let nodes = json!([{"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": "system:nodes"}]);
+    let map = json!({"metadata": {"name": NAME, "namespace": SYSTEM}});
+    rights::create::<ConfigMap>(&Api::namespaced(admin.clone(), SYSTEM), map).await?;
+    rights::let_read(admin, NAME, &Value::Null, &rules, &nodes).await
+}
+
+impl Board {
+    /// Takes or renews the machine's turn.
+    ///
+    /// # Errors
+    /// When the record can't be read or written, or another machine was quicker.
+    pub async fn take(&self, attempt: &Attempt) -> anyhow::Result<Permission> {
+        // Servers of earlier releases offer no record to nodes.
+        let Some((record, version)) = self.read().await? else {
+            return Ok(Permission::Go);
+        };
+        let is_node = matches!(self, Self::Nodes(_));
+        match record.take(attempt, is_node, Timestamp::now().as_second()) {
+            Ok(taken) => self.replace(&version, &taken).await.map(|()| Permission::Go),
+            Err(permission) => Ok(permission),
+        }
+    }
+
+    /// Ends the machine's turn, and tells the others how it went.
+    ///
+    /// # Errors
+    /// As [`Board::take`].
+    pub async fn finish(&self, attempt: &Attempt, outcome: Outcome) -> anyhow::Result<()> {
+        let Some((record, version)) = self.read().await? else {
+            return Ok(());
+        };
+        let finished = record
+            .clone()
+            .finish(attempt, outcome, Timestamp::now().as_second());
+        if finished == record {
+            return Ok(());
+        }
+        self.replace(&version, &finished).await
+    }
+
+    /// Whether the release is known to have worked on a machine.
+    pub async fn has_proven(&self, attempt: &Attempt) -> bool {
+        let record = self.read().await.ok().flatten();
+        record.is_some_and(|(record, _)| record.proven.as_ref() == Some(&attempt.release))
+    }
+
+    /// The record as a quorum knows it, and its version.
+    async fn read(&self) -> anyhow::Result<Option<(Record, String)>> {
+        let (text, version) = match self {
+            Self::Servers(notes) => match notes.bytes(KEY).await? {
+                Some(note) => (Some(note.content.to_vec()), note.revision.to_string()),
+                None => (None, 0.to_string()),
+            },
+            Self::Nodes(client) => match bounded(maps(client).get(NAME)).await {
+                Ok(map) => {
+                    let text = map.data.unwrap_or_default().remove(RECORD);
+                    (
+                        text.map(String::into_bytes),
+                        map.metadata.resource_version.unwrap_or_default(),
+                    )
+                }
+                Err(error) if is_status(&error, 403) || is_status(&error, 404) => return Ok(None),
+                Err(error) => return Err(error),
+            },
+        };
+        let record = text.map(|text| serde_json::from_slice(&text)).transpose();
+        let record = record.context("the record of upgrades is damaged")?;
+        Ok(Some((record.unwrap_or_default(), version)))
+    }
+
+    async fn replace(&self, version: &str, record: &Record) -> anyhow::Result<()> {
+        let written = match self {
+            Self::Servers(notes) => notes.replace(KEY, version.parse()?, record).await?,
+            Self::Nodes(client) => {
+                let data = json!({RECORD: serde_json::to_string(record)?});
+                let patch = Patch::Merge(json!({"metadata": {"resourceVersion": version}, "data": data}));
+                match bounded(maps(client).patch(NAME, &PatchParams::default(), &patch)).await {
+                    Err(error) if is_status(&error, 409) => false,
+                    patched => patched.map(|_| true)?,
+                }
+            }
+        };
+        ensure!(written, "another machine took its turn first");
+        Ok(())
+    }
+}
+
+fn maps(client: &kube::Client) -> Api<ConfigMap> {
+    Api::namespaced(client.clone(), SYSTEM)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Attempt, Outcome, Permission, Record, TURN_SECONDS};
+
+    fn attempt(machine: &str, release: &str) -> Attempt {
+        Attempt {
+            machine: machine.to_owned(),
+            release: release.to_owned(),
+        }
+    }
+
+    fn taken() -> Record {
+        Record::default()
+            .take(&attempt("a", "2"), false, 100)
+            .expect("free")
+    }
+
+    #[test]
+    fn servers_go_one_at_a_time_and_nodes_together_after_the_first() {
+        for is_node in [false, true] {
+            let waits = taken().take(&attempt("b", "2"), is_node, 101);
+            assert_eq!(waits, Err(Permission::Wait("a".to_owned())));
+        }
+        assert!(
+            taken()
+                .take(&attempt("b", "2"), false, 101 + TURN_SECONDS)
+                .is_ok()
+        );
+        let done = taken().finish(&attempt("a", "2"), Outcome::Worked, 110);
+        assert_eq!(done.take(&attempt("b", "2"), true, 111), Err(Permission::Go));
+        let second = done.take(&attempt("b", "2"), false, 111).expect("free");
+        assert!(second.take(&attempt("c", "2"), false, 112).is_err());
+    }
+
+    #[test]
+    fn a_failed_release_stops_the_others_until_it_has_worked_on_that_machine() {
+        let failed = taken().finish(&attempt("a", "2"), Outcome::Failed, 110);
+        let stop = Err(Permission::Stop("a".to_owned()));
+        for is_node in [false, true] {
+            assert_eq!(failed.take(&attempt("b", "2"), is_node, 1_000_000), stop);
+        }
+        let other = failed
+            .take(&attempt("b", "3"), false, 111)
+            .expect("another release");
+        let other = other.finish(&attempt("b", "3"), Outcome::Worked, 112);
+        assert_eq!(other.take(&attempt("c", "2"), false, 113), stop);
+
+        let again = failed
+            .take(&attempt("a", "2"), false, 111)
+            .expect("the same machine");
+        assert_eq!(again.take(&attempt("b", "2"), false, 112), stop);
+        let mended = again.finish(&attempt("a", "2"), Outcome::Worked, 113);
+        assert!(mended.take(&attempt("b", "2"), false, 114).is_ok());
+    }
+
+    #[test]
+    fn the_turn_of_an_earlier_release_is_respected() {
+        let record: Record = serde_json::from_str(r#"{"holder": "a", "until": 200}"#).expect("a record");
+        assert!(record.take(&attempt("b", "2"), false, 199).is_err());
+    }
+}

@@ -1,0 +1,188 @@
+//! One address for several API servers, for clients that know only one: `kubectl` above all.
+//!
+//! - Bytes are passed on as they are: clients see the API server's own certificate, and it sees theirs.
+//! - A new connection goes to a server that reports to be ready. What the client sends is kept until the server's first
+//!   byte arrives. A server that refuses, hangs up or stays silent before that hasn't seen a request, so another server is
+//!   tried, or the same one again for a while.
+//! - Connections to a server that stops answering are closed, so that clients reconnect. So are those to a server that
+//!   stays unready while another one is ready.
+//! - Time limits grow with the measured answers of each server.
+//! - With a kubeconfig it follows the cluster's own list of servers, and keeps it for its next start.
+//!
+//! A request that is in progress when its server dies fails. Its client can't know whether it had an effect.
+
+mod backends;
+mod probe;
+mod relay;
+
+use anyhow::{Context as _, bail};
+use backends::{Backend, Backends};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kube::api::Api;
+use kubeclient::{ClientConfig, ClientHandle, Informer};
+use probe::Prober;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use support::{Env, panics};
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use trireme_config::flags;
+use trireme_config::kubeconfig::{self, Access};
+use trireme_host::files;
+
+/// Connections at a time: two descriptors each; further clients wait to be accepted.
+const CONNECTIONS: usize = 4096;
+/// Out of descriptors and the like: the next accept may work again.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// Interval between checks whether the kubeconfig was replaced.
+const LOOK: Duration = Duration::from_secs(10);
+
+/// Balances until cancelled.
+///
+/// # Errors
+/// When it can't listen, or the certificate can't be used.
+pub async fn run(options: flags::Balancer, cancel: CancellationToken) -> anyhow::Result<()> {
+    let env = Env::production();
+    let access = options.kubeconfig.as_deref().map(kubeconfig::read).transpose()?;
+    let ca_pem = match (&options.ca, &access) {
+        (Some(ca), _) => files::read(ca)?,
+        (None, Some(access)) => access.ca_pem.clone(),
+        (None, None) => bail!("--ca or --kubeconfig is required"),
+    };
+    let mut servers = options.servers.clone();
+    let kept = options.keep.as_deref().map(kept).transpose()?.unwrap_or_default();
+    let named = access.iter().map(|access| access.server.clone());
+    for server in named.chain(kept) {
+        // Connections to the balancer's own address would loop.
+        if !servers.contains(&server) && server != options.listen {
+            servers.push(server);
+        }
+    }
+    let listener = env
+        .net
+        .listen(&options.listen)
+        .await
+        .with_context(|| format!("listening on {}", options.listen))?;
+    let backends = Arc::new(Backends::new(&servers));
+    let probing = Probing {
+        env: env.clone(),
+        ca_pem: ca_pem.clone(),
+        kubeconfig: options.kubeconfig.clone(),
+    };
+    probing.begin(backends.all())?;
+    let following = async {
+        match access {
+            Some(access) => follow(&env, &options, access, servers.clone(), &backends, &probing).await,
+            None => std::future::pending().await,
+        }
+    };
+    tracing::info!(listen = options.listen, ?servers, "balancing");
+    let places = Arc::new(Semaphore::new(CONNECTIONS));
+    let accepting = async {
+        loop {
+            let place = Arc::clone(&places).acquire_owned().await?;
+            match listener.accept().await {
+                Ok((client, _)) => {
+                    let (env, backends) = (env.clone(), Arc::clone(&backends));
+                    panics::spawn("connection", async move {
+                        if let Err(error) = relay::relay(client, &env, &backends).await {
+                            tracing::debug!(%error, "a connection ended");
+                        }
+                        drop(place);
+                    });
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "accepting connections");
+                    tokio::time::sleep(PAUSE).await;
+                }
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        () = cancel.cancelled() => Ok(()),
+        ended = accepting => ended,
+        ended = following => ended,
+    }
+}
+
+/// Starts probers.
+struct Probing {
+    env: Env,
+    ca_pem: String,
+    kubeconfig: Option<PathBuf>,
+}
+
+impl Probing {
+    fn begin(&self, servers: Vec<Arc<Backend>>) -> anyhow::Result<()> {
+        for server in servers {
+            tokio::spawn(Prober::new(&self.env, &self.ca_pem, self.kubeconfig.clone(), server)?.run());
+        }
+        Ok(())
+    }
+}
+
+/// Follows the cluster's own list of servers.
+async fn follow(
+    env: &Env,
+    options: &flags::Balancer,
+    access: Access,
+    servers: Vec<String>,
+    backends: &Backends,
+    probing: &Probing,
+) -> anyhow::Result<()> {
+    let config = ClientConfig {
+        servers,
+        ca_pem: Some(access.ca_pem),
+        credentials: access.credentials,
+        user_agent: "trireme-balancer".to_owned(),
+    };
+    let (client, handle) = kubeclient::replaceable_client(env, &config)?;
+    let slices: Informer<EndpointSlice> = Informer::all(Api::namespaced(client, "default"), env);
+    let learned = |servers: &[String]| {
+        if let Err(error) = probing.begin(backends.replace(servers)) {
+            tracing::warn!(%error, "checking new servers");
+        }
+        if let Some(file) = &options.keep
+            && let Err(error) = files::write(file, servers.join("\n").as_bytes(), files::PUBLIC)
+        {
+            tracing::warn!(error = format!("{error:#}"), "keeping the list of servers");
+        }
+    };
+    tokio::join!(
+        panics::supervise("upkeep task", || handle.servers().follow(&slices, learned)),
+        panics::supervise("upkeep task", || renew(options, &handle))
+    );
+    Ok(())
+}
+
+/// The kubeconfig is replaced whenever the administrator's certificate is renewed.
+async fn renew(options: &flags::Balancer, handle: &ClientHandle) {
+    let Some(file) = &options.kubeconfig else { return };
+    let mut used = files::read(file).unwrap_or_default();
+    loop {
+        tokio::time::sleep(LOOK).await;
+        let Ok(text) = files::read(file) else { continue };
+        if text == used {
+            continue;
+        }
+        let renewed = kubeconfig::read(file).and_then(|access| Ok(handle.replace(&access.credentials)?));
+        match renewed {
+            Ok(()) => used = text,
+            Err(error) => tracing::warn!(
+                error = format!("{error:#}"),
+                "the new kubeconfig can't be used yet"
+            ),
+        }
+    }
+}
+
+/// The servers of an earlier run, one a line.
+fn kept(file: &Path) -> anyhow::Result<Vec<String>> {
+    if !file.exists() {
+        return Ok(Vec::new());
+    }
+    Ok(files::read(file)?.lines().map(str::to_owned).collect())
+}

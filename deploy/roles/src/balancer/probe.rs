@@ -1,0 +1,182 @@
+//! Asks an API server regularly whether it is ready.
+//!
+//! Probes are anonymous until a server refuses that. Then they use the credentials of the kubeconfig, if there is one.
+
+use super::backends::Backend;
+use http::Request;
+use kubeclient::{ClientConfig, ClientHandle, Credentials};
+use std::path::PathBuf;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use support::tls::ClientTls;
+use support::{Env, panics};
+use tokio::time::{Instant, sleep, timeout};
+use trireme_config::{api, kubeconfig};
+use trireme_host::output::explain;
+
+/// Pause between an answer and the next probe.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// An API server needs up to two seconds to notice that its store is silent. Clients give up a connection after four.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// How long a running server may take for a TLS handshake.
+const HELLO: Duration = Duration::from_secs(2);
+/// After so long without an answer, a server may be cut off. In that case its machine accepts no connections at all,
+/// which even a busy machine does.
+const SUSPICION: Duration = Duration::from_secs(1);
+
+/// Probes one server.
+pub struct Prober {
+    client: kube::Client,
+    handle: ClientHandle,
+    kubeconfig: Option<PathBuf>,
+    env: Env,
+    tls: ClientTls,
+    server: Arc<Backend>,
+}
+
+impl Prober {
+    /// # Errors
+    /// When the authority's certificate can't be used.
+    pub fn new(
+        env: &Env,
+        ca_pem: &str,
+        kubeconfig: Option<PathBuf>,
+        server: Arc<Backend>,
+    ) -> anyhow::Result<Self> {
+        let config = ClientConfig {
+            servers: vec![server.address().to_owned()],
+            ca_pem: Some(ca_pem.to_owned()),
+            credentials: Credentials::Anonymous,
+            user_agent: "trireme-balancer".to_owned(),
+        };
+        let (client, handle) = kubeclient::replaceable_client(env, &config)?;
+        Ok(Self {
+            client,
+            handle,
+            kubeconfig,
+            env: env.clone(),
+            tls: ClientTls::new(ca_pem, None)?,
+            server,
+        })
+    }
+
+    /// Probes until the server is removed from the cluster.
+    pub async fn run(self) {
+        let server = Arc::clone(&self.server);
+        tokio::select! {
+            biased;
+            () = server.dismissed() => {}
+            () = panics::supervise("readiness check", || self.ask_again_and_again()) => {}
+        }
+    }
+
+    async fn ask_again_and_again(&self) {
+        loop {
+            let (began, mut cut_off) = (Instant::now(), pin!(self.is_cut_off()));
+            let answer = tokio::select! {
+                biased;
+                answer = timeout(self.server.patience(PATIENCE), self.ask()) => Some(answer),
+                () = &mut cut_off => None,
+            };
+            match answer {
+                None => self.server.silent(),
+                Some(Ok(Ok(()))) => {
+                    self.server.answers_within(began.elapsed());
+                    self.server.answered(true);
+                }
+                Some(Ok(Err(kube::Error::Api(status)))) if status.code == 401 => {
+                    self.server.unauthorized();
+                    if let Err(error) = self.identify() {
+                        tracing::debug!(error = explain(&error), "failed to load the kubeconfig");
+                    }
+                }
+                // Any answer counts.
+                Some(Ok(Err(kube::Error::Api(_)))) => self.server.answered(false),
+                Some(_) => {
+                    // The handshake may have failed because the certificate has expired.
+                    let _always_valid = self.handle.replace(&Credentials::Anonymous);
+                    let is_silent = tokio::select! {
+                        biased;
+                        is_silent = self.is_silent() => is_silent,
+                        () = &mut cut_off => true,
+                    };
+                    if is_silent {
+                        self.server.silent();
+                    } else {
+                        self.server.refused();
+                    }
+                }
+            }
+            sleep(INTERVAL).await;
+        }
+    }
+
+    /// Reads the kubeconfig each time, because its certificate is renewed.
+    fn identify(&self) -> anyhow::Result<()> {
+        if let Some(file) = &self.kubeconfig {
+            self.handle.replace(&kubeconfig::read(file)?.credentials)?;
+        }
+        Ok(())
+    }
+
+    /// Returns once the server's machine accepts no connections.
+    async fn is_cut_off(&self) {
+        loop {
+            sleep(SUSPICION).await;
+            let connecting = self.env.net.connect(self.server.address());
+            if timeout(self.server.patience(HELLO), connecting).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn ask(&self) -> kube::Result<()> {
+        let request = Request::get(api::READY)
+            .body(Vec::new())
+            .map_err(kube::Error::HttpError)?;
+        self.client.request_text(request).await.map(drop)
+    }
+
+    /// Whether nothing answers. A refused connection is an answer.
+    async fn is_silent(&self) -> bool {
+        let address = self.server.address();
+        let hello = async {
+            let stream = self.env.net.connect(address).await?;
+            self.tls.connect(address, stream).await.map(drop)
+        };
+        timeout(self.server.patience(HELLO), hello).await.is_err()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Backend, Prober};
+    use crate::balancer::backends::Backends;
+    use jiff::Timestamp;
+    use std::sync::Arc;
+    use std::time::Duration;
+    use support::tls::CertificateAuthority;
+    use support::{CutNetwork, Env};
+    use tokio::time::{Instant, timeout};
+
+    /// Until then, requests in progress there hang.
+    #[tokio::test(start_paused = true)]
+    async fn a_machine_that_is_cut_off_is_given_up_after_three_seconds() {
+        let backends = Backends::new(&["server:6443".to_owned()]);
+        let server: Arc<Backend> = backends.all().remove(0);
+        let mut silence = server.silence();
+        let env = Env {
+            net: Arc::new(CutNetwork),
+            ..Env::production()
+        };
+        let authority = CertificateAuthority::generate("test", Timestamp::now()).expect("a root");
+        let prober = Prober::new(&env, authority.cert_pem(), None, server).expect("a prober");
+        tokio::spawn(prober.run());
+        let began = Instant::now();
+        timeout(Duration::from_secs(60), silence.begins())
+            .await
+            .expect("noticed");
+        assert!(began.elapsed() <= Duration::from_secs(3), "{:?}", began.elapsed());
+    }
+}

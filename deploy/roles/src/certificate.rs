@@ -1,0 +1,76 @@
+//! Reloads the API server's certificate when its file changes, and serves the expiry of all certificates as a metric.
+
+use std::fmt::Write as _;
+use std::time::Duration;
+use support::tls::{Identity, IdentityFiles, ServerTls};
+use tokio::time::sleep;
+use trireme_config::pki::Pki;
+use trireme_host::files;
+
+const LOOK: Duration = Duration::from_secs(10);
+const ENDS: &str = "trireme_certificate_expiration_timestamp_seconds";
+
+/// The expiry of each certificate in `pki`, in Prometheus' text format.
+pub fn ends(pki: &Pki) -> String {
+    let mut text =
+        format!("# HELP {ENDS} When the certificate expires, in seconds since 1970.\n# TYPE {ENDS} gauge\n");
+    for life in [pki.ends(), pki.authorities()].concat() {
+        let (name, end) = (life.name, life.until.as_second());
+        // Writing to a string can't fail.
+        let _ = writeln!(text, "{ENDS}{{certificate=\"{name}\"}} {end}");
+    }
+    text
+}
+
+/// Runs until dropped. A damaged file is ignored.
+pub async fn follow<T>(tls: ServerTls, from: IdentityFiles) -> T {
+    let mut served = files::read(&from.cert).unwrap_or_default();
+    loop {
+        sleep(LOOK).await;
+        let (Ok(cert_pem), Ok(key_pem)) = (files::read(&from.cert), files::read(&from.key)) else {
+            continue;
+        };
+        if cert_pem == served {
+            continue;
+        }
+        // Certificate and key are replaced one after the other, so they may not match yet. The next round tries again.
+        match tls.replace(&Identity {
+            cert_pem: cert_pem.clone(),
+            key_pem,
+        }) {
+            Ok(()) => {
+                tracing::info!("the API server has a new certificate");
+                served = cert_pem;
+            }
+            Err(error) => tracing::warn!(%error, "the API server's new certificate can't be used yet"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ends;
+    use jiff::Timestamp;
+    use support::Random;
+    use trireme_config::pki::Pki;
+
+    #[test]
+    fn every_certificate_and_authority_has_its_end() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (pki, now) = (Pki::new(folder.path()), Timestamp::now());
+        pki.ensure(&[], &Random::from_os(), now).expect("made");
+        let text = ends(&pki);
+        for name in ["ca", "store-ca", "apiserver", "admin"] {
+            let start =
+                format!("trireme_certificate_expiration_timestamp_seconds{{certificate=\"{name}\"}} ");
+            let end = text
+                .lines()
+                .find_map(|line| line.strip_prefix(&start))
+                .expect(name);
+            assert!(
+                end.parse::<i64>().expect("seconds") > now.as_second() + 300 * 24 * 3600,
+                "{name}"
+            );
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! Runs an API server, a scheduler or the controllers until they are cancelled.
+
+use crate::certificate;
+use anyhow::Context as _;
+use apiserver_server::MoreMetrics;
+use controllers::ControllerManager;
+use prometheus::{Registry, TextEncoder};
+use scheduler_server::Scheduler;
+use std::sync::Arc;
+use support::Env;
+use support::panics::supervise;
+use tokio_util::sync::CancellationToken;
+use trireme_config::configuration;
+use trireme_config::flags::{ApiClient, ApiServer, Controllers};
+use trireme_config::pki::{Holder, Pki};
+
+/// An API server, which also serves `metrics` and the text of `backup_metrics`. `store` is the cluster id of the member beside it.
+///
+/// # Errors
+/// When it can't start.
+pub async fn apiserver(
+    options: ApiServer,
+    store: Option<u64>,
+    metrics: Registry,
+    backup_metrics: fn() -> String,
+    cancel: CancellationToken,
+) -> anyhow::Result<()> {
+    let config = configuration::apiserver(&options)?;
+    let files = Pki::new(&options.keys.pki).identity_files(Holder::ApiServer);
+    let mut server = apiserver_server::ApiServer::new(config, Env::production())?
+        .with_tolerations(options.tolerations.defaults())
+        .with_metrics(more_metrics(&options, metrics, backup_metrics))
+        .with_encryption_keys(&Pki::new(&options.keys.pki).encryption_keys()?);
+    // The members of an external etcd may advertise addresses that can't be reached from here.
+    if !options.plain_store && options.store_ca.is_none() {
+        server = server.with_members_followed();
+    }
+    if let Some(store) = store {
+        server = server.with_store_cluster(store);
+    }
+    let accounts = Pki::new(&options.keys.pki).account_public_keys()?;
+    let server = options.protection.apply(server.with_account_keys(&accounts)?)?;
+    let tls = server
+        .tls()
+        .context("an API server of this program has a certificate")?;
+    // The API server connects to pods and their webhooks, even on machines without an agent.
+    let stop = cancel.child_token();
+    let routes = pod_routes(&options, stop.clone())?;
+    let (result, ()) = tokio::join!(
+        async {
+            let result = tokio::select! {
+                ended = server.run(cancel) => ended,
+                never = supervise("upkeep task", || certificate::follow(tls.clone(), files.clone())) => never,
+            };
+            stop.cancel();
+            result
+        },
+        routes
+    );
+    result
+}
+
+/// `metrics`, the expiry of this server's certificates, and its scheduled backups.
+fn more_metrics(options: &ApiServer, metrics: Registry, backup_metrics: fn() -> String) -> MoreMetrics {
+    let pki = Pki::new(&options.keys.pki);
+    Arc::new(move || {
+        let text = TextEncoder::new().encode_to_string(&metrics.gather());
+        certificate::ends(&pki) + &backup_metrics() + &text.unwrap_or_default()
+    })
+}
+
+/// Routes to every node's pods.
+fn pod_routes(options: &ApiServer, cancel: CancellationToken) -> anyhow::Result<impl Future<Output = ()>> {
+    let env = Env::production();
+    let settings = match configuration::pod_routes(options)? {
+        Some((client, config)) => Some((kubeclient::client(&env, &client)?, config)),
+        None => None,
+    };
+    Ok(async move {
+        if let Some((client, config)) = settings {
+            supervise("upkeep task", || {
+                nodeagent_server::keep_pod_routes(client.clone(), env.clone(), config.clone(), cancel.clone())
+            })
+            .await;
+        }
+    })
+}
+
+/// A scheduler.
+///
+/// # Errors
+/// When its configuration can't be used.
+pub async fn scheduler(
+    options: ApiClient,
+    metrics: Registry,
+    cancel: CancellationToken,
+) -> anyhow::Result<()> {
+    let env = Env::production();
+    let config = configuration::scheduler(&options, &env)?;
+    Scheduler::new(config, env)
+        .with_metrics(&metrics)?
+        .run(cancel)
+        .await;
+    Ok(())
+}
+
+/// All controllers.
+///
+/// # Errors
+/// When their configuration can't be used.
+pub async fn controllers(
+    options: Controllers,
+    metrics: Registry,
+    cancel: CancellationToken,
+) -> anyhow::Result<()> {
+    let config = configuration::controllers(&options)?;
+    ControllerManager::new(config, Env::production())?
+        .with_metrics(&metrics)?
+        .run(cancel)
+        .await;
+    Ok(())
+}

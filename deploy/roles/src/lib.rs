@@ -1,0 +1,13 @@
+//! Runs the components of a cluster from their flags: store member, API server, scheduler, controllers, balancer and virtual IP.
+//!
+//! `trireme-machines` combines them with a machine's background tasks to `trireme server` and `trireme agent`.
+
+mod after_restore;
+pub mod balancer;
+mod certificate;
+pub mod components;
+pub mod member;
+pub mod server_label;
+pub mod supervisor;
+pub mod traces;
+pub mod virtual_ip;

@@ -1,0 +1,92 @@
+//! Runs, bootstraps and recovers a store member.
+
+use crate::after_restore;
+use anyhow::{Context as _, bail};
+use apiserver_server::store_record;
+use kvstore_server::{Member, MemberConfig, Recovered, Succession, recover};
+use std::process::ExitCode;
+use std::time::Duration;
+use support::Env;
+use tokio_util::sync::CancellationToken;
+use trireme_config::configuration;
+use trireme_config::flags::{Server, StoreState};
+use trireme_config::store::Notes;
+
+/// Exit status of a server whose member was removed from the store. Restarting it wouldn't help.
+pub const REMOVED: u8 = 64;
+/// The subcommand for backups of a store.
+const SNAPSHOT: &str = "snapshot";
+/// A store of one member is ready within a second, on a busy machine a little later.
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Runs a store member, or a subcommand if the first argument isn't a flag.
+pub fn run(program: &str, arguments: &[String]) -> ExitCode {
+    match arguments.split_first() {
+        Some((word, rest)) if word == SNAPSHOT => {
+            kvstore_backup_cli::main(&format!("{program} {SNAPSHOT}"), rest)
+        }
+        _ => kvstore_cli::main(program, arguments),
+    }
+}
+
+/// Bootstraps the store of a new cluster in the server's folder. In a store from a backup, the machines of that time are
+/// marked as gone.
+///
+/// # Errors
+/// When the member can't start.
+pub async fn bootstrap_store(server: &Server) -> anyhow::Result<()> {
+    let env = Env::production();
+    let mut config = configuration::member(&Server {
+        store_state: StoreState::New,
+        ..server.clone()
+    })?;
+    // Otherwise the ids would follow from the address, and be those of every earlier cluster that was founded here.
+    config.cluster_token = env.random.uuid();
+    let forgetting = async { after_restore::forget(&Notes::new(&env, server)?, env.clock.now()).await };
+    run_once(config, forgetting).await
+}
+
+/// Makes the member in the server's folder the only one of a new cluster with the same data.
+///
+/// # Errors
+/// When there is no data, or the member runs.
+pub fn recover_store(server: &Server) -> anyhow::Result<Recovered> {
+    if !server.data.join("CURRENT").exists() {
+        bail!("{} holds no store", server.data.display());
+    }
+    // API servers without members of their own go on with the recovered store. Those beside former members must not.
+    let stamp = |ids: Succession| {
+        vec![store_record(
+            ids.cluster,
+            server.store_only.then_some(ids.replaced),
+        )]
+    };
+    Ok(recover(
+        &configuration::member(server)?,
+        &Env::production(),
+        stamp,
+    )?)
+}
+
+/// Runs a member until it is ready and `work` is done, and stops it.
+async fn run_once(
+    config: MemberConfig,
+    work: impl Future<Output = anyhow::Result<()>>,
+) -> anyhow::Result<()> {
+    let member = Member::new(config, Env::production())?;
+    let (ready, cancel) = (member.ready(), CancellationToken::new());
+    let mut running = tokio::spawn(member.run(cancel.clone()));
+    tokio::select! {
+        biased;
+        () = ready.cancelled() => {}
+        ended = &mut running => {
+            ended.context("the store member")??;
+            bail!("the store member ended");
+        }
+        () = tokio::time::sleep(BOOTSTRAP_TIMEOUT) => bail!("the store isn't ready after {} s", BOOTSTRAP_TIMEOUT.as_secs()),
+    }
+    let done = work.await;
+    cancel.cancel();
+    running.await.context("the store member")??;
+    done
+}

@@ -1,0 +1,46 @@
+//! Labels the node of an agent that runs beside an API server, so that it gets a certificate for their common address.
+//!
+//! A node can't set this label. The agent proves where it runs by using the administrator's key from the server's directory.
+
+use controllers::API_SERVER_LABEL;
+use k8s_openapi::api::core::v1::Node;
+use kube::api::{Api, Patch, PatchParams};
+use kubeclient::Credentials;
+use serde_json::json;
+use std::convert::Infallible;
+use std::time::Duration;
+use support::{Backoff, Env};
+use trireme_config::api::{self, bounded};
+use trireme_config::configuration::api_servers;
+use trireme_config::flags::Agent;
+use trireme_config::pki::{Holder, Pki};
+
+const FIRST_RETRY: Duration = Duration::from_millis(250);
+const LONGEST_RETRY: Duration = Duration::from_secs(5);
+
+/// Sets the label as soon as the node is registered, and then waits until it is dropped.
+pub async fn apply(env: &Env, agent: &Agent) -> Infallible {
+    if let Some(pki) = keys_of_server(agent) {
+        let mut backoff = Backoff::new(FIRST_RETRY, LONGEST_RETRY, env.random.fork());
+        while let Err(error) = label(env, agent, &pki).await {
+            tracing::debug!(error = format!("{error:#}"), "failed to label the server's node");
+            tokio::time::sleep(backoff.delay()).await;
+        }
+    }
+    std::future::pending().await
+}
+
+/// The directory of the agent's CA file, if it is that of an API server with the agent's address.
+fn keys_of_server(agent: &Agent) -> Option<Pki> {
+    let pki = Pki::new(agent.ca.parent()?);
+    let names = pki.api_server_names().ok()?;
+    names.contains(&agent.address.to_string()).then_some(pki)
+}
+
+async fn label(env: &Env, agent: &Agent, pki: &Pki) -> anyhow::Result<()> {
+    let admin = Credentials::Certificate(pki.identity(Holder::Admin)?);
+    let nodes: Api<Node> = Api::all(api::client(env, &api_servers(agent), &pki.ca()?, admin)?);
+    let patch = Patch::Merge(json!({"metadata": {"labels": {API_SERVER_LABEL: ""}}}));
+    bounded(nodes.patch(&agent.name, &PatchParams::default(), &patch)).await?;
+    Ok(())
+}

@@ -1,0 +1,147 @@
+//! One address for the API servers. The server that holds a Lease has it, and announces it by ARP.
+//!
+//! - A server takes part only through its own API server, so the address is on one that works.
+//! - It gives the address up when its renewals are no longer stored. It needs nobody to tell it so.
+//! - The address has a lifetime in the kernel, so a killed or hanging process loses it too.
+
+mod arp;
+mod machine;
+
+use anyhow::Context as _;
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::runtime::watcher;
+use kube::{Api, Client};
+use kubeclient::{Informer, LeaderElection, LeaderElectionConfig};
+use machine::Machine;
+use std::io;
+use std::time::Duration;
+use support::Env;
+use support::panics::supervise;
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::sync::CancellationToken;
+use trireme_config::api;
+use trireme_config::flags::{Server, VirtualIp};
+
+const LEASE: &str = "trireme-virtual-ip";
+/// How often the address is renewed in the kernel.
+const REFRESH: Duration = Duration::from_millis(500);
+/// A new holder announces the address with each renewal for this long, because packets get lost and the former holder may
+/// still answer. Later, it does so once in this time.
+const ANNOUNCE: Duration = Duration::from_secs(5);
+/// How long a server that can't hold the address leaves it to the others.
+const ABSTAIN: Duration = Duration::from_secs(2);
+
+/// Checks that a new cluster can use the address.
+///
+/// # Errors
+/// When it isn't a free address in a subnet of this machine.
+pub fn check(flag: VirtualIp) -> anyhow::Result<()> {
+    flag.virtual_ip.map_or(Ok(()), machine::check)
+}
+
+/// Takes part until cancelled.
+///
+/// # Errors
+/// When the server has no virtual IP, or its keys can't be read.
+pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()> {
+    let (env, address) = (Env::production(), server.virtual_ip.virtual_ip);
+    let machine = Machine {
+        address: address.context("no virtual IP is set")?,
+    };
+    let client = api::of_server(&env, &server)?;
+    supervise("virtual IP", || {
+        keep(&machine, &client, &server.name, &env, &cancel)
+    })
+    .await;
+    Ok(())
+}
+
+/// The address on this machine.
+trait Address: Sync {
+    /// Fails if the machine has no working link to the address's subnet.
+    fn check_link(&self) -> io::Result<()>;
+    /// Adds the address or renews its lifetime.
+    fn hold(&self) -> impl Future<Output = io::Result<()>> + Send;
+    fn announce(&self) -> impl Future<Output = io::Result<()>> + Send;
+    fn release(&self) -> impl Future<Output = ()> + Send;
+}
+
+/// Competes for the address until cancelled. `client` must ask only this machine's API server.
+async fn keep(address: &impl Address, client: &Client, name: &str, env: &Env, cancel: &CancellationToken) {
+    let config = LeaderElectionConfig::new(LEASE, name);
+    let selection = watcher::Config::default().fields(&format!("metadata.name={LEASE}"));
+    let lease = Informer::new(Api::namespaced(client.clone(), &config.namespace), selection, env);
+    let election = LeaderElection::new(client.clone(), config, env);
+    // An earlier process may have left it.
+    address.release().await;
+    let mut logged = None;
+    while !cancel.is_cancelled() {
+        let mut result = address.check_link();
+        if result.is_ok()
+            && let Some(leadership) = election.acquire(cancel).await
+        {
+            tracing::info!("holding the virtual IP");
+            result = tokio::select! {
+                biased;
+                () = cancel.cancelled() => Ok(()),
+                () = leadership.lost() => Ok(()),
+                failed = hold(address, &lease, election.identity()) => failed,
+            };
+            address.release().await;
+            leadership.release().await;
+            tracing::info!("released the virtual IP");
+        }
+        let failure = result.err().map(|error| error.to_string());
+        if let Some(error) = &failure {
+            if logged != failure {
+                tracing::warn!(error, "failed to hold the virtual IP");
+            }
+            cancel.run_until_cancelled(sleep(ABSTAIN)).await;
+        }
+        logged = failure;
+    }
+}
+
+/// Has the address while the stored Lease names this server and is current. Returns only with an error.
+async fn hold(address: &impl Address, lease: &Informer<Lease>, identity: &str) -> io::Result<()> {
+    let mut changes = lease.subscribe();
+    let mut stored = lease.store().list().pop();
+    loop {
+        // The lease may be renewed again after a pause of the store.
+        let Some(mut valid_until) = end_of(stored.as_deref(), identity) else {
+            stored = changes.recv().await.new;
+            continue;
+        };
+        let (since, mut announced_at, mut due) = (Instant::now(), Instant::now(), Instant::now());
+        loop {
+            tokio::select! {
+                biased;
+                change = changes.recv() => match end_of(change.new.as_deref(), identity) {
+                    Some(end) => valid_until = end,
+                    None => break,
+                },
+                () = sleep_until(valid_until) => break,
+                () = sleep_until(due) => {
+                    address.hold().await?;
+                    if since.elapsed() < ANNOUNCE || announced_at.elapsed() >= ANNOUNCE {
+                        address.announce().await?;
+                        announced_at = Instant::now();
+                    }
+                    due = Instant::now() + REFRESH;
+                }
+            }
+        }
+        address.release().await;
+        stored = None;
+    }
+}
+
+/// When a Lease that was stored just now ends, if it is this server's.
+fn end_of(lease: Option<&Lease>, identity: &str) -> Option<Instant> {
+    let spec = lease?.spec.as_ref()?;
+    let seconds = u64::try_from(spec.lease_duration_seconds?).ok()?;
+    (spec.holder_identity.as_deref() == Some(identity)).then(|| Instant::now() + Duration::from_secs(seconds))
+}
+
+#[cfg(test)]
+mod tests;

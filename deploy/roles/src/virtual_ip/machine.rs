@@ -1,0 +1,140 @@
+//! The virtual IP on a real machine.
+
+use super::{Address, arp};
+use anyhow::{Context as _, bail, ensure};
+use pnet_datalink::{Channel, Config, DataLinkReceiver, DataLinkSender, MacAddr, NetworkInterface};
+use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
+use std::os::fd::IntoRawFd as _;
+use std::time::{Duration, Instant};
+use tokio::task::spawn_blocking;
+use trireme_host::command;
+
+/// The kernel removes the address after this time without a renewal.
+const LIFETIME_SECONDS: u32 = 3;
+const PROBES: usize = 3;
+/// How long a probe waits for a reply.
+const PROBE_WAIT: Duration = Duration::from_millis(200);
+
+#[derive(Clone, Copy)]
+pub struct Machine {
+    pub address: Ipv4Addr,
+}
+
+impl Address for Machine {
+    fn check_link(&self) -> io::Result<()> {
+        self.link().map(drop)
+    }
+
+    async fn hold(&self) -> io::Result<()> {
+        // With /32, it never becomes the source of the machine's own connections.
+        let words = format!(
+            "address replace {}/32 dev {} valid_lft {LIFETIME_SECONDS} preferred_lft {LIFETIME_SECONDS}",
+            self.address,
+            self.link()?.0.name
+        );
+        ip(words).await
+    }
+
+    async fn announce(&self) -> io::Result<()> {
+        let (link, mac) = self.link()?;
+        let frame = arp::announcement(mac, self.address);
+        spawn_blocking(move || send(open(&link)?.0.as_mut(), &frame)).await?
+    }
+
+    async fn release(&self) {
+        let is_it = |subnet: &(IpAddr, u8)| *subnet == (self.address.into(), 32);
+        for link in pnet_datalink::interfaces() {
+            if subnets(&link).any(|subnet| is_it(&subnet))
+                && let Err(error) = ip(format!("address del {}/32 dev {}", self.address, link.name)).await
+            {
+                tracing::warn!(%error, "failed to remove the virtual IP");
+            }
+        }
+    }
+}
+
+impl Machine {
+    /// The device on whose subnet the address is.
+    fn link(self) -> io::Result<(NetworkInterface, arp::Mac)> {
+        let address = IpAddr::V4(self.address);
+        let has_it = |subnet: (IpAddr, u8)| {
+            ipnet::IpNet::new(subnet.0, subnet.1)
+                .is_ok_and(|net| net.prefix_len() < 32 && net.contains(&address))
+        };
+        let links = pnet_datalink::interfaces().into_iter();
+        let mut links =
+            links.filter(|link| link.is_broadcast() && link.is_lower_up() && subnets(link).any(has_it));
+        let found = links.find_map(|link| link.mac.map(|mac| (link, mac.octets())));
+        let (link, mac) = found.ok_or_else(|| {
+            io::Error::other(format!(
+                "no Ethernet link of this machine is up in the subnet of {address}"
+            ))
+        })?;
+        // A machine must not lose its own address by mistake.
+        if subnets(&link).any(|(own, length)| own == address && length < 32) {
+            return Err(io::Error::other(format!(
+                "{address} is this machine's own address"
+            )));
+        }
+        Ok((link, mac))
+    }
+}
+
+/// Fails unless `address` is a free one in a subnet of this machine.
+pub fn check(address: Ipv4Addr) -> anyhow::Result<()> {
+    let check = || {
+        let (link, mac) = Machine { address }.link()?;
+        let nets = subnets(&link).filter_map(|(own, length)| ipnet::IpNet::new(own, length).ok());
+        let mut edges = nets.flat_map(|net| [net.network(), net.broadcast()]);
+        ensure!(
+            !edges.any(|edge| edge == address),
+            "it isn't the address of a host"
+        );
+        let (mut sender, mut receiver) = open(&link)?;
+        for _ in 0..PROBES {
+            send(sender.as_mut(), &arp::probe(mac, address))?;
+            let sent_at = Instant::now();
+            while sent_at.elapsed() < PROBE_WAIT {
+                if let Some(owner) = receiver.next().ok().and_then(|frame| arp::owner(frame, address)) {
+                    bail!("the machine with the MAC address {} has it", MacAddr::from(owner));
+                }
+            }
+        }
+        Ok(())
+    };
+    check().with_context(|| format!("--virtual-ip {address} can't be used"))
+}
+
+/// The addresses of a link with the lengths of their prefixes.
+fn subnets(link: &NetworkInterface) -> impl Iterator<Item = (IpAddr, u8)> {
+    link.ips.iter().map(|subnet| (subnet.ip(), subnet.prefix()))
+}
+
+fn open(link: &NetworkInterface) -> io::Result<(Box<dyn DataLinkSender>, Box<dyn DataLinkReceiver>)> {
+    // The library takes it over. Child processes would inherit one of its own.
+    let socket = net::socket_with(AddressFamily::PACKET, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
+    let config = Config {
+        socket_fd: Some(socket.into_raw_fd()),
+        promiscuous: false,
+        read_timeout: Some(PROBE_WAIT),
+        write_timeout: Some(PROBE_WAIT),
+        ..Config::default()
+    };
+    match pnet_datalink::channel(link, config)? {
+        Channel::Ethernet(sender, receiver) => Ok((sender, receiver)),
+        _ => Err(io::ErrorKind::Unsupported.into()),
+    }
+}
+
+fn send(sender: &mut dyn DataLinkSender, frame: &[u8]) -> io::Result<()> {
+    sender
+        .send_to(frame, None)
+        .unwrap_or_else(|| Err(io::ErrorKind::WriteZero.into()))
+}
+
+async fn ip(words: String) -> io::Result<()> {
+    let run = move || command::run("ip", &Vec::from_iter(words.split(' ')));
+    spawn_blocking(run).await?.map(drop).map_err(io::Error::other)
+}
