@@ -1,6 +1,11 @@
-//! Checks the direction of dependencies: `proto` ← `*/core` ← `kvstore/storage` ← `*/server` ← `deploy`.
+//! Checks the layout of the workspace and the direction of dependencies.
 //!
-//! Three rules, all about what a crate is built with outside its tests:
+//! Between the top-level directories, tests included:
+//! - `proto` depends on nothing, and `lib` only on `proto`;
+//! - a component depends only on itself, `lib` and `proto`. [`TEST_EXCEPTIONS`] lists the exceptions for tests;
+//! - the crates of [`DEPLOY`] depend only on those before them.
+//!
+//! For what a crate is built with outside its tests:
 //! - every crate may use only the workspace crates that stand in [`ALLOWED`];
 //! - a core crate names none of [`EFFECTS`]: it is plain functions over data;
 //! - the binary contains no injected bugs and no fakes.
@@ -8,8 +13,27 @@
 use crate::shell;
 use anyhow::{Context as _, bail};
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::path::Path;
 
+/// The directories of the components. They talk to each other only through the etcd API and the Kubernetes API.
+const COMPONENTS: &[&str] = &["kvstore", "apiserver", "scheduler", "controllers", "nodeagent"];
+/// The crates that make up the binary, lowest first.
+const DEPLOY: &[&str] = &[
+    "trireme-host",
+    "trireme-config",
+    "trireme-roles",
+    "trireme-machines",
+    "trireme-local",
+    "trireme",
+];
+/// A crate, and a crate of another component that its tests may use.
+const TEST_EXCEPTIONS: &[(&str, &str)] = &[
+    // The quota controller must count usage as the API server's admission does.
+    ("controllers", "apiserver-core"),
+    // Some controllers are tested against a real API server.
+    ("controllers", "apiserver-server"),
+];
 /// A crate and the workspace crates that it may use.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("proto", &[]),
@@ -97,14 +121,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("tap", &[]),
     ("xtask", &[]),
 ];
-/// The crates that put everything together, and may use anything.
-const ROOTS: &[&str] = &[
-    "trireme",
-    "chaos-tests",
-    "chaos-store",
-    "chaos-processes",
-    "chaos-fuzz",
-];
+/// The test programs, which may use anything.
+const ROOTS: &[&str] = &["chaos-tests", "chaos-store", "chaos-processes", "chaos-fuzz"];
 /// Crates for sockets, clocks, threads, disks and random numbers.
 const EFFECTS: &[&str] = &[
     "tokio",
@@ -121,6 +139,24 @@ const EFFECTS: &[&str] = &[
     "rustix",
 ];
 
+/// A crate of the workspace.
+#[derive(Clone, Copy)]
+struct Member<'a> {
+    name: &'a str,
+    /// The top-level directory that it is in.
+    directory: &'a str,
+}
+
+impl<'a> Member<'a> {
+    fn new(package: &'a Value, workspace: &str) -> Option<Self> {
+        let manifest = Path::new(package["manifest_path"].as_str()?);
+        Some(Self {
+            name: package["name"].as_str()?,
+            directory: manifest.strip_prefix(workspace).ok()?.iter().next()?.to_str()?,
+        })
+    }
+}
+
 /// # Errors
 /// When an edge goes the wrong way; all of them are listed.
 pub fn check(root: &Path) -> anyhow::Result<()> {
@@ -129,14 +165,26 @@ pub fn check(root: &Path) -> anyhow::Result<()> {
     let packages = metadata["packages"]
         .as_array()
         .context("cargo metadata lists packages")?;
-    let members: Vec<&str> = packages
+    let workspace = metadata["workspace_root"]
+        .as_str()
+        .context("cargo metadata names the workspace")?;
+    let members: BTreeMap<&str, Member<'_>> = packages
         .iter()
-        .filter_map(|package| package["name"].as_str())
-        .collect();
+        .map(|package| Member::new(package, workspace).map(|member| (member.name, member)))
+        .collect::<Option<_>>()
+        .context("a package has a name, and is in a directory of the workspace")?;
     let mut wrong = Vec::new();
     for package in packages {
         let name = package["name"].as_str().context("a package has a name")?;
-        if ROOTS.contains(&name) {
+        for dependency in package["dependencies"].as_array().into_iter().flatten() {
+            let Some(used) = dependency["name"].as_str().and_then(|used| members.get(used)) else {
+                continue;
+            };
+            if let Some(rule) = broken_rule(members[name], *used, dependency["kind"] == "dev") {
+                wrong.push(format!("{name} must not depend on {}: {rule}", used.name));
+            }
+        }
+        if ROOTS.contains(&name) || DEPLOY.contains(&name) {
             continue;
         }
         let Some((_, allowed)) = ALLOWED.iter().find(|(known, _)| *known == name) else {
@@ -146,7 +194,7 @@ pub fn check(root: &Path) -> anyhow::Result<()> {
             continue;
         };
         for used in dependencies(package) {
-            if members.contains(&used) && !allowed.contains(&used) {
+            if members.contains_key(used) && !allowed.contains(&used) {
                 wrong.push(format!("{name} must not know {used}"));
             }
             if name.ends_with("-core") && EFFECTS.contains(&used) {
@@ -163,6 +211,32 @@ pub fn check(root: &Path) -> anyhow::Result<()> {
     check_release(root)?;
     println!("{} crates, every edge as designed", members.len());
     Ok(())
+}
+
+/// The rule of the layout that forbids `user` to depend on `used`, if there is one.
+fn broken_rule(user: Member<'_>, used: Member<'_>, is_for_tests: bool) -> Option<&'static str> {
+    let is_inside = user.directory == used.directory;
+    let is_shared = matches!(used.directory, "proto" | "lib");
+    let rank = |member: Member<'_>| DEPLOY.iter().position(|name| *name == member.name);
+    let (is_allowed, rule) = match user.directory {
+        "proto" => (is_inside, "wire contracts depend on no other crate"),
+        "lib" => (is_shared, "libraries depend only on lib and proto"),
+        directory if COMPONENTS.contains(&directory) => {
+            let is_excepted = is_for_tests && TEST_EXCEPTIONS.contains(&(user.name, used.name));
+            (
+                is_inside || is_shared || is_excepted,
+                "a component depends only on itself, lib and proto",
+            )
+        }
+        // `None` is less than any rank, so the other crates of `deploy` can't use those of the binary.
+        "deploy" => (
+            rank(used) <= rank(user),
+            "the crates of deploy depend only on lower ones",
+        ),
+        "chaos-tests" => return None,
+        _ => (false, "its top-level directory isn't part of the layout"),
+    };
+    (!is_allowed).then_some(rule)
 }
 
 /// Injected bugs and fakes are behind the feature `simulation`, or in crates whose names begin with `test-`.
@@ -188,4 +262,40 @@ fn dependencies(package: &Value) -> impl Iterator<Item = &str> {
         .flatten()
         .filter(|dependency| dependency["kind"] != "dev")
         .filter_map(|dependency| dependency["name"].as_str())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Member, broken_rule};
+
+    /// Takes `DIRECTORY/CRATE`.
+    fn is_allowed(user: &str, used: &str, is_for_tests: bool) -> bool {
+        let [user, used] = [user, used].map(|path| {
+            let (directory, name) = path.split_once('/').unwrap();
+            Member { name, directory }
+        });
+        broken_rule(user, used, is_for_tests).is_none()
+    }
+
+    #[test]
+    fn dependencies_point_in_one_direction() {
+        for (upper, lower) in [
+            ("lib/kubeclient", "proto/proto"),
+            ("scheduler/scheduler-core", "lib/quantity"),
+            ("deploy/trireme-roles", "kvstore/kvstore-server"),
+            ("deploy/trireme-machines", "deploy/trireme-roles"),
+            ("deploy/trireme-local", "deploy/tap"),
+        ] {
+            assert!(is_allowed(upper, lower, false), "{upper} -> {lower}");
+            assert!(!is_allowed(lower, upper, true), "{lower} -> {upper}");
+        }
+    }
+
+    #[test]
+    fn only_listed_tests_use_another_component() {
+        let server = "apiserver/apiserver-server";
+        assert!(is_allowed("controllers/controllers", server, true));
+        assert!(!is_allowed("controllers/controllers", server, false));
+        assert!(!is_allowed("scheduler/scheduler-server", server, true));
+    }
 }
