@@ -3,7 +3,7 @@
 //! - Only this command founds a store, before anything else runs. The configuration of the server only lets it join one,
 //!   so a server that has lost its data can't start an empty cluster.
 //! - `server.yaml` is written last. If it exists, all earlier steps are complete, and the same command applies the flags
-//!   that differ ([`again`]) and starts the server.
+//!   that differ ([`reconfigure`]) and starts the server.
 
 use crate::bootstrap::reconfigure;
 use crate::cli::{Init, Machine};

@@ -1,7 +1,7 @@
 //! `trireme join`: adds a machine to a cluster.
 //!
 //! This never founds a cluster. The machine's configuration is written last: if it exists, the same command applies the
-//! flags that differ ([`again`]) and starts the machine's parts, without token or network. All earlier steps can be repeated after a crash.
+//! flags that differ ([`reconfigure`]) and starts the machine's parts, without token or network. All earlier steps can be repeated after a crash.
 
 use super::init;
 use crate::bootstrap::reconfigure;
