@@ -21,6 +21,7 @@ mod test;
 mod tools;
 mod up;
 mod verify;
+mod vm;
 
 use anyhow::{Context as _, bail};
 use std::path::Path;
@@ -35,6 +36,7 @@ tasks:
   prove            inject every known bug into the simulations, which must find it
   sweep [--seed N] send boundary values for every field and parameter to the release binary; needs root
   fuzz [--seconds N] [TARGET...]  fuzz the parsers, for 600 seconds each by default
+  vm [SCENARIO...] test the package on Debian machines under QEMU; [--binary FILE] [--previous FILE]; needs root
   fix              format the code and apply the suggestions of lints
   bench            measure the time, memory and CPU that a cluster takes; [--release]; needs root
   package          build a Debian package, an archive with an installer and a bill of materials;
@@ -61,6 +63,7 @@ fn main() -> anyhow::Result<()> {
         ["sweep"] => sweep::run(root, "1"),
         ["sweep", "--seed", seed] => sweep::run(root, seed),
         ["fuzz", rest @ ..] => fuzz::run(root, rest),
+        ["vm", rest @ ..] => vm::run(root, rest),
         ["bench"] => bench::run(root, false),
         ["bench", "--release"] => bench::run(root, true),
         ["package", options @ ..] => package::run(root, options),

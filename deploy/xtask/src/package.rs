@@ -42,11 +42,19 @@ struct Release {
 pub fn run(root: &Path, options: &[&str]) -> anyhow::Result<()> {
     let (is_release, platform) = parse(options)?;
     platform.check_tools(root)?;
+    pack(root, build(root, is_release, platform)?, platform).map(drop)
+}
+
+/// Packs `binary`, and returns the path of the Debian package.
+///
+/// # Errors
+/// When a step fails.
+pub fn pack(root: &Path, binary: PathBuf, platform: Platform) -> anyhow::Result<PathBuf> {
     let release = Release {
         version: version(root)?,
         platform,
         time: commit_time(root)?,
-        binary: build(root, is_release, platform)?,
+        binary,
         folder: up::target_folder(root)?.join("package"),
     };
     if release.folder.exists() {
@@ -64,7 +72,7 @@ pub fn run(root: &Path, options: &[&str]) -> anyhow::Result<()> {
     let sums = shell::output(&mut sums)?;
     fs::write(release.folder.join("SHA256SUMS"), &sums)?;
     println!("\n{}:\n{sums}", release.folder.display());
-    Ok(())
+    Ok(release.folder.join(&files[0]))
 }
 
 /// Builds the binary that packages contain, and returns its path.

@@ -42,6 +42,18 @@ const FOR_TESTS: &[Package] = &[
     ("wireguard-go", "the same where the kernel has no WireGuard"),
     ("systemd", "tests run the units that `trireme init` installs"),
 ];
+/// To run `cargo xtask vm`.
+const FOR_VIRTUAL_MACHINES: &[Package] = &[
+    ("qemu-system-x86", "runs the machines"),
+    ("qemu-utils", "creates their disks"),
+    ("mmdebstrap", "installs Debian on them"),
+    ("dnsmasq-base", "serves DHCP and DNS"),
+    ("openssh-client", "runs commands on them"),
+    ("tcpdump", "captures their traffic"),
+    ("curl", "tests node ports"),
+    ("openssl", "creates certificates for etcd"),
+    ("etcd-server", "serves as an external store"),
+];
 /// Debian's kubectl; installed only if there is no other.
 const KUBECTL_PACKAGE: &str = "kubernetes-client";
 /// Packages with services that they would start.
@@ -71,12 +83,27 @@ pub fn run(with_tests: bool) -> anyhow::Result<()> {
     if with_tests && shell::find("npm").is_none() {
         missing.push(("npm", "checks the console"));
     }
+    install_missing(&missing)
+}
+
+/// Installs what building and the virtual machines need.
+///
+/// # Errors
+/// As for [`run`].
+pub fn virtual_machines() -> anyhow::Result<()> {
+    run(false)?;
+    let mut missing = FOR_VIRTUAL_MACHINES.to_vec();
+    missing.retain(|(package, _)| !is_installed(package));
+    install_missing(&missing)
+}
+
+fn install_missing(missing: &[Package]) -> anyhow::Result<()> {
     if missing.is_empty() {
         println!("all packages are installed");
         return Ok(());
     }
     println!("missing packages:");
-    for (package, purpose) in &missing {
+    for (package, purpose) in missing {
         println!("  {package}: {purpose}");
     }
     let names: Vec<&str> = missing.iter().map(|(package, _)| *package).collect();

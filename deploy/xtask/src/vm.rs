@@ -1,0 +1,107 @@
+//! `cargo xtask vm`: tests the Debian package on stock Debian machines under QEMU, as a user with sudo.
+//!
+//! The machines have Debian's kernel, systemd, cgroup v2, AppArmor, DHCP and systemd-resolved. They share a network
+//! namespace that has no route to the outside. Each scenario starts with new disks.
+
+mod faults;
+mod image;
+mod inventory;
+mod machine;
+mod network;
+mod pages;
+mod report;
+mod scenarios;
+mod workload;
+
+use crate::platform::Platform;
+use crate::{package, setup};
+use anyhow::{Context as _, bail};
+use report::Report;
+use scenarios::{Inputs, SCENARIOS};
+use std::path::{Path, PathBuf};
+
+/// The command line.
+#[derive(Debug, Default, PartialEq)]
+struct Options<'a> {
+    /// The program to pack, instead of a release build.
+    binary: Option<PathBuf>,
+    /// The program of the release from which the scenario `upgrade` starts.
+    previous: Option<PathBuf>,
+    scenarios: Vec<&'a str>,
+}
+
+/// Runs the named scenarios, or all of them.
+///
+/// # Errors
+/// On an invalid option, when a machine can't be created, or when a step fails.
+pub fn run(root: &Path, arguments: &[&str]) -> anyhow::Result<()> {
+    let options = parse(arguments)?;
+    setup::virtual_machines()?;
+    let platform = Platform::native()?;
+    let binary = match options.binary {
+        Some(binary) => binary,
+        None => package::build(root, true, platform)?,
+    };
+    let inputs = Inputs {
+        root: root.to_owned(),
+        package: package::pack(root, binary, platform)?,
+        previous: options.previous,
+        image: image::Image::cached()?,
+    };
+    let mut report = Report::default();
+    for (name, scenario) in SCENARIOS {
+        if options.scenarios.contains(name) {
+            report.scenario(name, |report| scenario(&inputs, report));
+        }
+    }
+    report.finish()
+}
+
+fn parse<'a>(arguments: &[&'a str]) -> anyhow::Result<Options<'a>> {
+    let known: Vec<&str> = SCENARIOS.iter().map(|(name, _)| *name).collect();
+    let mut options = Options::default();
+    let mut arguments = arguments.iter().copied();
+    while let Some(argument) = arguments.next() {
+        let mut file = || {
+            let file = arguments
+                .next()
+                .with_context(|| format!("`{argument}` needs a file"))?;
+            std::fs::canonicalize(file).with_context(|| format!("failed to find {file}"))
+        };
+        match argument {
+            "--binary" => options.binary = Some(file()?),
+            "--previous" => options.previous = Some(file()?),
+            name if known.contains(&name) => options.scenarios.push(name),
+            other => bail!(
+                "unknown option or scenario `{other}`; options: --binary FILE, --previous FILE; scenarios: {}",
+                known.join(" ")
+            ),
+        }
+    }
+    if options.scenarios.is_empty() {
+        options.scenarios = known;
+    }
+    if options.scenarios.contains(&"upgrade") && options.previous.is_none() {
+        bail!("the scenario `upgrade` needs `--previous FILE`, the program of an earlier release");
+    }
+    Ok(options)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::parse;
+
+    #[test]
+    fn invalid_options_are_reported_before_anything_is_built() {
+        for (arguments, reason) in [
+            (&[][..], "needs `--previous FILE`"),
+            (&["readme", "--binary"], "needs a file"),
+            (&["readme", "--binary", "/no/such/file"], "/no/such/file"),
+            (&["reedme"], "`reedme`"),
+        ] {
+            let error = parse(arguments).expect_err("invalid").to_string();
+            assert!(error.contains(reason), "{error}");
+        }
+        assert_eq!(parse(&["readme"]).expect("valid").scenarios, ["readme"]);
+    }
+}

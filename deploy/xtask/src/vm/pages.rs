@@ -1,0 +1,144 @@
+//! Types the commands of the documentation word for word. Only the placeholders `TOKEN` and `ID` are filled in.
+
+use super::machine::Machine;
+use anyhow::{Context as _, ensure};
+use std::path::Path;
+
+/// A line of a `console` block.
+#[derive(Debug, PartialEq)]
+pub struct Typed {
+    /// The machine in the prompt, or `None` for a bare prompt.
+    pub machine: Option<String>,
+    /// The command. One with the prompt `#` has `sudo` in front.
+    pub command: String,
+    /// The lines that the page types into the command.
+    pub input: String,
+}
+
+/// Returns the commands below a heading of the second level.
+///
+/// # Errors
+/// When the page has no such section, or the section has no commands.
+pub fn section(root: &Path, page: &str, heading: &str) -> anyhow::Result<Vec<Typed>> {
+    let text = std::fs::read_to_string(root.join(page)).with_context(|| format!("failed to read {page}"))?;
+    let section = text.split("\n## ").find(|section| section.starts_with(heading));
+    let commands = commands(section.with_context(|| format!("{page} has no section {heading:?}"))?);
+    ensure!(!commands.is_empty(), "{page} has no commands below {heading:?}");
+    Ok(commands)
+}
+
+fn commands(section: &str) -> Vec<Typed> {
+    let blocks = section.split("```console\n").skip(1);
+    let lines = blocks.flat_map(|block| block.lines().take_while(|line| *line != "```"));
+    let mut commands: Vec<Typed> = Vec::new();
+    for line in lines {
+        let (prompt, text) = line.split_once(' ').unwrap_or_default();
+        let command = text.split("  #").next().unwrap_or_default().trim();
+        let (machine, command) = match (prompt.strip_suffix('$'), prompt.strip_suffix('#')) {
+            (Some(machine), _) => (machine, command.to_owned()),
+            (_, Some(machine)) => (machine, format!("sudo {command}")),
+            _ => {
+                // A shell in a pod has a space between its name and the `$`.
+                if let (Some(input), Some(last)) = (text.strip_prefix("$ "), commands.last_mut()) {
+                    last.input.extend([input, "\n"]);
+                }
+                continue;
+            }
+        };
+        commands.push(Typed {
+            machine: Some(machine.to_owned()).filter(|name| !name.is_empty()),
+            command,
+            input: String::new(),
+        });
+    }
+    commands
+}
+
+/// Types commands, and takes the values of placeholders from the output of earlier ones.
+#[derive(Default)]
+pub struct Reader {
+    output_of_init: String,
+    last_output: String,
+}
+
+impl Reader {
+    /// Types each command on the machine that its prompt names, or else on all machines.
+    ///
+    /// # Errors
+    /// When a command fails.
+    pub fn follow(&mut self, commands: &[Typed], machines: &[Machine]) -> anyhow::Result<()> {
+        for typed in commands {
+            let is_named =
+                |machine: &&Machine| typed.machine.as_ref().is_none_or(|name| name == machine.name);
+            let named: Vec<&Machine> = machines.iter().filter(is_named).collect();
+            ensure!(!named.is_empty(), "there is no machine for {typed:?}");
+            for machine in named {
+                self.type_with_input(machine, &typed.command, &typed.input)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Types one command, and returns its output.
+    ///
+    /// # Errors
+    /// When the command fails.
+    pub fn type_on(&mut self, machine: &Machine, command: &str) -> anyhow::Result<String> {
+        self.type_with_input(machine, command, "")
+    }
+
+    fn type_with_input(&mut self, machine: &Machine, command: &str, input: &str) -> anyhow::Result<String> {
+        self.last_output = machine.run_with_input(&self.fill_in(command)?, input)?;
+        if command.contains("trireme init") {
+            self.output_of_init = self.last_output.clone();
+        }
+        Ok(self.last_output.clone())
+    }
+
+    fn fill_in(&self, command: &str) -> anyhow::Result<String> {
+        if let Some(start) = command.strip_suffix(" ID") {
+            // The last row of `token list` is the newest token.
+            let row = self.last_output.lines().last();
+            let id = row.and_then(|row| row.split_whitespace().next());
+            return Ok(format!("{start} {}", id.context("no token was listed")?));
+        }
+        if !command.contains("TOKEN") {
+            return Ok(command.to_owned());
+        }
+        let token = if command.contains("--store") {
+            self.last_output.split_whitespace().last()
+        } else {
+            let mut joins = self
+                .output_of_init
+                .lines()
+                .filter(|line| line.contains("--token"));
+            let join = joins.find(|line| line.contains("--server") == command.contains("--server"));
+            join.and_then(|line| line.split_whitespace().last())
+        };
+        Ok(command.replace("TOKEN", token.context("no token was printed")?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Typed, commands};
+
+    #[test]
+    fn prompts_name_the_machine_and_the_account() {
+        let page = "Text\n```console\nm1$ sudo trireme init   # a remark\n\n# trireme up\n$ kubectl exec -it hw -- sh\n\
+                    hw-6d5f $ get http://hw/\nHello, world!\n```\n$ not a block\n";
+        let typed = |machine: Option<&str>, command: &str, input: &str| Typed {
+            machine: machine.map(str::to_owned),
+            command: command.to_owned(),
+            input: input.to_owned(),
+        };
+        assert_eq!(
+            commands(page),
+            [
+                typed(Some("m1"), "sudo trireme init", ""),
+                typed(None, "sudo trireme up", ""),
+                typed(None, "kubectl exec -it hw -- sh", "get http://hw/\n"),
+            ]
+        );
+    }
+}

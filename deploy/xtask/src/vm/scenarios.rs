@@ -1,0 +1,331 @@
+//! The scenarios, each on machines of its own.
+
+use super::faults;
+use super::image::Image;
+use super::inventory::Inventory;
+use super::machine::{CORRECT_CLOCK, Machine};
+use super::network::{self, BRIDGE, Daemon, Network};
+use super::pages::{self, Reader, Typed};
+use super::report::{Report, wait};
+use super::workload::{GREETING, Workload};
+use crate::shell;
+use anyhow::{Context as _, ensure};
+use std::path::PathBuf;
+
+type Scenario = fn(&Inputs, &mut Report) -> anyhow::Result<()>;
+
+pub const SCENARIOS: &[(&str, Scenario)] = &[
+    ("readme", readme),
+    ("operations", operations),
+    ("faults", faults),
+    ("settings", settings),
+    ("store", external_store),
+    ("upgrade", upgrade),
+];
+const OPERATIONS: &str = "docs/operations.md";
+
+pub struct Inputs {
+    pub root: PathBuf,
+    /// The Debian package.
+    pub package: PathBuf,
+    /// The program of an earlier release.
+    pub previous: Option<PathBuf>,
+    pub image: Image,
+}
+
+impl Inputs {
+    /// Boots stock machines.
+    fn boot<'a>(&self, network: &'a Network, names: &[&'static str]) -> anyhow::Result<Vec<Machine<'a>>> {
+        let create = |(name, host): (&&'static str, u8)| Machine::create(network, &self.image, name, host);
+        let machines: Vec<_> = names.iter().zip(11..).map(create).collect::<Result<_, _>>()?;
+        machines.iter().try_for_each(Machine::wait_for_boot)?;
+        Ok(machines)
+    }
+
+    /// Installs the package, and returns what each machine has then.
+    fn install(&self, machines: &[Machine]) -> anyhow::Result<Vec<Inventory>> {
+        let name = self.package.file_name().context("the package has no name")?;
+        let name = name.to_string_lossy();
+        let install = |machine: &Machine| {
+            machine.upload(&self.package, &name)?;
+            machine.run(&format!("sudo apt-get install ./{name}"))?;
+            Inventory::take(machine)
+        };
+        machines.iter().map(install).collect()
+    }
+}
+
+/// The README's first five minutes on one machine.
+fn readme(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
+    let network = Network::create(&inputs.root, "readme")?;
+    let machines = inputs.boot(&network, &["laptop"])?;
+    let before = inputs.install(&machines)?;
+    let laptop = &machines[0];
+    laptop.run("sudo trireme up")?;
+    let commands = pages::section(&inputs.root, "README.md", "The first five minutes")?;
+    report.step("the first five minutes", || {
+        Reader::default().follow(&commands, &machines)
+    });
+    report.step("delete", || {
+        laptop.run("sudo trireme delete -p ha && sudo trireme delete")?;
+        before[0].expect_nothing_new(laptop)
+    });
+    Ok(())
+}
+
+/// The five machines of the README and of the page about operations.
+fn operations(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
+    let commands = pages::section(&inputs.root, OPERATIONS, "Five machines, five commands")?;
+    let in_readme = pages::section(&inputs.root, "README.md", "Clusters on several machines")?;
+    ensure!(
+        in_readme.iter().all(|typed| commands.contains(typed)),
+        "the README has commands for several machines that {OPERATIONS} lacks"
+    );
+    let network = Network::create(&inputs.root, "operations")?;
+    let mut machines = inputs.boot(&network, &["m1", "m2", "m3", "w1", "w2"])?;
+    let before = inputs.install(&machines)?;
+    Reader::default().follow(&commands, &machines)?;
+    let workload = Workload::create(&machines[0], &["w1", "w2"])?;
+    report.step("five machines, five commands", || {
+        workload.check()?;
+        machines[0]
+            .run("sudo trireme doctor && sudo trireme status")
+            .map(drop)
+    });
+    report.step("a power cut of one server", || {
+        machines[1].cut_power();
+        workload.check()?;
+        machines[1].power_on(CORRECT_CLOCK)?;
+        wait("the cluster is healthy", || {
+            machines[0].query("sudo trireme status")
+        })
+        .map(drop)
+    });
+    leave(report, &machines, &before, &workload);
+    Ok(())
+}
+
+/// A server and a worker, both with pods, go through one fault after the other.
+fn faults(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
+    let network = Network::create(&inputs.root, "faults")?;
+    let mut machines = inputs.boot(&network, &["m1", "w1"])?;
+    let before = inputs.install(&machines)?;
+    let mut reader = Reader::default();
+    reader.type_on(&machines[0], "sudo trireme init")?;
+    reader.type_on(&machines[1], "sudo trireme join m1 --token TOKEN")?;
+    let workload = Workload::create(&machines[0], &["m1", "w1"])?;
+    workload.check()?;
+    let mut step = |name: &str, fault: &dyn Fn(&mut [Machine]) -> anyhow::Result<()>| {
+        report.step(name, || fault(&mut machines).and_then(|()| workload.check()));
+    };
+    step("a power cut", &|all| faults::cut_power(all, &workload));
+    step("the nftables service", &|all| {
+        all.iter().try_for_each(faults::flush_rules)
+    });
+    step("a firewall", &|all| {
+        all.iter().try_for_each(faults::enable_firewall)
+    });
+    step("a reboot", &|all| faults::reboot(&mut all[0], &workload));
+    step("a new address", &|all| {
+        faults::change_address(&mut all[1], &workload)
+    });
+    step("a wrong clock", &|all| {
+        let (server, workers) = all.split_at_mut(1);
+        faults::wrong_clock(&server[0], &mut workers[0], &workload)
+    });
+    step("a full disk", &|all| faults::fill_disk(&all[1], &workload));
+    step("removing and installing the package", &|all| {
+        all[1].run("sudo apt-get remove --yes trireme && ! systemctl is-active trireme-agent")?;
+        all[1].run("sudo apt-get install ./trireme_*.deb").map(drop)
+    });
+    leave(report, &machines, &before, &workload);
+    Ok(())
+}
+
+/// The kernel's WireGuard, a virtual IP, and the systemd cgroup driver. The worker uses the machine's own containerd.
+fn settings(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
+    let network = Network::create(&inputs.root, "settings")?;
+    let machines = inputs.boot(&network, &["m1", "w1"])?;
+    let (server, worker) = (&machines[0], &machines[1]);
+    worker.run(
+        "containerd config default | sed -e 's|SystemdCgroup = false|SystemdCgroup = true|' -e 's|/opt/cni/bin|/usr/lib/cni|' \
+         -e 's|sandbox_image = .*|sandbox_image = \"localhost/trireme/pause:1\"|' > config.toml; \
+         sudo mv config.toml /etc/containerd/; sudo systemctl restart containerd",
+    )?;
+    inputs.install(&machines)?;
+    let virtual_ip = network::address(100);
+    let mut reader = Reader::default();
+    let init = format!("sudo trireme init --cni wireguard --cgroup-driver systemd --virtual-ip {virtual_ip}");
+    reader.type_on(server, &init)?;
+    reader.type_on(
+        worker,
+        "sudo trireme join m1 --token TOKEN --container-runtime-endpoint unix:///run/containerd/containerd.sock",
+    )?;
+    let mut workload = Workload::create(server, &["m1", "w1"])?;
+    report.step("the virtual IP", || {
+        workload.server = virtual_ip;
+        workload.check()
+    });
+    report.step("the systemd cgroup driver", || {
+        let slices = "systemctl list-units --plain --no-legend 'trireme_*pod*.slice' | grep active";
+        machines
+            .iter()
+            .try_for_each(|machine| machine.run(slices).map(drop))
+    });
+    report.step("WireGuard", || {
+        worker.run("ip -details link show trireme-wg | grep -w wireguard")?;
+        expect_encryption(&network, &workload, server, worker)
+    });
+    report.step("the first five minutes on the machine's own containerd", || {
+        worker.upload(&network.file("admin.conf"), "admin.conf")?;
+        worker.run(&format!(
+            "mkdir .kube && mv admin.conf .kube/config && kubectl config use-context trireme@{virtual_ip}"
+        ))?;
+        // The rest of the section starts another cluster.
+        let mut commands = pages::section(&inputs.root, "README.md", "The first five minutes")?;
+        commands.retain(|typed| !typed.command.contains(" -p ha") && !typed.command.contains("trireme-ha"));
+        reader.follow(&commands, &machines[1..])
+    });
+    Ok(())
+}
+
+/// Captures the traffic between two nodes while their pods talk.
+fn expect_encryption(network: &Network, workload: &Workload, a: &Machine, b: &Machine) -> anyhow::Result<()> {
+    let mut tcpdump = network.command("tcpdump");
+    tcpdump.args([
+        "-Z",
+        "root",
+        "--immediate-mode",
+        "-U",
+        "-w",
+        "capture.pcap",
+        "-i",
+        b.name,
+    ]);
+    // The router's requests to node ports are plain HTTP.
+    tcpdump.arg(format!("not host {}", network::ROUTER));
+    let capture = network.spawn(&mut tcpdump, "tcpdump.log")?;
+    wait("tcpdump runs", || Ok(network.file("capture.pcap").metadata()?))?;
+    workload.check()?;
+    drop(capture);
+    let read = |filter: &str| {
+        shell::quiet_output(
+            network
+                .command("tcpdump")
+                .args(["-Z", "root", "-nAr", "capture.pcap", filter]),
+        )
+    };
+    let tunnel = read(&format!("udp port 51871 and host {}", a.address))?;
+    let packets = tunnel.matches("51871: UDP").count();
+    let plain = read("ip")?.matches(GREETING).count();
+    println!("{packets} packets in the tunnel, {plain} in plain text");
+    ensure!(packets > 0 && plain == 0, "the traffic isn't encrypted");
+    Ok(())
+}
+
+/// Both kinds of external store in the page about operations.
+fn external_store(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
+    let commands = pages::section(&inputs.root, OPERATIONS, "An external store")?;
+    let (on_etcd, on_own): (Vec<Typed>, Vec<Typed>) = commands
+        .into_iter()
+        .partition(|typed| typed.command.contains("trireme init"));
+    let network = Network::create(&inputs.root, "store")?;
+    let machines = inputs.boot(&network, &["m1", "t1"])?;
+    let before = inputs.install(&machines)?;
+    let server = &machines[0];
+    report.step("an existing etcd", || {
+        let _etcd = start_etcd(&network, server)?;
+        Reader::default().follow(&on_etcd, &machines)?;
+        Workload::create(server, &["m1"])?.check()?;
+        server.run("sudo trireme leave --delete-cluster")?;
+        before[0].expect_nothing_new(server)
+    });
+    report.step("a store on its own machine", || {
+        let mut reader = Reader::default();
+        reader.type_on(server, "sudo trireme init")?;
+        reader.type_on(server, "sudo trireme token create --store")?;
+        reader.follow(&on_own, &machines)?;
+        Workload::create(server, &["m1"])?.check()?;
+        server.run("sudo trireme status").map(drop)
+    });
+    Ok(())
+}
+
+/// Starts Debian's etcd on the router, at the addresses on the page, and gives `server` its client certificate.
+fn start_etcd(network: &Network, server: &Machine) -> anyhow::Result<Daemon> {
+    let addresses = [network::address(7), network::address(8)];
+    let names = addresses.map(|address| format!("IP:{address}")).join(",");
+    let signed =
+        format!("-CA ca.crt -CAkey ca.key -addext basicConstraints=CA:false -addext subjectAltName={names}");
+    for (name, options) in [("ca", ""), ("etcd", &signed), ("client", &signed)] {
+        let request = format!(
+            "req -x509 -newkey rsa:2048 -noenc -subj /CN={name} -keyout {name}.key -out {name}.crt {options}"
+        );
+        shell::quiet_output(network.command("openssl").args(request.split_whitespace()))?;
+    }
+    for file in ["ca.crt", "client.crt", "client.key"] {
+        server.upload(&network.file(file), file)?;
+    }
+    for address in addresses {
+        network.ip(&format!("address add {address}/24 dev {BRIDGE}"))?;
+    }
+    let urls = addresses
+        .map(|address| format!("https://{address}:2379"))
+        .join(",");
+    let arguments = format!(
+        "--listen-client-urls {urls} --advertise-client-urls {urls} --cert-file etcd.crt --key-file etcd.key \
+         --client-cert-auth --trusted-ca-file ca.crt"
+    );
+    network.spawn(
+        network.command("etcd").args(arguments.split_whitespace()),
+        "etcd.log",
+    )
+}
+
+/// A cluster of an earlier release gets the package, with its pods running.
+fn upgrade(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
+    let previous = inputs.previous.as_ref().context("there is no earlier release")?;
+    let network = Network::create(&inputs.root, "upgrade")?;
+    let machines = inputs.boot(&network, &["m1", "w1"])?;
+    let before = inputs.install(&machines)?;
+    for machine in &machines {
+        machine.upload(previous, "previous")?;
+        machine.run("sudo install previous /usr/bin/trireme && trireme --version")?;
+    }
+    let mut reader = Reader::default();
+    reader.type_on(&machines[0], "sudo trireme init")?;
+    // The certificates of release 6da0040 lack the server's name.
+    let join = format!("sudo trireme join {} --token TOKEN", machines[0].address);
+    reader.type_on(&machines[1], &join)?;
+    let workload = Workload::create(&machines[0], &["m1", "w1"])?;
+    workload.check()?;
+    report.step("an upgrade", || {
+        let containers = || workload.kubectl("get pods -o jsonpath={..containerID}");
+        let running = containers()?;
+        for machine in &machines {
+            machine.run("sudo apt-get install --reinstall --yes ./trireme_*.deb && sudo trireme upgrade")?;
+        }
+        workload.check()?;
+        ensure!(containers()? == running, "containers were restarted");
+        machines[0].run("sudo trireme status").map(drop)
+    });
+    leave(report, &machines, &before, &workload);
+    Ok(())
+}
+
+/// Removes the machines from the last to the first, as the page about operations describes it.
+fn leave(report: &mut Report, machines: &[Machine], before: &[Inventory], workload: &Workload) {
+    for (index, (machine, before)) in machines.iter().zip(before).enumerate().rev() {
+        let name = machine.name;
+        report.step(&format!("{name} leaves"), || {
+            if index == 0 {
+                machine.run("sudo trireme leave --delete-cluster")?;
+            } else {
+                workload.kubectl(&format!("drain {name} --ignore-daemonsets"))?;
+                machine.run("sudo trireme leave")?;
+                workload.kubectl(&format!("delete node {name} --ignore-not-found"))?;
+            }
+            before.expect_nothing_new(machine)
+        });
+    }
+}

@@ -1,0 +1,162 @@
+//! Pods, Services and a NetworkPolicy that must work after each fault. kubectl runs on the router.
+
+use super::machine::Machine;
+use super::network::Network;
+use super::report::wait;
+use crate::shell;
+use anyhow::{Context as _, bail, ensure};
+use std::net::Ipv4Addr;
+use std::process::Command;
+
+/// Every response of the pods contains this text.
+pub const GREETING: &str = "Hello, world!";
+const MANIFEST: &str = include_str!("workload.yaml");
+
+pub struct Workload<'a> {
+    network: &'a Network,
+    /// The address at which kubectl reaches the API.
+    pub server: Ipv4Addr,
+    /// The nodes that run the pods.
+    nodes: Vec<&'static str>,
+}
+
+struct Pod {
+    name: String,
+    address: String,
+    node_address: String,
+}
+
+impl<'a> Workload<'a> {
+    /// Creates the objects, with pods on `nodes`.
+    ///
+    /// # Errors
+    /// When the server has no kubeconfig, or rejects an object.
+    pub fn create(server: &Machine<'a>, nodes: &[&'static str]) -> anyhow::Result<Self> {
+        let network = server.network;
+        let kubeconfig = server.query("sudo cat /etc/trireme/admin.conf")?;
+        std::fs::write(network.file("admin.conf"), kubeconfig)?;
+        std::fs::write(network.file("workload.yaml"), MANIFEST)?;
+        let workload = Self {
+            network,
+            server: server.address,
+            nodes: nodes.to_vec(),
+        };
+        for node in nodes {
+            workload.kubectl(&format!("label node {node} workload=yes"))?;
+        }
+        workload.kubectl("apply -f workload.yaml")?;
+        Ok(workload)
+    }
+
+    /// Runs kubectl with `arguments`, which are separated by spaces.
+    ///
+    /// # Errors
+    /// When kubectl fails.
+    pub fn kubectl(&self, arguments: &str) -> anyhow::Result<String> {
+        shell::quiet_output(self.command().args(arguments.split(' ')))
+    }
+
+    /// Waits until a field of a node has the value `expected`.
+    ///
+    /// # Errors
+    /// When it keeps another value.
+    pub fn wait_for_node(&self, node: &str, path: &str, expected: &str) -> anyhow::Result<()> {
+        wait(&format!("{path} of {node} is {expected}"), || {
+            let value = self.kubectl(&format!("get node {node} -o jsonpath={{{path}}}"))?;
+            ensure!(value == expected, "it is {value:?}");
+            Ok(())
+        })
+    }
+
+    /// Waits until all allowed connections work. Then checks once that the forbidden ones don't.
+    ///
+    /// # Errors
+    /// When an allowed connection keeps failing, or a forbidden one works.
+    pub fn check(&self) -> anyhow::Result<()> {
+        let (web, strangers) = wait("the pods respond", || {
+            let (web, strangers) = (self.pods("web")?, self.pods("stranger")?);
+            for pod in &web {
+                self.connect(pod, &targets("web", &web))?;
+            }
+            for pod in &strangers {
+                self.connect(pod, &targets("stranger", &strangers))?;
+                let url = format!("http://{}:30080/", pod.node_address);
+                shell::quiet_output(self.network.command("curl").args(["-fsS", "-m", "20", &url]))?;
+            }
+            Ok((web, strangers))
+        })?;
+        for pod in &strangers {
+            let targets = targets("web", &web);
+            let output = self.get(pod, &targets)?;
+            let timeouts = output.matches("timed out").count();
+            ensure!(
+                timeouts == targets.len(),
+                "the policy doesn't stop {}: {output}",
+                pod.name
+            );
+        }
+        println!("pods respond through their Services, and the policy holds");
+        Ok(())
+    }
+
+    fn command(&self) -> Command {
+        let mut kubectl = self.network.command("timeout");
+        kubectl.args([
+            "5m",
+            "kubectl",
+            "--kubeconfig=admin.conf",
+            "--cache-dir=kubectl-cache",
+        ]);
+        kubectl.arg(format!("--server=https://{}:6443", self.server));
+        kubectl
+    }
+
+    /// Returns the pods of a DaemonSet if each node has a ready one.
+    fn pods(&self, app: &str) -> anyhow::Result<Vec<Pod>> {
+        let list = self.kubectl(&format!("get pods -l app={app} -o json"))?;
+        let list: serde_json::Value = serde_json::from_str(&list)?;
+        let items = list["items"].as_array().context("the list has no items")?;
+        let on = |node: &&str| {
+            let pod = items.iter().find(|pod| pod["spec"]["nodeName"] == *node);
+            let pod = pod.with_context(|| format!("{node} has no pod of {app}"))?;
+            let status = &pod["status"];
+            if status["containerStatuses"][0]["ready"] != true {
+                let state = &status["containerStatuses"][0]["state"];
+                bail!("the pod of {app} on {node} isn't ready: {state}");
+            }
+            let text = |value: &serde_json::Value| Some(value.as_str()?.to_owned());
+            Ok(Pod {
+                name: text(&pod["metadata"]["name"]).context("a pod has no name")?,
+                address: text(&status["podIP"]).context("a pod has no address")?,
+                node_address: text(&status["hostIP"]).context("a pod has no host address")?,
+            })
+        };
+        self.nodes.iter().map(on).collect()
+    }
+
+    fn connect(&self, pod: &Pod, targets: &[&str]) -> anyhow::Result<()> {
+        let output = self.get(pod, targets)?;
+        let responses = output.matches(GREETING).count();
+        ensure!(responses == targets.len(), "from {}: {output}", pod.name);
+        Ok(())
+    }
+
+    /// Requests a page from each target in one `exec`. Returns the responses and errors.
+    fn get(&self, pod: &Pod, targets: &[&str]) -> anyhow::Result<String> {
+        let script: String = targets
+            .iter()
+            .map(|host| format!("get http://{host}/; "))
+            .collect();
+        let output = self
+            .command()
+            .args(["exec", &pod.name, "--", "sh", "-c", &script])
+            .output()?;
+        Ok(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+    }
+}
+
+/// Returns the name of a Service and the addresses of its pods.
+fn targets<'a>(service: &'a str, pods: &'a [Pod]) -> Vec<&'a str> {
+    let addresses = pods.iter().map(|pod| pod.address.as_str());
+    [service].into_iter().chain(addresses).collect()
+}
