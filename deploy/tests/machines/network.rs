@@ -49,6 +49,8 @@ fn the_virtual_ip_stays_on_a_working_server_and_pods_are_reached_through_wiregua
         "{routes}"
     );
 
+    a_host_port_survives_a_flush(&servers[1], node);
+
     // A client on another machine.
     std::fs::copy(
         servers[0].path("/etc/trireme/admin.conf"),
@@ -89,6 +91,26 @@ fn the_virtual_ip_stays_on_a_working_server_and_pods_are_reached_through_wiregua
     is_served();
     tell("the virtual IP answers after its server was killed after", began);
     holder(servers, Some(second));
+}
+
+fn a_host_port_survives_a_flush(server: &Machine, node: &Machine) {
+    server.kubectl("run front --image=trireme/hello:1 --port=80 --hostport=8080");
+    let url = format!("http://{}:8080/", node.address);
+    let responds = || {
+        wait("the host port", || {
+            let output = server.output("curl", &["-fsS", "-m", "2", &url]);
+            let error = || String::from_utf8_lossy(&output.stderr).into_owned();
+            output.status.success().then_some(()).ok_or_else(error)
+        });
+    };
+    responds();
+    node.run("nft", &["flush ruleset"]);
+    let began = Instant::now();
+    responds();
+    tell("the host port responds after a flush after", began);
+    server.kubectl("delete pod front --now");
+    let rules = node.run("iptables", &["-t", "nat", "-S"]);
+    assert!(!rules.contains("8080"), "{rules}");
 }
 
 /// Waits until exactly one server has the address, and it isn't `former`.

@@ -29,6 +29,7 @@ struct Message<'a> {
 
 /// What a datagram of the group `NFNLGRP_NFTABLES` reports as changed, each with the netlink port that changed it.
 pub fn changed_tables(datagram: &[u8]) -> impl Iterator<Item = (Watched, u32)> {
+    const DELETED_TABLE: u8 = 2;
     const NEW_ELEMENT: u8 = 12;
     const DELETED_ELEMENT: u8 = 14;
     const NEW_GENERATION: u8 = 15;
@@ -41,6 +42,7 @@ pub fn changed_tables(datagram: &[u8]) -> impl Iterator<Item = (Watched, u32)> {
         let watched = match table {
             PROXY_TABLE => Watched::Services,
             POLICY_TABLE => Watched::NetworkPolicies,
+            _ if command == DELETED_TABLE => Watched::Firewall,
             // Host ports and lists of banned addresses change all the time.
             _ if table == "nat" || matches!(command, NEW_ELEMENT | DELETED_ELEMENT) => return None,
             _ => Watched::Firewall,
@@ -143,6 +145,7 @@ mod tests {
             table(14, 8, "trireme-policies"),
             table(12, 9, "f2b-table"),
             table(6, 9, "nat"),
+            table(2, 10, "nat"),
             table(3, 9, "filter"),
             table(15, 9, "abc"),
         ]
@@ -150,6 +153,7 @@ mod tests {
         let expected = [
             (Watched::Services, 7),
             (Watched::NetworkPolicies, 8),
+            (Watched::Firewall, 10),
             (Watched::Firewall, 9),
         ];
         assert_eq!(Vec::from_iter(changed_tables(&datagram)), expected);

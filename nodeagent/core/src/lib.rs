@@ -33,6 +33,7 @@ mod network_policy;
 mod observation;
 mod pod_model;
 mod pod_routes;
+mod port_mappings;
 mod probe;
 mod proxy;
 mod ranges;
@@ -89,6 +90,7 @@ pub use pod_routes::{
     TunnelState, Uplink, WIREGUARD_PORT, bridge_repairs, device_changes, encrypt, neighbour_changes,
     plan as plan_pod_routes, refused_ranges, route_changes,
 };
+pub use port_mappings::PortMappings;
 pub use probe::{
     HandlerTarget, ProbeKind, ProbeOutcome, ProbeSettings, ProbeTracker, handler_target, probe_settings,
     resolve_port,

@@ -7,12 +7,13 @@ use crate::files;
 use crate::founding::machine::{Part, agent_of, config, server_of};
 use crate::founding::members::{self, CLIENT_PORT, Members};
 use crate::founding::processes::{self, Running, STOP};
-use crate::founding::{node_is_ready, systemd};
+use crate::founding::{node_is_ready, node_reports, systemd};
 use crate::local::process;
 use crate::operations::overview;
 use crate::pki::Pki;
 use crate::roles::cli::{Agent, Server};
 use anyhow::{Context as _, anyhow, ensure};
+use jiff::Timestamp;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use support::Env;
@@ -113,6 +114,7 @@ impl Service {
     /// When it keeps ending, or doesn't get there in time.
     pub async fn restart(&self, goal: Goal) -> anyhow::Result<()> {
         let old = self.running().map(|running| running.identity);
+        let since = self.env.clock.now();
         if matches!(self.starter, Starter::Systemd) {
             systemd::restart(self.part)?;
             until(PATIENCE, async || {
@@ -128,7 +130,7 @@ impl Service {
         }
         let outlasts = async || crashes::outlasts(self.running().map(|running| running.identity)).await;
         let ready = until(PATIENCE, async || {
-            self.is_ready().await?;
+            self.is_ready(since).await?;
             if goal == Goal::Steady {
                 outlasts().await?;
             }
@@ -178,10 +180,14 @@ impl Service {
             .with_context(|| format!("nothing listens on {address}"))
     }
 
-    async fn is_ready(&self) -> anyhow::Result<()> {
+    /// A Node's condition counts only if it was reported after `since`.
+    async fn is_ready(&self, since: Timestamp) -> anyhow::Result<()> {
         self.listens().await?;
         let server = match &self.config {
-            Config::Agent(agent) => return node_is_ready(&self.env, agent).await,
+            Config::Agent(agent) => {
+                node_reports(&self.env, agent, Some(since)).await?;
+                return node_is_ready(&self.env, agent).await;
+            }
             Config::Server(server) => server,
         };
         if !server.store_only {

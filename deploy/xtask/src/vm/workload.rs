@@ -10,6 +10,8 @@ use std::process::Command;
 
 /// Every response of the pods contains this text.
 pub const GREETING: &str = "Hello, world!";
+const NODE_PORT: u16 = 30080;
+const HOST_PORT: u16 = 8080;
 const MANIFEST: &str = include_str!("workload.yaml");
 
 pub struct Workload<'a> {
@@ -80,8 +82,10 @@ impl<'a> Workload<'a> {
             }
             for pod in &strangers {
                 self.connect(pod, &targets("stranger", &strangers))?;
-                let url = format!("http://{}:30080/", pod.node_address);
-                shell::quiet_output(self.network.command("curl").args(["-fsS", "-m", "20", &url]))?;
+                for port in [NODE_PORT, HOST_PORT] {
+                    let url = format!("http://{}:{port}/", pod.node_address);
+                    shell::quiet_output(self.network.command("curl").args(["-fsS", "-m", "20", &url]))?;
+                }
             }
             Ok((web, strangers))
         })?;

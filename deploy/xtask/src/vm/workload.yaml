@@ -23,7 +23,7 @@ spec:
       nodeSelector: {workload: "yes"}
       tolerations: [{key: node-role.kubernetes.io/control-plane, operator: Exists}]
       containers:
-        - {name: hello, image: "trireme/hello:1"}
+        - {name: hello, image: "trireme/hello:1", ports: [{containerPort: 80, hostPort: 8080}]}
 ---
 apiVersion: v1
 kind: Service

@@ -5,6 +5,7 @@ mod cni;
 pub(crate) mod cni_cache;
 pub(crate) mod firewall;
 pub(crate) mod notifications;
+pub(crate) mod port_mappings;
 mod removal;
 mod routes;
 pub(crate) mod sysctls;

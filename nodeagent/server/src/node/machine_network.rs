@@ -2,6 +2,7 @@
 //! firewall. Other programs change all of these.
 
 use crate::context::Context;
+use crate::host::network::port_mappings::HostPortRules;
 use crate::host::network::{addresses, firewall, sysctls};
 use crate::network_rules::Rules;
 use crate::service_proxy::{Nft, RulesetSink as _};
@@ -41,12 +42,18 @@ async fn keep(context: Arc<Context>, nft: Nft) {
             .filter_map(|text| text.parse().ok())
             .collect(),
     };
+    let mut host_ports = HostPortRules::new(&config.node_name, config.cni_bin_dir());
     let mut thorough_at: Option<Instant> = None;
     let mut good_at: Option<Instant> = None;
     loop {
         let is_thorough = thorough_at.is_none_or(|at| at.elapsed() >= THOROUGH);
         match repair(&context, &openings, is_thorough).await {
-            Ok(repaired) => {
+            Ok(mut repaired) => {
+                // The host port of one pod is no reason to make the node unready.
+                match repair_host_ports(&mut host_ports, is_thorough).await {
+                    Ok(is_changed) => repaired.extend(is_changed.then_some("host ports")),
+                    Err(error) => tracing::warn!(%error, "failed to restore the rules of host ports"),
+                }
                 if good_at.is_some() && !repaired.is_empty() {
                     let message = format!("changed the machine's settings for pods: {}", repaired.join(", "));
                     tracing::info!("{message}");
@@ -72,6 +79,11 @@ async fn keep(context: Arc<Context>, nft: Nft) {
             () = sleep(INTERVAL) => {}
         }
     }
+}
+
+async fn repair_host_ports(rules: &mut HostPortRules, is_thorough: bool) -> io::Result<bool> {
+    rules.remove_stale().await?;
+    Ok(is_thorough && rules.restore().await?)
 }
 
 /// Returns what had to be changed.

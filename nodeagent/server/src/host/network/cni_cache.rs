@@ -21,6 +21,11 @@ pub(super) async fn ports_of_network(network: &str) -> io::Result<Vec<String>> {
     Ok(ports.iter().map(|port| port.name().to_owned()).collect())
 }
 
+/// Returns the path and content of each result in a network.
+pub(super) async fn entries_of_network(network: &str) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
+    entries(|name| is_of_network(name, network)).await
+}
+
 pub(super) async fn forget_network(network: &str) -> io::Result<()> {
     for file in files(|name| is_of_network(name, network)).await? {
         tokio::fs::remove_file(file).await?;
@@ -37,14 +42,22 @@ fn is_of_network(file: &str, network: &str) -> bool {
 }
 
 async fn ports(is_wanted: impl Fn(&str) -> bool) -> io::Result<Vec<BridgePort>> {
-    let mut ports = Vec::new();
+    let entries = entries(is_wanted).await?;
+    let ports = entries
+        .iter()
+        .filter_map(|(_, entry)| BridgePort::from_cni_cache(entry));
+    Ok(ports.collect())
+}
+
+async fn entries(is_wanted: impl Fn(&str) -> bool) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
+    let mut entries = Vec::new();
     for file in files(is_wanted).await? {
-        match tokio::fs::read(file).await {
+        match tokio::fs::read(&file).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            result => ports.extend(BridgePort::from_cni_cache(&result?)),
+            content => entries.push((file, content?)),
         }
     }
-    Ok(ports)
+    Ok(entries)
 }
 
 async fn files(is_wanted: impl Fn(&str) -> bool) -> io::Result<Vec<PathBuf>> {

@@ -49,8 +49,13 @@ impl Outcome {
 pub(super) async fn run(command: &str, input: &str) -> io::Result<Outcome> {
     let mut words = command.split(' ');
     let program = words.next().unwrap_or_default();
-    let mut child = Command::new(program)
-        .args(words)
+    run_command(Command::new(program).args(words), input).await
+}
+
+/// Like [`run`], for a command that has been prepared.
+pub(super) async fn run_command(command: &mut Command, input: &str) -> io::Result<Outcome> {
+    let program = command.as_std().get_program().to_string_lossy().into_owned();
+    let mut child = command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -71,7 +76,7 @@ pub(super) async fn run(command: &str, input: &str) -> io::Result<Outcome> {
     let output =
         ended.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, format!("{program} timed out")))??;
     Ok(Outcome {
-        program: program.to_owned(),
+        program,
         success: output.status.success(),
         output: String::from_utf8_lossy(&output.stdout).into_owned(),
         errors: String::from_utf8_lossy(&output.stderr).into_owned(),
