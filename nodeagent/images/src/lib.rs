@@ -44,6 +44,18 @@ pub fn builtin_names() -> Vec<&'static str> {
 /// # Errors
 /// When packing fails, which means that memory is out.
 pub fn builtin() -> anyhow::Result<Vec<u8>> {
+    with_images(archive)
+}
+
+/// Returns an archive for each built-in image.
+///
+/// # Errors
+/// As for [`builtin`].
+pub fn builtin_separately() -> anyhow::Result<Vec<Vec<u8>>> {
+    with_images(|images| images.chunks(1).map(archive).collect())
+}
+
+fn with_images<T>(pack: impl FnOnce(&[Image<'_>]) -> T) -> T {
     let versions =
         HELLO.map(|(name, version)| (name, [format!("HELLO_VERSION={version}"), "PATH=/bin".to_owned()]));
     let mut images = vec![Image {
@@ -60,7 +72,7 @@ pub fn builtin() -> anyhow::Result<Vec<u8>> {
         port: Some("80/tcp"),
         stop_signal: Some("SIGTERM"),
     }));
-    archive(&images)
+    pack(&images)
 }
 
 fn archive(images: &[Image<'_>]) -> anyhow::Result<Vec<u8>> {
@@ -117,7 +129,8 @@ fn layer() -> anyhow::Result<Vec<u8>> {
         tar.append_data(&mut header, folder, std::io::empty())?;
     }
     append(&mut tar, PROGRAM_PATH, HELLO_PROGRAM, 0o755)?;
-    for name in ["bin/hello", "bin/sh"] {
+    // CRI-O starts `/pause`, whatever the entrypoint is.
+    for name in ["bin/hello", "bin/sh", "pause"] {
         let mut header = header(tar::EntryType::Symlink, 0, 0o777);
         tar.append_link(&mut header, name, format!("/{PROGRAM_PATH}"))?;
     }

@@ -9,10 +9,11 @@ mod builtin;
 mod configuration;
 mod handlers;
 mod images;
+mod importer;
 
 pub use handlers::{HandlerError, RuntimeHandler};
-pub use images::import_image;
 pub(crate) use images::{Preload, import_archive, mount_image, preload, sync_images};
+pub(crate) use importer::Importer;
 
 use crate::NodeAgentConfig;
 use crate::runtime::{CriRuntime, Runtime as _};

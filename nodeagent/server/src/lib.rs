@@ -42,7 +42,7 @@ mod unix_server;
 
 pub use agent::NodeAgent;
 pub use config::{ContainerdConfig, NetworkPlugin, NodeAgentConfig};
-pub use containerd::{HandlerError, RuntimeHandler, import_image};
+pub use containerd::{HandlerError, RuntimeHandler};
 pub use dns_server::{DNS_PORT, DnsServer, DnsServerConfig};
 pub use host::{
     DiskLoad, DiskUsage, EmptyDirOptions, GroupUsage, HostFacts, HostLoad, LinuxHost, NodeHost, Ownership,

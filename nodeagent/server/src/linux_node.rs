@@ -1,6 +1,6 @@
 //! A whole node on this machine: the agent on Linux, with its private containerd or the machine's runtime.
 
-use crate::containerd::{self, Containerd, Preload};
+use crate::containerd::{self, Containerd, Importer, Preload};
 use crate::host::{LinuxHost, protect_directories};
 use crate::runtime::{CriRuntime, external};
 use crate::{NodeAgent, NodeAgentConfig, registries};
@@ -48,7 +48,12 @@ async fn live(config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> a
     let containerd = containerd.context("configuring containerd")?;
     let runtime = CriRuntime::new(&config.runtime_socket());
     let ready = Arc::new(Notify::new());
-    let (images, preloading) = preload(&config, &runtime, Arc::clone(&ready));
+    let (images, preloading) = preload(
+        &config,
+        &runtime,
+        Importer::Ctr(config.runtime_socket()),
+        Arc::clone(&ready),
+    );
     // The runtime outlives the agent's work and is stopped after it.
     let supervised = CancellationToken::new();
     let stop = supervised.clone();
@@ -84,13 +89,15 @@ async fn on_external_runtime(
     let Some(name) = cancel.run_until_cancelled(adopting).await else {
         return Ok(());
     };
-    if name != containerd::NAME {
-        tracing::info!("{name} gets all images from registries: the agent can import only into containerd");
+    let Some(importer) = Importer::for_runtime(&name, config.runtime_socket()) else {
+        tracing::info!(
+            "{name} gets all images from registries: the agent can import only into containerd and CRI-O"
+        );
         return agent(config, env, runtime, settings).run(cancel).await;
-    }
+    };
     let ready = Arc::new(Notify::new());
     ready.notify_one();
-    let (images, _preloading) = preload(&config, &runtime, ready);
+    let (images, _preloading) = preload(&config, &runtime, importer, ready);
     agent(config, env, runtime, settings)
         .with_preload(images)
         .run(cancel)
@@ -113,6 +120,7 @@ fn agent(
 fn preload(
     config: &NodeAgentConfig,
     runtime: &CriRuntime,
+    importer: Importer,
     ready: Arc<Notify>,
 ) -> (watch::Receiver<Preload>, AbortOnDropHandle<()>) {
     let (progress, images) = watch::channel(Preload::Nothing);
@@ -120,7 +128,7 @@ fn preload(
     let task = tokio::spawn(async move {
         ready.notified().await;
         panics::supervise("image import", || {
-            containerd::preload(&config, &runtime, &progress)
+            containerd::preload(&config, &runtime, &importer, &progress)
         })
         .await;
     });

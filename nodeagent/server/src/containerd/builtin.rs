@@ -1,22 +1,22 @@
-//! Keeps the built-in images in containerd: without the pause image, no pod can start.
+//! Keeps the built-in images in the runtime: without the pause image, no pod can start.
 
-use super::images::{ctr, import, mount_image};
+use super::images::mount_image;
+use super::importer::{Importer, ctr};
 use crate::runtime::{CriRuntime, Runtime as _};
-use nodeagent_images::{PAUSE, PROGRAM_PATH, builtin, builtin_names};
+use nodeagent_images::{PAUSE, PROGRAM_PATH, builtin_names};
 use std::io;
 use std::path::Path;
 
 const ELF: &[u8] = b"\x7fELF";
 
 /// Imports them unless they are all there. Returns whether it did.
-pub(super) async fn restore(runtime: &CriRuntime) -> io::Result<bool> {
+pub(super) async fn restore(runtime: &CriRuntime, importer: &Importer) -> io::Result<bool> {
     let mut is_complete = true;
     for name in builtin_names() {
         is_complete &= runtime.image(name).await.map_err(io::Error::other)?.is_some();
     }
     if !is_complete {
-        let archive = builtin().map_err(|error| io::Error::other(format!("{error:#}")))?;
-        import(runtime.socket(), "-", archive).await?;
+        importer.import_builtin().await?;
     }
     Ok(!is_complete)
 }

@@ -2,25 +2,23 @@
 //! Images as folders, which the CRI offers only since containerd 2.
 
 use super::builtin;
+use super::importer::{Importer, ctr};
 use crate::NodeAgentConfig;
 use crate::runtime::CriRuntime;
 use flate2::read::MultiGzDecoder;
 use std::io::{self, BufReader, Read as _, Seek as _};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::time::Duration;
-use tokio::io::AsyncWriteExt as _;
-use tokio::process::Command;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-/// containerd's namespace for images and containers of the CRI.
-const NAMESPACE: &str = "k8s.io";
 /// What compressed files start with.
 const GZIP: [u8; 2] = [0x1f, 0x8b];
 const RETRY: Duration = Duration::from_secs(2);
 /// How often the built-in images are looked for.
 const RECHECK: Duration = Duration::from_secs(5);
+/// The same interval for the machine's own runtime. CRI-O logs every lookup.
+const RECHECK_SHARED: Duration = Duration::from_secs(60);
 
 /// How much is imported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,6 +34,7 @@ pub(crate) enum Preload {
 pub(crate) async fn preload(
     config: &NodeAgentConfig,
     runtime: &CriRuntime,
+    importer: &Importer,
     progress: &watch::Sender<Preload>,
 ) {
     let is_private = config.external_runtime.is_none();
@@ -43,23 +42,22 @@ pub(crate) async fn preload(
         tracing::warn!(%error, "failed to check the pause image");
     }
     let mut has_imported = loop {
-        match builtin::restore(runtime).await {
+        match builtin::restore(runtime, importer).await {
             Ok(has_imported) => break has_imported,
             Err(error) => tracing::warn!(%error, "failed to import the built-in images"),
         }
         if !is_private {
-            // The runtime has a pause image of its own, and the machine may have no `ctr`.
+            // The runtime has a pause image of its own, and the machine may lack the importer.
             break false;
         }
         sleep(RETRY).await;
     };
     progress.send_replace(Preload::BuiltIn);
-    let socket = runtime.socket();
     for archive in archives(&config.images_dir()) {
         has_imported = true;
         let started = Instant::now();
-        match import_image(socket, &archive).await {
-            Ok(()) => {
+        match import_archive(importer, &archive).await {
+            Ok(_) => {
                 let took = started.elapsed();
                 tracing::info!(archive = %archive.display(), ?took, "images imported");
             }
@@ -71,8 +69,8 @@ pub(crate) async fn preload(
         if has_imported && let Err(error) = sync_images(config).await {
             tracing::warn!(%error, "failed to sync imported images");
         }
-        sleep(RECHECK).await;
-        has_imported = builtin::restore(runtime).await.unwrap_or_else(|error| {
+        sleep(if is_private { RECHECK } else { RECHECK_SHARED }).await;
+        has_imported = builtin::restore(runtime, importer).await.unwrap_or_else(|error| {
             tracing::debug!(%error, "failed to restore the built-in images");
             false
         });
@@ -107,45 +105,16 @@ fn archives(folder: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Imports an OCI or Docker archive into the runtime's image store.
-///
-/// # Errors
-/// When `ctr` cannot be run or refuses the archive.
-pub async fn import_image(socket: &Path, archive: &Path) -> io::Result<()> {
-    import_archive(socket, archive).await.map(drop)
-}
-
-/// Like [`import_image`]. Returns the names of the images.
-pub(crate) async fn import_archive(socket: &Path, archive: &Path) -> io::Result<Vec<String>> {
+/// Imports an OCI or Docker archive, which may be compressed. Returns the names of its images.
+pub(crate) async fn import_archive(importer: &Importer, archive: &Path) -> io::Result<Vec<String>> {
     let source = archive.to_owned();
     // containerd 1.6 only accepts uncompressed archives, but users have the output of `docker save | gzip`.
     let unpacked = crate::tasks::blocking(move || unpack(&source)).await?;
-    let path = unpacked.as_deref().unwrap_or(archive).to_string_lossy();
-    let said = import(socket, &path, Vec::new()).await;
+    let names = importer.import_file(unpacked.as_deref().unwrap_or(archive)).await;
     if let Some(unpacked) = &unpacked {
         std::fs::remove_file(unpacked)?;
     }
-    Ok(imported(&said?))
-}
-
-/// Imports from a file, or from `input` if `source` is `-`. Returns the output of `ctr`.
-pub(super) async fn import(socket: &Path, source: &str, input: Vec<u8>) -> io::Result<String> {
-    let version = ctr(socket, &["--version"], Vec::new()).await?;
-    // From version 2 on, containerd imports the archive itself and doesn't report the names of the images.
-    let words: &[&str] = if is_before_2(&version) {
-        &["images", "import", source]
-    } else {
-        &["images", "import", "--local", source]
-    };
-    ctr(socket, words, input).await
-}
-
-/// `ctr github.com/containerd/containerd 1.6.20~ds1 …`
-fn is_before_2(version: &str) -> bool {
-    let mut words = version.split_whitespace().skip(2);
-    words
-        .next()
-        .is_some_and(|number| number.trim_start_matches('v').starts_with("1."))
+    names
 }
 
 /// Shows the files of an image, read-only. They stay as long as the image does and the folder is mounted.
@@ -173,50 +142,9 @@ fn unpack(archive: &Path) -> io::Result<Option<PathBuf>> {
     Ok(Some(target))
 }
 
-/// `unpacking docker.io/x:1 (sha256:…)...done`
-fn imported(said: &str) -> Vec<String> {
-    let names = said.lines().filter_map(|line| line.strip_prefix("unpacking "));
-    names
-        .filter_map(|rest| rest.split_once(" ("))
-        .map(|(name, _)| name.to_owned())
-        .collect()
-}
-
-pub(super) async fn ctr(socket: &Path, words: &[&str], input: Vec<u8>) -> io::Result<String> {
-    let mut child = Command::new("ctr")
-        .arg("--address")
-        .arg(socket)
-        .args(["--namespace", NAMESPACE])
-        .args(words)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()
-        .map_err(|error| io::Error::new(error.kind(), format!("ctr can't be started: {error}")))?;
-    let stdin = child.stdin.take();
-    let write = async {
-        if let Some(mut stdin) = stdin {
-            // The program may end early. Its own error message is more useful.
-            let _ = stdin.write_all(&input).await;
-        }
-    };
-    let (output, ()) = tokio::join!(child.wait_with_output(), write);
-    let output = output?;
-    if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
-    }
-    let text = String::from_utf8_lossy(&output.stderr);
-    Err(io::Error::other(format!(
-        "ctr {}: {}",
-        words.join(" "),
-        text.trim()
-    )))
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{archives, imported, is_before_2, unpack};
+    use super::{archives, unpack};
     use std::io::Write as _;
 
     #[test]
@@ -231,24 +159,6 @@ mod tests {
         assert_eq!(unpack(&plain).expect("read"), None);
         let unpacked = unpack(&packed).expect("read").expect("it was compressed");
         assert_eq!(std::fs::read(unpacked).expect("content"), b"an archive");
-    }
-
-    #[test]
-    fn the_version_is_read_as_ctr_prints_it() {
-        assert!(is_before_2(
-            "ctr github.com/containerd/containerd 1.6.20~ds1 1.6.20~ds1-1+deb12u3"
-        ));
-        assert!(is_before_2(
-            "ctr github.com/containerd/containerd v1.7.27 05044ec"
-        ));
-        assert!(!is_before_2("ctr github.com/containerd/containerd/v2 2.3.4 "));
-    }
-
-    #[test]
-    fn imported_images_are_known_by_their_names() {
-        let said =
-            "unpacking docker.io/a/b:1 (sha256:00)...done\nunpacking localhost:5000/c:2 (sha256:01)...done\n";
-        assert_eq!(imported(said), ["docker.io/a/b:1", "localhost:5000/c:2"]);
     }
 
     #[test]

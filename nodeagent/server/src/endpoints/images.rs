@@ -5,7 +5,7 @@
 
 use super::Endpoints;
 use super::response::{self, Response};
-use crate::containerd::{self, import_archive, sync_images};
+use crate::containerd::{self, Importer, import_archive, sync_images};
 use crate::context::Context;
 use http::StatusCode;
 use http_body_util::BodyExt as _;
@@ -22,11 +22,14 @@ static UPLOADS: AtomicU64 = AtomicU64::new(0);
 /// The names of the imported images as a JSON list.
 pub(super) async fn import(endpoints: &Endpoints, body: Incoming) -> Response {
     let config = &endpoints.context.config;
-    let name = &endpoints.context.runtime_name;
-    if config.external_runtime.is_some() && name != containerd::NAME {
-        let text = format!("images can be loaded only into containerd, not {name}; use a registry");
+    let name = match config.external_runtime {
+        Some(_) => &endpoints.context.runtime_name,
+        None => containerd::NAME,
+    };
+    let Some(importer) = Importer::for_runtime(name, config.runtime_socket()) else {
+        let text = format!("images can be loaded only into containerd and CRI-O, not {name}; use a registry");
         return response::text(StatusCode::NOT_IMPLEMENTED, text);
-    }
+    };
     // Each upload has its own number, so that concurrent ones don't collide.
     let upload = UPLOADS.fetch_add(1, Ordering::Relaxed);
     let archive = match receive(&config.images_dir(), upload, body).await {
@@ -36,7 +39,7 @@ pub(super) async fn import(endpoints: &Endpoints, body: Incoming) -> Response {
             return response::text(StatusCode::INTERNAL_SERVER_ERROR, text);
         }
     };
-    match import_archive(&config.runtime_socket(), &archive).await {
+    match import_archive(&importer, &archive).await {
         Ok(names) => match publish(&endpoints.context, &names).await {
             Ok(()) => response::json(&names),
             Err(error) => response::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),

@@ -409,6 +409,12 @@ impl Runtime for CriRuntime {
         config: &ContainerConfig,
         sandbox: &SandboxConfig,
     ) -> Result<String> {
+        // The kubelet creates the directory of the log. containerd does too, but CRI-O doesn't.
+        if let Some(directory) = Path::new(&sandbox.log_directory).join(&config.log_path).parent() {
+            tokio::fs::create_dir_all(directory).await.map_err(|error| {
+                RuntimeError::Failed(format!("failed to create {}: {error}", directory.display()))
+            })?;
+        }
         let mut config = convert::container_config(config);
         config.labels.extend(self.own.clone());
         let message = cri::CreateContainerRequest {
