@@ -1,9 +1,11 @@
 //! The URLs at which this machine reaches a Service.
 
-use crate::api;
 use crate::local::cli;
 use crate::local::cluster::Cluster;
+use crate::local::profile::{self, Profile};
 use crate::local::visitor::{self, Visitor};
+use crate::operations::access::Access;
+use crate::{api, kubeconfig};
 use anyhow::bail;
 use k8s_openapi::api::core::v1::Service;
 use std::io::IsTerminal as _;
@@ -22,11 +24,7 @@ const CONNECT: Duration = Duration::from_secs(1);
 /// # Errors
 /// When the Service doesn't exist, has no node ports, or nothing behind it gets ready.
 pub async fn show(options: &cli::Service) -> anyhow::Result<()> {
-    let profile = &options.selected.profile;
-    let client = match Visitor::of(profile)? {
-        Some(visitor) => visitor.access()?.client,
-        None => Cluster::open(profile)?.client()?,
-    };
+    let client = connect(&options.selected.profile)?;
     let (namespace, name) = (&options.namespace, &options.name);
     let service = api::service(&client, namespace, name).await?;
     let ports = node_ports(&service);
@@ -70,6 +68,21 @@ pub async fn show(options: &cli::Service) -> anyhow::Result<()> {
         open(&url(&ports[0]));
     }
     Ok(())
+}
+
+/// Connects to the local cluster. If the default one doesn't exist, connects to the cluster that kubectl uses.
+fn connect(name: &str) -> anyhow::Result<kube::Client> {
+    if let Some(visitor) = Visitor::of(name)? {
+        return Ok(visitor.access()?.client);
+    }
+    if name == profile::DEFAULT
+        && Profile::load(name)?.is_none()
+        && let Ok(file) = kubeconfig::path()
+        && kubeconfig::has_context(&file)
+    {
+        return Ok(Access::remote(&kubeconfig::read(&file)?)?.client);
+    }
+    Cluster::open(name)?.client()
 }
 
 /// The first node that accepts connections to the port. A node learns of an endpoint a little later than the API server, and

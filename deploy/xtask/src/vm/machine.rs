@@ -85,7 +85,7 @@ impl<'a> Machine<'a> {
         qemu.arg("-kernel").arg(self.image.kernel());
         qemu.arg("-initrd").arg(self.image.initrd());
         qemu.arg("-append").arg(format!(
-            "root=/dev/vda console=ttyS0 quiet mitigations=off systemd.hostname={name}"
+            "root=/dev/vda console=ttyS0 quiet mitigations=off tsc=reliable systemd.hostname={name}"
         ));
         self.qemu = Some(self.network.spawn(&mut qemu, &format!("{name}.console"))?);
         Ok(())

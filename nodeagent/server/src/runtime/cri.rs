@@ -8,7 +8,8 @@ use super::{
 use crate::unix_channel::unix_channel;
 use async_trait::async_trait;
 use nodeagent_core::{
-    CgroupDriver, ContainerConfig, LinuxResources, MAX_GRACE_SECONDS, PodObservation, SandboxConfig, label,
+    CgroupDriver, ContainerConfig, ContainerState, LinuxResources, MAX_GRACE_SECONDS, PodObservation,
+    SandboxConfig, label,
 };
 use proto::cri;
 use proto::cri::image_service_client::ImageServiceClient;
@@ -99,14 +100,17 @@ impl CriRuntime {
 
     /// Stops and removes all our sandboxes, and with them their containers.
     pub(crate) async fn remove_sandboxes(&self) -> Result<()> {
-        for id in self
-            .list_pods()
-            .await?
-            .values()
-            .flat_map(|pod| pod.sandboxes.keys())
-        {
-            self.stop_sandbox(id).await?;
-            self.remove_sandbox(id).await?;
+        for pod in self.list_pods().await?.values() {
+            // When CRI-O stops a sandbox, it gives the containers the request's whole timeout to end.
+            for (id, state) in &pod.containers {
+                if *state == ContainerState::Running {
+                    self.stop_container(id, 0).await?;
+                }
+            }
+            for id in pod.sandboxes.keys() {
+                self.stop_sandbox(id).await?;
+                self.remove_sandbox(id).await?;
+            }
         }
         Ok(())
     }
