@@ -2,6 +2,8 @@
 
 use crate::cli;
 use crate::cluster::Cluster;
+use crate::profile::Profile;
+use trireme_machines::cli::DEFAULT_PROFILE;
 use crate::visitor::{self, Visitor};
 use anyhow::bail;
 use k8s_openapi::api::core::v1::Service;
@@ -11,7 +13,8 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use trireme_config::api;
+use trireme_config::{api, kubeconfig};
+use trireme_machines::access::Access;
 
 /// A node on this machine answers within milliseconds, unless a fault was injected.
 const CONNECT: Duration = Duration::from_secs(1);
@@ -22,11 +25,7 @@ const CONNECT: Duration = Duration::from_secs(1);
 /// # Errors
 /// When the Service doesn't exist, has no node ports, or nothing behind it gets ready.
 pub async fn show(options: &cli::Service) -> anyhow::Result<()> {
-    let profile = &options.selected.profile;
-    let client = match Visitor::of(profile)? {
-        Some(visitor) => visitor.access()?.client,
-        None => Cluster::open(profile)?.client()?,
-    };
+    let client = connect(&options.selected.profile)?;
     let (namespace, name) = (&options.namespace, &options.name);
     let service = api::service(&client, namespace, name).await?;
     let ports = node_ports(&service);
@@ -70,6 +69,21 @@ pub async fn show(options: &cli::Service) -> anyhow::Result<()> {
         open(&url(&ports[0]));
     }
     Ok(())
+}
+
+/// Connects to the local cluster. If the default one doesn't exist, connects to the cluster that kubectl uses.
+fn connect(name: &str) -> anyhow::Result<kube::Client> {
+    if let Some(visitor) = Visitor::of(name)? {
+        return Ok(visitor.access()?.client);
+    }
+    if name == DEFAULT_PROFILE
+        && Profile::load(name)?.is_none()
+        && let Ok(file) = kubeconfig::path()
+        && kubeconfig::has_context(&file)
+    {
+        return Ok(Access::remote(&kubeconfig::read(&file)?)?.client);
+    }
+    Cluster::open(name)?.client()
 }
 
 /// The first node that accepts connections to the port. A node learns of an endpoint a little later than the API server, and
