@@ -9,6 +9,7 @@ mod debug;
 mod manual;
 mod operations;
 
+use clap::CommandFactory as _;
 use cli::{Cli, Command};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -63,7 +64,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Operations(command) => operations::run(command).map(|()| ExitCode::SUCCESS),
         Command::Minikube(command) => minikube::run(command).map(|()| ExitCode::SUCCESS),
         Command::Debug(command) => debug::run(&command).map(|()| ExitCode::SUCCESS),
-        Command::Manual(command) => manual::run(&command).map(|()| ExitCode::SUCCESS),
+        Command::Manual(command) => manual::run(&command, Cli::command()).map(|()| ExitCode::SUCCESS),
         Command::Role(command) => daemon::run(command),
     }
 }

@@ -3,9 +3,8 @@
 #[cfg(test)]
 mod documentation;
 
-use crate::cli::Cli;
 use anyhow::Context as _;
-use clap::{CommandFactory as _, Subcommand};
+use clap::Subcommand;
 use clap_complete::Shell;
 use std::path::{Path, PathBuf};
 use trireme_config::machine::{self, Part};
@@ -38,14 +37,14 @@ pub enum Command {
     },
 }
 
-/// Does what the command says.
+/// Does what the command says. `cli` defines the whole command line.
 ///
 /// # Errors
 /// When the output can't be written.
-pub fn run(command: &Command) -> anyhow::Result<()> {
+pub fn run(command: &Command, cli: clap::Command) -> anyhow::Result<()> {
     match command {
         Command::Completion { shell } => {
-            print!("{}", String::from_utf8_lossy(&completion(*shell)));
+            print!("{}", String::from_utf8_lossy(&completion(*shell, cli)));
             Ok(())
         }
         Command::Version => {
@@ -58,22 +57,24 @@ pub fn run(command: &Command) -> anyhow::Result<()> {
             Ok(())
         }
         Command::Man { folder } => {
-            let written = std::fs::create_dir_all(folder)
-                .and_then(|()| clap_mangen::generate_to(Cli::command(), folder));
+            let written =
+                std::fs::create_dir_all(folder).and_then(|()| clap_mangen::generate_to(cli, folder));
             written.with_context(|| format!("writing manual pages to {}", folder.display()))
         }
     }
 }
 
-fn completion(shell: Shell) -> Vec<u8> {
+fn completion(shell: Shell, mut cli: clap::Command) -> Vec<u8> {
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Cli::command(), "trireme", &mut script);
+    clap_complete::generate(shell, &mut cli, "trireme", &mut script);
     script
 }
 
 #[cfg(test)]
 mod tests {
     use super::{Command, completion, run};
+    use crate::cli::Cli;
+    use clap::CommandFactory as _;
     use clap_complete::Shell;
     use std::process::Command as Process;
 
@@ -81,7 +82,7 @@ mod tests {
     fn bash_completes_commands_and_flags() {
         let folder = tempfile::tempdir().expect("a folder");
         let script = folder.path().join("trireme");
-        std::fs::write(&script, completion(Shell::Bash)).expect("written");
+        std::fs::write(&script, completion(Shell::Bash, Cli::command())).expect("written");
         // Bash gives the command, the word to complete, and the one before it.
         let complete = |words: &[&str]| {
             let (last, before) = (words.len() - 1, words.len() - 2);
@@ -105,9 +106,12 @@ mod tests {
     #[test]
     fn every_command_has_a_manual_page() {
         let folder = tempfile::tempdir().expect("a folder");
-        run(&Command::Man {
-            folder: folder.path().to_owned(),
-        })
+        run(
+            &Command::Man {
+                folder: folder.path().to_owned(),
+            },
+            Cli::command(),
+        )
         .expect("written");
         for (page, flag) in [("trireme-up.1", "topology"), ("trireme-backup-save.1", "key")] {
             let text = std::fs::read_to_string(folder.path().join(page)).expect(page);

@@ -1,11 +1,11 @@
 //! The faults, and what each of them does to machines and links.
 
+use crate::kind::Kind;
 use crate::layout::Layout;
 use crate::target::in_turn;
 use crate::time::shown;
 use std::collections::BTreeSet;
 use std::fmt;
-use std::str::FromStr;
 use std::time::Duration;
 
 /// A fault with its strength.
@@ -30,27 +30,6 @@ pub enum Fault {
     /// Write operations per second.
     SlowDisk(u32),
     FullDisk,
-}
-
-/// What a seed may draw: a kind of fault, or a pattern of them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
-    Kill,
-    Restart,
-    Pause,
-    Wipe,
-    Cut,
-    Partition,
-    OneWay,
-    Bridge,
-    Delay,
-    Loss,
-    SlowDisk,
-    FullDisk,
-    /// Kills the whole control plane at once.
-    KillAll,
-    /// Restarts the machines of the control plane, one after the other.
-    Roll,
 }
 
 /// What [`Machines`](crate::Machines) can do. Faults are made of these.
@@ -208,64 +187,6 @@ impl fmt::Display for Fault {
             Self::SlowDisk(iops) => write!(f, " {iops} IOPS"),
             _ => Ok(()),
         }
-    }
-}
-
-impl Kind {
-    pub const ALL: [Self; 14] = [
-        Self::Kill,
-        Self::Restart,
-        Self::Pause,
-        Self::Wipe,
-        Self::Cut,
-        Self::Partition,
-        Self::OneWay,
-        Self::Bridge,
-        Self::Delay,
-        Self::Loss,
-        Self::SlowDisk,
-        Self::FullDisk,
-        Self::KillAll,
-        Self::Roll,
-    ];
-
-    fn name(self) -> &'static str {
-        match self {
-            Self::Kill => "kill",
-            Self::Restart => "restart",
-            Self::Pause => "pause",
-            Self::Wipe => "wipe",
-            Self::Cut => "cut",
-            Self::Partition => "partition",
-            Self::OneWay => "one-way",
-            Self::Bridge => "bridge",
-            Self::Delay => "delay",
-            Self::Loss => "loss",
-            Self::SlowDisk => "slow-disk",
-            Self::FullDisk => "full-disk",
-            Self::KillAll => "kill-all",
-            Self::Roll => "roll",
-        }
-    }
-}
-
-impl fmt::Display for Kind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
-
-impl FromStr for Kind {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let found = Self::ALL.into_iter().find(|kind| kind.name() == text);
-        found.ok_or_else(|| {
-            // Only our own tests of the store can wipe a disk.
-            let offered = Self::ALL.into_iter().filter(|kind| *kind != Self::Wipe);
-            let names = Vec::from_iter(offered.map(Self::name)).join(", ");
-            format!("unknown fault `{text}`; faults: {names}")
-        })
     }
 }
 

@@ -1,6 +1,6 @@
 //! The machines of a cluster and their roles. Elsewhere, a machine is its index in the layout.
 
-use crate::fault::Kind;
+use crate::kind::Kind;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;

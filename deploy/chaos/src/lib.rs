@@ -14,6 +14,7 @@
 mod conductor;
 mod fault;
 mod journal;
+mod kind;
 mod layout;
 mod plan;
 mod quorum;
@@ -23,8 +24,9 @@ mod target;
 mod time;
 
 pub use conductor::{Ending, Machines, conduct};
-pub use fault::{Effect, End, Fault, Kind, Link};
+pub use fault::{Effect, End, Fault, Link};
 pub use journal::{Incident, Journal, Record, SeriesId};
+pub use kind::Kind;
 pub use layout::{Duty, Layout, Leaders, Machine};
 pub use plan::{Draw, Plan, PlanError, Start, Step, Tempo};
 pub use quorum::longest_stall;

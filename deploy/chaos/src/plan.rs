@@ -5,7 +5,8 @@ mod seed;
 
 pub use seed::{Draw, Tempo};
 
-use crate::fault::{Effect, Fault, Kind};
+use crate::fault::{Effect, Fault};
+use crate::kind::Kind;
 use crate::layout::{Duty, Layout, Leaders};
 use crate::target::Target;
 use crate::time::{clock, shown};

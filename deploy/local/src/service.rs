@@ -3,7 +3,6 @@
 use crate::cli;
 use crate::cluster::Cluster;
 use crate::profile::Profile;
-use trireme_machines::cli::DEFAULT_PROFILE;
 use crate::visitor::{self, Visitor};
 use anyhow::bail;
 use k8s_openapi::api::core::v1::Service;
@@ -15,6 +14,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use trireme_config::{api, kubeconfig};
 use trireme_machines::access::Access;
+use trireme_machines::cli::DEFAULT_PROFILE;
 
 /// A node on this machine answers within milliseconds, unless a fault was injected.
 const CONNECT: Duration = Duration::from_secs(1);

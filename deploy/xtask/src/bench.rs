@@ -1,6 +1,6 @@
 //! Measures a cluster as a user sees it: through `trireme` and `kubectl`.
 
-use crate::{rocksdb, shell, up};
+use crate::{rocksdb, shell};
 use anyhow::{Context as _, bail};
 use serde_json::Value;
 use std::io::{Read as _, Write as _};
@@ -30,7 +30,7 @@ pub fn run(root: &Path, release: bool) -> anyhow::Result<()> {
             .args(["build", "--locked", "-p", "trireme"])
             .args(flags),
     )?;
-    let trireme = up::target_folder(root)?.join(folder).join("trireme");
+    let trireme = shell::target_dir(root)?.join(folder).join("trireme");
     let bench = Bench {
         trireme: trireme.to_string_lossy().into_owned(),
         kubeconfig: std::env::temp_dir().join(format!("trireme-bench-{}", std::process::id())),

@@ -1,6 +1,6 @@
 //! `cargo xtask fuzz`: runs the targets of `chaos-tests/fuzz` under libFuzzer, on the stable toolchain.
 
-use crate::{rocksdb, shell, up};
+use crate::{rocksdb, shell};
 use anyhow::{Context as _, ensure};
 use std::path::Path;
 use std::process::Command;
@@ -39,7 +39,7 @@ pub fn run(root: &Path, arguments: &[&str]) -> anyhow::Result<()> {
         "RUSTC_WORKSPACE_WRAPPER",
         root.join("chaos-tests/fuzz/instrument"),
     ))?;
-    let built = up::target_folder(root)?;
+    let built = shell::target_dir(root)?;
     for name in if named.is_empty() { &TARGETS[..] } else { named } {
         let corpus = built.join("fuzz").join(name);
         std::fs::create_dir_all(&corpus)?;

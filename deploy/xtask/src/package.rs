@@ -5,7 +5,7 @@
 
 use crate::paths::Paths;
 use crate::platform::Platform;
-use crate::{bill_of_materials, rocksdb, shell, up};
+use crate::{bill_of_materials, rocksdb, shell};
 use anyhow::{Context as _, bail};
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -55,7 +55,7 @@ pub fn pack(root: &Path, binary: PathBuf, platform: Platform) -> anyhow::Result<
         platform,
         time: commit_time(root)?,
         binary,
-        folder: up::target_folder(root)?.join("package"),
+        folder: shell::target_dir(root)?.join("package"),
     };
     if release.folder.exists() {
         fs::remove_dir_all(&release.folder).context("removing the last package")?;
@@ -81,7 +81,7 @@ pub fn pack(root: &Path, binary: PathBuf, platform: Platform) -> anyhow::Result<
 /// When the build fails.
 pub fn build(root: &Path, is_release: bool, platform: Platform) -> anyhow::Result<PathBuf> {
     let library = rocksdb::library(root, platform.cross_compiler())?;
-    let target = up::target_folder(root)?;
+    let target = shell::target_dir(root)?;
     // Apart from other builds: with other flags, each would rebuild what the other has built.
     let built = target.join("package-build");
     let mut build = shell::cargo(root);

@@ -5,6 +5,16 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+/// Where cargo puts what it builds.
+pub fn target_dir(root: &Path) -> anyhow::Result<PathBuf> {
+    let text = output(cargo(root).args(["metadata", "--format-version", "1", "--no-deps"]))?;
+    let metadata: serde_json::Value = serde_json::from_str(&text)?;
+    Ok(metadata["target_directory"]
+        .as_str()
+        .context("cargo knows its target folder")?
+        .into())
+}
+
 /// Runs `command` with its output on ours.
 ///
 /// # Errors

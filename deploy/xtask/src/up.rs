@@ -21,16 +21,6 @@ pub fn run(root: &Path, args: &[&str]) -> anyhow::Result<()> {
     shell::run(Command::new(INSTALLED).arg("up").args(args))
 }
 
-/// Where cargo puts what it builds.
-pub fn target_folder(root: &Path) -> anyhow::Result<std::path::PathBuf> {
-    let text = shell::output(shell::cargo(root).args(["metadata", "--format-version", "1", "--no-deps"]))?;
-    let metadata: serde_json::Value = serde_json::from_str(&text)?;
-    Ok(metadata["target_directory"]
-        .as_str()
-        .context("cargo knows its target folder")?
-        .into())
-}
-
 /// Copies the file beside the old one and renames it, so that running processes keep their program.
 fn install(built: &Path) -> anyhow::Result<()> {
     let fresh = format!("{INSTALLED}.new");

@@ -1,7 +1,8 @@
 //! Plans that users write in YAML.
 
 use super::{Pace, Plan, PlanError, Start, Step};
-use crate::fault::{Fault, Kind};
+use crate::fault::Fault;
+use crate::kind::Kind;
 use crate::layout::Layout;
 use crate::target::Target;
 use crate::time::{LONGEST, parse_duration};

@@ -3,7 +3,8 @@
 //! Kinds and targets are dealt like cards: none comes twice before all have come once. So even a short run is varied.
 
 use super::{Pace, Plan, PlanError, Start, Step};
-use crate::fault::{Fault, Kind};
+use crate::fault::Fault;
+use crate::kind::Kind;
 use crate::layout::{Duty, Layout};
 use crate::target::{Target, in_turn};
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! The machines' network: a bridge with a DHCP and DNS server, in a network namespace without a route to the outside.
 
-use crate::{shell, up};
+use crate::shell;
 use anyhow::Context as _;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -42,7 +42,7 @@ impl Network {
     /// # Errors
     /// When the namespace can't be created, which needs root.
     pub fn create(root: &Path, scenario: &str) -> anyhow::Result<Self> {
-        let directory = up::target_folder(root)?.join("vm").join(scenario);
+        let directory = shell::target_dir(root)?.join("vm").join(scenario);
         if directory.exists() {
             fs::remove_dir_all(&directory).context("failed to remove the files of the last run")?;
         }

@@ -1,0 +1,83 @@
+//! The kinds of faults, and their names in flags and scenarios.
+
+use std::fmt;
+use std::str::FromStr;
+
+/// What a seed may draw: a kind of fault, or a pattern of them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    Kill,
+    Restart,
+    Pause,
+    Wipe,
+    Cut,
+    Partition,
+    OneWay,
+    Bridge,
+    Delay,
+    Loss,
+    SlowDisk,
+    FullDisk,
+    /// Kills the whole control plane at once.
+    KillAll,
+    /// Restarts the machines of the control plane, one after the other.
+    Roll,
+}
+
+impl Kind {
+    pub const ALL: [Self; 14] = [
+        Self::Kill,
+        Self::Restart,
+        Self::Pause,
+        Self::Wipe,
+        Self::Cut,
+        Self::Partition,
+        Self::OneWay,
+        Self::Bridge,
+        Self::Delay,
+        Self::Loss,
+        Self::SlowDisk,
+        Self::FullDisk,
+        Self::KillAll,
+        Self::Roll,
+    ];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Kill => "kill",
+            Self::Restart => "restart",
+            Self::Pause => "pause",
+            Self::Wipe => "wipe",
+            Self::Cut => "cut",
+            Self::Partition => "partition",
+            Self::OneWay => "one-way",
+            Self::Bridge => "bridge",
+            Self::Delay => "delay",
+            Self::Loss => "loss",
+            Self::SlowDisk => "slow-disk",
+            Self::FullDisk => "full-disk",
+            Self::KillAll => "kill-all",
+            Self::Roll => "roll",
+        }
+    }
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl FromStr for Kind {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let found = Self::ALL.into_iter().find(|kind| kind.name() == text);
+        found.ok_or_else(|| {
+            // Only our own tests of the store can wipe a disk.
+            let offered = Self::ALL.into_iter().filter(|kind| *kind != Self::Wipe);
+            let names = Vec::from_iter(offered.map(Self::name)).join(", ");
+            format!("unknown fault `{text}`; faults: {names}")
+        })
+    }
+}
