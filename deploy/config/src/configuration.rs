@@ -5,7 +5,7 @@ use crate::flags::{
     Server, StoreState, Tolerations,
 };
 use crate::machine::{self, Part};
-use crate::members::{self, CLIENT_PORT, Known, PEER_PORT};
+use crate::members::{self, CLIENT_PORT, KnownMember, PEER_PORT};
 use crate::pki::{Holder, Names, Pki};
 use anyhow::{Context as _, bail};
 use apiserver_server::{
@@ -72,7 +72,7 @@ impl ClusterNetwork {
 
 impl Server {
     /// The flags of its store member. `known` are the members that this machine has heard of last.
-    fn store_flags(&self, known: &[Known]) -> anyhow::Result<Vec<String>> {
+    fn store_flags(&self, known: &[KnownMember]) -> anyhow::Result<Vec<String>> {
         let (client, peer) = (self.client_url(), self.peer_url());
         let flag = |name: &str, value: &str| format!("--{name}={value}");
         let mut flags = vec![
@@ -102,7 +102,7 @@ impl Server {
         format!("https://{}", SocketAddr::new(self.address, PEER_PORT))
     }
 
-    fn initial_cluster(&self, known: &[Known]) -> anyhow::Result<String> {
+    fn initial_cluster(&self, known: &[KnownMember]) -> anyhow::Result<String> {
         let own = self.peer_url();
         let mut members = vec![format!("{}={own}", self.name)];
         if self.store_state == StoreState::New {
@@ -124,7 +124,7 @@ impl Server {
 
     /// `host:port` of the store's members. The one in the same process comes first, so that the loss of another machine
     /// doesn't affect this server.
-    pub fn store_endpoints(&self, known: &[Known]) -> Vec<String> {
+    pub fn store_endpoints(&self, known: &[KnownMember]) -> Vec<String> {
         let mut stores = self.external.endpoints();
         if stores.is_empty() {
             stores.push(format!("{}:{CLIENT_PORT}", self.address));
@@ -134,7 +134,7 @@ impl Server {
         let known = known
             .iter()
             .filter(|_| self.external.is_ours())
-            .filter_map(Known::endpoint);
+            .filter_map(KnownMember::endpoint);
         for store in named.chain(known) {
             if !stores.contains(&store) {
                 stores.push(store);
@@ -151,7 +151,7 @@ impl Server {
         Ok(self.store_endpoints(&members::known(&self.keys.pki)?))
     }
 
-    pub fn apiserver(&self, known: &[Known]) -> anyhow::Result<ApiServer> {
+    pub fn apiserver(&self, known: &[KnownMember]) -> anyhow::Result<ApiServer> {
         let external = &self.external;
         let stores = self.store_endpoints(known);
         Ok(ApiServer {

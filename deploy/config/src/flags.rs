@@ -1,13 +1,13 @@
 //! The flags of the roles.
 
-pub mod place;
+pub mod location;
 mod protection;
 mod ranges;
 mod reviewers;
 mod runtime;
 mod timers;
 
-pub use place::Place;
+pub use location::Location;
 pub use runtime::AgentRuntime;
 pub use timers::StoreTimers;
 
@@ -145,7 +145,7 @@ pub struct Server {
     pub certificate_validity: Duration,
     #[command(flatten)]
     #[serde(flatten)]
-    pub place: Place,
+    pub place: Location,
     #[command(flatten)]
     #[serde(flatten)]
     pub timers: StoreTimers,
@@ -404,7 +404,7 @@ pub struct Agent {
     pub token_file: Option<PathBuf>,
     #[command(flatten)]
     #[serde(flatten)]
-    pub place: Place,
+    pub place: Location,
     #[command(flatten)]
     #[serde(flatten)]
     pub folders: AgentFolders,

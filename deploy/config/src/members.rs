@@ -90,7 +90,7 @@ impl Members {
     }
 
     /// Finds out which member is that of `server`. `known` is its saved list.
-    pub async fn own(&self, server: &Server, known: &[Known]) -> Own {
+    pub async fn own(&self, server: &Server, known: &[KnownMember]) -> Own {
         let is_at_its_address = ip::is_local(server.address);
         let saved = known.iter().find(|member| member.is_of(server));
         let mut id = saved.and_then(|member| member.id);
@@ -233,7 +233,7 @@ impl Own {
 
 /// A member in the saved list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Known {
+pub struct KnownMember {
     /// Earlier releases didn't save it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
@@ -242,7 +242,7 @@ pub struct Known {
     pub client_urls: Vec<String>,
 }
 
-impl Known {
+impl KnownMember {
     /// `host:port` at which it serves clients, once it has been started.
     pub fn endpoint(&self) -> Option<String> {
         let url = self.client_urls.first()?;
@@ -263,7 +263,7 @@ impl Known {
     }
 }
 
-impl From<&Member> for Known {
+impl From<&Member> for KnownMember {
     fn from(member: &Member) -> Self {
         Self {
             id: Some(member.id),
@@ -278,7 +278,7 @@ impl From<&Member> for Known {
 ///
 /// # Errors
 /// When the file is damaged.
-pub fn known(pki: &Path) -> anyhow::Result<Vec<Known>> {
+pub fn known(pki: &Path) -> anyhow::Result<Vec<KnownMember>> {
     let file = file(pki);
     if !file.exists() {
         return Ok(Vec::new());
@@ -290,7 +290,7 @@ pub fn known(pki: &Path) -> anyhow::Result<Vec<Known>> {
 ///
 /// # Errors
 /// When the file can't be written.
-pub fn remember(pki: &Path, members: &[Known]) -> anyhow::Result<()> {
+pub fn remember(pki: &Path, members: &[KnownMember]) -> anyhow::Result<()> {
     if known(pki).is_ok_and(|known| known == members) {
         return Ok(());
     }

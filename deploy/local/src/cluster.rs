@@ -171,8 +171,8 @@ impl Cluster {
         pause::resume(self);
         let steps = Steps::begin(&format!("cluster `{}`:", self.profile.name));
         match self.profile.topology {
-            None => self.launch_beside_switch(&steps).await?,
-            Some(_) => self.launch_founded(&steps).await?,
+            None => self.launch_single_process(&steps).await?,
+            Some(_) => self.launch_bootstrapped(&steps).await?,
         }
         trireme_machines::leaders::wait(&self.client()?, START_PATIENCE).await?;
         steps.finish(&format!(

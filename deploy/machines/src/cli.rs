@@ -9,8 +9,8 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 use trireme_config::flags::{
-    AgentRuntime, ClusterNetwork, ConfigFile, ExternalStore, NodeMonitoring, Place, StoreTimers, Tolerations,
-    VirtualIp, duration,
+    AgentRuntime, ClusterNetwork, ConfigFile, ExternalStore, Location, NodeMonitoring, StoreTimers,
+    Tolerations, VirtualIp, duration,
 };
 use trireme_config::machine::Folders;
 
@@ -76,7 +76,7 @@ pub struct Machine {
     #[arg(long)]
     pub foreground: bool,
     #[command(flatten)]
-    pub place: Place,
+    pub place: Location,
     #[command(flatten)]
     pub timers: StoreTimers,
     #[command(flatten)]

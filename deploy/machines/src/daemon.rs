@@ -21,7 +21,7 @@ use trireme_host::output::explain;
 use trireme_host::runtime;
 use trireme_roles::components;
 use trireme_roles::member::{self, REMOVED};
-use trireme_roles::supervisor::Together;
+use trireme_roles::supervisor::Supervisor;
 use trireme_roles::{balancer, server_label, traces};
 
 const AFTER_REMOVAL: &str = "It was removed, or the cluster was recovered without it. To join again, first run \
@@ -113,7 +113,7 @@ pub async fn server(options: Server, cancel: CancellationToken) -> anyhow::Resul
     unfinished::reject_if_restoring(&options.keys.pki)?;
     readiness::refresh_unit(machine::Part::Server, &options.file);
     rotation::machine::finish(&options)?;
-    let mut together = Together::default();
+    let mut supervisor = Supervisor::default();
     let known = members::known(&options.keys.pki)?;
     let mut store = None;
     if options.external.urls.is_empty() {
@@ -125,14 +125,14 @@ pub async fn server(options: Server, cancel: CancellationToken) -> anyhow::Resul
             return member.map(drop).context("store");
         }
         let server = options.clone();
-        together.start("store", |stop| own_member(server, member, stop));
+        supervisor.start("store", |stop| own_member(server, member, stop));
     }
     if !options.store_only {
         let (client, controllers) = (options.api_client(), options.controllers());
         let api = options.apiserver(&known)?;
         // The API server serves the metrics of all three.
         let metrics = Registry::new();
-        together.start("API server", |stop| {
+        supervisor.start("API server", |stop| {
             components::apiserver(api, store, metrics.clone(), schedule::metrics, stop)
         });
         // Until its start-up objects exist, the API server refuses their requests.
@@ -141,14 +141,14 @@ pub async fn server(options: Server, cancel: CancellationToken) -> anyhow::Resul
         tokio::spawn(supervise("readiness check", move || {
             readiness::of_server(server.clone(), signal.clone())
         }));
-        together.start("scheduler", |stop| {
+        supervisor.start("scheduler", |stop| {
             once(
                 ready.clone(),
                 stop.clone(),
                 components::scheduler(client, metrics.clone(), stop),
             )
         });
-        together.start("controllers", |stop| {
+        supervisor.start("controllers", |stop| {
             once(
                 ready.clone(),
                 stop.clone(),
@@ -156,7 +156,7 @@ pub async fn server(options: Server, cancel: CancellationToken) -> anyhow::Resul
             )
         });
         if options.virtual_ip.virtual_ip.is_some() {
-            together.start("virtual IP", |stop| {
+            supervisor.start("virtual IP", |stop| {
                 once(
                     ready,
                     stop.clone(),
@@ -165,8 +165,8 @@ pub async fn server(options: Server, cancel: CancellationToken) -> anyhow::Resul
             });
         }
     }
-    together.start("upkeep", |stop| maintenance::run(options, stop));
-    together.run(cancel).await
+    supervisor.start("upkeep", |stop| maintenance::run(options, stop));
+    supervisor.run(cancel).await
 }
 
 /// Starts the role when `ready` is cancelled, unless it is stopped first.
@@ -183,7 +183,7 @@ async fn once(
 }
 
 /// Refuses to start a server that only joins a store if it has no data and knows no other member.
-fn check_place(options: &Server, known: &[members::Known]) -> anyhow::Result<()> {
+fn check_place(options: &Server, known: &[members::KnownMember]) -> anyhow::Result<()> {
     let own = options.peer_url();
     let alone = known.iter().all(|member| member.peer_urls.contains(&own));
     if options.store_state == StoreState::Existing && alone && !options.data.join("CURRENT").exists() {

@@ -24,7 +24,7 @@ use trireme_config::api;
 use trireme_config::configuration::{API_PORT, api_servers};
 use trireme_config::flags::{Agent, Server};
 use trireme_config::machine::{Folders, Part};
-use trireme_config::members::{self, Known, Members};
+use trireme_config::members::{self, KnownMember, Members};
 use trireme_config::pki::{Holder, Pki};
 use trireme_config::store::Notes;
 use trireme_host::output::explain;
@@ -255,7 +255,7 @@ impl Leaving {
     async fn forget_node(&self, server: &Server, agent: &Agent) -> anyhow::Result<()> {
         let known = members::known(&server.keys.pki)?;
         let beside_members = known.iter().filter(|member| !member.is_dedicated());
-        let beside_members = beside_members.filter_map(Known::endpoint);
+        let beside_members = beside_members.filter_map(KnownMember::endpoint);
         let mut others = api_servers(agent);
         others.extend(beside_members.map(|endpoint| format!("{}:{API_PORT}", host(&endpoint))));
         others.retain(|other| *other != server.api_address());

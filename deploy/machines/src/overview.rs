@@ -25,7 +25,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use trireme_config::api;
-use trireme_config::flags::Place;
+use trireme_config::flags::Location;
 use trireme_config::pki::Pki;
 use trireme_host::output::explain;
 
@@ -80,7 +80,7 @@ pub struct Part {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub release: Option<String>,
     #[serde(flatten)]
-    pub place: Place,
+    pub place: Location,
     /// Whether a node takes ordinary pods while it is ready.
     #[serde(skip)]
     pub takes_pods: bool,
@@ -189,7 +189,7 @@ fn node(node: Node) -> Part {
         None => Err("has not reported yet".to_owned()),
     };
     Part {
-        place: Place::of_labels(&node.metadata.labels.unwrap_or_default()),
+        place: Location::of_labels(&node.metadata.labels.unwrap_or_default()),
         takes_pods,
         ..Part::new(node.metadata.name.unwrap_or_default(), said)
     }

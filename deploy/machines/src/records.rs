@@ -5,7 +5,7 @@ use std::time::Duration;
 use support::Env;
 use tokio::time::sleep;
 use trireme_config::flags::Server;
-use trireme_config::members::{self, Known};
+use trireme_config::members::{self, KnownMember};
 use trireme_config::store::Notes;
 
 /// The key with which an API server makes a store its own. Nothing is written to any other store.
@@ -60,7 +60,7 @@ async fn update(env: &Env, server: &Server, notes: &mut Option<Notes>) -> anyhow
 fn record(server: &Server) -> anyhow::Result<Machine> {
     // When the store moves, the server loses its member and goes on running.
     let (own, known) = (server.peer_url(), members::known(&server.keys.pki)?);
-    let has_moved = known.iter().any(Known::is_dedicated)
+    let has_moved = known.iter().any(KnownMember::is_dedicated)
         && !server.store_only
         && !known.iter().any(|member| member.peer_urls.contains(&own));
     Ok(Machine {

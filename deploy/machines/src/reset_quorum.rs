@@ -4,7 +4,7 @@ use crate::{processes, quorum, systemd, unfinished};
 use anyhow::{Context as _, bail, ensure};
 use support::Env;
 use trireme_config::machine::{Folders, Part};
-use trireme_config::members::{self, Known};
+use trireme_config::members::{self, KnownMember};
 use trireme_config::pki::Pki;
 use trireme_roles::member::recover_store;
 
@@ -23,7 +23,7 @@ pub async fn reset_quorum(folders: &Folders) -> anyhow::Result<()> {
     let own = server.peer_url();
     let known = members::known(pki)?;
     let others = known.iter().filter(|member| !member.peer_urls.contains(&own));
-    let others: Vec<String> = others.filter_map(Known::endpoint).collect();
+    let others: Vec<String> = others.filter_map(KnownMember::endpoint).collect();
     let current = quorum::find(&Env::production(), &Pki::new(pki), &others).await?;
     if let Some(current) = current.filter(|current| current.lists(&own)) {
         bail!(

@@ -22,7 +22,7 @@ use std::os::fd::AsRawFd as _;
 use support::Env;
 use trireme_config::flags::{Keys, Server};
 use trireme_config::machine::{Folders, Part};
-use trireme_config::members::{self, Known};
+use trireme_config::members::{self, KnownMember};
 use trireme_config::pki::{Pki, SHARED};
 use trireme_config::saved;
 use trireme_host::steps::Steps;
@@ -139,7 +139,7 @@ fn stage(
 /// A copy at another address leaves the original alone.
 fn others(server: &Server, former: &Former, contents: &Contents) -> anyhow::Result<Vec<String>> {
     let own = server.peer_url();
-    let is_own = |member: &Known| member.peer_urls.contains(&own);
+    let is_own = |member: &KnownMember| member.peer_urls.contains(&own);
     let mut known = contents.about.members.clone();
     if former.server.is_some() {
         known.extend(members::known(&server.keys.pki)?);
@@ -147,7 +147,7 @@ fn others(server: &Server, former: &Former, contents: &Contents) -> anyhow::Resu
         return Ok(Vec::new());
     }
     let others = known.iter().filter(|member| !is_own(member));
-    let mut others: Vec<String> = others.filter_map(Known::endpoint).collect();
+    let mut others: Vec<String> = others.filter_map(KnownMember::endpoint).collect();
     others.sort();
     others.dedup();
     Ok(others)

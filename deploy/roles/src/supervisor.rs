@@ -10,7 +10,7 @@ const STAGE_PATIENCE: Duration = Duration::from_secs(4);
 
 /// Roles that run as tasks of this process.
 #[derive(Default)]
-pub struct Together {
+pub struct Supervisor {
     tasks: JoinSet<(&'static str, anyhow::Result<()>)>,
     started: Vec<Started>,
 }
@@ -21,7 +21,7 @@ struct Started {
     ended: CancellationToken,
 }
 
-impl Together {
+impl Supervisor {
     /// Starts a role; those started later depend on it and will be stopped before it.
     pub fn start<F>(&mut self, name: &'static str, role: impl FnOnce(CancellationToken) -> F)
     where
@@ -78,17 +78,17 @@ fn reason(
 
 #[cfg(test)]
 mod tests {
-    use super::Together;
+    use super::Supervisor;
     use std::sync::{Arc, Mutex};
     use tokio_util::sync::CancellationToken;
 
     #[tokio::test]
     async fn what_was_started_last_is_stopped_first() {
         let order = Arc::new(Mutex::new(Vec::new()));
-        let mut together = Together::default();
+        let mut supervisor = Supervisor::default();
         for name in ["store", "api", "scheduler"] {
             let order = Arc::clone(&order);
-            together.start(name, |stop| async move {
+            supervisor.start(name, |stop| async move {
                 stop.cancelled().await;
                 order.lock().expect("not poisoned").push(name);
                 Ok(())
@@ -96,7 +96,7 @@ mod tests {
         }
         let cancel = CancellationToken::new();
         cancel.cancel();
-        together.run(cancel).await.expect("asked for");
+        supervisor.run(cancel).await.expect("asked for");
         assert_eq!(
             *order.lock().expect("not poisoned"),
             ["scheduler", "api", "store"]
@@ -105,13 +105,13 @@ mod tests {
 
     #[tokio::test]
     async fn the_end_of_one_is_the_end_of_all_and_names_it() {
-        let mut together = Together::default();
-        together.start("store", |stop| async move {
+        let mut supervisor = Supervisor::default();
+        supervisor.start("store", |stop| async move {
             stop.cancelled().await;
             Ok(())
         });
-        together.start("api", |_| async { anyhow::bail!("address in use") });
-        let error = together
+        supervisor.start("api", |_| async { anyhow::bail!("address in use") });
+        let error = supervisor
             .run(CancellationToken::new())
             .await
             .expect_err("a role failed");

@@ -16,7 +16,7 @@ use std::process::Command;
 use std::time::Duration;
 use trireme_config::api;
 use trireme_config::configuration::API_PORT;
-use trireme_config::members::{Known, Members};
+use trireme_config::members::{KnownMember, Members};
 use trireme_config::saved::server_of;
 use trireme_host::files;
 use trireme_host::output::explain;
@@ -40,7 +40,7 @@ pub struct Source {
 }
 
 impl Cluster {
-    pub(super) async fn launch_founded(&self, steps: &Steps) -> anyhow::Result<()> {
+    pub(super) async fn launch_bootstrapped(&self, steps: &Steps) -> anyhow::Result<()> {
         steps.step("creating the network", self.make_machines()).await?;
         let (there, new): (Vec<&Machine>, Vec<&Machine>) =
             self.profile.machines().partition(|machine| self.is_made(machine));
@@ -343,10 +343,10 @@ impl Cluster {
 
 async fn moved(members: &Members, wanted: usize) -> Result<(), String> {
     let listed = members.list().await.map_err(|error| explain(&error))?;
-    let here: Vec<Known> = listed
+    let here: Vec<KnownMember> = listed
         .iter()
-        .map(Known::from)
-        .filter(Known::is_dedicated)
+        .map(KnownMember::from)
+        .filter(KnownMember::is_dedicated)
         .collect();
     if here.len() < wanted || here.len() < listed.len() {
         return Err(format!(

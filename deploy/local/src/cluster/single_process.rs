@@ -19,7 +19,7 @@ use trireme_machines::rights;
 const LOCAL_TOKEN_HOURS: u32 = 1;
 
 impl Cluster {
-    pub(super) async fn launch_beside_switch(&self, steps: &Steps) -> anyhow::Result<()> {
+    pub(super) async fn launch_single_process(&self, steps: &Steps) -> anyhow::Result<()> {
         steps
             .step("creating keys and certificates", async { self.ensure_keys() })
             .await?;

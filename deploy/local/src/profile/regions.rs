@@ -3,7 +3,7 @@
 use crate::profile::Machine;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use trireme_config::flags::place::label_value;
+use trireme_config::flags::location::label_value;
 
 /// As between the coasts of North America.
 pub const ROUND_TRIP: Duration = Duration::from_millis(80);

@@ -23,7 +23,7 @@ use std::fs::File;
 use std::io::{BufReader, BufWriter, Read, Seek as _, Write};
 use std::path::Path;
 use support::Random;
-use trireme_config::members::{self, Known};
+use trireme_config::members::{self, KnownMember};
 use trireme_config::pki::{EXTERNAL, SHARED, VOUCHED};
 use trireme_config::saved::server_of;
 use trireme_host::files;
@@ -50,7 +50,7 @@ pub struct About {
     pub stale: bool,
     /// The members of the store at that time.
     #[serde(default)]
-    pub members: Vec<Known>,
+    pub members: Vec<KnownMember>,
     /// The schedule of the server that saved it.
     #[serde(default)]
     pub schedule: Option<Plan>,

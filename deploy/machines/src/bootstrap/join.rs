@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use trireme_config::configuration::{api_servers, check_agent};
 use trireme_config::flags::{Agent, AgentPods, ConfigFile, ExternalStore, Keys, Server, StoreState};
 use trireme_config::machine::{self, Part};
-use trireme_config::members::{self, DEDICATED, Known, Members};
+use trireme_config::members::{self, DEDICATED, KnownMember, Members};
 use trireme_config::pki::{OF_STORES, Pki};
 use trireme_config::{api, saved};
 use trireme_host::output::explain;
@@ -434,14 +434,14 @@ impl<'a> Joining<'a> {
         endpoints: Vec<String>,
     ) -> anyhow::Result<Vec<String>> {
         let store = Members::new(self.env, pki, endpoints)?;
-        let mut members: Vec<Known> = store.list().await?.iter().map(Known::from).collect();
-        let elsewhere = !server.store_only && members.iter().all(Known::is_dedicated);
+        let mut members: Vec<KnownMember> = store.list().await?.iter().map(KnownMember::from).collect();
+        let elsewhere = !server.store_only && members.iter().all(KnownMember::is_dedicated);
         if !elsewhere {
             members = store
                 .ensure(&server.peer_url())
                 .await?
                 .iter()
-                .map(Known::from)
+                .map(KnownMember::from)
                 .collect();
         }
         members::remember(&server.keys.pki, &members)?;

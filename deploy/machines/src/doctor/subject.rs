@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use trireme_config::configuration::{API_PORT, api_servers};
 use trireme_config::flags::{Agent, AgentRuntime, ClusterNetwork, Server};
-use trireme_config::members::{self, Known};
+use trireme_config::members::{self, KnownMember};
 
 #[derive(Debug, Clone, Default)]
 pub struct Subject {
@@ -47,7 +47,7 @@ impl Subject {
                 let ours = server
                     .external
                     .is_ours()
-                    .then(|| others.filter_map(Known::endpoint).collect());
+                    .then(|| others.filter_map(KnownMember::endpoint).collect());
                 subject.add_members(&ours.unwrap_or_else(|| server.external.endpoints()));
             }
             (None, Some(agent)) => subject.servers = api_servers(agent),

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use trireme_config::api::bounded;
 use trireme_config::flags::{ExternalStore, Server};
 use trireme_config::machine::{Part, config, moving};
-use trireme_config::members::{self, Known, Members};
+use trireme_config::members::{self, KnownMember, Members};
 use trireme_config::pki::Pki;
 use trireme_host::files;
 
@@ -41,7 +41,7 @@ async fn once(env: &Env, server: &Server, client: Option<&kube::Client>) -> anyh
     let pki = &server.keys.pki;
     let store = Members::new(env, &Pki::new(pki), server.store_endpoints(&members::known(pki)?))?;
     let members = store.list().await?;
-    let known: Vec<Known> = members.iter().map(Known::from).collect();
+    let known: Vec<KnownMember> = members.iter().map(KnownMember::from).collect();
     members::remember(pki, &known)?;
     let Some(client) = client else { return Ok(()) };
     rights::publish_store(client, &clients(&known)).await?;
@@ -57,15 +57,15 @@ async fn once(env: &Env, server: &Server, client: Option<&kube::Client>) -> anyh
 }
 
 /// Client addresses of the members, without those that were never started.
-fn clients(known: &[Known]) -> Vec<String> {
-    known.iter().filter_map(Known::endpoint).collect()
+fn clients(known: &[KnownMember]) -> Vec<String> {
+    known.iter().filter_map(KnownMember::endpoint).collect()
 }
 
 /// The id of this server's member, if it is the next to leave.
 fn leaves_next(server: &Server, members: &[Member]) -> Option<u64> {
     let (dedicated, of_servers): (Vec<&Member>, Vec<&Member>) = members
         .iter()
-        .partition(|member| Known::from(*member).is_dedicated());
+        .partition(|member| KnownMember::from(*member).is_dedicated());
     let voters = dedicated.iter().filter(|member| !member.is_learner).count();
     let last = of_servers.iter().max_by(|a, b| a.name.cmp(&b.name))?;
     let is_own = last.peer_ur_ls.contains(&server.peer_url());
@@ -78,7 +78,7 @@ async fn all_are_healthy(store: &Members) -> bool {
 }
 
 /// Whether the API server also uses the members on separate machines.
-async fn api_server_uses(client: &kube::Client, known: &[Known]) -> anyhow::Result<bool> {
+async fn api_server_uses(client: &kube::Client, known: &[KnownMember]) -> anyhow::Result<bool> {
     let request = http::Request::get("/console/api/store").body(Vec::new())?;
     let used: Value = bounded(client.request(request)).await?;
     let used: Vec<&str> = used["members"]

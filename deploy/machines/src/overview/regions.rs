@@ -4,7 +4,7 @@ use super::{Overview, Section};
 use apiserver_server::store_health::majority;
 use serde::Serialize;
 use std::collections::BTreeSet;
-use trireme_config::flags::Place;
+use trireme_config::flags::Location;
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub struct Region {
@@ -31,8 +31,8 @@ pub struct Left {
 
 impl Left {
     /// `working` are the places of the parts that work.
-    fn outside<'a>(region: &str, working: Option<impl Iterator<Item = &'a Place>>, needed: usize) -> Self {
-        let outside: Option<Vec<&Place>> = working.map(|places| {
+    fn outside<'a>(region: &str, working: Option<impl Iterator<Item = &'a Location>>, needed: usize) -> Self {
+        let outside: Option<Vec<&Location>> = working.map(|places| {
             places
                 .filter(|place| place.region.as_deref() != Some(region))
                 .collect()

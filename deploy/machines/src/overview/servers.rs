@@ -5,7 +5,7 @@ use crate::access::Access;
 use apiserver_server::store_health::{Machine, host};
 use futures::future::join_all;
 use trireme_config::api;
-use trireme_config::flags::Place;
+use trireme_config::flags::Location;
 use trireme_host::output::explain;
 
 /// Asks all of them at once. `listed` are the endpoints of the Service `kubernetes`.
@@ -26,7 +26,7 @@ pub(super) async fn ask(access: &Access, listed: &[String], machines: &[Machine]
         Part {
             machine: machine.map(|machine| machine.name.clone()),
             release: machine.map(|machine| machine.release.clone()),
-            place: machine.map(Place::from).unwrap_or_default(),
+            place: machine.map(Location::from).unwrap_or_default(),
             ..Part::new(address.clone(), said)
         }
     };

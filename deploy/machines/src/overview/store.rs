@@ -5,8 +5,8 @@ use anyhow::Context as _;
 use apiserver_server::store_health::{MemberHealth, StoreHealth};
 use serde::Serialize;
 use std::time::Duration;
-use trireme_config::flags::Place;
-use trireme_config::members::{self, Known, Members};
+use trireme_config::flags::Location;
+use trireme_config::members::{self, KnownMember, Members};
 
 /// An API server waits for each silent member in up to three steps.
 const THROUGH_API: Duration = Duration::from_secs(15);
@@ -31,7 +31,7 @@ pub struct StoreMember {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub release: Option<String>,
     #[serde(flatten)]
-    pub place: Place,
+    pub place: Location,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
     /// An API server doesn't ask the members of an external store that aren't among its endpoints.
@@ -40,7 +40,7 @@ pub struct StoreMember {
 }
 
 /// Asks all members of the store. `known` are the members of the last known list.
-pub async fn store(members: &Members, known: Vec<Known>) -> Vec<StoreMember> {
+pub async fn store(members: &Members, known: Vec<KnownMember>) -> Vec<StoreMember> {
     self::members(&with_names(members.health().await, known))
 }
 
@@ -57,7 +57,7 @@ pub(super) async fn health(access: &Access) -> anyhow::Result<StoreHealth> {
 }
 
 /// If no member answers, their names come from the saved list.
-fn with_names(mut health: StoreHealth, known: Vec<Known>) -> StoreHealth {
+fn with_names(mut health: StoreHealth, known: Vec<KnownMember>) -> StoreHealth {
     for known in known {
         let is_meant =
             |member: &&mut MemberHealth| member.name.is_empty() && member.endpoint == known.endpoint();
@@ -101,7 +101,7 @@ fn describe(member: &MemberHealth, health: &StoreHealth) -> StoreMember {
         bytes: member.bytes,
         version: member.version.clone().unwrap_or_default(),
         release: machine.map(|machine| machine.release.clone()),
-        place: machine.map(Place::from).unwrap_or_default(),
+        place: machine.map(Location::from).unwrap_or_default(),
         message: member.error.clone(),
         was_skipped: member.healthy.is_none(),
     }

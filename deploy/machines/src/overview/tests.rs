@@ -2,7 +2,7 @@ use super::round_trips::mean_ms;
 use super::servers::failed_checks;
 use super::{Leader, Overview, Part, Section, StoreMember, regions};
 use apiserver_server::store_health::Quorum;
-use trireme_config::flags::Place;
+use trireme_config::flags::Location;
 
 /// Machine `n` has the address `10.0.0.n`.
 fn cluster(store: &[bool], servers: &[bool]) -> Overview {
@@ -114,7 +114,7 @@ fn a_cut_off_member_does_not_speak_for_the_majority() {
 fn spread(regions: &[&str]) -> Overview {
     let mut overview = cluster(&vec![true; regions.len()], &vec![true; regions.len()]);
     for (number, region) in regions.iter().enumerate() {
-        let place = Place {
+        let place = Location {
             region: (*region != "-").then(|| (*region).to_owned()),
             zone: None,
         };

@@ -12,7 +12,7 @@ const LONGEST: usize = 63;
 
 /// Where a machine is. It is never copied from another machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args, Serialize)]
-pub struct Place {
+pub struct Location {
     /// Region of this machine; a node gets it as the label `topology.kubernetes.io/region`
     #[arg(long, value_parser = label_value)]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -23,7 +23,7 @@ pub struct Place {
     pub zone: Option<String>,
 }
 
-impl From<&Machine> for Place {
+impl From<&Machine> for Location {
     fn from(machine: &Machine) -> Self {
         Self {
             region: machine.region.clone(),
@@ -32,7 +32,7 @@ impl From<&Machine> for Place {
     }
 }
 
-impl Place {
+impl Location {
     /// The place of a node with these labels.
     pub fn of_labels(labels: &BTreeMap<String, String>) -> Self {
         let value = |key| labels.get(key).filter(|value| !value.is_empty()).cloned();
