@@ -45,12 +45,12 @@ pub(crate) enum Literal {
 #[derive(Debug, Clone)]
 pub(crate) struct Ident {
     pub name: String,
-    pub place: Place,
+    pub resolution: Resolution,
 }
 
 /// The source of a name's value.
 #[derive(Debug, Clone, Default)]
-pub(crate) enum Place {
+pub(crate) enum Resolution {
     #[default]
     Unresolved,
     /// A variable of a macro: its place among those that are in scope.
@@ -159,8 +159,8 @@ impl Node {
 
     pub(crate) fn ident(at: u32, name: &str) -> Self {
         let name = name.to_owned();
-        let place = Place::Unresolved;
-        Self::new(at, Kind::Ident(Ident { name, place }))
+        let resolution = Resolution::Unresolved;
+        Self::new(at, Kind::Ident(Ident { name, resolution }))
     }
 
     pub(crate) fn call(at: u32, function: &str, target: Option<Node>, args: Vec<Node>) -> Self {

@@ -5,63 +5,63 @@
 
 mod literals;
 
-use crate::ast::{Call, Fold, FoldKind, Ident, Kind, Literal, Node, Place, Select};
+use crate::ast::{Call, Fold, FoldKind, Ident, Kind, Literal, Node, Resolution, Select};
 use crate::env::Env;
-use crate::error::Fault;
+use crate::error::Issue;
 use crate::library::{overloads, type_named};
-use crate::types::{Found, Type, most_general};
+use crate::types::{Substitutions, Type, most_general};
 
 /// Types that only the making of patches uses.
 const PATCH: &str = "JSONPatch";
 const OBJECT: &str = "Object";
 
 /// Annotates the tree of an expression of `length` bytes; what is wrong, if anything is.
-pub(crate) fn check(env: &Env, root: &mut Node, length: usize) -> Vec<Fault> {
+pub(crate) fn check(env: &Env, root: &mut Node, length: usize) -> Vec<Issue> {
     let mut checker = Checker {
         env,
-        found: Found::new(length),
+        substitutions: Substitutions::new(length),
         params: 0,
         scope: Vec::new(),
-        faults: Vec::new(),
+        issues: Vec::new(),
     };
     checker.check(root);
-    checker.settle(root);
-    if checker.found.is_exhausted() {
+    checker.substitute_all(root);
+    if checker.substitutions.is_exhausted() {
         let message = "the types in this expression are too large".to_owned();
-        return vec![Fault { at: 0, message }];
+        return vec![Issue { at: 0, message }];
     }
-    if checker.faults.is_empty() {
-        literals::check(root, false, &mut 0, &mut checker.faults);
+    if checker.issues.is_empty() {
+        literals::check(root, false, &mut 0, &mut checker.issues);
     }
-    checker.faults
+    checker.issues
 }
 
 struct Checker<'e> {
     env: &'e Env,
-    found: Found,
+    substitutions: Substitutions,
     /// Type parameters given out.
     params: u32,
     /// Variables of macros, the innermost last.
     scope: Vec<(String, Type)>,
-    faults: Vec<Fault>,
+    issues: Vec<Issue>,
 }
 
 impl Checker<'_> {
-    fn fault(&mut self, at: u32, message: String) -> Type {
-        self.faults.push(Fault { at, message });
+    fn issue(&mut self, at: u32, message: String) -> Type {
+        self.issues.push(Issue { at, message });
         Type::Error
     }
 
     fn undeclared(&mut self, at: u32, name: &str) -> Type {
-        self.fault(at, format!("undeclared reference to '{name}' (in container '')"))
+        self.issue(at, format!("undeclared reference to '{name}' (in container '')"))
     }
 
     fn mismatch(&mut self, at: u32, expected: &Type, found: &Type) -> Type {
         let (expected, found) = (
-            self.found.resolve(expected, false),
-            self.found.resolve(found, false),
+            self.substitutions.resolve(expected, false),
+            self.substitutions.resolve(found, false),
         );
-        self.fault(at, format!("expected type '{expected}' but found '{found}'"))
+        self.issue(at, format!("expected type '{expected}' but found '{found}'"))
     }
 
     fn fresh(&mut self) -> Type {
@@ -78,7 +78,7 @@ impl Checker<'_> {
             Kind::Logic(_, terms) => {
                 for term in terms {
                     let ty = self.check(term);
-                    if !self.found.fit(&ty, &Type::Bool) {
+                    if !self.substitutions.fit(&ty, &Type::Bool) {
                         self.mismatch(term.at, &Type::Bool, &ty);
                     }
                 }
@@ -134,8 +134,8 @@ impl Checker<'_> {
             }
         };
         // Measured here, before another expression can double it.
-        self.found.resolve(&ty, false);
-        let ty = if self.found.is_exhausted() {
+        self.substitutions.resolve(&ty, false);
+        let ty = if self.substitutions.is_exhausted() {
             Type::Error
         } else {
             ty
@@ -145,10 +145,10 @@ impl Checker<'_> {
     }
 
     /// Replaces what was found out later, everywhere.
-    fn settle(&self, node: &mut Node) {
-        node.ty = self.found.resolve(&node.ty, true);
+    fn substitute_all(&self, node: &mut Node) {
+        node.ty = self.substitutions.resolve(&node.ty, true);
         for part in node.kind.parts_mut() {
-            self.settle(part);
+            self.substitute_all(part);
         }
     }
 
@@ -157,11 +157,11 @@ impl Checker<'_> {
             for field in &made.fields {
                 let known = matches!(field.name.as_str(), "op" | "path" | "from" | "value");
                 if !known {
-                    self.fault(field.at, format!("undefined field '{}'", field.name));
-                } else if field.name != "value" && !self.found.fit(&Type::String, &field.value.ty) {
-                    let given = self.found.resolve(&field.value.ty, false);
+                    self.issue(field.at, format!("undefined field '{}'", field.name));
+                } else if field.name != "value" && !self.substitutions.fit(&Type::String, &field.value.ty) {
+                    let given = self.substitutions.resolve(&field.value.ty, false);
                     let name = &field.name;
-                    self.fault(
+                    self.issue(
                         field.at,
                         format!("expected type of field '{name}' is 'string' but provided type is '{given}'"),
                     );
@@ -176,7 +176,7 @@ impl Checker<'_> {
         if !optional {
             return ty;
         }
-        match self.found.resolve(&ty, false) {
+        match self.substitutions.resolve(&ty, false) {
             Type::Optional(of) => (*of).clone(),
             Type::Dyn => Type::Dyn,
             other => self.mismatch(at, &Type::optional(other.clone()), &other),
@@ -186,22 +186,22 @@ impl Checker<'_> {
     fn join(&mut self, before: Option<Type>, ty: Type) -> Type {
         match before {
             None => ty,
-            Some(before) if self.found.fit(&before, &ty) => most_general(&before, &ty).clone(),
+            Some(before) if self.substitutions.fit(&before, &ty) => most_general(&before, &ty).clone(),
             Some(_) => Type::Dyn,
         }
     }
 
     fn ident(&mut self, at: u32, ident: &mut Ident) -> Type {
         if let Some(index) = self.scope.iter().rposition(|(name, _)| *name == ident.name) {
-            ident.place = Place::Local(index);
+            ident.resolution = Resolution::Local(index);
             return self.scope[index].1.clone();
         }
         if let Some(decl) = self.env.variable_decl(&ident.name) {
-            ident.place = Place::Variable;
+            ident.resolution = Resolution::Variable;
             return decl.ty();
         }
         if let Some(ty) = type_named(&ident.name) {
-            ident.place = Place::Type(ty);
+            ident.resolution = Resolution::Type(ty);
             return Type::Type;
         }
         self.undeclared(at, &ident.name)
@@ -227,7 +227,7 @@ impl Checker<'_> {
         {
             let known = self.env.computed.iter().any(|(name, _)| name == field);
             if !known {
-                return self.fault(at, format!("undefined field '{field}'"));
+                return self.issue(at, format!("undefined field '{field}'"));
             }
             // `has(variables.a)`, and `a` is declared.
             node.kind = Kind::Literal(Literal::Bool(true));
@@ -254,21 +254,21 @@ impl Checker<'_> {
         }
         let computed = name.strip_prefix("variables.").and_then(|name| {
             let index = self.env.computed.iter().position(|(known, _)| known == name)?;
-            Some((Place::Computed(index), self.env.computed[index].1.clone()))
+            Some((Resolution::Computed(index), self.env.computed[index].1.clone()))
         });
-        let (place, ty) = if let Some(found) = computed {
+        let (resolution, ty) = if let Some(found) = computed {
             found
         } else if let Some(decl) = self.env.variable_decl(&name) {
-            (Place::Variable, decl.ty())
+            (Resolution::Variable, decl.ty())
         } else {
-            (Place::Type(type_named(&name)?), Type::Type)
+            (Resolution::Type(type_named(&name)?), Type::Type)
         };
-        node.kind = Kind::Ident(Ident { name, place });
+        node.kind = Kind::Ident(Ident { name, resolution });
         Some(ty)
     }
 
     fn field(&mut self, at: u32, operand: &Type, field: &str) -> Type {
-        match self.found.resolve(operand, false) {
+        match self.substitutions.resolve(operand, false) {
             Type::Optional(inner) => match self.field(at, &inner, field) {
                 ty @ Type::Optional(_) => ty,
                 ty => Type::optional(ty),
@@ -277,17 +277,17 @@ impl Checker<'_> {
             Type::Object(name) => match self.env.object(&name) {
                 Some(decl) => match decl.field(field) {
                     Some(found) => found.ty(),
-                    None => self.fault(at, format!("undefined field '{field}'")),
+                    None => self.issue(at, format!("undefined field '{field}'")),
                 },
                 None => Type::Dyn,
             },
             param @ Type::Param(_) => {
-                self.found.fit(&Type::Dyn, &param);
+                self.substitutions.fit(&Type::Dyn, &param);
                 Type::Dyn
             }
             Type::Dyn | Type::Error => Type::Dyn,
             other => {
-                self.fault(at, format!("type '{other}' does not support field selection"));
+                self.issue(at, format!("type '{other}' does not support field selection"));
                 Type::Dyn
             }
         }
@@ -320,11 +320,11 @@ impl Checker<'_> {
             let base = self.params;
             self.params += overload.params;
             let wanted: Vec<Type> = overload.args.iter().map(|ty| ty.shifted(base)).collect();
-            if !self.found.fit_all(given.iter().zip(&wanted)) {
+            if !self.substitutions.fit_all(given.iter().zip(&wanted)) {
                 continue;
             }
             call.overloads.push(overload);
-            let ty = self.found.resolve(&overload.result.shifted(base), false);
+            let ty = self.substitutions.resolve(&overload.result.shifted(base), false);
             result = Some(match result {
                 Some(before) if before != ty => Type::Dyn,
                 _ => ty,
@@ -336,14 +336,14 @@ impl Checker<'_> {
     fn no_overload(&mut self, at: u32, function: &str, given: &[Type], member: bool) -> Type {
         let shown: Vec<String> = given
             .iter()
-            .map(|ty| self.found.resolve(ty, true).to_string())
+            .map(|ty| self.substitutions.resolve(ty, true).to_string())
             .collect();
         let signature = if member {
             format!("{}.({})", shown[0], shown[1..].join(", "))
         } else {
             format!("({})", shown.join(", "))
         };
-        self.fault(
+        self.issue(
             at,
             format!("found no matching overload for '{function}' applied to '{signature}'"),
         )
@@ -353,8 +353,8 @@ impl Checker<'_> {
     fn choice(&mut self, at: u32, given: &[Type; 3]) -> Type {
         let result = self.fresh();
         let wanted = [Type::Bool, result.clone(), result.clone()];
-        if self.found.fit_all(given.iter().zip(&wanted)) {
-            self.found.resolve(&result, false)
+        if self.substitutions.fit_all(given.iter().zip(&wanted)) {
+            self.substitutions.resolve(&result, false)
         } else {
             self.no_overload(at, "_?_:_", given, false)
         }
@@ -362,19 +362,19 @@ impl Checker<'_> {
 
     fn fold(&mut self, at: u32, fold: &mut Fold) -> Type {
         let range = self.check(&mut fold.range);
-        let range = self.found.resolve(&range, false);
+        let range = self.substitutions.resolve(&range, false);
         let two = fold.second.is_some();
         let (first, second) = match &range {
             Type::List(of) if two => (Type::Int, (**of).clone()),
             Type::List(of) => ((**of).clone(), Type::Error),
             Type::Map(of) => (of.0.clone(), of.1.clone()),
             Type::Dyn | Type::Error | Type::Param(_) => {
-                self.found.fit(&Type::Dyn, &range);
+                self.substitutions.fit(&Type::Dyn, &range);
                 (Type::Dyn, Type::Dyn)
             }
             other => {
                 let why = "cannot be range of a comprehension (must be list, map, or dynamic)";
-                self.fault(fold.range.at, format!("expression of type '{other}' {why}"));
+                self.issue(fold.range.at, format!("expression of type '{other}' {why}"));
                 (Type::Error, Type::Error)
             }
         };
@@ -388,7 +388,7 @@ impl Checker<'_> {
         self.scope.truncate(outside);
         let result = match fold.kind {
             FoldKind::All | FoldKind::Exists => {
-                if !self.found.fit(&body, &Type::Bool) {
+                if !self.substitutions.fit(&body, &Type::Bool) {
                     self.mismatch(fold.body.at, &Type::Bool, &body);
                 }
                 return Type::Bool;
@@ -405,10 +405,10 @@ impl Checker<'_> {
             FoldKind::Map => Type::map(first, body),
             FoldKind::MapEntry => {
                 let entries = Type::map(self.fresh(), self.fresh());
-                if !self.found.fit(&body, &entries) {
+                if !self.substitutions.fit(&body, &entries) {
                     return self.no_overload(at, "cel.@mapInsert", &[entries, body], false);
                 }
-                self.found.resolve(&entries, false)
+                self.substitutions.resolve(&entries, false)
             }
         };
         match filter {

@@ -51,12 +51,12 @@ impl Env {
     /// Everything that is wrong with it.
     pub fn compile(&self, source: &str) -> Result<Program, CompileError> {
         let mut root =
-            crate::parser::parse(source).map_err(|fault| CompileError::new(source, vec![fault]))?;
-        let faults = checker::check(self, &mut root, source.len());
-        if faults.is_empty() {
+            crate::parser::parse(source).map_err(|issue| CompileError::new(source, vec![issue]))?;
+        let issues = checker::check(self, &mut root, source.len());
+        if issues.is_empty() {
             Ok(Program { root })
         } else {
-            Err(CompileError::new(source, faults))
+            Err(CompileError::new(source, issues))
         }
     }
 

@@ -7,56 +7,56 @@ use std::fmt;
 #[error("{}", self.text())]
 pub struct CompileError {
     expression: String,
-    faults: Vec<Fault>,
+    issues: Vec<Issue>,
 }
 
 /// One fault and where it is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Fault {
+pub struct Issue {
     /// Characters before it in the source.
     pub at: u32,
     pub message: String,
 }
 
 /// Lines longer than this aren't shown with the message.
-const LONGEST_SNIPPET: usize = 16384;
+const MAX_SNIPPET_CHARS: usize = 16384;
 /// Once a message is this long, further faults are only counted. Each repeats its line of the expression.
-const LONGEST_MESSAGE: usize = 16384;
+const MAX_MESSAGE_BYTES: usize = 16384;
 
 impl CompileError {
-    pub(crate) fn new(expression: &str, mut faults: Vec<Fault>) -> Self {
-        faults.sort_by_key(|fault| fault.at);
+    pub(crate) fn new(expression: &str, mut issues: Vec<Issue>) -> Self {
+        issues.sort_by_key(|issue| issue.at);
         Self {
             expression: expression.to_owned(),
-            faults,
+            issues,
         }
     }
 
     /// The messages without their places.
     pub fn messages(&self) -> impl Iterator<Item = &str> {
-        self.faults.iter().map(|fault| fault.message.as_str())
+        self.issues.iter().map(|issue| issue.message.as_str())
     }
 
     fn text(&self) -> String {
         let (mut shown, mut length) = (Vec::new(), 0);
-        for fault in &self.faults {
-            if length > LONGEST_MESSAGE {
+        for issue in &self.issues {
+            if length > MAX_MESSAGE_BYTES {
                 shown.push(format!(
                     "{} more errors were truncated",
-                    self.faults.len() - shown.len()
+                    self.issues.len() - shown.len()
                 ));
                 break;
             }
-            let text = self.show(fault);
+            let text = self.show(issue);
             length += text.len();
             shown.push(text);
         }
         shown.join("\n")
     }
 
-    fn show(&self, fault: &Fault) -> String {
+    fn show(&self, issue: &Issue) -> String {
         let mut line_number = 1;
-        let mut column = fault.at as usize;
+        let mut column = issue.at as usize;
         let mut shown = "";
         for line in self.expression.split('\n') {
             shown = line;
@@ -67,8 +67,8 @@ impl CompileError {
             column -= length + 1;
             line_number += 1;
         }
-        let mut text = format!("ERROR: <input>:{line_number}:{}: {}", column + 1, fault.message);
-        if shown.chars().count() <= LONGEST_SNIPPET {
+        let mut text = format!("ERROR: <input>:{line_number}:{}: {}", column + 1, issue.message);
+        if shown.chars().count() <= MAX_SNIPPET_CHARS {
             text.push_str("\n | ");
             text.push_str(&shown.replace('\t', " "));
             text.push_str("\n | ");
@@ -88,21 +88,21 @@ impl CompileError {
 
 /// Why an expression has no value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EvalError(Box<Why>);
+pub struct EvalError(Box<Cause>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Why {
+enum Cause {
     TooCostly,
     Failed(String),
 }
 
 impl EvalError {
     pub(crate) fn new(message: impl Into<String>) -> Self {
-        Self(Box::new(Why::Failed(message.into())))
+        Self(Box::new(Cause::Failed(message.into())))
     }
 
     pub(crate) fn too_costly() -> Self {
-        Self(Box::new(Why::TooCostly))
+        Self(Box::new(Cause::TooCostly))
     }
 
     pub(crate) fn no_such_overload() -> Self {
@@ -115,15 +115,15 @@ impl EvalError {
 
     /// The cost limit ended it; nothing may treat this as an answer.
     pub fn is_cost(&self) -> bool {
-        *self.0 == Why::TooCostly
+        *self.0 == Cause::TooCostly
     }
 }
 
 impl fmt::Display for EvalError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &*self.0 {
-            Why::TooCostly => f.write_str("operation cancelled: actual cost limit exceeded"),
-            Why::Failed(message) => f.write_str(message),
+            Cause::TooCostly => f.write_str("operation cancelled: actual cost limit exceeded"),
+            Cause::Failed(message) => f.write_str(message),
         }
     }
 }

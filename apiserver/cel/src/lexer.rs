@@ -1,7 +1,7 @@
 //! Source text to tokens, by the lexical rules of CEL.
 
 use crate::ast::Literal;
-use crate::error::Fault;
+use crate::error::Issue;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Token {
@@ -28,7 +28,7 @@ const SYMBOLS: [&str; 24] = [
     "[", "]", "{", "}",
 ];
 
-pub(crate) fn lex(source: &str) -> Result<Vec<Lexeme>, Fault> {
+pub(crate) fn lex(source: &str) -> Result<Vec<Lexeme>, Issue> {
     let chars: Vec<char> = source.chars().collect();
     let mut lexer = Lexer { chars: &chars, at: 0 };
     let mut found = Vec::new();
@@ -63,8 +63,8 @@ impl Lexer<'_> {
         self.chars.get(self.at + ahead).copied()
     }
 
-    fn fault(&self, at: usize, message: impl Into<String>) -> Fault {
-        Fault {
+    fn issue(&self, at: usize, message: impl Into<String>) -> Issue {
+        Issue {
             at: position(at),
             message: format!("Syntax error: {}", message.into()),
         }
@@ -84,7 +84,7 @@ impl Lexer<'_> {
         }
     }
 
-    fn token(&mut self) -> Result<Token, Fault> {
+    fn token(&mut self) -> Result<Token, Issue> {
         let start = self.at;
         let Some(first) = self.peek(0) else {
             return Ok(Token::End);
@@ -120,10 +120,10 @@ impl Lexer<'_> {
                 return Ok(Token::Symbol(symbol));
             }
         }
-        Err(self.fault(start, format!("token recognition error at: '{first}'")))
+        Err(self.issue(start, format!("token recognition error at: '{first}'")))
     }
 
-    fn quoted(&mut self) -> Result<Token, Fault> {
+    fn quoted(&mut self) -> Result<Token, Issue> {
         let start = self.at;
         self.at += 1;
         let mut name = String::new();
@@ -135,10 +135,10 @@ impl Lexer<'_> {
                 _ => break,
             }
         }
-        Err(self.fault(start, "token recognition error at: '`'"))
+        Err(self.issue(start, "token recognition error at: '`'"))
     }
 
-    fn number(&mut self) -> Result<Literal, Fault> {
+    fn number(&mut self) -> Result<Literal, Issue> {
         let start = self.at;
         let hexadecimal = self.peek(0) == Some('0') && matches!(self.peek(1), Some('x' | 'X'));
         let mut is_double = false;
@@ -189,8 +189,8 @@ impl Lexer<'_> {
         }
     }
 
-    fn plain(&self, at: usize, message: &str) -> Fault {
-        Fault {
+    fn plain(&self, at: usize, message: &str) -> Issue {
+        Issue {
             at: position(at),
             message: message.to_owned(),
         }
@@ -203,7 +203,7 @@ impl Lexer<'_> {
     }
 
     /// A string or bytes, if one begins here.
-    fn text_literal(&mut self) -> Result<Option<Literal>, Fault> {
+    fn text_literal(&mut self) -> Result<Option<Literal>, Issue> {
         let start = self.at;
         let (mut raw, mut bytes, mut length) = (false, false, 0);
         while let Some(c @ ('r' | 'R' | 'b' | 'B')) = self.peek(length) {
@@ -228,14 +228,14 @@ impl Lexer<'_> {
         let mut content = Content::default();
         loop {
             let Some(c) = self.peek(0) else {
-                return Err(self.fault(start, "token recognition error: the text has no end"));
+                return Err(self.issue(start, "token recognition error: the text has no end"));
             };
             if c == quote && (!triple || (self.peek(1) == Some(quote) && self.peek(2) == Some(quote))) {
                 self.at += if triple { 3 } else { 1 };
                 break;
             }
             if !triple && matches!(c, '\n' | '\r') {
-                return Err(self.fault(start, "token recognition error: the text has no end on its line"));
+                return Err(self.issue(start, "token recognition error: the text has no end on its line"));
             }
             self.at += 1;
             if c == '\\' && !raw {
@@ -258,12 +258,12 @@ impl Lexer<'_> {
             Literal::Bytes(content.0)
         } else {
             let text =
-                String::from_utf8(content.0).map_err(|_| self.fault(start, "invalid string literal"))?;
+                String::from_utf8(content.0).map_err(|_| self.issue(start, "invalid string literal"))?;
             Literal::String(text)
         }))
     }
 
-    fn escape(&mut self, bytes: bool, content: &mut Content) -> Result<(), Fault> {
+    fn escape(&mut self, bytes: bool, content: &mut Content) -> Result<(), Issue> {
         let start = self.at - 1;
         let unknown = |lexer: &Self| lexer.plain(start, "invalid string literal: unable to unescape string");
         let c = self.peek(0).ok_or_else(|| unknown(self))?;

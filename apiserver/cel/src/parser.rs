@@ -5,7 +5,7 @@
 mod macros;
 
 use crate::ast::{Element, Entry, Field, Kind, Literal, Node, Select, Struct};
-use crate::error::Fault;
+use crate::error::Issue;
 use crate::lexer::{Lexeme, Token, lex};
 
 /// Levels of expressions within expressions; upstream's default.
@@ -34,13 +34,13 @@ const RESERVED: [&str; 18] = [
     "while",
     "in",
 ];
-const BEGINNINGS: &str = "{'[', '{', '(', '.', '-', '!', 'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UINT, STRING, \
+const EXPECTED_TOKENS: &str = "{'[', '{', '(', '.', '-', '!', 'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UINT, STRING, \
                           BYTES, IDENTIFIER}";
 
-pub(crate) fn parse(source: &str) -> Result<Node, Fault> {
+pub(crate) fn parse(source: &str) -> Result<Node, Issue> {
     let length = source.chars().count();
     if length > MAX_LENGTH {
-        return Err(Fault {
+        return Err(Issue {
             at: 0,
             message: format!("expression code point size exceeds limit: size: {length}, limit {MAX_LENGTH}"),
         });
@@ -72,10 +72,10 @@ struct Parser {
     negated: Option<usize>,
 }
 
-type Parsed = Result<Node, Fault>;
+type Parsed = Result<Node, Issue>;
 
-fn syntax(at: u32, message: String) -> Fault {
-    Fault {
+fn syntax(at: u32, message: String) -> Issue {
+    Issue {
         at,
         message: format!("Syntax error: {message}"),
     }
@@ -125,7 +125,7 @@ impl Parser {
         found
     }
 
-    fn expect(&mut self, symbol: &str) -> Result<u32, Fault> {
+    fn expect(&mut self, symbol: &str) -> Result<u32, Issue> {
         self.take(symbol).ok_or_else(|| {
             let found = self.peek();
             syntax(found.at, format!("missing '{symbol}' at '{}'", found.text))
@@ -274,7 +274,7 @@ impl Parser {
         }
     }
 
-    fn field_name(&mut self) -> Result<(String, bool), Fault> {
+    fn field_name(&mut self) -> Result<(String, bool), Issue> {
         let found = self.advance();
         match found.token {
             Token::Identifier(name) => Ok((name, false)),
@@ -290,7 +290,7 @@ impl Parser {
         let found = self.advance();
         match found.token {
             Token::Literal(Literal::Int(i64::MIN)) if self.negated != self.next.checked_sub(1) => {
-                Err(Fault {
+                Err(Issue {
                     at: found.at,
                     message: "invalid int literal".to_owned(),
                 })
@@ -328,14 +328,14 @@ impl Parser {
             Token::Symbol("{") => self.map(found.at),
             _ => Err(syntax(
                 found.at,
-                format!("mismatched input '{}' expecting {BEGINNINGS}", found.text),
+                format!("mismatched input '{}' expecting {EXPECTED_TOKENS}", found.text),
             )),
         }
     }
 
     fn named(&mut self, at: u32, name: String) -> Parsed {
         if RESERVED.contains(&name.as_str()) {
-            return Err(Fault {
+            return Err(Issue {
                 at,
                 message: format!("reserved identifier: {name}"),
             });
@@ -348,7 +348,7 @@ impl Parser {
         Self::bounded(macros::global(open, &name, args)?)
     }
 
-    fn arguments(&mut self, end: &str) -> Result<Vec<Node>, Fault> {
+    fn arguments(&mut self, end: &str) -> Result<Vec<Node>, Issue> {
         let mut found = Vec::new();
         if self.take(end).is_some() {
             return Ok(found);
@@ -402,8 +402,8 @@ impl Parser {
     }
 }
 
-fn too_deep(at: u32) -> Fault {
-    Fault {
+fn too_deep(at: u32) -> Issue {
+    Issue {
         at,
         message: format!("expression recursion limit exceeded: {MAX_DEPTH}"),
     }
@@ -449,8 +449,8 @@ mod tests {
             ("has(a)", 4, "invalid argument to has() macro"),
             ("[1].all(1, true)", 8, "argument must be a simple name"),
         ] {
-            let fault = parse(source).expect_err(source);
-            assert_eq!((fault.at, fault.message.as_str()), (at, message), "{source}");
+            let issue = parse(source).expect_err(source);
+            assert_eq!((issue.at, issue.message.as_str()), (at, message), "{source}");
         }
     }
 

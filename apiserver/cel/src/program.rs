@@ -3,7 +3,7 @@
 mod allowance;
 mod folds;
 
-use crate::ast::{Call, Ident, Kind, Literal, Node, Place, Select};
+use crate::ast::{Call, Ident, Kind, Literal, Node, Resolution, Select};
 use crate::cost::{self, PER_CALL_LIMIT};
 use crate::error::EvalError;
 use crate::library::search;
@@ -178,24 +178,24 @@ impl<'a> Run<'a> {
     }
 
     fn ident(&mut self, ident: &'a Ident) -> Outcome<'a> {
-        match &ident.place {
-            Place::Local(index) => {
+        match &ident.resolution {
+            Resolution::Local(index) => {
                 self.charge(1)?;
                 Ok(self.locals[*index].clone())
             }
-            Place::Variable => {
+            Resolution::Variable => {
                 self.charge(1)?;
                 let found = self.variables.iter().find(|(name, _)| *name == ident.name);
                 found
                     .map(|(_, value)| value.clone())
                     .ok_or_else(|| EvalError::new(format!("no such attribute(s): {}", ident.name)))
             }
-            Place::Computed(index) => {
+            Resolution::Computed(index) => {
                 self.charge(2)?;
                 self.computed(*index)
             }
-            Place::Type(ty) => Ok(Value::Type(Arc::new(ty.clone()))),
-            Place::Unresolved => Err(EvalError::new(format!("no such attribute(s): {}", ident.name))),
+            Resolution::Type(ty) => Ok(Value::Type(Arc::new(ty.clone()))),
+            Resolution::Unresolved => Err(EvalError::new(format!("no such attribute(s): {}", ident.name))),
         }
     }
 

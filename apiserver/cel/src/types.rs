@@ -98,7 +98,7 @@ impl Type {
         )
     }
 
-    fn contains(&self, param: u32, found: &Found) -> bool {
+    fn contains(&self, param: u32, found: &Substitutions) -> bool {
         match self {
             _ if !found.visit(self) => true,
             Self::Param(id) if *id == param => true,
@@ -148,7 +148,7 @@ impl fmt::Display for Type {
 
 /// The inferred type parameters.
 #[derive(Debug)]
-pub(crate) struct Found {
+pub(crate) struct Substitutions {
     types: Vec<Option<Type>>,
     /// The values that changes have replaced, so that they can be restored.
     replaced: Vec<(u32, Option<Type>)>,
@@ -157,7 +157,7 @@ pub(crate) struct Found {
     containers_left: Cell<usize>,
 }
 
-impl Found {
+impl Substitutions {
     /// For an expression of `length` bytes.
     pub(crate) fn new(length: usize) -> Self {
         Self {
@@ -295,15 +295,15 @@ enum Fit {
 
 /// The more general one of two compatible types.
 pub(crate) fn most_general<'t>(a: &'t Type, b: &'t Type) -> &'t Type {
-    if says_less(a, b) { a } else { b }
+    if is_less_specific(a, b) { a } else { b }
 }
 
-fn says_less(a: &Type, b: &Type) -> bool {
+fn is_less_specific(a: &Type, b: &Type) -> bool {
     match (a, b) {
         (Type::Dyn | Type::Error | Type::Param(_), _) => true,
         (_, Type::Dyn | Type::Error | Type::Param(_)) => false,
-        (Type::List(a), Type::List(b)) | (Type::Optional(a), Type::Optional(b)) => says_less(a, b),
-        (Type::Map(a), Type::Map(b)) => says_less(&a.0, &b.0) && says_less(&a.1, &b.1),
+        (Type::List(a), Type::List(b)) | (Type::Optional(a), Type::Optional(b)) => is_less_specific(a, b),
+        (Type::Map(a), Type::Map(b)) => is_less_specific(&a.0, &b.0) && is_less_specific(&a.1, &b.1),
         (a, b) => a == b,
     }
 }
@@ -314,7 +314,7 @@ mod tests {
 
     #[test]
     fn a_parameter_stands_for_one_type() {
-        let mut found = Found::new(0);
+        let mut found = Substitutions::new(0);
         let (a, list) = (Type::Param(0), Type::list(Type::Param(0)));
         assert!(found.fit_all([(&Type::list(Type::Int), &list), (&Type::Int, &a)].into_iter()));
         assert!(!found.fit(&Type::String, &a));
@@ -325,7 +325,7 @@ mod tests {
 
     #[test]
     fn null_fits_what_can_be_absent() {
-        let mut found = Found::new(0);
+        let mut found = Substitutions::new(0);
         assert!(found.fit(&Type::Null, &Type::Timestamp));
         assert!(!found.fit(&Type::Null, &Type::String));
         assert!(found.fit(&Type::Null, &Type::Dyn));

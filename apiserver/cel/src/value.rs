@@ -54,7 +54,7 @@ pub enum Value<'a> {
 #[derive(Debug, Clone)]
 pub enum Text<'a> {
     Borrowed(&'a str),
-    Made(Arc<str>),
+    Owned(Arc<str>),
 }
 
 impl Deref for Text<'_> {
@@ -63,7 +63,7 @@ impl Deref for Text<'_> {
     fn deref(&self) -> &str {
         match self {
             Self::Borrowed(text) => text,
-            Self::Made(text) => text,
+            Self::Owned(text) => text,
         }
     }
 }
@@ -72,7 +72,7 @@ impl<'a> From<Cow<'a, str>> for Text<'a> {
     fn from(text: Cow<'a, str>) -> Self {
         match text {
             Cow::Borrowed(text) => Self::Borrowed(text),
-            Cow::Owned(text) => Self::Made(text.into()),
+            Cow::Owned(text) => Self::Owned(text.into()),
         }
     }
 }
@@ -80,13 +80,13 @@ impl<'a> From<Cow<'a, str>> for Text<'a> {
 #[derive(Debug, Clone)]
 pub enum List<'a> {
     Json(&'a [serde_json::Value], Option<&'a Decl>),
-    Made(Arc<Vec<Value<'a>>>),
+    Owned(Arc<Vec<Value<'a>>>),
 }
 
 #[derive(Debug, Clone)]
 pub enum MapValue<'a> {
     Json(&'a serde_json::Map<String, serde_json::Value>, Option<&'a Decl>),
-    Made(Arc<BTreeMap<Key<'a>, Value<'a>>>),
+    Owned(Arc<BTreeMap<Key<'a>, Value<'a>>>),
     /// A map of maps. Where a key has none, an expression reads an empty one.
     Nested(Arc<BTreeMap<Key<'a>, Value<'a>>>),
 }
@@ -110,7 +110,7 @@ impl<'a> List<'a> {
     pub fn len(&self) -> usize {
         match self {
             Self::Json(items, _) => items.len(),
-            Self::Made(items) => items.len(),
+            Self::Owned(items) => items.len(),
         }
     }
 
@@ -127,7 +127,7 @@ impl<'a> List<'a> {
                 });
                 items.get(index).map(|item| Value::read(item, of))
             }
-            Self::Made(items) => items.get(index).cloned().map(Ok),
+            Self::Owned(items) => items.get(index).cloned().map(Ok),
         }
     }
 
@@ -141,7 +141,7 @@ impl<'a> List<'a> {
     /// An item isn't what its schema says.
     pub(crate) fn items(&self) -> Result<Cow<'_, [Value<'a>]>, EvalError> {
         match self {
-            Self::Made(items) => Ok(Cow::Borrowed(items)),
+            Self::Owned(items) => Ok(Cow::Borrowed(items)),
             Self::Json(..) => self.iter().collect::<Result<Vec<_>, _>>().map(Cow::Owned),
         }
     }
@@ -151,7 +151,7 @@ impl<'a> MapValue<'a> {
     pub fn len(&self) -> usize {
         match self {
             Self::Json(fields, _) => fields.len(),
-            Self::Made(entries) | Self::Nested(entries) => entries.len(),
+            Self::Owned(entries) | Self::Nested(entries) => entries.len(),
         }
     }
 
@@ -167,7 +167,7 @@ impl<'a> MapValue<'a> {
                 let field = fields.get(&*unescape(name))?;
                 Some(Value::read(field, Some(declared)))
             }
-            _ => self.get(&Key::String(Text::Made(name.into()))),
+            _ => self.get(&Key::String(Text::Owned(name.into()))),
         }
     }
 
@@ -178,7 +178,7 @@ impl<'a> MapValue<'a> {
                 fields.get(&**name).map(|value| Value::read(value, of))
             }
             (Self::Json(..), _) => None,
-            (Self::Made(entries), key) => order::find(entries, key).cloned().map(Ok),
+            (Self::Owned(entries), key) => order::find(entries, key).cloned().map(Ok),
             (Self::Nested(entries), key) => {
                 let found = order::find(entries, key).cloned();
                 Some(Ok(found.unwrap_or_else(|| Value::map(BTreeMap::new()))))
@@ -200,7 +200,7 @@ impl<'a> MapValue<'a> {
                 .keys()
                 .map(|name| Key::String(Text::Borrowed(name)))
                 .collect(),
-            Self::Made(entries) | Self::Nested(entries) => entries.keys().cloned().collect(),
+            Self::Owned(entries) | Self::Nested(entries) => entries.keys().cloned().collect(),
         }
     }
 }
@@ -218,7 +218,7 @@ impl<'a> From<Key<'a>> for Value<'a> {
 
 impl<'a> Value<'a> {
     pub fn text(text: impl Into<String>) -> Self {
-        Self::String(Text::Made(text.into().into()))
+        Self::String(Text::Owned(text.into().into()))
     }
 
     pub fn borrowed(text: &'a str) -> Self {
@@ -226,7 +226,7 @@ impl<'a> Value<'a> {
     }
 
     pub(crate) fn list(items: Vec<Value<'a>>) -> Self {
-        Self::List(List::Made(Arc::new(items)))
+        Self::List(List::Owned(Arc::new(items)))
     }
 
     pub(crate) fn texts(items: impl IntoIterator<Item = String>) -> Self {
@@ -234,7 +234,7 @@ impl<'a> Value<'a> {
     }
 
     pub(crate) fn map(entries: BTreeMap<Key<'a>, Value<'a>>) -> Self {
-        Self::Map(MapValue::Made(Arc::new(entries)))
+        Self::Map(MapValue::Owned(Arc::new(entries)))
     }
 
     pub(crate) fn some(value: Value<'a>) -> Self {

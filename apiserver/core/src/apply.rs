@@ -24,13 +24,13 @@ use quantity::Quantity;
 use serde_json::{Map, Value, json};
 
 use crate::field_error::quote;
-use crate::field_validation::{Decoded, Target, judge, normalize, parse_yaml};
+use crate::field_validation::{Decoded, Target, normalize, parse_yaml, report_problems};
 use crate::options::FieldValidation;
 use crate::status::ApiError;
 use crate::tree;
 
 pub use field_set::{FieldSet, PathElement};
-use managed_fields::{Managed, ManagerKey};
+use managed_fields::{ManagedFields, ManagerKey};
 use updater::{Conflicting, Outcome};
 
 /// The writing manager.
@@ -93,13 +93,16 @@ pub fn merged(schema: Option<Schema<'_>>, object: &Value, configuration: &Value)
             ));
         }
     }
-    let merged = merge::merge(Some(object), Some(configuration), typed::Node::of(schema));
+    let merged = merge::merge(Some(object), Some(configuration), typed::Node::new(schema));
     Ok(merged.unwrap_or_else(|| object.clone()))
 }
 
 /// The managed fields to start from: those that a write of the main resource brings, else the live ones.
-fn decode_live_or_new(live: Option<&Value>, new: &Value, writer: &Writer<'_>) -> Managed {
-    let of_live = || live.and_then(|live| Managed::read(live).ok()).unwrap_or_default();
+fn decode_live_or_new(live: Option<&Value>, new: &Value, writer: &Writer<'_>) -> ManagedFields {
+    let of_live = || {
+        live.and_then(|live| ManagedFields::read(live).ok())
+            .unwrap_or_default()
+    };
     if !writer.subresource.is_empty() {
         return of_live();
     }
@@ -107,9 +110,9 @@ fn decode_live_or_new(live: Option<&Value>, new: &Value, writer: &Writer<'_>) ->
     if let [only] = given
         && only.as_object().is_some_and(Map::is_empty)
     {
-        return Managed::default();
+        return ManagedFields::default();
     }
-    match Managed::read(new) {
+    match ManagedFields::read(new) {
         Ok(managed) if !managed.is_empty() => managed,
         _ => of_live(),
     }
@@ -181,7 +184,7 @@ pub fn decode_configuration(body: &[u8], target: Target<'_>) -> Result<Decoded, 
             "error strict decoding YAML: error converting YAML to JSON: {problem}"
         )));
     }
-    let warnings = judge(&parsed.problems, target.validation).map_err(ApiError::bad_request)?;
+    let warnings = report_problems(&parsed.problems, target.validation).map_err(ApiError::bad_request)?;
     Ok(Decoded {
         value: parsed.value,
         warnings,
@@ -202,15 +205,15 @@ pub fn apply(
     force: bool,
 ) -> Result<Value, ApiError> {
     check_configuration(schema, live, config, writer)?;
-    let mut settled = config.clone();
+    let mut canonical = config.clone();
     if let Some(schema) = schema {
-        settle(&mut settled, schema);
+        canonicalize(&mut canonical, schema);
     }
-    let config = &settled;
+    let config = &canonical;
     let mut managed = match live {
-        Some(live) => Managed::read(live)
+        Some(live) => ManagedFields::read(live)
             .map_err(|e| ApiError::internal(format!("failed to decode managed fields: {e}")))?,
-        None => Managed::default(),
+        None => ManagedFields::default(),
     };
     let mut live_object = live.cloned().unwrap_or_else(|| empty_object(config));
     take_managed_fields(&mut live_object);
@@ -245,7 +248,7 @@ pub fn apply(
         normalize(&mut object, schema).map_err(|e| {
             ApiError::internal(format!(
                 "failed to convert new object ({}) to proper version: {e}",
-                shown(config)
+                describe(config)
             ))
         })?;
     }
@@ -258,21 +261,21 @@ pub fn apply(
 /// would count as a change at every apply, and as a conflict with managers that applied the very same.
 ///
 /// `creationTimestamp: null` and its like, which generated manifests carry, mean nothing; `0.5` is `500m`.
-fn settle(value: &mut Value, schema: Schema<'_>) {
+fn canonicalize(value: &mut Value, schema: Schema<'_>) {
     match (schema.shape(), value) {
         (Shape::Object(object), Value::Object(map)) => map.retain(|key, value| {
             let Some((_, schema)) = object.field(key) else {
                 return true;
             };
-            settle(value, schema);
+            canonicalize(value, schema);
             let time = matches!(schema.shape(), Shape::Scalar(Scalar::Time | Scalar::MicroTime));
             !(time && value.is_null())
         }),
         (Shape::List { item, .. }, Value::Array(list)) => {
-            list.iter_mut().for_each(|entry| settle(entry, item));
+            list.iter_mut().for_each(|entry| canonicalize(entry, item));
         }
         (Shape::Map { value: inner, .. }, Value::Object(map)) => {
-            map.values_mut().for_each(|entry| settle(entry, inner));
+            map.values_mut().for_each(|entry| canonicalize(entry, inner));
         }
         (Shape::Scalar(Scalar::Quantity), value @ (Value::String(_) | Value::Number(_))) => {
             if let Ok(quantity) = Quantity::from_value(value) {
@@ -317,7 +320,7 @@ fn check_configuration(
         typed::check(config, schema, &mut String::new()).map_err(|why| {
             plain_error(format!(
                 "failed to create typed patch object ({}): {why}",
-                shown(config)
+                describe(config)
             ))
         })?;
     }
@@ -330,7 +333,7 @@ fn plain_error(message: String) -> ApiError {
 }
 
 /// `namespace/name; group/version, Kind=Kind`
-fn shown(object: &Value) -> String {
+fn describe(object: &Value) -> String {
     let text = |name: &str| object.get(name).and_then(Value::as_str).unwrap_or_default();
     format!(
         "{}/{}; {}, Kind={}",
@@ -342,7 +345,7 @@ fn shown(object: &Value) -> String {
 }
 
 /// `"manager" with subresource "status" using apps/v1`
-fn shown_manager(key: &ManagerKey) -> String {
+fn describe_manager(key: &ManagerKey) -> String {
     let mut text = quote(&key.manager);
     if !key.subresource.is_empty() {
         text.push_str(&format!(" with subresource {}", quote(&key.subresource)));

@@ -159,7 +159,7 @@ rules:
     }
 
     #[test]
-    fn a_policy_that_cannot_be_meant_is_refused() {
+    fn a_policy_that_cannot_be_meant_is_rejected() {
         for (from, to, why) in [
             (
                 "audit.k8s.io/v1\n",
@@ -178,7 +178,7 @@ rules:
             ),
         ] {
             let error = Policy::parse(&POLICY.replace(from, to))
-                .expect_err("refused")
+                .expect_err("rejected")
                 .to_string();
             assert!(error.contains(why), "{error}");
         }
@@ -195,7 +195,7 @@ rules:
     }
 
     #[test]
-    fn a_slip_in_a_rule_is_refused_with_its_field() {
+    fn a_slip_in_a_rule_is_rejected_with_its_field() {
         for (slip, why) in [
             ("users: robot", "users: expected a list"),
             ("users: [1]", "users[0]: expected a string"),

@@ -11,7 +11,7 @@ mod node;
 mod rbac;
 
 pub use attributes::{Attributes, Decision, Subject};
-pub use claim_status::{ClaimRight, ClaimStatusChange};
+pub use claim_status::{ClaimPermission, ClaimStatusChange};
 pub use message::forbidden_reason;
 pub(crate) use node::NODE_LEASE_NAMESPACE;
 pub use node::{NodeAuthorizer, NodeGraph, node_name_of};

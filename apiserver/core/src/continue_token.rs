@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_tokens_are_refused() {
+    fn foreign_tokens_are_rejected() {
         for document in [
             r#"{"v":"v0","rv":1,"start":"a"}"#,
             r#"{"v":"meta.k8s.io/v1","rv":0,"start":"a"}"#,

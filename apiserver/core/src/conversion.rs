@@ -115,7 +115,7 @@ fn autoscaler_to_v1(object: &mut Value) {
 }
 
 fn autoscaler_to_v2(object: &mut Value) {
-    let mut parked = |key: &str, part: &str, field: &str| {
+    let mut take_annotation = |key: &str, part: &str, field: &str| {
         let text = tree::remove(object, &["metadata", "annotations", key])?;
         let value = kubeschema::json::parse(text.as_str()?.as_bytes()).ok()?;
         // A value of the wrong type is ignored, as upstream. It would fail the whole list in a typed client.
@@ -123,10 +123,10 @@ fn autoscaler_to_v2(object: &mut Value) {
         crate::field_validation::normalize(&mut json!({part: {field: value}}), schema).ok()?;
         Some(value)
     };
-    let metrics = parked(METRICS, "spec", "metrics");
-    let behavior = parked(BEHAVIOR, "spec", "behavior");
-    let current = parked(CURRENT_METRICS, "status", "currentMetrics");
-    let conditions = parked(CONDITIONS, "status", "conditions");
+    let metrics = take_annotation(METRICS, "spec", "metrics");
+    let behavior = take_annotation(BEHAVIOR, "spec", "behavior");
+    let current = take_annotation(CURRENT_METRICS, "status", "currentMetrics");
+    let conditions = take_annotation(CONDITIONS, "status", "conditions");
     if tree::at(object, &["metadata", "annotations"]).is_some_and(tree::is_empty) {
         tree::remove(object, &["metadata", "annotations"]);
     }

@@ -10,7 +10,7 @@
 
 mod columns;
 pub mod conditions;
-mod definition;
+mod crd;
 mod format;
 mod json_path;
 mod lists;
@@ -23,9 +23,9 @@ mod strategy;
 mod tests;
 mod validation;
 
-pub use definition::{CustomVersion, Definition, Source};
+pub use crd::{CustomVersion, Definition, Source};
 pub(crate) use rules::check as check_rules;
 pub use scale::ScalePaths;
-pub use strategy::definition_strategy;
+pub use strategy::crd_strategy;
 #[cfg(test)]
 pub(crate) use tests::toys_with;

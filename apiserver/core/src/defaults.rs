@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use crate::tree;
 
-pub(crate) use devices::note_taint_times;
+pub(crate) use devices::set_taint_times;
 pub use pod::pod_spec;
 
 /// Fills in the defaults of a built-in resource.
@@ -58,7 +58,7 @@ pub fn apply(group: &str, plural: &str, object: &mut Value) {
         ("storage.k8s.io", "storageclasses") => storage::class(object),
         ("storage.k8s.io", "csidrivers") => storage::csi_driver(object),
         ("admissionregistration.k8s.io", _) => extension::admission(plural, object),
-        ("apiextensions.k8s.io", "customresourcedefinitions") => extension::definition(object),
+        ("apiextensions.k8s.io", "customresourcedefinitions") => extension::crd(object),
         ("apiregistration.k8s.io", "apiservices") => extension::api_service(object),
         ("flowcontrol.apiserver.k8s.io", "flowschemas") => extension::flow_schema(object),
         ("flowcontrol.apiserver.k8s.io", "prioritylevelconfigurations") => extension::priority_level(object),

@@ -71,10 +71,10 @@ pub fn delete(
             now,
         ));
     }
-    let held = !tree::list(&new, &["metadata", "finalizers"]).is_empty()
+    let has_finalizers = !tree::list(&new, &["metadata", "finalizers"]).is_empty()
         || (style == DeleteStyle::Namespace && !tree::list(&new, &["spec", "finalizers"]).is_empty());
     let style_waits = style == DeleteStyle::Pod && grace > 0;
-    if !held && !style_waits {
+    if !has_finalizers && !style_waits {
         mark(&mut new, now, grace);
         return Ok(DeletionOutcome::Remove(new));
     }
@@ -94,7 +94,7 @@ fn delete_again(
     finalizers_changed: bool,
     now: jiff::Timestamp,
 ) -> DeletionOutcome {
-    let held = !tree::list(&new, &["metadata", "finalizers"]).is_empty();
+    let has_finalizers = !tree::list(&new, &["metadata", "finalizers"]).is_empty();
     let current = tree::int(object, &["metadata", "deletionGracePeriodSeconds"]).unwrap_or(0);
     // A grace period can only become shorter.
     let shortened = style == DeleteStyle::Pod
@@ -114,7 +114,7 @@ fn delete_again(
     }
     let remaining = if shortened { grace } else { current };
     let waits = style == DeleteStyle::Pod && remaining > 0;
-    if !held && !waits {
+    if !has_finalizers && !waits {
         return DeletionOutcome::Remove(new);
     }
     if shortened || finalizers_changed {
@@ -260,8 +260,9 @@ mod tests {
             outcome(&object, "configmaps", DeleteOptions::default()),
             DeletionOutcome::Remove(_)
         ));
-        let held = json!({"metadata": {"name": "a", "finalizers": ["x/y"], "generation": 2}});
-        let DeletionOutcome::Update(new) = outcome(&held, "configmaps", DeleteOptions::default()) else {
+        let has_finalizers = json!({"metadata": {"name": "a", "finalizers": ["x/y"], "generation": 2}});
+        let DeletionOutcome::Update(new) = outcome(&has_finalizers, "configmaps", DeleteOptions::default())
+        else {
             panic!()
         };
         assert_eq!(new["metadata"]["deletionTimestamp"], "2026-01-01T00:00:00Z");

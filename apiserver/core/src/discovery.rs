@@ -62,10 +62,10 @@ pub struct Document {
 
 impl Document {
     pub fn new(value: &Value) -> Self {
-        Self::of_bytes(value.to_string().into_bytes())
+        Self::from_bytes(value.to_string().into_bytes())
     }
 
-    pub fn of_bytes(body: Vec<u8>) -> Self {
+    pub fn from_bytes(body: Vec<u8>) -> Self {
         let etag = format!("\"{}\"", hex::encode_upper(Sha256::digest(&body)));
         Self { body, etag }
     }

@@ -123,7 +123,7 @@ pub struct FieldRule {
     /// Field label → where its value is. Labels are mostly the path itself.
     extra: Vec<(String, Vec<String>)>,
     /// The resource has its own conversion function: it words the refusal differently.
-    own_words: bool,
+    has_label_conversion: bool,
 }
 
 impl FieldRule {
@@ -180,7 +180,7 @@ impl FieldRule {
             namespaced,
             fields.iter().map(|field| (*field).to_owned()).collect(),
         );
-        rule.own_words = !fields.is_empty() && (group, plural) != ("apps", "replicasets");
+        rule.has_label_conversion = !fields.is_empty() && (group, plural) != ("apps", "replicasets");
         rule
     }
 
@@ -193,14 +193,14 @@ impl FieldRule {
         Self {
             namespaced,
             extra,
-            own_words: false,
+            has_label_conversion: false,
         }
     }
 
     /// The field can be selected.
     pub fn supports(&self, field: &str) -> bool {
         field == "metadata.name"
-            || (field == "metadata.namespace" && (self.namespaced || !self.own_words))
+            || (field == "metadata.namespace" && (self.namespaced || !self.has_label_conversion))
             || self.extra.iter().any(|(known, _)| known == field)
     }
 
@@ -223,10 +223,9 @@ impl FieldRule {
             .find(|req| !self.supports(&req.field))
         {
             None => Ok(()),
-            Some(req) if self.own_words || !self.extra.is_empty() => Err(ApiError::bad_request(format!(
-                "field label not supported: {}",
-                req.field
-            ))),
+            Some(req) if self.has_label_conversion || !self.extra.is_empty() => Err(ApiError::bad_request(
+                format!("field label not supported: {}", req.field),
+            )),
             Some(req) => Err(ApiError::bad_request(format!(
                 "{} is not a known field selector: only \"metadata.name\", \"metadata.namespace\"",
                 crate::field_error::quote(&req.field)
@@ -281,7 +280,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn selectors_parse_match_and_refuse() {
+    fn selectors_parse_match_and_reject() {
         let rule = FieldRule::built_in("", "pods", true);
         let pod = json!({"metadata": {"name": "a", "namespace": "d"}, "spec": {"nodeName": "n"}, "status": {"phase": "Running"}});
         let matches = |text: &str| parse(text).unwrap().matches(&pod, &rule);

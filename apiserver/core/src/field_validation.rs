@@ -103,12 +103,13 @@ fn finish(mut value: Value, problems: &[String], target: Target<'_>) -> Result<D
     if let Some(schema) = target.schema {
         normalize(&mut value, schema).map_err(|e| cannot_be_handled(target.kind, &e.to_string()))?;
     }
-    let warnings = judge(problems, target.validation).map_err(|why| cannot_be_handled(target.kind, &why))?;
+    let warnings =
+        report_problems(problems, target.validation).map_err(|why| cannot_be_handled(target.kind, &why))?;
     Ok(Decoded { value, warnings })
 }
 
 /// Handles unknown and repeated fields: returns warnings, or the text of an error.
-pub fn judge(problems: &[String], validation: FieldValidation) -> Result<Vec<String>, String> {
+pub fn report_problems(problems: &[String], validation: FieldValidation) -> Result<Vec<String>, String> {
     match validation {
         FieldValidation::Strict if !problems.is_empty() => {
             Err(format!("strict decoding error: {}", problems.join(", ")))

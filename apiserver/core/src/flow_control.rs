@@ -6,8 +6,8 @@
 //! - a level borrows from others at the moment of need, where upstream adjusts limits every ten seconds. A lender gets its
 //!   own share back at once, so the sum can exceed the total while borrowed places are in use.
 
+mod queue_set;
 mod schema;
-mod turns;
 
+pub use queue_set::{Admission, FlowLevels};
 pub use schema::{Flow, FlowRequest, FlowSchemas};
-pub use turns::{Admission, FlowLevels};

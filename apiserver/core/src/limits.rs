@@ -16,8 +16,8 @@ pub(crate) const MAX_BYTES: usize = 3 << 20;
 /// # Errors
 /// 413 if it is too large, 422 if clients couldn't read it.
 pub fn check(new: &Value, old: Option<&Value>, resource: &Resource) -> Result<(), ApiError> {
-    let extent = Extent::of(new);
-    let before = || old.map(Extent::of).unwrap_or_default();
+    let extent = Extent::measure(new);
+    let before = || old.map(Extent::measure).unwrap_or_default();
     if extent.bytes > MAX_BYTES && extent.bytes > before().bytes {
         return Err(ApiError::request_entity_too_large(format!(
             "limit is {MAX_BYTES}"
@@ -51,7 +51,7 @@ pub(crate) struct Extent {
 }
 
 impl Extent {
-    pub(crate) fn of(value: &Value) -> Self {
+    pub(crate) fn measure(value: &Value) -> Self {
         let mut extent = Self::default();
         extent.add(value, 1);
         extent

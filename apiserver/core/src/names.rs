@@ -297,7 +297,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_judged_as_upstream() {
+    fn names_are_validated_as_upstream() {
         type Check = fn(&str) -> Vec<String>;
         let cases: [(Check, &[&str], &[&str]); 6] = [
             (

@@ -375,7 +375,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn list_options_that_do_not_go_together_are_refused() {
+    fn list_options_that_do_not_go_together_are_rejected() {
         let refused = |query: &str| ListOptions::from_query(query).unwrap_err();
         assert_eq!(
             refused("resourceVersionMatch=Exact").message,

@@ -14,7 +14,7 @@ use kubeschema::{Schema, Shape};
 use serde_json::{Map, Value};
 
 use crate::field_error::{FieldError, FieldPath};
-use crate::field_validation::{Decoded, Target, judge, normalize, parse_json};
+use crate::field_validation::{Decoded, Target, normalize, parse_json, report_problems};
 use crate::resource::Resource;
 use crate::status::{ApiError, Reason};
 
@@ -109,7 +109,7 @@ pub fn patch(
     if let Some(schema) = target.schema {
         normalize(&mut patched, schema).map_err(|e| not_valid(&shown, &e.to_string()))?;
     }
-    let warnings = judge(&problems, target.validation).map_err(|why| not_valid(&shown, &why))?;
+    let warnings = report_problems(&problems, target.validation).map_err(|why| not_valid(&shown, &why))?;
     Ok(Decoded {
         value: patched,
         warnings,

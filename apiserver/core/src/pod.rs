@@ -2,7 +2,7 @@
 
 mod references;
 
-pub(crate) use references::{Kind, Place, Reference, references};
+pub(crate) use references::{Kind, Location, Reference, references};
 
 use crate::tree;
 use serde_json::Value;

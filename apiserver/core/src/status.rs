@@ -60,7 +60,7 @@ impl Reason {
     }
 
     /// The reason of a status from another server; [`Reason::Unknown`] if Kubernetes doesn't define it.
-    pub fn of_text(text: &str) -> Self {
+    pub fn from_text(text: &str) -> Self {
         match text {
             "Unauthorized" => Self::Unauthorized,
             "Forbidden" => Self::Forbidden,

@@ -13,7 +13,7 @@ mod certificates;
 mod check;
 mod cluster;
 mod config;
-mod definition;
+mod crd;
 mod devices;
 mod endpoints;
 mod extension;
@@ -48,16 +48,16 @@ pub fn validate(group: &str, plural: &str, object: &Value) -> ErrorList {
         ("batch", "jobs") => batch::job(object),
         ("batch", "cronjobs") => batch::cron_job_create(object),
         (NETWORKING, "ingresses") => networking::ingress_create(object),
-        (EXTENSIONS, "customresourcedefinitions") => definition::create(object),
+        (EXTENSIONS, "customresourcedefinitions") => crd::create(object),
         ("certificates.k8s.io", "certificatesigningrequests") => certificates::request(object),
-        _ => judge(group, plural, object),
+        _ => validate_common(group, plural, object),
     });
     errors.extend(pod::platform(group, plural, object, None));
     errors
 }
 
 /// Rules for both creations and updates.
-fn judge(group: &str, plural: &str, object: &Value) -> ErrorList {
+fn validate_common(group: &str, plural: &str, object: &Value) -> ErrorList {
     match (group, plural) {
         ("", "podtemplates") => {
             let template = object.get("template").unwrap_or(&Value::Null);
@@ -106,8 +106,8 @@ fn judge(group: &str, plural: &str, object: &Value) -> ErrorList {
         (flow_control::GROUP, "flowschemas") => flow_control::schema(object),
         (flow_control::GROUP, "prioritylevelconfigurations") => flow_control::level(object),
         ("node.k8s.io", "runtimeclasses") => extension::runtime_class(object),
-        (EXTENSIONS, "customresourcedefinitions") => definition::definition(object),
-        ("apiregistration.k8s.io", "apiservices") => definition::api_service(object),
+        (EXTENSIONS, "customresourcedefinitions") => crd::validate(object),
+        ("apiregistration.k8s.io", "apiservices") => crd::api_service(object),
         _ => ErrorList::new(),
     }
 }
@@ -124,33 +124,37 @@ pub fn validate_update(group: &str, plural: &str, new: &Value, old: &Value) -> E
         ("", "services") => service::update(new, old),
         ("", "nodes") => cluster::node_update(new, old),
         ("", "resourcequotas") => policy::quota_update(new, old).into_iter().collect(),
-        ("apps", "deployments" | "replicasets" | "daemonsets") => kept(new, old, "spec", &["selector"]),
+        ("apps", "deployments" | "replicasets" | "daemonsets") => {
+            immutable_fields(new, old, "spec", &["selector"])
+        }
         ("apps", "statefulsets") => workload::stateful_set_update(new, old),
-        ("apps", "controllerrevisions") => kept(new, old, "", &["data"]),
+        ("apps", "controllerrevisions") => immutable_fields(new, old, "", &["data"]),
         ("batch", "jobs") => batch::job_update(new, old),
         ("batch", "cronjobs") => batch::cron_job_update(new, old),
-        ("discovery.k8s.io", "endpointslices") => kept(new, old, "", &["addressType"]),
+        ("discovery.k8s.io", "endpointslices") => immutable_fields(new, old, "", &["addressType"]),
         ("certificates.k8s.io", "certificatesigningrequests") => certificates::update(new, old),
         ("scheduling.k8s.io", "priorityclasses") => policy::priority_class_update(new, old),
-        (EXTENSIONS, "customresourcedefinitions") => definition::update(new, old),
+        (EXTENSIONS, "customresourcedefinitions") => crd::update(new, old),
         (RBAC, "rolebindings" | "clusterrolebindings") => {
             rbac::binding_update(new, old).into_iter().collect()
         }
-        (NETWORKING, "ingressclasses") => kept(new, old, "spec", &["controller"]),
-        ("node.k8s.io", "runtimeclasses") => kept(new, old, "", &["handler"]),
+        (NETWORKING, "ingressclasses") => immutable_fields(new, old, "spec", &["controller"]),
+        ("node.k8s.io", "runtimeclasses") => immutable_fields(new, old, "", &["handler"]),
         ("storage.k8s.io", "csidrivers") => {
-            kept(new, old, "spec", &["attachRequired", "volumeLifecycleModes"])
+            immutable_fields(new, old, "spec", &["attachRequired", "volumeLifecycleModes"])
         }
         ("storage.k8s.io", "volumeattachments") | (DEVICES, "resourceclaims" | "resourceclaimtemplates") => {
-            kept(new, old, "", &["spec"])
+            immutable_fields(new, old, "", &["spec"])
         }
-        (DEVICES, "resourceslices") => kept(new, old, "spec", &["driver", "nodeName"]),
-        (NETWORKING, "servicecidrs") if !gets_second_family(new, old) => kept(new, old, "spec", &["cidrs"]),
-        (NETWORKING, "ipaddresses") => kept(new, old, "spec", &["parentRef"]),
+        (DEVICES, "resourceslices") => immutable_fields(new, old, "spec", &["driver", "nodeName"]),
+        (NETWORKING, "servicecidrs") if !gets_second_family(new, old) => {
+            immutable_fields(new, old, "spec", &["cidrs"])
+        }
+        (NETWORKING, "ipaddresses") => immutable_fields(new, old, "spec", &["parentRef"]),
         ("storage.k8s.io", "storageclasses") => storage::class_update(new, old),
         _ => ErrorList::new(),
     });
-    errors.extend(judge(group, plural, new));
+    errors.extend(validate_common(group, plural, new));
     errors.extend(pod::platform(group, plural, new, Some(old)));
     errors
 }
@@ -193,7 +197,7 @@ pub fn validate_subresource_update(
 
 /// Texts for `Warning` headers.
 pub fn warnings(group: &str, plural: &str, new: &Value, old: Option<&Value>) -> Vec<String> {
-    warning::of(group, plural, new, old)
+    warning::for_object(group, plural, new, old)
 }
 
 /// The range of the other family of addresses may be added to a ServiceCIDR that has one.
@@ -203,7 +207,7 @@ fn gets_second_family(new: &Value, old: &Value) -> bool {
 }
 
 /// Fields below `holder` (the object itself when it is empty) that may not change.
-fn kept(new: &Value, old: &Value, holder: &str, fields: &[&str]) -> ErrorList {
+fn immutable_fields(new: &Value, old: &Value, holder: &str, fields: &[&str]) -> ErrorList {
     if holder.is_empty() {
         return check::immutable(new, old, fields, &FieldPath::default());
     }

@@ -6,10 +6,10 @@ use apiserver_core::{ApiError, ErrorList, Registry, Resource};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-fn with<T>(plural: &str, judge: impl FnOnce(&Resource) -> T) -> T {
+fn with<T>(plural: &str, check: impl FnOnce(&Resource) -> T) -> T {
     let registry = Registry::built_in();
     let resource = registry.lookup("resource.k8s.io", "v1", plural);
-    judge(resource.expect("a built-in resource"))
+    check(resource.expect("a built-in resource"))
 }
 
 fn texts(errors: &ErrorList) -> Vec<String> {
@@ -261,10 +261,10 @@ fn devices_in_use_are_for_marked_namespaces_only() {
     let namespace = |mark: &str| json!({"metadata": {"name": "ns", "labels": {"resource.kubernetes.io/admin-access": mark}}});
     let admin = exactly(json!({"adminAccess": true}));
     assert!(admit("resourceclaims", "ann", &admin, namespace("true")).is_ok());
-    let refused = admit("resourceclaims", "ann", &admin, namespace("no")).expect_err("not marked");
+    let denied = admit("resourceclaims", "ann", &admin, namespace("no")).expect_err("not marked");
     assert!(
-        refused.to_string().contains("admin access to devices requires"),
-        "{refused}"
+        denied.to_string().contains("admin access to devices requires"),
+        "{denied}"
     );
     let plain = exactly(json!({}));
     assert!(admit("resourceclaims", "ann", &plain, namespace("no")).is_ok());

@@ -1,7 +1,7 @@
 //! Checks of literals before the expression runs; `cel/validator.go` of `cel-go`.
 
 use crate::ast::{Call, Kind, Literal, Node};
-use crate::error::Fault;
+use crate::error::Issue;
 use crate::library::compile_pattern;
 use crate::time;
 use crate::types::Type;
@@ -10,33 +10,33 @@ use crate::types::Type;
 const KEPT_PATTERNS: usize = 16;
 
 /// `in_format`: the arguments of `format` may be of several types. `patterns` counts those that were compiled.
-pub(super) fn check(node: &mut Node, in_format: bool, patterns: &mut usize, faults: &mut Vec<Fault>) {
+pub(super) fn check(node: &mut Node, in_format: bool, patterns: &mut usize, issues: &mut Vec<Issue>) {
     let mut within = in_format;
     match &mut node.kind {
         Kind::Call(call) => {
             within |= call.function == "format";
-            argument(call, faults);
+            argument(call, issues);
             *patterns += usize::from(call.regex.is_some());
             if *patterns > KEPT_PATTERNS {
                 call.regex = None;
             }
         }
         Kind::List(items) if !in_format => {
-            uniform(items.iter().map(|item| (&item.value, item.optional)), faults);
+            uniform(items.iter().map(|item| (&item.value, item.optional)), issues);
         }
         Kind::Map(entries) if !in_format => {
-            uniform(entries.iter().map(|entry| (&entry.key, false)), faults);
-            uniform(entries.iter().map(|entry| (&entry.value, entry.optional)), faults);
+            uniform(entries.iter().map(|entry| (&entry.key, false)), issues);
+            uniform(entries.iter().map(|entry| (&entry.value, entry.optional)), issues);
         }
         _ => {}
     }
     for part in node.kind.parts_mut() {
-        check(part, within, patterns, faults);
+        check(part, within, patterns, issues);
     }
 }
 
 /// All of one type, as far as types are known. An optional element (true) counts as what is in it.
-fn uniform<'n>(nodes: impl Iterator<Item = (&'n Node, bool)>, faults: &mut Vec<Fault>) {
+fn uniform<'n>(nodes: impl Iterator<Item = (&'n Node, bool)>, issues: &mut Vec<Issue>) {
     let mut first: Option<&Type> = None;
     for (node, optional) in nodes {
         let found = match &node.ty {
@@ -47,7 +47,7 @@ fn uniform<'n>(nodes: impl Iterator<Item = (&'n Node, bool)>, faults: &mut Vec<F
             None => first = Some(found),
             Some(expected) if !alike(expected, found) => {
                 let message = format!("expected type '{expected}' but found '{found}'");
-                faults.push(Fault { at: node.at, message });
+                issues.push(Issue { at: node.at, message });
                 return;
             }
             Some(_) => {}
@@ -65,7 +65,7 @@ fn alike(a: &Type, b: &Type) -> bool {
 }
 
 /// Finds invalid times and patterns. Valid patterns are kept in compiled form.
-fn argument(call: &mut Call, faults: &mut Vec<Fault>) {
+fn argument(call: &mut Call, issues: &mut Vec<Issue>) {
     let pattern = matches!(call.function.as_str(), "matches" | "find" | "findAll");
     let arg = match (pattern, call.target.is_some()) {
         (true, false) => call.args.get(1),
@@ -90,6 +90,6 @@ fn argument(call: &mut Call, faults: &mut Vec<Fault>) {
     };
     if !fine {
         let message = format!("invalid {} argument", call.function);
-        faults.push(Fault { at: *at, message });
+        issues.push(Issue { at: *at, message });
     }
 }

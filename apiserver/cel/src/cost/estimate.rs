@@ -1,7 +1,7 @@
 //! The least and the most that an expression can cost, by the sizes that are declared.
 
 use super::{AUTHORIZATION, CostEstimate, LIST, MAP, PATTERN, STRUCT, TRAVERSAL, is_plain_opaque};
-use crate::ast::{Call, Fold, FoldKind, Kind, Literal, Node, Place};
+use crate::ast::{Call, Fold, FoldKind, Kind, Literal, Node, Resolution};
 use crate::decl::{Decl, DeclKind};
 use crate::env::Env;
 use crate::library::Overload;
@@ -12,17 +12,17 @@ pub(crate) fn estimate(env: &Env, root: &Node) -> CostEstimate {
         env,
         scope: Vec::new(),
     };
-    estimator.known(root).cost
+    estimator.estimate(root).cost
 }
 
 struct Estimator<'e> {
     env: &'e Env,
-    scope: Vec<Known<'e>>,
+    scope: Vec<NodeEstimate<'e>>,
 }
 
 /// The known properties of a part's value.
 #[derive(Debug, Clone, Copy, Default)]
-struct Known<'e> {
+struct NodeEstimate<'e> {
     cost: CostEstimate,
     size: Option<CostEstimate>,
     /// Its declaration, if it is part of a declared value.
@@ -33,80 +33,80 @@ struct Known<'e> {
 
 const ONE: CostEstimate = CostEstimate::fixed(1);
 
-impl Known<'_> {
+impl NodeEstimate<'_> {
     fn size(&self) -> CostEstimate {
         self.size.unwrap_or(CostEstimate::UNKNOWN)
     }
 }
 
 impl<'e> Estimator<'e> {
-    fn known(&mut self, node: &Node) -> Known<'e> {
-        let mut known = self.part(node);
-        known.size = known
+    fn estimate(&mut self, node: &Node) -> NodeEstimate<'e> {
+        let mut estimate = self.part(node);
+        estimate.size = estimate
             .size
             .or_else(|| {
-                let most = known.decl?.max_elements;
+                let most = estimate.decl?.max_elements;
                 Some(CostEstimate { min: 0, max: most })
             })
             .or_else(|| node.ty.is_scalar().then_some(ONE));
-        known
+        estimate
     }
 
-    fn part(&mut self, node: &Node) -> Known<'e> {
+    fn part(&mut self, node: &Node) -> NodeEstimate<'e> {
         match &node.kind {
-            Kind::Literal(literal) => Known {
+            Kind::Literal(literal) => NodeEstimate {
                 size: Some(CostEstimate::fixed(match literal {
                     Literal::String(text) => text.chars().count() as u64,
                     Literal::Bytes(bytes) => bytes.len() as u64,
                     _ => 1,
                 })),
-                ..Known::default()
+                ..NodeEstimate::default()
             },
-            Kind::Ident(ident) => match &ident.place {
-                Place::Local(index) => Known {
+            Kind::Ident(ident) => match &ident.resolution {
+                Resolution::Local(index) => NodeEstimate {
                     cost: ONE,
                     ..self.scope.get(*index).copied().unwrap_or_default()
                 },
-                Place::Variable => Known {
+                Resolution::Variable => NodeEstimate {
                     cost: ONE,
                     decl: self.env.variable_decl(&ident.name).map(|decl| &**decl),
-                    ..Known::default()
+                    ..NodeEstimate::default()
                 },
-                _ => Known {
+                _ => NodeEstimate {
                     cost: ONE,
-                    ..Known::default()
+                    ..NodeEstimate::default()
                 },
             },
             Kind::Select(select) => {
-                let operand = self.known(&select.operand);
+                let operand = self.estimate(&select.operand);
                 let counted = matches!(select.operand.ty, Type::Map(_) | Type::Object(_));
                 let own = CostEstimate::fixed(u64::from(counted && !select.test));
-                Known {
+                NodeEstimate {
                     cost: operand.cost.add(own),
                     decl: operand
                         .decl
                         .filter(|_| !select.test)
                         .and_then(|decl| Some(&**decl.field(&select.field)?)),
-                    ..Known::default()
+                    ..NodeEstimate::default()
                 }
             }
             Kind::Logic(_, terms) => {
-                let costs: Vec<CostEstimate> = terms.iter().map(|term| self.known(term).cost).collect();
+                let costs: Vec<CostEstimate> = terms.iter().map(|term| self.estimate(term).cost).collect();
                 let most = costs
                     .iter()
                     .copied()
                     .fold(CostEstimate::default(), CostEstimate::add);
-                Known {
+                NodeEstimate {
                     cost: CostEstimate {
                         min: costs.first().map_or(0, |first| first.min),
                         max: most.max,
                     },
-                    ..Known::default()
+                    ..NodeEstimate::default()
                 }
             }
             Kind::Conditional(parts) => {
-                let [condition, yes, no] = [0, 1, 2].map(|at| self.known(&parts[at]));
-                Known {
+                let [condition, yes, no] = [0, 1, 2].map(|at| self.estimate(&parts[at]));
+                NodeEstimate {
                     cost: condition.cost.add(yes.cost.either(no.cost)),
                     size: Some(yes.size().either(no.size())),
                     parts: either_parts(yes.parts, no.parts),
@@ -115,9 +115,10 @@ impl<'e> Estimator<'e> {
             }
             Kind::Call(call) => self.call(call),
             Kind::List(items) => {
-                let items: Vec<Known<'_>> = items.iter().map(|item| self.known(&item.value)).collect();
+                let items: Vec<NodeEstimate<'_>> =
+                    items.iter().map(|item| self.estimate(&item.value)).collect();
                 let of = either_sizes(items.iter());
-                Known {
+                NodeEstimate {
                     cost: total(&items).add(CostEstimate::fixed(LIST)),
                     size: Some(CostEstimate::fixed(items.len() as u64)),
                     parts: Some((ONE, of)),
@@ -125,9 +126,11 @@ impl<'e> Estimator<'e> {
                 }
             }
             Kind::Map(entries) => {
-                let keys: Vec<Known<'_>> = entries.iter().map(|entry| self.known(&entry.key)).collect();
-                let values: Vec<Known<'_>> = entries.iter().map(|entry| self.known(&entry.value)).collect();
-                Known {
+                let keys: Vec<NodeEstimate<'_>> =
+                    entries.iter().map(|entry| self.estimate(&entry.key)).collect();
+                let values: Vec<NodeEstimate<'_>> =
+                    entries.iter().map(|entry| self.estimate(&entry.value)).collect();
+                NodeEstimate {
                     cost: total(&keys).add(total(&values)).add(CostEstimate::fixed(MAP)),
                     size: Some(CostEstimate::fixed(keys.len() as u64)),
                     parts: Some((either_sizes(keys.iter()), either_sizes(values.iter()))),
@@ -135,20 +138,23 @@ impl<'e> Estimator<'e> {
                 }
             }
             Kind::Struct(made) => {
-                let fields: Vec<Known<'_>> =
-                    made.fields.iter().map(|field| self.known(&field.value)).collect();
-                Known {
+                let fields: Vec<NodeEstimate<'_>> = made
+                    .fields
+                    .iter()
+                    .map(|field| self.estimate(&field.value))
+                    .collect();
+                NodeEstimate {
                     cost: total(&fields).add(CostEstimate::fixed(STRUCT)),
-                    ..Known::default()
+                    ..NodeEstimate::default()
                 }
             }
             Kind::Fold(fold) => self.fold(fold),
             Kind::Bind(bind) => {
-                let value = self.known(&bind.value);
+                let value = self.estimate(&bind.value);
                 self.scope.push(value);
-                let body = self.known(&bind.body);
+                let body = self.estimate(&bind.body);
                 self.scope.pop();
-                Known {
+                NodeEstimate {
                     cost: value.cost.add(body.cost).add(CostEstimate::fixed(LIST)),
                     ..body
                 }
@@ -156,8 +162,8 @@ impl<'e> Estimator<'e> {
         }
     }
 
-    fn fold(&mut self, fold: &Fold) -> Known<'e> {
-        let range = self.known(&fold.range);
+    fn fold(&mut self, fold: &Fold) -> NodeEstimate<'e> {
+        let range = self.estimate(&fold.range);
         let (key, value) = parts_of(&range, &fold.range.ty);
         let outside = self.scope.len();
         if fold.second.is_some() {
@@ -166,8 +172,8 @@ impl<'e> Estimator<'e> {
             let is_map = matches!(fold.range.ty, Type::Map(_));
             self.scope.push(if is_map { key } else { value });
         }
-        let filter = fold.filter.as_ref().map(|filter| self.known(filter).cost);
-        let body = self.known(&fold.body);
+        let filter = fold.filter.as_ref().map(|filter| self.estimate(filter).cost);
+        let body = self.estimate(&fold.body);
         self.scope.truncate(outside);
         let fixed = CostEstimate::fixed;
         // Of the expansion: the start value, the condition and step of each round, the result.
@@ -194,7 +200,7 @@ impl<'e> Estimator<'e> {
             FoldKind::MapEntry => (MAP, choice(filter, body.cost.add(fixed(2))), 1),
         };
         let made = !matches!(fold.kind, FoldKind::All | FoldKind::Exists | FoldKind::ExistsOne);
-        Known {
+        NodeEstimate {
             cost: range
                 .cost
                 .add(fixed(start + result))
@@ -209,13 +215,13 @@ impl<'e> Estimator<'e> {
         }
     }
 
-    fn call(&mut self, call: &Call) -> Known<'e> {
-        let mut args: Vec<Known<'e>> = Vec::with_capacity(call.args.len() + 1);
-        args.extend(call.target.iter().map(|target| self.known(target)));
-        args.extend(call.args.iter().map(|arg| self.known(arg)));
+    fn call(&mut self, call: &Call) -> NodeEstimate<'e> {
+        let mut args: Vec<NodeEstimate<'e>> = Vec::with_capacity(call.args.len() + 1);
+        args.extend(call.target.iter().map(|target| self.estimate(target)));
+        args.extend(call.args.iter().map(|arg| self.estimate(arg)));
         let spent = total(&args);
         if call.function == "dyn" {
-            return Known {
+            return NodeEstimate {
                 cost: spent.add(ONE),
                 ..args[0]
             };
@@ -232,32 +238,32 @@ impl<'e> Estimator<'e> {
                 .map(|result| size.map_or(result, |size| size.either(result)))
                 .or(size);
         }
-        let mut known = Known {
+        let mut estimate = NodeEstimate {
             cost: cost.add(spent),
             size,
-            ..Known::default()
+            ..NodeEstimate::default()
         };
         match call.function.as_str() {
             "_[_]" | "_[?_]" => {
                 let item = parts_of(&args[0], &Type::list(Type::Dyn)).1;
-                known.decl = item.decl;
-                known.size = item.size;
+                estimate.decl = item.decl;
+                estimate.size = item.size;
             }
-            "_+_" => known.parts = either_parts(args[0].parts, args[1].parts),
+            "_+_" => estimate.parts = either_parts(args[0].parts, args[1].parts),
             _ => {}
         }
-        known
+        estimate
     }
 }
 
-fn total(parts: &[Known<'_>]) -> CostEstimate {
+fn total(parts: &[NodeEstimate<'_>]) -> CostEstimate {
     parts
         .iter()
         .fold(CostEstimate::default(), |sum, part| sum.add(part.cost))
 }
 
-fn either_sizes<'k>(mut parts: impl Iterator<Item = &'k Known<'k>>) -> CostEstimate {
-    let first = parts.next().map_or(CostEstimate::default(), Known::size);
+fn either_sizes<'k>(mut parts: impl Iterator<Item = &'k NodeEstimate<'k>>) -> CostEstimate {
+    let first = parts.next().map_or(CostEstimate::default(), NodeEstimate::size);
     parts.fold(first, |sum, part| sum.either(part.size()))
 }
 
@@ -274,18 +280,18 @@ fn choice(filter: Option<CostEstimate>, step: CostEstimate) -> CostEstimate {
 }
 
 /// The known properties of the keys and items of a value.
-fn parts_of<'e>(of: &Known<'e>, ty: &Type) -> (Known<'e>, Known<'e>) {
+fn parts_of<'e>(of: &NodeEstimate<'e>, ty: &Type) -> (NodeEstimate<'e>, NodeEstimate<'e>) {
     let item = of.decl.and_then(|decl| match &decl.kind {
         DeclKind::List(item, _) | DeclKind::Map(item) => Some(&**item),
         _ => None,
     });
-    let part = |size: Option<CostEstimate>, decl: Option<&'e Decl>| Known {
+    let part = |size: Option<CostEstimate>, decl: Option<&'e Decl>| NodeEstimate {
         size: size.or_else(|| {
             let max = decl?.max_elements;
             Some(CostEstimate { min: 0, max })
         }),
         decl,
-        ..Known::default()
+        ..NodeEstimate::default()
     };
     let keys = of.parts.map(|parts| parts.0);
     let keys = keys.or_else(|| (matches!(ty, Type::Map(_)) && of.decl.is_some()).then(CostEstimate::default));
@@ -293,9 +299,13 @@ fn parts_of<'e>(of: &Known<'e>, ty: &Type) -> (Known<'e>, Known<'e>) {
 }
 
 /// The cost of the call itself, and the size of its result.
-fn of_overload(call: &Call, overload: &Overload, args: &[Known<'_>]) -> (CostEstimate, Option<CostEstimate>) {
+fn of_overload(
+    call: &Call,
+    overload: &Overload,
+    args: &[NodeEstimate<'_>],
+) -> (CostEstimate, Option<CostEstimate>) {
     let fixed = CostEstimate::fixed;
-    let size = |at: usize| args.get(at).map_or(CostEstimate::UNKNOWN, Known::size);
+    let size = |at: usize| args.get(at).map_or(CostEstimate::UNKNOWN, NodeEstimate::size);
     let ty = |at: usize| overload.args.get(at).unwrap_or(&Type::Dyn);
     let literal = |at: usize| match call.args.get(at).map(|arg| &arg.kind) {
         Some(Kind::Literal(Literal::Int(value))) => u64::try_from(*value).ok(),

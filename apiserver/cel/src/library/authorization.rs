@@ -27,7 +27,7 @@ pub struct Decision {
 #[derive(Clone)]
 pub struct Check<'a> {
     authorizer: &'a dyn Authorizer,
-    about: About,
+    kind: CheckKind,
     /// Namespace and name of who is asked about instead of the request's user.
     pub service_account: Option<(String, String)>,
     /// Of a question about a path; empty for resources.
@@ -43,7 +43,7 @@ pub struct Check<'a> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum About {
+enum CheckKind {
     Nothing,
     Path,
     Group,
@@ -55,7 +55,7 @@ impl<'a> Check<'a> {
     pub fn new(authorizer: &'a dyn Authorizer) -> Self {
         Self {
             authorizer,
-            about: About::Nothing,
+            kind: CheckKind::Nothing,
             service_account: None,
             path: String::new(),
             group: String::new(),
@@ -70,9 +70,9 @@ impl<'a> Check<'a> {
     }
 
     /// The variable `authorizer.requestResource`: what the request is about.
-    pub fn of_resource(authorizer: &'a dyn Authorizer, group: &str, resource: &str) -> Self {
+    pub fn for_resource(authorizer: &'a dyn Authorizer, group: &str, resource: &str) -> Self {
         Self {
-            about: About::Resource,
+            kind: CheckKind::Resource,
             group: group.to_owned(),
             resource: resource.to_owned(),
             ..Self::new(authorizer)
@@ -80,11 +80,11 @@ impl<'a> Check<'a> {
     }
 
     pub(crate) fn ty(&self) -> Type {
-        match self.about {
-            About::Nothing => Type::AUTHORIZER,
-            About::Path => Type::PATH_CHECK,
-            About::Group => Type::GROUP_CHECK,
-            About::Resource => Type::RESOURCE_CHECK,
+        match self.kind {
+            CheckKind::Nothing => Type::AUTHORIZER,
+            CheckKind::Path => Type::PATH_CHECK,
+            CheckKind::Group => Type::GROUP_CHECK,
+            CheckKind::Resource => Type::RESOURCE_CHECK,
         }
     }
 }
@@ -94,7 +94,7 @@ impl fmt::Debug for Check<'_> {
         write!(
             f,
             "{:?} {} {}.{}",
-            self.about, self.verb, self.resource, self.group
+            self.kind, self.verb, self.resource, self.group
         )
     }
 }
@@ -105,7 +105,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         signatures: &["authorizer.(string) -> path"],
         call: |args| {
             set(args, "path", |check, text| {
-                check.about = About::Path;
+                check.kind = CheckKind::Path;
                 check.path = text;
             })
         },
@@ -115,7 +115,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         signatures: &["authorizer.(string) -> group"],
         call: |args| {
             set(args, "", |check, text| {
-                check.about = About::Group;
+                check.kind = CheckKind::Group;
                 check.group = text;
             })
         },
@@ -149,7 +149,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         signatures: &["group.(string) -> resource"],
         call: |args| {
             set(args, "resource", |check, text| {
-                check.about = About::Resource;
+                check.kind = CheckKind::Resource;
                 check.resource = text;
             })
         },

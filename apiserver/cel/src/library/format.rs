@@ -28,12 +28,14 @@ const fn format(name: &'static str, pattern_size: u64, check: fn(&str) -> Vec<St
 static FORMATS: [Format; 13] = [
     format("dns1123Label", 30, |text| name(text, &LABEL)),
     format("dns1123Subdomain", 60, |text| name(text, &SUBDOMAIN)),
-    format("dns1035Label", 30, |text| name(text, &OLD_LABEL)),
+    format("dns1035Label", 30, |text| name(text, &DNS1035_LABEL)),
     format("dns1123LabelPrefix", 30, |text| name(&whole(text), &LABEL)),
     format("dns1123SubdomainPrefix", 60, |text| {
         name(&whole(text), &SUBDOMAIN)
     }),
-    format("dns1035LabelPrefix", 30, |text| name(&whole(text), &OLD_LABEL)),
+    format("dns1035LabelPrefix", 30, |text| {
+        name(&whole(text), &DNS1035_LABEL)
+    }),
     format("qualifiedName", 60, qualified),
     format("labelValue", 40, |text| name(text, &LABEL_VALUE)),
     format("uri", 1100, |text| match urls::parse(text) {
@@ -89,7 +91,7 @@ static SUBDOMAIN: Rule = rule(
     "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start and end \
      with an alphanumeric character (e.g. 'example.com', regex used for validation is '{}')",
 );
-static OLD_LABEL: Rule = rule(
+static DNS1035_LABEL: Rule = rule(
     63,
     "[a-z]([-a-z0-9]*[a-z0-9])?",
     "a DNS-1035 label must consist of lower case alphanumeric characters or '-', start with an alphabetic character, and \

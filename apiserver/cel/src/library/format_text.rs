@@ -5,7 +5,7 @@ use crate::error::EvalError;
 use crate::value::Value;
 
 /// Digits after the point, at most, and when none are given.
-const MOST_DIGITS: usize = 1000;
+const MAX_DIGITS: usize = 1000;
 const DIGITS: usize = 6;
 
 pub(super) fn format(template: &str, values: &[Value<'_>]) -> Result<String, EvalError> {
@@ -45,7 +45,7 @@ fn precision(text: &str) -> Result<(usize, &str), EvalError> {
         return Ok((DIGITS, text));
     };
     let end = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let digits = text[..end].parse().ok().filter(|digits| *digits <= MOST_DIGITS);
+    let digits = text[..end].parse().ok().filter(|digits| *digits <= MAX_DIGITS);
     let digits = digits.ok_or_else(|| EvalError::new("error while converting precision to integer"))?;
     Ok((digits, &text[end..]))
 }

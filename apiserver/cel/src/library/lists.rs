@@ -7,7 +7,7 @@ use crate::value::{List, MapValue, Outcome, Value};
 use std::cmp::Ordering;
 
 /// Items of a list that an expression makes, at most; a request couldn't hold more.
-const MOST_ITEMS: i64 = 3 << 20;
+const MAX_ITEMS: i64 = 3 << 20;
 
 pub(super) const FUNCTIONS: &[Function] = &[
     Function {
@@ -119,7 +119,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         name: "lists.range",
         signatures: &["(int) -> list<int>"],
         call: |args| match args[0] {
-            Value::Int(end) if end <= MOST_ITEMS => Ok(Value::list((0..end).map(Value::Int).collect())),
+            Value::Int(end) if end <= MAX_ITEMS => Ok(Value::list((0..end).map(Value::Int).collect())),
             _ => Err(EvalError::new("the list would be too long")),
         },
     },
@@ -204,15 +204,15 @@ fn slice<'a>(args: &[Value<'a>]) -> Outcome<'a> {
     let (items, [Value::Int(start), Value::Int(end)]) = (items(args)?, &args[1..]) else {
         return Err(EvalError::no_such_overload());
     };
-    let refused = |why: String| Err(EvalError::new(format!("cannot slice({start}, {end}), {why}")));
+    let error = |why: String| Err(EvalError::new(format!("cannot slice({start}, {end}), {why}")));
     let (Ok(from), Ok(to)) = (usize::try_from(*start), usize::try_from(*end)) else {
-        return refused("negative indexes not supported".to_owned());
+        return error("negative indexes not supported".to_owned());
     };
     if from > to {
-        return refused("start index must be less than or equal to end index".to_owned());
+        return error("start index must be less than or equal to end index".to_owned());
     }
     if to > items.len() {
-        return refused(format!("list is length {}", items.len()));
+        return error(format!("list is length {}", items.len()));
     }
     Ok(Value::list(items[from..to].to_vec()))
 }

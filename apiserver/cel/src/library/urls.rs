@@ -100,7 +100,7 @@ fn query<'a>(args: &[Value<'a>]) -> Outcome<'a> {
     let entries = found.into_iter();
     Ok(Value::map(
         entries
-            .map(|(name, values)| (Key::String(Text::Made(name.into())), Value::texts(values)))
+            .map(|(name, values)| (Key::String(Text::Owned(name.into())), Value::texts(values)))
             .collect(),
     ))
 }

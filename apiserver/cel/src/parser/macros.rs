@@ -1,33 +1,33 @@
 //! Calls that aren't calls: `has`, the comprehensions, `cel.bind`, and those of optionals and sorted lists.
 
 use crate::ast::{Bind, Fold, FoldKind, Kind, Node};
-use crate::error::Fault;
+use crate::error::Issue;
 
-fn fault(at: u32, message: &str) -> Fault {
-    Fault {
+fn issue(at: u32, message: &str) -> Issue {
+    Issue {
         at,
         message: message.to_owned(),
     }
 }
 
 /// `name(args)`.
-pub(super) fn global(at: u32, name: &str, mut args: Vec<Node>) -> Result<Node, Fault> {
+pub(super) fn global(at: u32, name: &str, mut args: Vec<Node>) -> Result<Node, Issue> {
     if name != "has" || args.len() != 1 {
         return Ok(Node::call(at, name, None, args));
     }
     let mut node = args.remove(0);
     let Kind::Select(select) = &mut node.kind else {
-        return Err(fault(node.at, "invalid argument to has() macro"));
+        return Err(issue(node.at, "invalid argument to has() macro"));
     };
     if select.optional {
-        return Err(fault(node.at, "invalid argument to has() macro"));
+        return Err(issue(node.at, "invalid argument to has() macro"));
     }
     select.test = true;
     Ok(node)
 }
 
 /// `target.name(args)`.
-pub(super) fn member(at: u32, name: &str, target: Node, mut args: Vec<Node>) -> Result<Node, Fault> {
+pub(super) fn member(at: u32, name: &str, target: Node, mut args: Vec<Node>) -> Result<Node, Issue> {
     let count = args.len();
     if name == "bind" && count == 3 && matches!(&target.kind, Kind::Ident(ident) if ident.name == "cel") {
         let body = args.remove(2);
@@ -52,7 +52,7 @@ pub(super) fn member(at: u32, name: &str, target: Node, mut args: Vec<Node>) -> 
     let second = if two {
         let second = simple_name(&args[1], "argument must be a simple name")?;
         if second == variable {
-            return Err(fault(args[1].at, &format!("duplicate variable name: {second}")));
+            return Err(issue(args[1].at, &format!("duplicate variable name: {second}")));
         }
         Some(second)
     } else {
@@ -73,10 +73,10 @@ pub(super) fn member(at: u32, name: &str, target: Node, mut args: Vec<Node>) -> 
     ))
 }
 
-fn simple_name(node: &Node, otherwise: &str) -> Result<String, Fault> {
+fn simple_name(node: &Node, otherwise: &str) -> Result<String, Issue> {
     match &node.kind {
         Kind::Ident(ident) => Ok(ident.name.clone()),
-        _ => Err(fault(node.at, otherwise)),
+        _ => Err(issue(node.at, otherwise)),
     }
 }
 
@@ -86,7 +86,7 @@ fn bind(at: u32, name: &str, value: Node, body: Node) -> Node {
 }
 
 /// `target.hasValue() ? optional.of(body) : optional.none()`, with the value under the name that was given.
-fn opt_map(at: u32, name: &str, target: Node, mut args: Vec<Node>) -> Result<Node, Fault> {
+fn opt_map(at: u32, name: &str, target: Node, mut args: Vec<Node>) -> Result<Node, Issue> {
     const TARGET: &str = "@optional";
     let body = args.pop().expect("two arguments");
     let message = format!("{name}() variable name must be a simple identifier");
@@ -102,7 +102,7 @@ fn opt_map(at: u32, name: &str, target: Node, mut args: Vec<Node>) -> Result<Nod
 }
 
 /// The list, sorted by a list of keys that is made from it.
-fn sort_by(at: u32, target: Node, mut args: Vec<Node>) -> Result<Node, Fault> {
+fn sort_by(at: u32, target: Node, mut args: Vec<Node>) -> Result<Node, Issue> {
     const INPUT: &str = "@__sortBy_input__";
     let body = args.pop().expect("two arguments");
     let variable = simple_name(&args[0], "argument must be a simple name")?;

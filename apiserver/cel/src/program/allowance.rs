@@ -118,8 +118,8 @@ fn take_weight(value: &Value<'_>, depth: usize, left: &mut usize) -> Result<(), 
         Value::Bytes(bytes) => take(bytes.len(), left),
         Value::List(List::Json(items, _)) => take(items.iter().map(json_weight).sum(), left),
         Value::Map(MapValue::Json(fields, _)) => take(fields_weight(fields), left),
-        Value::List(List::Made(items)) => items.iter().try_for_each(|item| part(0, item)),
-        Value::Map(MapValue::Made(entries) | MapValue::Nested(entries)) => {
+        Value::List(List::Owned(items)) => items.iter().try_for_each(|item| part(0, item)),
+        Value::Map(MapValue::Owned(entries) | MapValue::Nested(entries)) => {
             entries.iter().try_for_each(|(key, value)| match key {
                 Key::String(text) => part(VALUE + text.len(), value),
                 _ => part(VALUE, value),

@@ -11,7 +11,7 @@ use crate::value::{Key, Outcome, Value};
 use std::collections::BTreeMap;
 
 /// The intermediate result.
-enum Sum<'a> {
+enum Accumulator<'a> {
     /// `all` (true) and `exists` (false), until something decides; the first error.
     Open(bool, Option<EvalError>),
     Count(u64),
@@ -31,17 +31,17 @@ impl<'a> Run<'a> {
             Value::List(list) => list.len(),
             _ => keys.as_ref().map_or(0, Vec::len),
         };
-        let mut sum = match fold.kind {
-            FoldKind::All => Sum::Open(true, None),
-            FoldKind::Exists => Sum::Open(false, None),
-            FoldKind::ExistsOne => Sum::Count(0),
+        let mut accumulator = match fold.kind {
+            FoldKind::All => Accumulator::Open(true, None),
+            FoldKind::Exists => Accumulator::Open(false, None),
+            FoldKind::ExistsOne => Accumulator::Count(0),
             FoldKind::Filter | FoldKind::List => {
                 self.charge(cost::LIST)?;
-                Sum::Items(Vec::new())
+                Accumulator::Items(Vec::new())
             }
             FoldKind::Map | FoldKind::MapEntry => {
                 self.charge(cost::MAP)?;
-                Sum::Entries(BTreeMap::new())
+                Accumulator::Entries(BTreeMap::new())
             }
         };
         let outside = self.locals.len();
@@ -65,27 +65,32 @@ impl<'a> Run<'a> {
                     value.unwrap_or(Ok(Value::Null))?
                 });
             }
-            let more = self.step(fold, &mut sum, outside);
+            let more = self.step(fold, &mut accumulator, outside);
             self.locals.truncate(outside);
             if !more? {
                 break;
             }
         }
         self.charge(1)?;
-        match sum {
-            Sum::Open(_, Some(error)) => Err(error),
-            Sum::Open(value, None) => Ok(Value::Bool(value)),
-            Sum::Count(count) => {
+        match accumulator {
+            Accumulator::Open(_, Some(error)) => Err(error),
+            Accumulator::Open(value, None) => Ok(Value::Bool(value)),
+            Accumulator::Count(count) => {
                 self.charge(1)?;
                 Ok(Value::Bool(count == 1))
             }
-            Sum::Items(items) => Ok(Value::list(items)),
-            Sum::Entries(entries) => Ok(Value::map(entries)),
+            Accumulator::Items(items) => Ok(Value::list(items)),
+            Accumulator::Entries(entries) => Ok(Value::map(entries)),
         }
     }
 
     /// One element; false when the rest makes no difference.
-    fn step(&mut self, fold: &'a Fold, sum: &mut Sum<'a>, variable: usize) -> Result<bool, EvalError> {
+    fn step(
+        &mut self,
+        fold: &'a Fold,
+        accumulator: &mut Accumulator<'a>,
+        variable: usize,
+    ) -> Result<bool, EvalError> {
         if let Some(filter) = &fold.filter {
             match self.eval(filter)? {
                 Value::Bool(true) => {}
@@ -93,11 +98,11 @@ impl<'a> Run<'a> {
                 _ => return Err(EvalError::no_such_overload()),
             }
         }
-        if let Sum::Open(open, failed) = sum {
+        if let Accumulator::Open(open, failed) = accumulator {
             self.charge(if *open { 3 } else { 4 })?;
             match self.eval(&fold.body) {
                 Ok(Value::Bool(value)) if value != *open => {
-                    *sum = Sum::Open(value, None);
+                    *accumulator = Accumulator::Open(value, None);
                     return Ok(false);
                 }
                 Ok(Value::Bool(_)) => {}
@@ -112,8 +117,8 @@ impl<'a> Run<'a> {
             return Ok(true);
         }
         let body = self.eval(&fold.body)?;
-        match (sum, fold.kind) {
-            (Sum::Count(count), _) => match body {
+        match (accumulator, fold.kind) {
+            (Accumulator::Count(count), _) => match body {
                 Value::Bool(true) => {
                     *count += 1;
                     self.charge(2)?;
@@ -121,7 +126,7 @@ impl<'a> Run<'a> {
                 Value::Bool(false) => self.charge(1)?,
                 _ => return Err(EvalError::no_such_overload()),
             },
-            (Sum::Items(items), FoldKind::Filter) => match body {
+            (Accumulator::Items(items), FoldKind::Filter) => match body {
                 Value::Bool(true) => {
                     items.push(self.locals[variable].clone());
                     self.charge(cost::LIST + 3)?;
@@ -129,22 +134,22 @@ impl<'a> Run<'a> {
                 Value::Bool(false) => self.charge(1)?,
                 _ => return Err(EvalError::no_such_overload()),
             },
-            (Sum::Items(items), _) => {
+            (Accumulator::Items(items), _) => {
                 items.push(body);
                 self.charge(cost::LIST + 2)?;
             }
-            (Sum::Entries(entries), FoldKind::Map) => {
+            (Accumulator::Entries(entries), FoldKind::Map) => {
                 insert(entries, self.locals[variable].key()?, body)?;
                 self.charge(3)?;
             }
-            (Sum::Entries(entries), _) => {
+            (Accumulator::Entries(entries), _) => {
                 let Value::Map(added) = body else {
                     return Err(EvalError::no_such_overload());
                 };
                 insert_all(entries, &added)?;
                 self.charge(2)?;
             }
-            (Sum::Open(..), _) => {}
+            (Accumulator::Open(..), _) => {}
         }
         Ok(true)
     }

@@ -9,7 +9,7 @@ fn is_too_costly(source: &str) {
 }
 
 #[test]
-fn a_type_that_doubles_again_and_again_is_refused() {
+fn a_type_that_doubles_again_and_again_is_rejected() {
     for start in ["[1]", "[]"] {
         let source = format!("{start}{}.size() > 0", ".map(x, {x: x})".repeat(28));
         assert_eq!(
@@ -21,7 +21,7 @@ fn a_type_that_doubles_again_and_again_is_refused() {
 }
 
 #[test]
-fn a_value_that_doubles_again_and_again_is_refused() {
+fn a_value_that_doubles_again_and_again_is_rejected() {
     for step in ["x + x", "dyn([x, x])", "dyn({1: x, 2: x})"] {
         is_too_costly(&format!(
             "[[1]]{}.size() > 0",

@@ -78,10 +78,10 @@ impl<'a> Value<'a> {
             Self::Optional(Some(value)) => value.to_json()?,
             Self::List(List::Json(items, _)) => Json::Array(items.to_vec()),
             Self::Map(MapValue::Json(fields, _)) => Json::Object((*fields).clone()),
-            Self::List(List::Made(items)) => {
+            Self::List(List::Owned(items)) => {
                 Json::Array(items.iter().map(Value::to_json).collect::<Result<_, _>>()?)
             }
-            Self::Map(MapValue::Made(entries) | MapValue::Nested(entries)) => {
+            Self::Map(MapValue::Owned(entries) | MapValue::Nested(entries)) => {
                 let entries = entries.iter().map(|(key, value)| match key {
                     Key::String(name) => Ok((name.to_string(), value.to_json()?)),
                     _ => Err(EvalError::new("a key of JSON must be a string")),

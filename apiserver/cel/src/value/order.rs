@@ -60,7 +60,7 @@ pub(super) fn find<'m, 'a>(
         Key::Bool(value) => Key::Bool(*value),
         Key::Int(value) => Key::Int(*value),
         Key::Uint(value) => Key::Uint(*value),
-        Key::String(text) => Key::String(Text::Made((&**text).into())),
+        Key::String(text) => Key::String(Text::Owned((&**text).into())),
     };
     entries.get(&owned)
 }

@@ -110,7 +110,7 @@ fn permitted(
     object: Option<&Value>,
     context: &mut Context<'_>,
     verb: &str,
-    refusal: &str,
+    message: &str,
 ) -> Result<(), ApiError> {
     if !request.concerns(GROUP, REQUESTS) {
         return Ok(());
@@ -138,7 +138,7 @@ fn permitted(
     if allowed {
         Ok(())
     } else {
-        Err(request.forbidden(format!("{refusal} \"{signer}\"")))
+        Err(request.forbidden(format!("{message} \"{signer}\"")))
     }
 }
 

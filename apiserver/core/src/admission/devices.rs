@@ -7,7 +7,7 @@ use crate::status::ApiError;
 use crate::tree;
 use serde_json::Value;
 
-const MARK: &str = "resource.kubernetes.io/admin-access";
+const ADMIN_ACCESS_LABEL: &str = "resource.kubernetes.io/admin-access";
 
 pub(super) fn validate(
     request: &Request<'_>,
@@ -26,31 +26,34 @@ pub(super) fn validate(
         return Ok(());
     };
     // A spec never changes, and an allocation is only added or removed.
-    let asked = match request.subresource {
-        "" if request.old.is_none() => asks(object, spec, &["exactly", "adminAccess"]),
+    let requested = match request.subresource {
+        "" if request.old.is_none() => first_flagged(object, spec, &["exactly", "adminAccess"]),
         "status" => {
             let results = ["status", "allocation", "devices", "results"];
-            let had = request.old.and_then(|old| asks(old, &results, &["adminAccess"]));
-            asks(object, &results, &["adminAccess"]).filter(|_| had.is_none())
+            let had = request
+                .old
+                .and_then(|old| first_flagged(old, &results, &["adminAccess"]));
+            first_flagged(object, &results, &["adminAccess"]).filter(|_| had.is_none())
         }
         _ => None,
     };
-    let Some(path) = asked else {
+    let Some(path) = requested else {
         return Ok(());
     };
     let namespace = context.objects.get("", "namespaces", "", request.namespace);
-    if namespace.is_some_and(|namespace| tree::label(&namespace, MARK) == Some("true")) {
+    if namespace.is_some_and(|namespace| tree::label(&namespace, ADMIN_ACCESS_LABEL) == Some("true")) {
         return Ok(());
     }
-    let why =
-        format!("admin access to devices requires the `{MARK}: true` label on the containing namespace");
+    let why = format!(
+        "admin access to devices requires the `{ADMIN_ACCESS_LABEL}: true` label on the containing namespace"
+    );
     let error = FieldError::forbidden(&path, why);
     let (group, kind) = (&request.resource.gvr.group, &request.resource.kind);
     Err(ApiError::invalid(group, kind, request.name, &[error]))
 }
 
 /// The position of the first item in a list that has the flag.
-fn asks(object: &Value, list: &[&str], flag: &[&str]) -> Option<FieldPath> {
+fn first_flagged(object: &Value, list: &[&str], flag: &[&str]) -> Option<FieldPath> {
     let mut items = tree::list(object, list).iter();
     let index = items.position(|item| tree::flag(item, flag))?;
     let path = FieldPath::new(&list.join(".")).index(index);

@@ -145,7 +145,7 @@ impl<'a> Inputs<'a> {
         authorizer: &'a dyn Authorizer,
     ) -> Self {
         let mut resource =
-            Check::of_resource(authorizer, &matched.resource.group, &matched.resource.resource);
+            Check::for_resource(authorizer, &matched.resource.group, &matched.resource.resource);
         review.subresource.clone_into(&mut resource.subresource);
         review.namespace.clone_into(&mut resource.namespace);
         review.name.clone_into(&mut resource.name);
@@ -226,12 +226,12 @@ impl Expression {
 
 /// `matchConditions`: all must be true.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Conditions {
+pub(super) struct MatchConditions {
     expressions: Vec<Expression>,
     ignore_failure: bool,
 }
 
-impl Conditions {
+impl MatchConditions {
     pub(super) fn read(holder: &Value, env: &Env) -> Self {
         let conditions = tree::list(holder, &["matchConditions"]).iter();
         Self {
@@ -250,7 +250,7 @@ impl Conditions {
     ///
     /// # Errors
     /// One has no value, and failures aren't ignored.
-    pub(super) fn hold(&self, run: Run<'_>) -> Result<bool, String> {
+    pub(super) fn evaluate(&self, run: Run<'_>) -> Result<bool, String> {
         // It needs to live no longer than the expressions.
         let mut run = run;
         let mut failed = Vec::new();

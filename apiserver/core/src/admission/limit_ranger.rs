@@ -68,18 +68,18 @@ pub(super) fn validate(
     let pod = request.creates("", "pods") || resize;
     let claim = request.is("", "persistentvolumeclaims")
         && matches!(request.operation, Operation::Create | Operation::Update);
-    let goes = request
+    let is_terminating = request
         .old
         .is_some_and(|old| tree::at(old, &["metadata", "deletionTimestamp"]).is_some());
-    if !(pod || claim) || goes {
+    if !(pod || claim) || is_terminating {
         return Ok(());
     }
     let mut errors = Vec::new();
     for range in context.objects.list("", "limitranges", request.namespace) {
         if claim {
-            let asked = amounts(object, &["spec", "resources", "requests"]);
+            let requested = amounts(object, &["spec", "resources", "requests"]);
             for limit in items(&range, "PersistentVolumeClaim") {
-                claim_bounds(limit, &asked, &mut errors);
+                check_claim_bounds(limit, &requested, &mut errors);
             }
             continue;
         }
@@ -90,12 +90,12 @@ pub(super) fn validate(
             {
                 let requests = amounts(container, &["resources", "requests"]);
                 let limits = amounts(container, &["resources", "limits"]);
-                bounds("Container", limit, &requests, &limits, &mut errors);
+                check_bounds("Container", limit, &requests, &limits, &mut errors);
             }
         }
         for limit in items(&range, "Pod") {
             let (requests, limits) = (specified(object, Side::Requests), specified(object, Side::Limits));
-            bounds("Pod", limit, &requests, &limits, &mut errors);
+            check_bounds("Pod", limit, &requests, &limits, &mut errors);
         }
     }
     match errors.as_slice() {
@@ -112,54 +112,56 @@ fn items<'a>(range: &'a Value, kind: &'a str) -> impl Iterator<Item = &'a Value>
 }
 
 /// Bounds on what is asked for; of a claim there are no limits.
-fn claim_bounds(limit: &Value, requests: &Amounts, errors: &mut Vec<String>) {
+fn check_claim_bounds(limit: &Value, requests: &Amounts, errors: &mut Vec<String>) {
     const KIND: &str = "PersistentVolumeClaim";
-    for (name, least) in amounts(limit, &["min"]) {
-        errors.extend(too_little(KIND, &name, least, requests, &Amounts::new()));
+    for (name, min) in amounts(limit, &["min"]) {
+        errors.extend(check_minimum(KIND, &name, min, requests, &Amounts::new()));
     }
-    for (name, most) in amounts(limit, &["max"]) {
-        let bound = format!("maximum {name} usage per {KIND} is {most}");
+    for (name, max) in amounts(limit, &["max"]) {
+        let bound = format!("maximum {name} usage per {KIND} is {max}");
         match requests.get(&name) {
             None => errors.push(format!("{bound}.  No request is specified")),
-            Some(asked) if *asked > most => errors.push(format!("{bound}, but request is {asked}")),
+            Some(requested) if *requested > max => {
+                errors.push(format!("{bound}, but request is {requested}"))
+            }
             Some(_) => {}
         }
     }
 }
 
-fn too_little(
+fn check_minimum(
     kind: &str,
     name: &str,
-    least: quantity::Quantity,
+    min: quantity::Quantity,
     requests: &Amounts,
     limits: &Amounts,
 ) -> Option<String> {
-    let bound = format!("minimum {name} usage per {kind} is {least}");
+    let bound = format!("minimum {name} usage per {kind} is {min}");
     match (requests.get(name), limits.get(name)) {
         (None, _) => Some(format!("{bound}.  No request is specified")),
-        (Some(asked), _) if *asked < least => Some(format!("{bound}, but request is {asked}")),
-        (_, Some(given)) if *given < least => Some(format!("{bound}, but limit is {given}")),
+        (Some(requested), _) if *requested < min => Some(format!("{bound}, but request is {requested}")),
+        (_, Some(given)) if *given < min => Some(format!("{bound}, but limit is {given}")),
         _ => None,
     }
 }
 
-fn bounds(kind: &str, limit: &Value, requests: &Amounts, limits: &Amounts, errors: &mut Vec<String>) {
-    for (name, least) in amounts(limit, &["min"]) {
-        errors.extend(too_little(kind, &name, least, requests, limits));
+fn check_bounds(kind: &str, limit: &Value, requests: &Amounts, limits: &Amounts, errors: &mut Vec<String>) {
+    for (name, min) in amounts(limit, &["min"]) {
+        errors.extend(check_minimum(kind, &name, min, requests, limits));
     }
-    for (name, most) in amounts(limit, &["max"]) {
-        let bound = format!("maximum {name} usage per {kind} is {most}");
+    for (name, max) in amounts(limit, &["max"]) {
+        let bound = format!("maximum {name} usage per {kind} is {max}");
         errors.extend(match (limits.get(&name), requests.get(&name)) {
             (None, _) => Some(format!("{bound}.  No limit is specified")),
-            (Some(given), _) if *given > most => Some(format!("{bound}, but limit is {given}")),
-            (_, Some(asked)) if *asked > most => Some(format!("{bound}, but request is {asked}")),
+            (Some(given), _) if *given > max => Some(format!("{bound}, but limit is {given}")),
+            (_, Some(requested)) if *requested > max => Some(format!("{bound}, but request is {requested}")),
             _ => None,
         });
     }
     for (name, ratio) in amounts(limit, &["maxLimitRequestRatio"]) {
         let bound = format!("{name} max limit to request ratio per {kind} is {ratio}");
         let some = |amounts: &Amounts| amounts.get(&name).copied().filter(|amount| !amount.is_zero());
-        let (asked, given) = match (some(requests), some(limits)) {
+        let (requested, given) = match (some(requests), some(limits)) {
             (None, _) => {
                 errors.push(format!("{bound}, but no request is specified or request is 0"));
                 continue;
@@ -168,18 +170,18 @@ fn bounds(kind: &str, limit: &Value, requests: &Amounts, limits: &Amounts, error
                 errors.push(format!("{bound}, but no limit is specified or limit is 0"));
                 continue;
             }
-            (Some(asked), Some(given)) => (asked, given),
+            (Some(requested), Some(given)) => (requested, given),
         };
         // Thousandths saturate at about 8Pi, which would make all larger amounts equal.
-        let (given, asked) = match (given.milli_value(), asked.milli_value()) {
-            (i64::MAX, _) | (_, i64::MAX) => (given.value(), asked.value()),
+        let (given, requested) = match (given.milli_value(), requested.milli_value()) {
+            (i64::MAX, _) | (_, i64::MAX) => (given.value(), requested.value()),
             exact => exact,
         };
         // given / asked > ratio, without division. A product of two 64-bit numbers fits.
-        let (given, asked) = (i128::from(given), i128::from(asked));
-        if given * 1000 > asked * i128::from(ratio.milli_value()) {
+        let (given, requested) = (i128::from(given), i128::from(requested));
+        if given * 1000 > requested * i128::from(ratio.milli_value()) {
             // Millionths, as upstream prints them.
-            let millionths = given * 1_000_000 / asked;
+            let millionths = given * 1_000_000 / requested;
             errors.push(format!(
                 "{bound}, but provided ratio is {}.{:06}",
                 millionths / 1_000_000,
@@ -191,14 +193,14 @@ fn bounds(kind: &str, limit: &Value, requests: &Amounts, limits: &Amounts, error
 
 #[cfg(test)]
 mod tests {
-    use super::{bounds, fill};
+    use super::{check_bounds, fill};
     use crate::admission::pod_resources::{Amounts, amounts};
     use serde_json::{Value, json};
 
     fn judged(limit: &Value, resources: &Value) -> Vec<String> {
         let of = |side: &str| -> Amounts { amounts(resources, &[side]) };
         let mut errors = Vec::new();
-        bounds("Container", limit, &of("requests"), &of("limits"), &mut errors);
+        check_bounds("Container", limit, &of("requests"), &of("limits"), &mut errors);
         errors
     }
 

@@ -2,7 +2,7 @@
 //! `plugin/pkg/admission/serviceaccount/admission.go`, which doesn't limit projected volumes and the Secrets of drivers.
 
 use super::Request;
-use crate::pod::{self, Kind, Place};
+use crate::pod::{self, Kind, Location};
 use crate::status::ApiError;
 use crate::tree;
 use serde_json::Value;
@@ -27,8 +27,8 @@ pub(super) fn check(request: &Request<'_>, pod: &Value, account: &Value) -> Resu
     let (mountable, for_images) = (listed("secrets"), listed("imagePullSecrets"));
     for reference in pod::references(pod) {
         let is_ephemeral = matches!(
-            reference.place,
-            Place::Environment {
+            reference.location,
+            Location::Environment {
                 list: "ephemeralContainers",
                 ..
             }
@@ -37,14 +37,14 @@ pub(super) fn check(request: &Request<'_>, pod: &Value, account: &Value) -> Resu
             continue;
         }
         let name = &*reference.name;
-        let (field, what) = match reference.place {
-            Place::PullSecret { index } if !for_images.contains(name) => {
+        let (field, what) = match reference.location {
+            Location::PullSecret { index } if !for_images.contains(name) => {
                 (format!("imagePullSecrets[{index}].name"), "imagePullSecret")
             }
-            Place::Volume { source: "secret" } if !mountable.contains(name) => {
+            Location::Volume { source: "secret" } if !mountable.contains(name) => {
                 ("volume with secret.secretName".to_owned(), "secret")
             }
-            Place::Environment {
+            Location::Environment {
                 list,
                 container,
                 variable,

@@ -15,8 +15,8 @@ pub(super) fn check(request: &Request<'_>, objects: &dyn Objects) -> Result<(), 
         return Ok(());
     }
     // While a namespace is being emptied, existing objects can still be deleted and updated.
-    let asks_only = request.concerns("authorization.k8s.io", "localsubjectaccessreviews");
-    if request.namespace.is_empty() || request.operation != Operation::Create || asks_only {
+    let is_access_review = request.concerns("authorization.k8s.io", "localsubjectaccessreviews");
+    if request.namespace.is_empty() || request.operation != Operation::Create || is_access_review {
         return Ok(());
     }
     let Some(namespace) = objects.get("", "namespaces", "", request.namespace) else {

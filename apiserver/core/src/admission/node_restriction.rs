@@ -85,7 +85,7 @@ pub(super) fn validate(
 
 impl Write<'_> {
     /// `why` continues a sentence that starts with the node.
-    fn refuse(&self, why: impl Display) -> Result<(), ApiError> {
+    fn deny(&self, why: impl Display) -> Result<(), ApiError> {
         Err(self.request.forbidden(format!("node \"{}\" {why}", self.node)))
     }
 
@@ -118,7 +118,7 @@ fn volume_claim(write: &Write<'_>) -> Result<(), ApiError> {
     if tree::same_except(write.new, write.old, &EXPANSION_FIELDS) {
         return Ok(());
     }
-    write.refuse("is not allowed to update fields other than status.capacity and status.conditions")
+    write.deny("is not allowed to update fields other than status.capacity and status.conditions")
 }
 
 /// The authorizer knows neither the content of a new slice nor each one of those that are deleted together.

@@ -38,7 +38,7 @@ pub(super) fn specified(pod: &Value, side: Side) -> Amounts {
 
 /// The resources that the pod occupies, with overhead. During a resize, the greater of the requested and the current
 /// ones count.
-pub(super) fn held(pod: &Value, side: Side) -> Amounts {
+pub(super) fn effective(pod: &Value, side: Side) -> Amounts {
     let infeasible = tree::list(pod, &["status", "conditions"])
         .iter()
         .any(|condition| {
@@ -46,20 +46,20 @@ pub(super) fn held(pod: &Value, side: Side) -> Amounts {
                 && tree::text(condition, &["reason"]) == "Infeasible"
         });
     let mut total = total(pod, side, |statuses, container| {
-        let asked = amounts(container, &["resources", side.field()]);
+        let requested = amounts(container, &["resources", side.field()]);
         let name = tree::text(container, &["name"]);
         let status = tree::list(pod, &["status", statuses])
             .iter()
             .find(|status| tree::text(status, &["name"]) == name);
         let Some(status) = status.filter(|status| tree::at(status, &["resources"]).is_some()) else {
-            return asked;
+            return requested;
         };
-        let mut held = if infeasible { Amounts::new() } else { asked };
-        raise(&mut held, amounts(status, &["resources", side.field()]));
+        let mut effective = if infeasible { Amounts::new() } else { requested };
+        raise(&mut effective, amounts(status, &["resources", side.field()]));
         if side == Side::Requests {
-            raise(&mut held, amounts(status, &["allocatedResources"]));
+            raise(&mut effective, amounts(status, &["allocatedResources"]));
         }
-        held
+        effective
     });
     for (name, amount) in amounts(pod, &["spec", "overhead"]) {
         let limited = total.get(&name).is_some_and(|limit| !limit.is_zero());
@@ -92,7 +92,7 @@ fn total(pod: &Value, side: Side, of: impl Fn(&'static str, &Value) -> Amounts) 
     }
     raise(&mut total, initial);
     for (name, amount) in amounts(pod, &["spec", "resources", side.field()]) {
-        if is_of_pods(&name) {
+        if is_pod_level(&name) {
             total.insert(name, amount);
         }
     }
@@ -100,15 +100,15 @@ fn total(pod: &Value, side: Side, of: impl Fn(&'static str, &Value) -> Amounts) 
 }
 
 /// Resources that a pod can ask for as a whole.
-fn is_of_pods(name: &str) -> bool {
+fn is_pod_level(name: &str) -> bool {
     matches!(name, "cpu" | "memory") || name.starts_with("hugepages-")
 }
 
 /// Whether the pod has resources as a whole. Then its containers don't need any.
-pub(super) fn asks_as_a_whole(pod: &Value) -> bool {
+pub(super) fn has_pod_level_resources(pod: &Value) -> bool {
     ["requests", "limits"].into_iter().any(|side| {
-        let asked = tree::map(pod, &["spec", "resources", side]).into_iter().flatten();
-        asked.into_iter().any(|(name, _)| is_of_pods(name))
+        let requested = tree::map(pod, &["spec", "resources", side]).into_iter().flatten();
+        requested.into_iter().any(|(name, _)| is_pod_level(name))
     })
 }
 
@@ -129,7 +129,7 @@ fn raise(total: &mut Amounts, least: Amounts) {
 
 #[cfg(test)]
 mod tests {
-    use super::{Side, held, specified};
+    use super::{Side, effective, specified};
     use serde_json::{Value, json};
 
     fn shown(amounts: &super::Amounts) -> Vec<String> {
@@ -155,20 +155,23 @@ mod tests {
         assert_eq!(shown(&specified(&pod, Side::Requests)), ["cpu=3"]);
         pod["spec"]["initContainers"][2]["resources"]["requests"]["cpu"] = json!("2750m");
         assert_eq!(shown(&specified(&pod, Side::Requests)), ["cpu=3250m"]);
-        assert_eq!(shown(&held(&pod, Side::Requests)), ["cpu=3500m", "memory=1Mi"]);
+        assert_eq!(
+            shown(&effective(&pod, Side::Requests)),
+            ["cpu=3500m", "memory=1Mi"]
+        );
         pod["spec"]["resources"] = json!({"requests": {"cpu": "4"}});
         assert_eq!(shown(&specified(&pod, Side::Requests)), ["cpu=4"]);
-        assert!(held(&pod, Side::Limits).is_empty());
+        assert!(effective(&pod, Side::Limits).is_empty());
     }
 
     #[test]
     fn a_pod_that_shrinks_holds_the_old_amount_until_it_has_the_new() {
         let mut pod = json!({"spec": {"containers": [container("a", "1", false)]}, "status": {"containerStatuses": [
             {"name": "a", "resources": {"requests": {"cpu": "2"}}, "allocatedResources": {"cpu": "1"}}]}});
-        assert_eq!(shown(&held(&pod, Side::Requests)), ["cpu=2"]);
+        assert_eq!(shown(&effective(&pod, Side::Requests)), ["cpu=2"]);
         assert_eq!(shown(&specified(&pod, Side::Requests)), ["cpu=1"]);
         pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] = json!("9");
         pod["status"]["conditions"] = json!([{"type": "PodResizePending", "reason": "Infeasible"}]);
-        assert_eq!(shown(&held(&pod, Side::Requests)), ["cpu=2"]);
+        assert_eq!(shown(&effective(&pod, Side::Requests)), ["cpu=2"]);
     }
 }

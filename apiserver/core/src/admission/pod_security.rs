@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The number of pods that are checked when a namespace gets a stricter policy (`defaultNamespaceMaxPodsToCheck`).
-const MOST_PODS: usize = 3000;
+const MAX_PODS: usize = 3000;
 
 pub(super) fn validate(
     request: &Request<'_>,
@@ -50,7 +50,7 @@ pub(super) fn validate(
         }
         return Ok(());
     };
-    let (policies, _) = policy::of(&namespace);
+    let (policies, _) = policy::from_namespace(&namespace);
     if is_pod && let Some(listed) = violations(pod, policies.enforce) {
         return Err(request.forbidden(format!("violates PodSecurity \"{}\": {listed}", policies.enforce)));
     }
@@ -84,8 +84,8 @@ fn is_significant(new: &Value, old: &Value) -> bool {
 
 /// Invalid labels are refused. A stricter level gets a warning that names the existing pods that it would refuse.
 fn namespace(request: &Request<'_>, new: &Value, context: &mut Context<'_>) -> Result<(), ApiError> {
-    let (policies, errors) = policy::of(new);
-    let before = request.old.map(policy::of);
+    let (policies, errors) = policy::from_namespace(new);
+    let before = request.old.map(policy::from_namespace);
     if !errors.is_empty() && before.as_ref().is_none_or(|(_, known)| *known != errors) {
         return Err(ApiError::invalid("", "Namespace", tree::name(new), &errors));
     }
@@ -112,7 +112,7 @@ fn existing(namespace: &str, pods: Vec<Arc<Value>>, policy: Policy) -> Vec<Strin
         controller.is_none_or(|owner| controllers.insert(tree::text(owner, &["uid"]).to_owned()))
     });
     let mut found: BTreeMap<String, (&str, usize)> = BTreeMap::new();
-    for pod in first.into_iter().chain(rest).take(MOST_PODS) {
+    for pod in first.into_iter().chain(rest).take(MAX_PODS) {
         let violations = checks::violations(pod, policy);
         if violations.is_empty() {
             continue;
@@ -123,9 +123,9 @@ fn existing(namespace: &str, pods: Vec<Arc<Value>>, policy: Policy) -> Vec<Strin
         entry.1 += 1;
     }
     let mut warnings = Vec::new();
-    if pods.len() > MOST_PODS {
+    if pods.len() > MAX_PODS {
         warnings.push(format!(
-            "new PodSecurity enforce level only checked against the first {MOST_PODS} of {} existing pods",
+            "new PodSecurity enforce level only checked against the first {MAX_PODS} of {} existing pods",
             pods.len()
         ));
     }

@@ -7,9 +7,9 @@ pub mod mutating;
 pub mod type_checking;
 pub mod validating;
 
-use super::expressions::{BUDGET, Conditions, Expression, Inputs, env};
+use super::expressions::{BUDGET, Expression, Inputs, MatchConditions, env};
 use super::review::{Matched, Review};
-use super::selection::{Equivalents, Selection, is_exempt};
+use super::selection::{Equivalents, Matcher, is_exempt};
 use crate::label_selector::LabelSelector;
 use crate::status::ApiError;
 use crate::{GroupVersionKind, tree};
@@ -25,8 +25,8 @@ pub struct Policy {
     /// The kind of its parameters.
     pub params: Option<GroupVersionKind>,
     ignore_failure: bool,
-    selection: Selection,
-    conditions: Conditions,
+    matcher: Matcher,
+    conditions: MatchConditions,
     variables: Vec<(String, Expression)>,
     pub bindings: Vec<Binding>,
 }
@@ -35,7 +35,7 @@ pub struct Policy {
 #[derive(Debug, Clone)]
 pub struct Binding {
     pub name: String,
-    selection: Selection,
+    matcher: Matcher,
     params: Option<ParamRef>,
     actions: Vec<String>,
 }
@@ -105,8 +105,8 @@ impl Policy {
             name: name.to_owned(),
             params,
             ignore_failure: tree::text(spec, &["failurePolicy"]) == "Ignore",
-            selection: Selection::read(constraints, "resourceRules", true),
-            conditions: Conditions::read(spec, &env),
+            matcher: Matcher::read(constraints, "resourceRules", true),
+            conditions: MatchConditions::read(spec, &env),
             variables,
             bindings: of_it.map(|binding| Binding::read(binding)).collect(),
         };
@@ -127,11 +127,11 @@ impl Policy {
     }
 
     /// Whether the policy's own rules match the request.
-    fn selects(&self, review: &Review<'_>, around: &Surroundings<'_>) -> Result<Option<Matched>, ApiError> {
+    fn selects(&self, review: &Review<'_>, context: &Surroundings<'_>) -> Result<Option<Matched>, ApiError> {
         if is_exempt(review.kind) {
             return Ok(None);
         }
-        self.selection.matches(review, around.equivalents)
+        self.matcher.matches(review, context.equivalents)
     }
 
     /// The parameters of a binding; `None` stands for "without one".
@@ -139,12 +139,12 @@ impl Policy {
         &self,
         binding: &Binding,
         review: &Review<'_>,
-        around: &Surroundings<'_>,
+        context: &Surroundings<'_>,
     ) -> Result<Vec<Option<Arc<Value>>>, String> {
         let (Some(kind), Some(reference)) = (&self.params, &binding.params) else {
             return Ok(vec![None]);
         };
-        let found = around.params.find(kind, reference, review.namespace)?;
+        let found = context.params.find(kind, reference, review.namespace)?;
         if found.is_empty() && reference.required {
             return Err("no params found for policy binding with `Deny` parameterNotFoundAction".to_owned());
         }
@@ -161,7 +161,7 @@ impl Binding {
             .filter_map(Value::as_str);
         Self {
             name: tree::name(binding).to_owned(),
-            selection: Selection::read(resources, "resourceRules", true),
+            matcher: Matcher::read(resources, "resourceRules", true),
             params: tree::at(spec, &["paramRef"]).map(|reference| ParamRef {
                 name: tree::text(reference, &["name"]).to_owned(),
                 namespace: tree::text(reference, &["namespace"]).to_owned(),
@@ -175,22 +175,22 @@ impl Binding {
 }
 
 /// The objects of a request in the version that a policy matched.
-struct View<'a> {
+struct VersionedObjects<'a> {
     object: Option<Cow<'a, Value>>,
     old: Option<Cow<'a, Value>>,
     request: Value,
 }
 
-impl<'a> View<'a> {
+impl<'a> VersionedObjects<'a> {
     /// # Errors
     /// An object can't be converted.
-    fn new(review: &Review<'a>, matched: &Matched, around: &Surroundings<'_>) -> Result<Self, String> {
+    fn new(review: &Review<'a>, matched: &Matched, context: &Surroundings<'_>) -> Result<Self, String> {
         let shown = |object: Option<&'a Value>| {
             let shown = object.map(|object| {
                 if matched.kind == *review.kind {
                     Ok(Cow::Borrowed(object))
                 } else {
-                    (around.convert)(object, &matched.kind).map(Cow::Owned)
+                    (context.convert)(object, &matched.kind).map(Cow::Owned)
                 }
             });
             shown.transpose()

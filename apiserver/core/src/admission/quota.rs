@@ -6,7 +6,7 @@ mod charge;
 
 pub use charge::QuotaCharge;
 
-use super::pod_resources::{Side, held};
+use super::pod_resources::{Side, effective};
 use crate::resource::Resource;
 use crate::tree;
 use quantity::Quantity;
@@ -65,7 +65,7 @@ fn pod(pod: &Value, usage: &mut QuotaUsage) {
         return;
     }
     usage.insert("pods".to_owned(), Quantity::from_int(1));
-    for (name, amount) in held(pod, Side::Requests) {
+    for (name, amount) in effective(pod, Side::Requests) {
         // Extended resources are known by `requests.NAME` only.
         let native = matches!(name.as_str(), "cpu" | "memory" | "ephemeral-storage");
         if native || name.starts_with("hugepages-") {
@@ -73,7 +73,7 @@ fn pod(pod: &Value, usage: &mut QuotaUsage) {
         }
         usage.insert(format!("requests.{name}"), amount);
     }
-    for (name, amount) in held(pod, Side::Limits) {
+    for (name, amount) in effective(pod, Side::Limits) {
         if matches!(name.as_str(), "cpu" | "memory" | "ephemeral-storage") {
             usage.insert(format!("limits.{name}"), amount);
         }
@@ -118,8 +118,10 @@ fn claim(claim: &Value, usage: &mut QuotaUsage) {
         tree::at(claim, &["status", "allocatedResources", "storage"]),
     ];
     let amount = |value: Option<&Value>| value.and_then(|value| Quantity::from_value(value).ok());
-    let Some(asked) = amount(amounts[0]) else { return };
-    let most = amount(amounts[1]).map_or(asked, |allocated| asked.max(allocated));
+    let Some(requested) = amount(amounts[0]) else {
+        return;
+    };
+    let most = amount(amounts[1]).map_or(requested, |allocated| requested.max(allocated));
     let most = if most.is_integer() {
         most
     } else {

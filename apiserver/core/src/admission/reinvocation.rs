@@ -11,18 +11,18 @@ use std::collections::BTreeSet;
 pub struct Reinvocation {
     second_round: bool,
     /// Asked since the last change, and interested in the next one.
-    seen: BTreeSet<String>,
+    invoked: BTreeSet<String>,
     /// Webhooks and policies that are called in the second round.
-    again: BTreeSet<String>,
+    to_reinvoke: BTreeSet<String>,
     /// The object as the last one left it.
-    left: Option<Value>,
+    last_output: Option<Value>,
 }
 
 impl Reinvocation {
     /// Begins the second round with what the plugins have made of the object.
     pub fn second_round(&mut self, object: Option<&Value>) {
         self.second_round = true;
-        if self.left.as_ref() != object {
+        if self.last_output.as_ref() != object {
             self.changed();
         }
     }
@@ -34,22 +34,22 @@ impl Reinvocation {
 
     /// Whether it is called in this round.
     pub fn asks(&self, key: &str) -> bool {
-        !self.second_round || self.again.contains(key)
+        !self.second_round || self.to_reinvoke.contains(key)
     }
 
     pub fn changed(&mut self) {
-        self.again.append(&mut self.seen);
+        self.to_reinvoke.append(&mut self.invoked);
     }
 
     /// Records a call. `interested` means that it wants to see later changes.
     pub fn asked(&mut self, key: &str, interested: bool) {
         if interested {
-            self.seen.insert(key.to_owned());
+            self.invoked.insert(key.to_owned());
         }
     }
 
     pub fn leave(&mut self, object: Option<&Value>) {
-        self.left = object.cloned();
+        self.last_output = object.cloned();
     }
 }
 

@@ -16,11 +16,11 @@ use std::sync::Arc;
 pub type Equivalents<'a> = &'a dyn Fn() -> Vec<Arc<Resource>>;
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Selection {
+pub(super) struct Matcher {
     rules: Vec<Rule>,
     excluded: Vec<Rule>,
     /// A policy without rules is about everything, a webhook about nothing.
-    everything: bool,
+    match_all: bool,
     /// Also requests by another version of the resource.
     equivalent: bool,
     namespaces: LabelSelector,
@@ -39,9 +39,9 @@ struct Rule {
     names: Vec<String>,
 }
 
-impl Selection {
+impl Matcher {
     /// `rules`: the field that holds them.
-    pub(super) fn read(holder: &Value, rules: &str, everything: bool) -> Self {
+    pub(super) fn read(holder: &Value, rules: &str, match_all: bool) -> Self {
         let read = |field: &str| {
             tree::list(holder, &[field])
                 .iter()
@@ -54,7 +54,7 @@ impl Selection {
         };
         let rules = read(rules);
         Self {
-            everything: everything && rules.is_empty(),
+            match_all: match_all && rules.is_empty(),
             rules,
             excluded: read("excludeResourceRules"),
             equivalent: tree::text(holder, &["matchPolicy"]) != "Exact",
@@ -92,16 +92,21 @@ impl Selection {
     }
 
     fn by_rules(&self, review: &Review<'_>, equivalents: Equivalents<'_>) -> Option<Matched> {
-        if self.caught(&self.excluded, review, equivalents).is_some() {
+        if self.match_rules(&self.excluded, review, equivalents).is_some() {
             return None;
         }
-        if self.everything {
+        if self.match_all {
             return Some(review.own());
         }
-        self.caught(&self.rules, review, equivalents)
+        self.match_rules(&self.rules, review, equivalents)
     }
 
-    fn caught(&self, rules: &[Rule], review: &Review<'_>, equivalents: Equivalents<'_>) -> Option<Matched> {
+    fn match_rules(
+        &self,
+        rules: &[Rule],
+        review: &Review<'_>,
+        equivalents: Equivalents<'_>,
+    ) -> Option<Matched> {
         if rules.is_empty() {
             return None;
         }

@@ -79,7 +79,7 @@ fn account_of(request: &Request<'_>, pod: &Value, context: &Context<'_>) -> Resu
 
 /// A static pod has no credentials, whoever creates its mirror.
 fn mirror(request: &Request<'_>, pod: &Value) -> Result<(), ApiError> {
-    let refused = pod::references(pod)
+    let violation = pod::references(pod)
         .iter()
         .find_map(|reference| match reference.kind {
             Kind::ServiceAccount => Some("reference service accounts"),
@@ -87,7 +87,7 @@ fn mirror(request: &Request<'_>, pod: &Value) -> Result<(), ApiError> {
             Kind::Token => Some("use ServiceAccountToken volume projections"),
             _ => None,
         });
-    refused.map_or(Ok(()), |what| {
+    violation.map_or(Ok(()), |what| {
         Err(request.forbidden(format!("a mirror pod may not {what}")))
     })
 }

@@ -173,13 +173,13 @@ fn what_a_pod_says_of_failing_nodes_stays_as_it_is() {
 
 #[test]
 fn nothing_is_created_in_a_namespace_that_is_missing_or_ending() {
-    let missing = run(&CREATE_POD, &mut pod(), &Cluster::default()).expect_err("refused");
+    let missing = run(&CREATE_POD, &mut pod(), &Cluster::default()).expect_err("rejected");
     assert_eq!(missing.message, "namespaces \"ns\" not found");
     let ending = Cluster::usual().with(
         "namespaces",
         json!({"metadata": {"name": "ns", "deletionTimestamp": "2026-01-01T00:00:00Z"}}),
     );
-    let error = run(&CREATE_POD, &mut pod(), &ending).expect_err("refused");
+    let error = run(&CREATE_POD, &mut pod(), &ending).expect_err("rejected");
     assert_eq!(error.code, 403);
     assert!(
         error.message.contains("because it is being terminated"),
@@ -201,7 +201,7 @@ fn a_limit_range_fills_in_and_then_bounds() {
     );
     let mut greedy = pod();
     greedy["spec"]["containers"][0]["resources"] = json!({"limits": {"cpu": "2"}});
-    let error = run(&CREATE_POD, &mut greedy, &cluster).expect_err("refused");
+    let error = run(&CREATE_POD, &mut greedy, &cluster).expect_err("rejected");
     assert_eq!(
         error.message,
         "pods \"p\" is forbidden: maximum cpu usage per Container is 1, but limit is 2"
@@ -209,7 +209,7 @@ fn a_limit_range_fills_in_and_then_bounds() {
 }
 
 #[test]
-fn the_baseline_level_refuses_and_the_restricted_level_warns() {
+fn the_baseline_level_rejects_and_the_restricted_level_warns() {
     let namespace = json!({"metadata": {"name": "ns", "labels": {
         "pod-security.kubernetes.io/enforce": "baseline", "pod-security.kubernetes.io/warn": "restricted"}}});
     let cluster = Cluster::usual().with("namespaces", namespace);
@@ -220,7 +220,7 @@ fn the_baseline_level_refuses_and_the_restricted_level_warns() {
     );
     let mut privileged = pod();
     privileged["spec"]["containers"][0]["securityContext"] = json!({"privileged": true});
-    let error = run(&CREATE_POD, &mut privileged, &cluster).expect_err("refused");
+    let error = run(&CREATE_POD, &mut privileged, &cluster).expect_err("rejected");
     assert_eq!(
         error.message,
         "pods \"p\" is forbidden: violates PodSecurity \"baseline:latest\": privileged (container \"c\" must not \
@@ -279,7 +279,7 @@ fn a_pod_gets_no_new_image_while_the_policy_of_its_namespace_is_unknown() {
     };
     assert_eq!(
         run(&case, &mut new, &Cluster::default())
-            .expect_err("refused")
+            .expect_err("rejected")
             .code,
         500
     );
@@ -287,7 +287,7 @@ fn a_pod_gets_no_new_image_while_the_policy_of_its_namespace_is_unknown() {
 }
 
 #[test]
-fn a_limit_range_judges_the_ratio_of_extreme_amounts() {
+fn a_limit_range_checks_the_ratio_of_extreme_amounts() {
     for (request, limit, ratio, admitted) in [
         ("10Pi", "20Pi", "2", true),
         ("10Pi", "4Ei", "2", false),

@@ -2,9 +2,9 @@
 //!
 //! The calls themselves are the server's. Follows `admission/plugin/webhook` of `k8s.io/apiserver` 1.36.
 
-use super::expressions::{CONDITIONS_BUDGET, Conditions, Inputs, env};
+use super::expressions::{CONDITIONS_BUDGET, Inputs, MatchConditions, env};
 use super::review::{Matched, Review};
-use super::selection::{Equivalents, Selection, is_exempt};
+use super::selection::{Equivalents, Matcher, is_exempt};
 use crate::status::{ApiError, Cause, Details, Reason};
 use crate::{GroupVersionKind, tree};
 use base64::Engine as _;
@@ -30,8 +30,8 @@ pub struct Webhook {
     dry_run: bool,
     /// The newest `AdmissionReview` that both sides know.
     version: Option<&'static str>,
-    selection: Selection,
-    conditions: Conditions,
+    matcher: Matcher,
+    conditions: MatchConditions,
 }
 
 impl Webhook {
@@ -59,8 +59,8 @@ impl Webhook {
                         "v1beta1" => Some("v1beta1"),
                         _ => None,
                     }),
-                selection: Selection::read(hook, "rules", false),
-                conditions: Conditions::read(hook, &env),
+                matcher: Matcher::read(hook, "rules", false),
+                conditions: MatchConditions::read(hook, &env),
             })
             .collect()
     }
@@ -77,7 +77,7 @@ impl Webhook {
         if is_exempt(review.kind) {
             return Ok(None);
         }
-        self.selection.matches(review, equivalents)
+        self.matcher.matches(review, equivalents)
     }
 
     pub fn has_conditions(&self) -> bool {
@@ -90,7 +90,7 @@ impl Webhook {
     /// 403 when that can't be said and failures count.
     pub fn applies(&self, review: &Review<'_>, inputs: &Inputs<'_>) -> Result<bool, ApiError> {
         self.conditions
-            .hold(inputs.run(CONDITIONS_BUDGET))
+            .evaluate(inputs.run(CONDITIONS_BUDGET))
             .map_err(|why| ApiError::forbidden(&review.resource.group_resource(), review.name, why))
     }
 
@@ -123,10 +123,10 @@ impl Webhook {
     ///
     /// # Errors
     /// It isn't a valid answer to the review.
-    pub fn verdict(&self, answer: &Value, uid: &str, mutating: bool) -> Result<Verdict, Failure> {
+    pub fn verdict(&self, body: &Value, uid: &str, mutating: bool) -> Result<Verdict, Failure> {
         let wrong = |why: String| Failure::Call(format!("received invalid webhook response: {why}"));
         let response =
-            tree::at(answer, &["response"]).ok_or_else(|| wrong("webhook response was absent".to_owned()))?;
+            tree::at(body, &["response"]).ok_or_else(|| wrong("webhook response was absent".to_owned()))?;
         let strict = self.version == Some("v1");
         let patch = tree::text(response, &["patch"]);
         let patch_type = tree::at(response, &["patchType"]).and_then(Value::as_str);
@@ -135,7 +135,7 @@ impl Webhook {
             if given != uid {
                 return Err(wrong(format!("expected response.uid={uid:?}, got {given:?}")));
             }
-            let (version, kind) = (tree::text(answer, &["apiVersion"]), tree::text(answer, &["kind"]));
+            let (version, kind) = (tree::text(body, &["apiVersion"]), tree::text(body, &["kind"]));
             if (version, kind) != ("admission.k8s.io/v1", "AdmissionReview") {
                 let shown = GroupVersionKind::from_api_version(version, kind);
                 return Err(wrong(format!(
@@ -185,7 +185,7 @@ impl Webhook {
             .filter_map(Value::as_str);
         let annotations = tree::strings(response, &["auditAnnotations"]);
         Ok(Verdict {
-            refusal: (!allowed).then(|| self.refusal(response.get("status").unwrap_or(&Value::Null))),
+            refusal: (!allowed).then(|| self.denial_error(response.get("status").unwrap_or(&Value::Null))),
             patch: patch.filter(|patch| patch.as_slice() != b"[]"),
             warnings: warnings.map(str::to_owned).collect(),
             annotations: annotations
@@ -195,7 +195,7 @@ impl Webhook {
     }
 
     /// The status of a refusal, for the client. Follows `webhook/errors/statuserror.go`.
-    fn refusal(&self, status: &Value) -> ApiError {
+    fn denial_error(&self, status: &Value) -> ApiError {
         let denied = format!("admission webhook {:?} denied the request", self.name);
         let (message, reason) = (tree::text(status, &["message"]), tree::text(status, &["reason"]));
         let message = match (message, reason) {
@@ -205,7 +205,7 @@ impl Webhook {
         };
         let code = tree::int(status, &["code"]).and_then(|code| u16::try_from(code).ok());
         let code = code.filter(|code| (400..600).contains(code)).unwrap_or(400);
-        let mut error = ApiError::new(code, Reason::of_text(reason), message);
+        let mut error = ApiError::new(code, Reason::from_text(reason), message);
         error.details = status.get("details").map(|details| Box::new(details_of(details)));
         error
     }

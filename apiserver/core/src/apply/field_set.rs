@@ -130,7 +130,7 @@ impl FieldSet {
     }
 
     /// A set with the given paths of plain fields.
-    pub fn of_fields(paths: &[&[&str]]) -> Self {
+    pub fn from_fields(paths: &[&[&str]]) -> Self {
         let mut set = Self::default();
         for path in paths {
             let path: Vec<PathElement> = path.iter().map(|f| PathElement::Field((*f).to_owned())).collect();
@@ -277,6 +277,6 @@ fn declared(node: Node<'_>, name: &str) -> bool {
 }
 
 /// A path as conflicts show it: `.spec.containers[name="c"].image`.
-pub(super) fn shown(path: &[PathElement]) -> String {
+pub(super) fn format_path(path: &[PathElement]) -> String {
     path.iter().map(PathElement::to_string).collect()
 }

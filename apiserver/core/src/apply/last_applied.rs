@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::compare::compare;
 use super::typed::{Node, to_field_set};
 use super::updater::Conflicts;
-use super::{filled, settle};
+use super::{canonicalize, filled};
 use crate::tree;
 
 const ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
@@ -21,13 +21,13 @@ pub(super) fn without_allowed(
     conflicts: Conflicts,
     api_version: &str,
 ) -> Conflicts {
-    let node = Node::of(schema);
+    let node = Node::new(schema);
     let text = tree::annotation(live, ANNOTATION).unwrap_or_default();
     let Ok(mut applied) = kubeschema::json::parse(text.as_bytes()) else {
         return conflicts;
     };
     if let Some(schema) = schema {
-        settle(&mut applied, schema);
+        canonicalize(&mut applied, schema);
     }
     if tree::text(&applied, &["apiVersion"]) != api_version {
         return conflicts;

@@ -55,7 +55,7 @@ fn name(manager: &str) -> String {
 
 /// The fields that one manager owns.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Owned {
+pub(super) struct ManagerEntry {
     pub set: FieldSet,
     pub api_version: String,
     pub time: Option<String>,
@@ -63,11 +63,11 @@ pub(super) struct Owned {
 
 /// The managers of an object.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Managed {
-    pub entries: BTreeMap<ManagerKey, Owned>,
+pub(super) struct ManagedFields {
+    pub entries: BTreeMap<ManagerKey, ManagerEntry>,
 }
 
-impl Managed {
+impl ManagedFields {
     pub(super) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
@@ -117,7 +117,7 @@ impl Managed {
                 .map(str::to_owned);
             managed.entries.insert(
                 key,
-                Owned {
+                ManagerEntry {
                     set,
                     api_version,
                     time,
@@ -133,9 +133,10 @@ impl Managed {
             tree::remove(object, &["metadata", "managedFields"]);
             return;
         }
-        let mut entries: Vec<(&ManagerKey, &Owned)> = self.entries.iter().collect();
+        let mut entries: Vec<(&ManagerKey, &ManagerEntry)> = self.entries.iter().collect();
         entries.sort_by(|(a, x), (b, y)| {
-            let order = |k: &ManagerKey, o: &Owned| (k.operation.clone(), o.time.clone(), k.manager.clone());
+            let order =
+                |k: &ManagerKey, o: &ManagerEntry| (k.operation.clone(), o.time.clone(), k.manager.clone());
             order(a, x)
                 .cmp(&order(b, y))
                 .then_with(|| x.api_version.cmp(&y.api_version))
@@ -200,7 +201,7 @@ impl Managed {
     }
 }
 
-fn entry(key: &ManagerKey, owned: &Owned) -> Value {
+fn entry(key: &ManagerKey, owned: &ManagerEntry) -> Value {
     let mut map = Map::new();
     map.insert("manager".to_owned(), key.manager.clone().into());
     map.insert("operation".to_owned(), key.operation.clone().into());

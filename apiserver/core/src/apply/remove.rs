@@ -8,16 +8,16 @@ use super::field_set::{FieldSet, PathElement};
 use super::typed::{Atom, Node};
 
 /// `None` when nothing is left.
-pub(super) fn remove(value: &Value, doomed: &FieldSet, node: Node<'_>) -> Option<Value> {
+pub(super) fn remove(value: &Value, to_remove: &FieldSet, node: Node<'_>) -> Option<Value> {
     match (node.atom(value), value) {
         (Atom::Map(node), Value::Object(map)) => {
             let mut left = serde_json::Map::new();
             for (key, below) in map {
                 let element = PathElement::Field(key.clone());
-                if doomed.has_member(&element) {
+                if to_remove.has_member(&element) {
                     continue;
                 }
-                let kept = match doomed.below(&element) {
+                let kept = match to_remove.below(&element) {
                     Some(set) => remove(below, set, node.field(key)),
                     None => Some(below.clone()),
                 };
@@ -34,10 +34,10 @@ pub(super) fn remove(value: &Value, doomed: &FieldSet, node: Node<'_>) -> Option
                     left.push(item.clone());
                     continue;
                 };
-                if doomed.has_member(&element) {
+                if to_remove.has_member(&element) {
                     continue;
                 }
-                match doomed.below(&element) {
+                match to_remove.below(&element) {
                     Some(set) => left.extend(remove(item, set, rule.item)),
                     None => left.push(item.clone()),
                 }

@@ -247,7 +247,7 @@ fn keys_with_defaults_may_be_left_out() {
 }
 
 #[test]
-fn configurations_that_do_not_fit_are_refused() {
+fn configurations_that_do_not_fit_are_rejected() {
     let unknown = applied("me", None, &deployment(json!({"foo": 1}))).unwrap_err();
     assert_eq!(
         unknown.message,
@@ -401,7 +401,7 @@ fn null_times_of_generated_configurations_mean_nothing() {
 }
 
 #[test]
-fn a_configuration_of_another_kind_is_refused() {
+fn a_configuration_of_another_kind_is_rejected() {
     let mut config = deployment(json!({}));
     config["kind"] = "DaemonSet".into();
     let error = applied("me", None, &config).unwrap_err();
@@ -412,7 +412,7 @@ fn a_configuration_of_another_kind_is_refused() {
 }
 
 #[test]
-fn repeated_keys_are_refused_by_strict_validation_only() {
+fn repeated_keys_are_rejected_by_strict_validation_only() {
     let kind = crate::GroupVersionKind::new("example.com", "v1", "Toy");
     let decode = |validation| {
         let target = Target {
@@ -423,7 +423,7 @@ fn repeated_keys_are_refused_by_strict_validation_only() {
         decode_configuration(b"spec:\n  foo: a\n  foo: b\n", target)
     };
     let repeated = "line 3: key \"foo\" already set in map";
-    let error = decode(FieldValidation::Strict).expect_err("refused");
+    let error = decode(FieldValidation::Strict).expect_err("rejected");
     assert!(error.message.ends_with(repeated), "{}", error.message);
     let decoded = decode(FieldValidation::Warn).expect("the last one counts");
     assert_eq!(decoded.value, json!({"spec": {"foo": "b"}}));

@@ -37,7 +37,7 @@ pub(super) struct ListRule<'s> {
 }
 
 impl<'s> Node<'s> {
-    pub(super) fn of(schema: Option<Schema<'s>>) -> Self {
+    pub(super) fn new(schema: Option<Schema<'s>>) -> Self {
         schema.map_or(Node::Deduced, Node::Typed)
     }
 

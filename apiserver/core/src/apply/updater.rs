@@ -9,12 +9,12 @@ use kubeschema::Schema;
 use serde_json::Value;
 
 use super::compare::{Comparison, compare};
-use super::field_set::{FieldSet, shown};
-use super::managed_fields::{Managed, ManagerKey, Owned};
+use super::field_set::{FieldSet, format_path};
+use super::managed_fields::{ManagedFields, ManagerEntry, ManagerKey};
 use super::merge::merge;
 use super::remove::remove;
 use super::typed::{Node, to_field_set};
-use super::{Writer, filled, shown_manager};
+use super::{Writer, describe_manager, filled};
 use crate::status::{ApiError, Cause};
 
 /// Identity and bookkeeping fields, which have no manager.
@@ -41,7 +41,7 @@ pub(super) struct Conflicting(pub Conflicts);
 
 pub(super) struct Outcome {
     pub object: Value,
-    pub managed: Managed,
+    pub managed: ManagedFields,
 }
 
 /// An update: the writer owns what it changed, others lose it.
@@ -49,16 +49,16 @@ pub(super) fn update(
     schema: Option<Schema<'_>>,
     old: &Value,
     new: &Value,
-    managed: &mut Managed,
+    managed: &mut ManagedFields,
     writer: &Writer<'_>,
 ) {
-    let reset = FieldSet::of_fields(writer.reset);
-    let changes = compare(&filled(old, schema), &filled(new, schema), Node::of(schema)).without(&reset);
+    let reset = FieldSet::from_fields(writer.reset);
+    let changes = compare(&filled(old, schema), &filled(new, schema), Node::new(schema)).without(&reset);
     take_over(managed, &changes, None);
     let taken = changes
         .modified
         .union(&changes.added)
-        .difference(&FieldSet::of_fields(&STRIPPED));
+        .difference(&FieldSet::from_fields(&STRIPPED));
     if taken.is_empty() {
         return;
     }
@@ -70,7 +70,7 @@ pub(super) fn update(
         .unwrap_or_default();
     managed.entries.insert(
         key,
-        Owned {
+        ManagerEntry {
             set: taken.union(&before),
             api_version: writer.api_version.to_owned(),
             time: Some(writer.now.to_owned()),
@@ -79,7 +79,7 @@ pub(super) fn update(
 }
 
 /// Takes changed and removed fields from every manager but `except`.
-fn take_over(managed: &mut Managed, changes: &Comparison, except: Option<&ManagerKey>) {
+fn take_over(managed: &mut ManagedFields, changes: &Comparison, except: Option<&ManagerKey>) {
     let lost = changes.modified.union(&changes.added).union(&changes.removed);
     managed.entries.retain(|key, owned| {
         if Some(key) == except {
@@ -95,12 +95,12 @@ pub(super) fn apply(
     schema: Option<Schema<'_>>,
     live: &Value,
     config: &Value,
-    managed: &Managed,
+    managed: &ManagedFields,
     writer: &Writer<'_>,
     force: bool,
 ) -> Result<Outcome, Conflicting> {
-    let node = Node::of(schema);
-    let reset = FieldSet::of_fields(writer.reset);
+    let node = Node::new(schema);
+    let reset = FieldSet::from_fields(writer.reset);
     let key = ManagerKey::applier(writer);
     let mut managed = managed.clone();
     let merged = merge(Some(live), Some(config), node).unwrap_or_else(|| live.clone());
@@ -108,7 +108,7 @@ pub(super) fn apply(
     let set = to_field_set(config, node).recursive_difference(&reset);
     managed.entries.insert(
         key.clone(),
-        Owned {
+        ManagerEntry {
             set,
             api_version: writer.api_version.to_owned(),
             time: previous.as_ref().and_then(|owned| owned.time.clone()),
@@ -132,7 +132,7 @@ pub(super) fn apply(
     }
     take_over(&mut managed, &changes, Some(&key));
     if let Some(owned) = managed.entries.get_mut(&key) {
-        owned.set = owned.set.difference(&FieldSet::of_fields(&STRIPPED));
+        owned.set = owned.set.difference(&FieldSet::from_fields(&STRIPPED));
         if owned.set.is_empty() {
             managed.entries.remove(&key);
         }
@@ -141,7 +141,7 @@ pub(super) fn apply(
 }
 
 /// Removes fields that the manager applied last time but not now, and that no other manager owns.
-fn prune(node: Node<'_>, merged: Value, managed: &Managed, last: &FieldSet) -> Value {
+fn prune(node: Node<'_>, merged: Value, managed: &ManagedFields, last: &FieldSet) -> Value {
     let last = last.with_named_fields(node);
     let empty = || Value::Object(serde_json::Map::new());
     let pruned = remove(&merged, &last, node).unwrap_or_else(empty);
@@ -156,8 +156,8 @@ fn prune(node: Node<'_>, merged: Value, managed: &Managed, last: &FieldSet) -> V
     let pruned = remove(&merged, &merged_set.difference(&kept), node).unwrap_or_else(empty);
     // Add back what went only because of something above it, without ever having been applied.
     let pruned_set = to_field_set(&pruned, node).with_named_fields(node);
-    let doomed = merged_set.difference(&pruned_set).intersection(&last);
-    remove(&merged, &doomed, node).unwrap_or_else(empty)
+    let to_remove = merged_set.difference(&pruned_set).intersection(&last);
+    remove(&merged, &to_remove, node).unwrap_or_else(empty)
 }
 
 impl Conflicting {
@@ -165,13 +165,13 @@ impl Conflicting {
         let Self(conflicts) = self;
         let paths: Vec<(&ManagerKey, String)> = conflicts
             .iter()
-            .flat_map(|(key, set)| set.paths().into_iter().map(move |path| (key, shown(&path))))
+            .flat_map(|(key, set)| set.paths().into_iter().map(move |path| (key, format_path(&path))))
             .collect();
         let causes = paths
             .iter()
             .map(|(key, path)| Cause {
                 reason: "FieldManagerConflict".to_owned(),
-                message: format!("conflict with {}", shown_manager(key)),
+                message: format!("conflict with {}", describe_manager(key)),
                 field: path.clone(),
             })
             .collect();
@@ -179,13 +179,13 @@ impl Conflicting {
             [(key, path)] => {
                 format!(
                     "Apply failed with 1 conflict: conflict with {}: {path}",
-                    shown_manager(key)
+                    describe_manager(key)
                 )
             }
             _ => {
                 let mut lines = Vec::new();
                 for key in conflicts.keys() {
-                    lines.push(format!("conflicts with {}:", shown_manager(key)));
+                    lines.push(format!("conflicts with {}:", describe_manager(key)));
                     lines.extend(
                         paths
                             .iter()

@@ -20,7 +20,7 @@ pub struct ClaimStatusChange<'a> {
 
 /// A right on a subresource of `resourceclaims` that exists only in rules.
 #[derive(Debug)]
-pub struct ClaimRight<'a> {
+pub struct ClaimPermission<'a> {
     /// One of them is enough.
     pub verbs: Vec<String>,
     pub subresource: &'static str,
@@ -31,32 +31,32 @@ pub struct ClaimRight<'a> {
 }
 
 impl<'a> ClaimStatusChange<'a> {
-    pub fn needed_rights(self) -> Vec<ClaimRight<'a>> {
+    pub fn needed_rights(self) -> Vec<ClaimPermission<'a>> {
         let (new, old) = (&self.new["status"], &self.old["status"]);
         let changes = |field: &str| !tree::same(new.get(field), old.get(field));
         let allocated = |status: &Value| !status["allocation"].is_null();
-        let mut rights = Vec::new();
+        let mut permissions = Vec::new();
         if allocated(new) != allocated(old) || changes("allocation") || changes("reservedFor") {
-            rights.push(self.binding());
+            permissions.push(self.binding());
         }
         // The drivers' reports end with the allocation.
         if allocated(new) {
-            rights.extend(
+            permissions.extend(
                 changed_drivers(new, old)
                     .into_iter()
                     .map(|name| self.driver(name)),
             );
         }
-        rights
+        permissions
     }
 
-    fn binding(self) -> ClaimRight<'a> {
+    fn binding(self) -> ClaimPermission<'a> {
         let why = format!(
             "changing status.allocation or status.reservedFor requires resource=\"resourceclaims/binding\", \
              verb=\"{}\" permission at the cluster scope",
             self.verb
         );
-        ClaimRight {
+        ClaimPermission {
             verbs: vec![self.verb.to_owned()],
             subresource: "binding",
             namespace: "",
@@ -65,7 +65,7 @@ impl<'a> ClaimStatusChange<'a> {
         }
     }
 
-    fn driver(self, name: &'a str) -> ClaimRight<'a> {
+    fn driver(self, name: &'a str) -> ClaimPermission<'a> {
         let mut verbs = Vec::new();
         if self.node.is_some() && self.node == allocated_node(self.new) {
             verbs.push(format!("associated-node:{}", self.verb));
@@ -75,7 +75,7 @@ impl<'a> ClaimStatusChange<'a> {
             "changing status.devices requires resource=\"resourceclaims/driver\", verb=\"[{}]\" permission for \"{name}\"",
             verbs.join(" ")
         );
-        ClaimRight {
+        ClaimPermission {
             verbs,
             subresource: "driver",
             namespace: tree::namespace(self.new),

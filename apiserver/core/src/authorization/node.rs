@@ -34,12 +34,12 @@ impl NodeAuthorizer {
         if node.is_empty() {
             return Decision::NoOpinion(format!("unknown node for user \"{}\"", attributes.user.name));
         }
-        let verdict = if attributes.resource_request {
+        let outcome = if attributes.resource_request {
             guarded(node, attributes, graph)
         } else {
             None
         };
-        match verdict {
+        match outcome {
             Some(Ok(())) => Decision::Allow(String::new()),
             Some(Err(reason)) => Decision::NoOpinion(reason),
             None if self.rules.iter().any(|rule| rule.allows(attributes)) => Decision::Allow(String::new()),
@@ -50,7 +50,7 @@ impl NodeAuthorizer {
 
 /// The verdict on resources that are guarded by the graph; `None` for all others.
 fn guarded(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Option<Result<(), String>> {
-    let verdict = match (a.api_group, a.resource) {
+    let outcome = match (a.api_group, a.resource) {
         ("", "secrets") => readable(node, a, graph.pods_use_secret(node, a.namespace, a.name)),
         ("", "configmaps") => readable(node, a, graph.pods_use_config_map(node, a.namespace, a.name)),
         ("", "persistentvolumeclaims") if a.subresource == "status" => match a.verb {
@@ -71,7 +71,7 @@ fn guarded(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Option<Result<(
         ("", "pods") => pod(node, a, graph),
         _ => return None,
     };
-    Some(verdict)
+    Some(outcome)
 }
 
 fn related(node: &str, a: &Attributes<'_>, found: bool) -> Result<(), String> {
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_mirror_pod_gives_no_rights_on_what_it_names() {
+    fn a_stored_mirror_pod_gives_no_permissions_on_what_it_names() {
         let mut graph = NodeGraph::default();
         graph.upsert_pod(&json!({
             "metadata": {"namespace": "ns", "name": "p", "annotations": {"kubernetes.io/config.mirror": ""}},
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_left_gives_no_more_rights() {
+    fn a_pod_that_left_gives_no_more_permissions() {
         let mut graph = graph();
         graph.remove_pod("ns", "p");
         assert!(!graph.pods_use_secret("n1", "ns", "mounted"));

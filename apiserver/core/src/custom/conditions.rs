@@ -20,12 +20,12 @@ pub struct Claimed {
     pub(super) kinds: BTreeSet<String>,
 }
 
-/// Brings the status of `definition` up to date: names that are free are accepted, and a definition whose names are all
+/// Brings the status of `crd` up to date: names that are free are accepted, and a definition whose names are all
 /// accepted is established. Does nothing to one that is up to date. `now` is RFC 3339.
-pub fn settle(definition: &mut Value, claimed: &Claimed, now: &str) {
+pub fn settle(crd: &mut Value, claimed: &Claimed, now: &str) {
     let null = Value::Null;
-    let requested = definition.pointer("/spec/names").unwrap_or(&null).clone();
-    let accepted = definition
+    let requested = crd.pointer("/spec/names").unwrap_or(&null).clone();
+    let accepted = crd
         .pointer("/status/acceptedNames")
         .cloned()
         .unwrap_or_else(|| json!({}));
@@ -58,32 +58,25 @@ pub fn settle(definition: &mut Value, claimed: &Claimed, now: &str) {
         conflict = Some(("ShortNamesConflict", aggregate(&taken)));
     }
     tree::restore(&mut names, &requested, &["categories"]);
-    tree::set(definition, &["status", "acceptedNames"], names);
+    tree::set(crd, &["status", "acceptedNames"], names);
     match conflict {
         Some((reason, message)) => {
-            set_condition(definition, "NamesAccepted", "False", reason, &message, now);
-            if condition(definition, "Established").is_none() {
+            set_condition(crd, "NamesAccepted", "False", reason, &message, now);
+            if condition(crd, "Established").is_none() {
                 let message = "not all names are accepted";
-                set_condition(definition, "Established", "False", "NotAccepted", message, now);
+                set_condition(crd, "Established", "False", "NotAccepted", message, now);
             }
         }
         None => {
             let message = "no conflicts found";
-            set_condition(definition, "NamesAccepted", "True", "NoConflicts", message, now);
-            if condition(definition, "Established").is_none_or(|status| status != "True") {
+            set_condition(crd, "NamesAccepted", "True", "NoConflicts", message, now);
+            if condition(crd, "Established").is_none_or(|status| status != "True") {
                 let message = "the initial names have been accepted";
-                set_condition(
-                    definition,
-                    "Established",
-                    "True",
-                    "InitialNamesAccepted",
-                    message,
-                    now,
-                );
+                set_condition(crd, "Established", "True", "InitialNamesAccepted", message, now);
             }
         }
     }
-    approval(definition, now);
+    approval(crd, now);
 }
 
 fn in_use(name: &str) -> String {
@@ -98,13 +91,11 @@ pub(super) fn is_protected(group: &str) -> bool {
         .any(|domain| group == *domain || group.ends_with(&format!(".{domain}")))
 }
 
-fn approval(definition: &mut Value, now: &str) {
-    if !is_protected(tree::text(definition, &["spec", "group"])) {
+fn approval(crd: &mut Value, now: &str) {
+    if !is_protected(tree::text(crd, &["spec", "group"])) {
         return;
     }
-    let annotation = tree::annotation(definition, APPROVAL)
-        .unwrap_or_default()
-        .to_owned();
+    let annotation = tree::annotation(crd, APPROVAL).unwrap_or_default().to_owned();
     let (status, reason, message) = if annotation.is_empty() {
         let message = format!(
             "protected groups must have approval annotation {}, see https://github.com/kubernetes/enhancements/pull/1111",
@@ -118,26 +109,19 @@ fn approval(definition: &mut Value, now: &str) {
         ("True", "ApprovedAnnotation", format!("approved in {annotation}"))
     };
     let kind = "KubernetesAPIApprovalPolicyConformant";
-    set_condition(definition, kind, status, reason, &message, now);
+    set_condition(crd, kind, status, reason, &message, now);
 }
 
-fn condition<'a>(definition: &'a Value, kind: &str) -> Option<&'a str> {
-    tree::list(definition, &["status", "conditions"])
+fn condition<'a>(crd: &'a Value, kind: &str) -> Option<&'a str> {
+    tree::list(crd, &["status", "conditions"])
         .iter()
         .find(|condition| tree::text(condition, &["type"]) == kind)
         .map(|condition| tree::text(condition, &["status"]))
 }
 
 /// Sets a condition; its time moves only with its status.
-pub fn set_condition(
-    definition: &mut Value,
-    kind: &str,
-    status: &str,
-    reason: &str,
-    message: &str,
-    now: &str,
-) {
-    let mut conditions = tree::list(definition, &["status", "conditions"]).to_vec();
+pub fn set_condition(crd: &mut Value, kind: &str, status: &str, reason: &str, message: &str, now: &str) {
+    let mut conditions = tree::list(crd, &["status", "conditions"]).to_vec();
     let known = conditions
         .iter()
         .position(|condition| tree::text(condition, &["type"]) == kind);
@@ -152,19 +136,19 @@ pub fn set_condition(
         Some(at) => conditions[at] = new,
         None => conditions.push(new),
     }
-    tree::set(definition, &["status", "conditions"], conditions);
+    tree::set(crd, &["status", "conditions"], conditions);
 }
 
 /// Marks a definition whose deletion was asked for: its objects go first.
-pub(super) fn begin_deletion(definition: &mut Value, now: &str) {
-    let mut finalizers = tree::list(definition, &["metadata", "finalizers"]).to_vec();
+pub(super) fn begin_deletion(crd: &mut Value, now: &str) {
+    let mut finalizers = tree::list(crd, &["metadata", "finalizers"]).to_vec();
     if !finalizers.iter().any(|name| name == CLEANUP_FINALIZER) {
         finalizers.push(json!(CLEANUP_FINALIZER));
-        tree::set(definition, &["metadata", "finalizers"], finalizers);
+        tree::set(crd, &["metadata", "finalizers"], finalizers);
     }
     let message = "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon";
     set_condition(
-        definition,
+        crd,
         "Terminating",
         "True",
         "InstanceDeletionPending",
@@ -174,29 +158,29 @@ pub(super) fn begin_deletion(definition: &mut Value, now: &str) {
 }
 
 /// Lets go of a definition whose objects are gone.
-pub fn finish_deletion(definition: &mut Value) {
-    let finalizers: Vec<Value> = tree::list(definition, &["metadata", "finalizers"])
+pub fn finish_deletion(crd: &mut Value) {
+    let finalizers: Vec<Value> = tree::list(crd, &["metadata", "finalizers"])
         .iter()
         .filter(|name| *name != CLEANUP_FINALIZER)
         .cloned()
         .collect();
     if finalizers.is_empty() {
-        tree::remove(definition, &["metadata", "finalizers"]);
+        tree::remove(crd, &["metadata", "finalizers"]);
     } else {
-        tree::set(definition, &["metadata", "finalizers"], finalizers);
+        tree::set(crd, &["metadata", "finalizers"], finalizers);
     }
 }
 
 /// The version in which objects are written counts among those that may be in the store.
-pub(super) fn remember_storage_version(definition: &mut Value) {
-    let versions = tree::list(definition, &["spec", "versions"]);
+pub(super) fn remember_storage_version(crd: &mut Value) {
+    let versions = tree::list(crd, &["spec", "versions"]);
     let Some(storage) = versions.iter().find(|version| tree::flag(version, &["storage"])) else {
         return;
     };
     let name = storage.get("name").cloned().unwrap_or_default();
-    let mut stored = tree::list(definition, &["status", "storedVersions"]).to_vec();
+    let mut stored = tree::list(crd, &["status", "storedVersions"]).to_vec();
     if !stored.contains(&name) {
         stored.push(name);
-        tree::set(definition, &["status", "storedVersions"], stored);
+        tree::set(crd, &["status", "storedVersions"], stored);
     }
 }

@@ -9,7 +9,7 @@ use ipnet::IpNet;
 use crate::names;
 
 /// Whether `text` has the format. Unknown formats accept everything.
-pub(super) fn fits(format: &str, text: &str) -> bool {
+pub(super) fn is_valid(format: &str, text: &str) -> bool {
     match format.replace('-', "").as_str() {
         "byte" => STANDARD.decode(text).is_ok(),
         "cidr" => text.parse::<IpNet>().is_ok(),

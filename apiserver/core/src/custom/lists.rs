@@ -29,8 +29,8 @@ pub(super) fn repeated_items(node: &Node, value: &Value, path: &FieldPath, error
                 ListType::Atomic => {}
                 ListType::Set => duplicates(list.iter().cloned(), path, errors),
                 ListType::Map(keys) => {
-                    let stranger = list.iter().position(|item| !item.is_null() && !item.is_object());
-                    if let Some(at) = stranger {
+                    let non_object = list.iter().position(|item| !item.is_null() && !item.is_object());
+                    if let Some(at) = non_object {
                         let why = "must be an object for an array of list-type map";
                         errors.push(FieldError::invalid(&path.index(at), list[at].clone(), why));
                     } else {

@@ -220,23 +220,23 @@ impl Check {
 }
 
 /// Judges an object by all rules of its schema.
-pub(super) fn judge(node: &Node, new: &Value, old: Option<&Value>) -> ErrorList {
-    let mut judge = Judge {
+pub(super) fn evaluate(node: &Node, new: &Value, old: Option<&Value>) -> ErrorList {
+    let mut evaluator = Evaluator {
         budget: BUDGET,
         exhausted: false,
         errors: ErrorList::new(),
     };
-    judge.value(node, new, old, &FieldPath::default());
-    judge.errors
+    evaluator.value(node, new, old, &FieldPath::default());
+    evaluator.errors
 }
 
-struct Judge {
+struct Evaluator {
     budget: u64,
     exhausted: bool,
     errors: ErrorList,
 }
 
-impl Judge {
+impl Evaluator {
     fn value(&mut self, node: &Node, new: &Value, old: Option<&Value>, path: &FieldPath) {
         // Unchanged parts are accepted, whatever newer rules require.
         if !node.below.rules || self.exhausted || new.is_null() || old == Some(new) {
@@ -327,7 +327,7 @@ impl Judge {
             Err(error) => self.fail(path, format!("{error} evaluating rule: {}", rule.text)),
             Ok(_) => {
                 if let Some(message) = message {
-                    self.broken(rules, rule, new, path, message);
+                    self.report_violation(rules, rule, new, path, message);
                 }
             }
         }
@@ -338,7 +338,14 @@ impl Judge {
     }
 
     /// A rule that doesn't hold.
-    fn broken(&mut self, rules: &Rules, rule: &Rule, value: &Value, path: &FieldPath, message: String) {
+    fn report_violation(
+        &mut self,
+        rules: &Rules,
+        rule: &Rule,
+        value: &Value,
+        path: &FieldPath,
+        message: String,
+    ) {
         let path = if rule.field_path.is_empty() {
             path.clone()
         } else {

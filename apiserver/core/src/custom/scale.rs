@@ -45,7 +45,7 @@ impl ScalePaths {
             (&self.spec_replicas_path, !status_only),
             (&self.status_replicas_path, true),
         ];
-        for (path, _) in paths.into_iter().filter(|(_, judged)| *judged) {
+        for (path, _) in paths.into_iter().filter(|(_, checked)| *checked) {
             let at = FieldPath::new(path);
             match tree::at(object, &steps(path)) {
                 None => {}

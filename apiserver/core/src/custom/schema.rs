@@ -27,12 +27,12 @@ pub(super) struct Node {
     pub list: ListType,
     pub checks: Option<Box<Checks>>,
     pub rules: Option<Box<Rules>>,
-    pub below: Below,
+    pub below: SubtreeFlags,
 }
 
 /// What a node contains at any depth, so that functions that search for it can skip the rest.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Below {
+pub(super) struct SubtreeFlags {
     pub defaults: bool,
     /// Lists whose items are identified by keys.
     pub keyed_lists: bool,
@@ -152,7 +152,7 @@ impl Compiler {
             list,
             checks: self.checks(schema),
             rules: Rules::compile(schema, false).map(Box::new),
-            below: Below::default(),
+            below: SubtreeFlags::default(),
         };
         let children = node
             .properties
@@ -160,7 +160,7 @@ impl Compiler {
             .map(|(_, child)| child)
             .chain(node.additional.as_deref())
             .chain(node.items.as_deref());
-        let mut below = Below {
+        let mut below = SubtreeFlags {
             defaults: node.default.is_some(),
             keyed_lists: node.list != ListType::Atomic,
             embedded: node.embedded,

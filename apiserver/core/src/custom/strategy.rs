@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use super::conditions::{begin_deletion, remember_storage_version};
-use super::definition::CustomVersion;
+use super::crd::CustomVersion;
 use super::{lists, rules, validation};
 use crate::field_error::{ErrorList, FieldError, FieldErrorKind, FieldPath, quote};
 use crate::strategy::{DefaultPropagation, DeleteStyle, Strategy};
@@ -28,12 +28,12 @@ impl CustomStrategy {
         if !root.below.rules {
             return errors;
         }
-        if is_misshapen(&errors) {
+        if has_blocking_error(&errors) {
             let why = "some validation rules were not checked because the object was invalid; correct the existing \
                        errors to complete validation";
             errors.push(FieldError::invalid(&FieldPath::default(), Value::Null, why));
         } else {
-            errors.extend(rules::judge(root, new, old));
+            errors.extend(rules::evaluate(root, new, old));
         }
         errors
     }
@@ -57,7 +57,7 @@ impl CustomStrategy {
 }
 
 /// An object of the wrong shape isn't what rules were written for.
-fn is_misshapen(errors: &[FieldError]) -> bool {
+fn has_blocking_error(errors: &[FieldError]) -> bool {
     use FieldErrorKind as Kind;
     errors.iter().any(|error| {
         matches!(
@@ -185,13 +185,13 @@ fn finalizer_warnings(name: &str) -> Vec<String> {
 }
 
 /// The strategy of definitions: `general`, and what only they have.
-pub fn definition_strategy(general: Arc<dyn Strategy>) -> Arc<dyn Strategy> {
-    Arc::new(DefinitionStrategy(general))
+pub fn crd_strategy(general: Arc<dyn Strategy>) -> Arc<dyn Strategy> {
+    Arc::new(CrdStrategy(general))
 }
 
-struct DefinitionStrategy(Arc<dyn Strategy>);
+struct CrdStrategy(Arc<dyn Strategy>);
 
-impl Strategy for DefinitionStrategy {
+impl Strategy for CrdStrategy {
     fn default(&self, object: &mut Value) {
         self.0.default(object);
     }

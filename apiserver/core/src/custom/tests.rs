@@ -100,7 +100,7 @@ fn an_established_definition_serves_its_versions() {
 }
 
 #[test]
-fn names_that_others_have_are_refused() {
+fn names_that_others_have_are_rejected() {
     let mut claimed = Claimed::default();
     toys().claim(&mut claimed);
     let mut other = toys_value();
@@ -213,15 +213,15 @@ fn choices_name_the_value() {
         "properties": {"a": {"type": "string"}, "b": {"type": "string"}},
         "oneOf": [{"required": ["a"]}, {"required": ["b"]}]}}});
     let node = schema::Node::compile(&schema);
-    let judge = |spec: Value| texts(validation::validate(&node, &json!({"spec": spec}), None, ""));
-    assert_eq!(judge(json!({"a": "x"})), Vec::<String>::new());
+    let validate = |spec: Value| texts(validation::validate(&node, &json!({"spec": spec}), None, ""));
+    assert_eq!(validate(json!({"a": "x"})), Vec::<String>::new());
     assert_eq!(
-        judge(json!({"a": "x", "b": "y"})),
+        validate(json!({"a": "x", "b": "y"})),
         [
             "<nil>: Invalid value: \"\": \"spec\" must validate one and only one schema (oneOf). Found 2 valid alternatives"
         ]
     );
-    assert_eq!(judge(json!({})).len(), 2);
+    assert_eq!(validate(json!({})).len(), 2);
 }
 
 #[test]
@@ -310,10 +310,10 @@ fn formats_are_checked_where_they_are_known() {
         ("uuid", "123e4567-e89b-12d3-a456-426614174000", "123"),
         ("byte", "aGk=", "%"),
     ] {
-        assert!(format::fits(format, good), "{format} {good}");
-        assert!(!format::fits(format, bad), "{format} {bad}");
+        assert!(format::is_valid(format, good), "{format} {good}");
+        assert!(!format::is_valid(format, bad), "{format} {bad}");
     }
-    assert!(format::fits("nobody-knows", "x"));
+    assert!(format::is_valid("nobody-knows", "x"));
 }
 
 #[test]
@@ -327,26 +327,26 @@ fn rules_compare_fields_and_the_value_before() {
             "name": {"type": "string", "maxLength": 9, "x-kubernetes-validations": [{"rule": "self != 'x'"}]}}}}});
     let root = schema::Node::compile(&schema);
     let spec = |min: i64, name: &str| json!({"spec": {"min": min, "max": 3, "name": name}});
-    let judge = |new: &Value, old: Option<&Value>| texts(rules::judge(&root, new, old));
-    assert_eq!(judge(&spec(1, "a"), None), Vec::<String>::new());
-    assert_eq!(judge(&spec(4, "a"), None), ["spec: Invalid value: min is 4"]);
+    let validate = |new: &Value, old: Option<&Value>| texts(rules::evaluate(&root, new, old));
+    assert_eq!(validate(&spec(1, "a"), None), Vec::<String>::new());
+    assert_eq!(validate(&spec(4, "a"), None), ["spec: Invalid value: min is 4"]);
     assert_eq!(
-        judge(&spec(1, "x"), None),
+        validate(&spec(1, "x"), None),
         ["spec.name: Invalid value: \"x\": failed rule: self != 'x'"]
     );
     assert_eq!(
-        judge(&spec(1, "b"), Some(&spec(1, "a"))),
+        validate(&spec(1, "b"), Some(&spec(1, "a"))),
         ["spec.name: Forbidden: name is immutable"]
     );
     assert_eq!(
-        judge(&spec(4, "x"), Some(&spec(4, "x"))),
+        validate(&spec(4, "x"), Some(&spec(4, "x"))),
         Vec::<String>::new(),
         "unchanged"
     );
 }
 
 #[test]
-fn a_definition_with_a_rule_that_cannot_be_read_is_refused() {
+fn a_definition_with_a_rule_that_cannot_be_read_is_rejected() {
     let schema = json!({"type": "object", "properties": {
         "a": {"type": "integer", "x-kubernetes-validations": [{"rule": "self.nonsense"}]},
         "b": {"type": "integer", "x-kubernetes-validations": [{"rule": "self + 1"}]},

@@ -105,7 +105,7 @@ impl Walk {
             self.scalars(checks, new, name);
         }
         if let Value::String(text) = new
-            && !format::fits(&node.format, text)
+            && !format::is_valid(&node.format, text)
         {
             self.wrong_type(name, &node.format, text);
         }
@@ -265,7 +265,7 @@ impl Walk {
     }
 
     fn choices(&mut self, checks: &Checks, value: &Value, name: &str) {
-        let judge = |alternative: &Node| {
+        let validate_alternative = |alternative: &Node| {
             let mut own = Walk {
                 at: self.at.clone(),
                 errors: ErrorList::new(),
@@ -273,14 +273,18 @@ impl Walk {
             own.value(alternative, value, None, name);
             own.errors
         };
-        let outcomes =
-            |alternatives: &[Node]| -> Vec<ErrorList> { alternatives.iter().map(&judge).collect() };
+        let outcomes = |alternatives: &[Node]| -> Vec<ErrorList> {
+            alternatives.iter().map(&validate_alternative).collect()
+        };
         let (any_of, one_of, all_of) = (
             outcomes(&checks.any_of),
             outcomes(&checks.one_of),
             outcomes(&checks.all_of),
         );
-        let forbidden = checks.not.as_ref().is_some_and(|not| judge(not).is_empty());
+        let forbidden = checks
+            .not
+            .as_ref()
+            .is_some_and(|not| validate_alternative(not).is_empty());
         // The closest alternative explains best what is missing.
         let closest =
             |outcomes: Vec<ErrorList>| outcomes.into_iter().min_by_key(Vec::len).unwrap_or_default();

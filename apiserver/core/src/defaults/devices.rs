@@ -27,7 +27,7 @@ fn amount(request: &mut Value) {
 }
 
 /// Adds the time to new taints of published devices.
-pub(crate) fn note_taint_times(slice: &mut Value, now: &str) {
+pub(crate) fn set_taint_times(slice: &mut Value, now: &str) {
     for device in tree::list_mut(slice, &["spec", "devices"]) {
         for taint in tree::list_mut(device, &["taints"]) {
             tree::set_default_text(taint, "timeAdded", now);

@@ -59,7 +59,7 @@ fn rules(holder: &mut Value, field: &str) {
     }
 }
 
-pub(super) fn definition(object: &mut Value) {
+pub(super) fn crd(object: &mut Value) {
     let Some(spec) = tree::at_mut(object, &["spec"]) else {
         return;
     };

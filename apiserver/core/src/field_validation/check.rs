@@ -18,21 +18,21 @@ pub struct TypeError(String);
 /// # Errors
 /// The first value of a wrong type in a part that a built-in schema describes.
 pub fn normalize(value: &mut Value, schema: Schema<'_>) -> Result<(), TypeError> {
-    let mut place = Place {
+    let mut normalizer = Normalizer {
         owner: String::new(),
         path: Vec::new(),
     };
-    place.value(value, schema)
+    normalizer.value(value, schema)
 }
 
 /// The current position, for error messages.
-struct Place {
+struct Normalizer {
     /// the Go name of the innermost struct
     owner: String,
     path: Vec<String>,
 }
 
-impl Place {
+impl Normalizer {
     fn wrong(&self, found: &Value, expected: &str) -> TypeError {
         let found = match found {
             Value::Null => "null".to_owned(),

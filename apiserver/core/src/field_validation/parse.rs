@@ -117,20 +117,20 @@ impl<'de> DeserializeSeed<'de> for Seed<'_, '_> {
 }
 
 /// The schema of a field.
-enum Known<'s> {
+enum FieldSchema<'s> {
     Typed(Option<Schema<'s>>),
     Unknown,
 }
 
-fn known<'s>(schema: Option<Schema<'s>>, field: &str) -> Known<'s> {
+fn field_schema<'s>(schema: Option<Schema<'s>>, field: &str) -> FieldSchema<'s> {
     match schema.map(Schema::shape) {
         Some(Shape::Object(object)) => match object.field(field) {
-            Some((_, schema)) => Known::Typed(Some(schema)),
-            None if object.def.preserve_unknown => Known::Typed(None),
-            None => Known::Unknown,
+            Some((_, schema)) => FieldSchema::Typed(Some(schema)),
+            None if object.def.preserve_unknown => FieldSchema::Typed(None),
+            None => FieldSchema::Unknown,
         },
-        Some(Shape::Map { value, .. }) => Known::Typed(Some(value)),
-        _ => Known::Typed(None),
+        Some(Shape::Map { value, .. }) => FieldSchema::Typed(Some(value)),
+        _ => FieldSchema::Typed(None),
     }
 }
 
@@ -148,9 +148,9 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
             if !seen.insert(key.clone()) {
                 self.problems.push("duplicate", &key);
             }
-            let schema = match known(self.schema, &key) {
-                Known::Typed(schema) => schema,
-                Known::Unknown => {
+            let schema = match field_schema(self.schema, &key) {
+                FieldSchema::Typed(schema) => schema,
+                FieldSchema::Unknown => {
                     self.problems.push("unknown", &key);
                     access.next_value::<IgnoredAny>()?;
                     continue;

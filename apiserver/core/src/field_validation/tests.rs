@@ -151,7 +151,7 @@ fn repeated_yaml_keys_are_named_with_their_lines() {
 }
 
 #[test]
-fn other_kinds_and_broken_text_are_refused() {
+fn other_kinds_and_broken_text_are_rejected() {
     let broken = read(&deployment(), "{\"a\":", BodyFormat::Json, FieldValidation::Warn).unwrap_err();
     assert_eq!(broken.code, 400);
     assert!(

@@ -88,7 +88,10 @@ impl FlowSchemas {
 
 fn matches(rule: &Value, request: &FlowRequest<'_>) -> bool {
     let subjects = tree::list(rule, &["subjects"]);
-    if !subjects.iter().any(|subject| is_meant(subject, request.user)) {
+    if !subjects
+        .iter()
+        .any(|subject| matches_subject(subject, request.user))
+    {
         return false;
     }
     if request.info.is_resource_request {
@@ -106,7 +109,7 @@ fn matches(rule: &Value, request: &FlowRequest<'_>) -> bool {
     }
 }
 
-fn is_meant(subject: &Value, user: Subject<'_>) -> bool {
+fn matches_subject(subject: &Value, user: Subject<'_>) -> bool {
     let is = |wanted: &str, name: &str| wanted == "*" || wanted == name;
     match tree::text(subject, &["kind"]) {
         "User" => is(tree::text(subject, &["user", "name"]), user.name),
@@ -138,12 +141,12 @@ fn matches_resource(rule: &Value, info: &RequestInfo) -> bool {
         "" => info.resource.clone(),
         subresource => format!("{}/{subresource}", info.resource),
     };
-    let place = if info.namespace.is_empty() {
+    let in_scope = if info.namespace.is_empty() {
         tree::flag(rule, &["clusterScope"])
     } else {
         has(rule, "namespaces", &info.namespace)
     };
-    place
+    in_scope
         && has(rule, "verbs", &info.verb)
         && has(rule, "apiGroups", &info.api_group)
         && has(rule, "resources", &resource)

@@ -93,14 +93,14 @@ fn level(name: &str, shares: i64, lendable: i64, queuing: Option<Value>) -> Valu
 }
 
 #[test]
-fn places_are_shared_out_as_upstream_does() {
+fn seats_are_shared_out_as_upstream_does() {
     let levels = FlowLevels::new(600, &defaults("prioritylevelconfigurations"));
-    let places: Vec<(&str, usize)> = levels
+    let seats: Vec<(&str, usize)> = levels
         .figures()
-        .map(|(name, _, _, places)| (name, places))
+        .map(|(name, _, _, seats)| (name, seats))
         .collect();
     assert_eq!(
-        places,
+        seats,
         [
             ("catch-all", 13),
             ("exempt", 0),
@@ -135,13 +135,13 @@ fn a_flood_waits_in_line_and_others_go_before_it() {
         order.push(next);
     }
     assert_eq!(order.len(), 7);
-    let place = order.iter().position(|ticket| *ticket == 100).expect("served");
-    assert!(place <= 2, "{order:?}");
+    let position = order.iter().position(|ticket| *ticket == 100).expect("served");
+    assert!(position <= 2, "{order:?}");
     assert_eq!(levels.figures().next(), Some(("a", 0, 0, 1)));
 }
 
 #[test]
-fn a_level_borrows_idle_places_and_the_lender_is_still_served_at_once() {
+fn a_level_borrows_idle_seats_and_the_lender_is_still_served_at_once() {
     let one = json!({"queues": 1, "handSize": 1, "queueLengthLimit": 9});
     let configurations = [level("a", 1, 50, Some(one)), level("b", 1, 0, None)];
     let mut levels = FlowLevels::new(4, &configurations);

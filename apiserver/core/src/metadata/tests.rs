@@ -26,7 +26,7 @@ fn creation_sets_what_only_the_server_may_set() {
 }
 
 #[test]
-fn bad_metadata_is_refused_with_each_reason() {
+fn bad_metadata_is_rejected_with_each_reason() {
     let object = json!({"metadata": {"name": "A_b", "namespace": "default", "labels": {"-x": "ok", "y": "a b"},
         "finalizers": ["nice/one", "bad one"], "ownerReferences": [{"kind": "", "apiVersion": "v1", "name": "n", "uid": "u"}]}});
     let fields: Vec<String> = validate(&object, &test_resource("configmaps"))

@@ -53,7 +53,7 @@ pub(super) struct Definitions {
 }
 
 /// The definitions behind resources: kinds, lists, sub-resources' kinds, and what every document needs.
-pub(super) fn of_resources(resources: &[&Resource]) -> Definitions {
+pub(super) fn for_resources(resources: &[&Resource]) -> Definitions {
     let roots = roots();
     let settings = SchemaSettings::draft2020_12().with(|settings| {
         settings.definitions_path = "/components/schemas".into();
@@ -114,8 +114,8 @@ impl Definitions {
             "description": format!("{}List is a list of {}", resource.kind, resource.kind),
             "required": ["items"],
             "properties": {
-                "apiVersion": self.of_any_object("apiVersion"),
-                "kind": self.of_any_object("kind"),
+                "apiVersion": self.common_field("apiVersion"),
+                "kind": self.common_field("kind"),
                 "metadata": {"allOf": [{"$ref": format!("{REF}{LIST_META}")}], "description": "Standard list metadata"},
                 "items": {"type": "array", "items": {"allOf": [{"$ref": format!("{REF}{item}")}], "default": {}},
                     "description": "the objects"},
@@ -137,7 +137,7 @@ impl Definitions {
             definition["properties"] = json!({});
         }
         for field in ["apiVersion", "kind"] {
-            definition["properties"][field] = self.of_any_object(field);
+            definition["properties"][field] = self.common_field(field);
         }
         definition["properties"]["metadata"] = json!({
             "allOf": [{"$ref": format!("{REF}{OBJECT_META}")}],
@@ -148,7 +148,7 @@ impl Definitions {
     }
 
     /// A field that all objects have, as built-in ones describe it.
-    fn of_any_object(&self, field: &str) -> Value {
+    fn common_field(&self, field: &str) -> Value {
         let built_in = self.map.get(DELETE_OPTIONS);
         built_in.map_or(Value::Null, |definition| definition["properties"][field].clone())
     }

@@ -133,14 +133,16 @@ fn operation(out: &mut Vec<u8>, operation: &Object) {
     parameters(out, 8, operation.get("parameters"));
     object(out, 9, operation.get("responses"), |out, responses| {
         for (code, response) in responses {
-            named(out, 1, code, |out| object(out, 1, Some(response), answer));
+            named(out, 1, code, |out| {
+                object(out, 1, Some(response), response_message)
+            });
         }
     });
     texts(out, 10, operation.get("schemes"));
     extensions(out, 13, operation);
 }
 
-fn answer(out: &mut Vec<u8>, response: &Object) {
+fn response_message(out: &mut Vec<u8>, response: &Object) {
     text(out, 1, response.get("description"));
     if let Some(Value::Object(map)) = response.get("schema") {
         message(out, 2, |out| message(out, 1, |out| schema(out, map)));

@@ -32,7 +32,7 @@ pub(super) struct Operation {
     /// the media types of the body
     pub consumes: Vec<&'static str>,
     /// the definition of the answer; a text when there is none
-    pub answer: Option<String>,
+    pub response: Option<String>,
 }
 
 pub(super) fn paths(resource: &Resource) -> Vec<Path> {
@@ -44,19 +44,19 @@ pub(super) fn paths(resource: &Resource) -> Vec<Path> {
         format!("{prefix}/{}", gvr.resource)
     };
     let mut out = Vec::new();
-    let maker = Maker { resource };
+    let builder = OperationBuilder { resource };
     if resource.namespaced && resource.has_verb("list") {
         out.push(Path {
             path: format!("{prefix}/{}", gvr.resource),
             namespaced: false,
             named: false,
-            operations: vec![maker.list("ForAllNamespaces")],
+            operations: vec![builder.list("ForAllNamespaces")],
         });
     }
     let mut operations = Vec::new();
     for verb in ["list", "create", "deletecollection"] {
         if resource.has_verb(verb) {
-            operations.push(maker.collection(verb));
+            operations.push(builder.collection(verb));
         }
     }
     out.push(Path {
@@ -68,7 +68,7 @@ pub(super) fn paths(resource: &Resource) -> Vec<Path> {
     let operations: Vec<Operation> = ["get", "update", "patch", "delete"]
         .into_iter()
         .filter(|verb| resource.has_verb(verb))
-        .map(|verb| maker.item(verb, &resource.gvk(), ""))
+        .map(|verb| builder.item(verb, &resource.gvk(), ""))
         .collect();
     out.push(Path {
         path: format!("{collection}/{{name}}"),
@@ -80,7 +80,7 @@ pub(super) fn paths(resource: &Resource) -> Vec<Path> {
         let operations = sub
             .verbs
             .iter()
-            .map(|verb| maker.item(verb, &sub.kind, &sub.name))
+            .map(|verb| builder.item(verb, &sub.kind, &sub.name))
             .collect();
         out.push(Path {
             path: format!("{collection}/{{name}}/{}", sub.name),
@@ -93,11 +93,11 @@ pub(super) fn paths(resource: &Resource) -> Vec<Path> {
     out
 }
 
-struct Maker<'r> {
+struct OperationBuilder<'r> {
     resource: &'r Resource,
 }
 
-impl Maker<'_> {
+impl OperationBuilder<'_> {
     fn scope(&self) -> &'static str {
         if self.resource.namespaced {
             "Namespaced"
@@ -135,7 +135,7 @@ impl Maker<'_> {
             parameters: Vec::new(),
             body: None,
             consumes: vec!["*/*"],
-            answer: None,
+            response: None,
         }
     }
 
@@ -150,7 +150,7 @@ impl Maker<'_> {
             &format!("list or watch objects of kind {kind}"),
         );
         operation.parameters.extend(&LIST);
-        operation.answer = Some(format!("{}List", definition_name(&self.resource.gvk())));
+        operation.response = Some(format!("{}List", definition_name(&self.resource.gvk())));
         operation
     }
 
@@ -163,7 +163,7 @@ impl Maker<'_> {
                 let mut operation = self.operation("post", "post", id, &format!("create a {kind}"));
                 operation.parameters.extend(&WRITE);
                 operation.body = Some(definition.clone());
-                operation.answer = Some(definition);
+                operation.response = Some(definition);
                 operation
             }
             "deletecollection" => {
@@ -176,7 +176,7 @@ impl Maker<'_> {
                 );
                 operation.parameters.extend(&DELETE);
                 operation.body = Some(DELETE_OPTIONS.to_owned());
-                operation.answer = Some(STATUS.to_owned());
+                operation.response = Some(STATUS.to_owned());
                 operation
             }
             _ => self.list(""),
@@ -213,13 +213,13 @@ impl Maker<'_> {
         let definition = definition_name(kind);
         let mut operation = self.operation(method, action, id(word), &what(word));
         operation.kind = kind.clone();
-        operation.answer = Some(definition.clone());
+        operation.response = Some(definition.clone());
         match verb {
             "get" => {}
             "delete" => {
                 operation.parameters.extend(&DELETE);
                 operation.body = Some(DELETE_OPTIONS.to_owned());
-                operation.answer = Some(STATUS.to_owned());
+                operation.response = Some(STATUS.to_owned());
             }
             "patch" => {
                 operation.parameters.extend(&WRITE);

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::definitions::{REF, definition_name, each_schema, gvk_value, of_resources};
+use super::definitions::{REF, definition_name, each_schema, for_resources, gvk_value};
 use super::parameters::{PRETTY, Parameter};
 use super::rest::{Operation, Path, paths};
 use crate::discovery::Catalog;
@@ -24,7 +24,7 @@ pub(super) fn document(catalog: &Catalog) -> Value {
     for path in resources.iter().flat_map(|resource| paths(resource)) {
         path_map.insert(path.path.clone(), path_item(&path));
     }
-    let mut definitions = of_resources(&resources).map;
+    let mut definitions = for_resources(&resources).map;
     for resource in resources.iter().filter(|resource| resource.custom) {
         if let Some(definition) = definitions.get_mut(&definition_name(&resource.gvk())) {
             if definition[OPEN] == true {
@@ -147,7 +147,7 @@ fn operation_value(operation: &Operation) -> Value {
             json!({"name": "body", "in": "body", "required": required, "schema": reference(body)}),
         );
     }
-    let answer = match &operation.answer {
+    let response = match &operation.response {
         Some(name) => json!({"description": "OK", "schema": reference(name)}),
         None => json!({"description": "OK", "schema": {"type": "string"}}),
     };
@@ -159,7 +159,7 @@ fn operation_value(operation: &Operation) -> Value {
         "produces": ["application/json", "application/yaml", "application/vnd.kubernetes.protobuf"],
         "schemes": ["https"],
         "parameters": parameters,
-        "responses": {"200": answer, "401": {"description": "Unauthorized"}},
+        "responses": {"200": response, "401": {"description": "Unauthorized"}},
         "x-kubernetes-action": operation.action,
         "x-kubernetes-group-version-kind": gvk_value(&operation.kind),
     })

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::definitions::{REF, gvk_value, of_resources};
+use super::definitions::{REF, for_resources, gvk_value};
 use super::parameters::{PRETTY, Parameter};
 use super::rest::{Operation, Path, paths};
 use crate::discovery::CatalogVersion;
@@ -28,7 +28,7 @@ pub(super) fn document(version: Option<&CatalogVersion>) -> Value {
         "info": {"title": "Kubernetes", "version": super::v2::VERSION},
         "paths": path_map,
         "components": {
-            "schemas": of_resources(&resources).map,
+            "schemas": for_resources(&resources).map,
             "securitySchemes": {"BearerToken": {"type": "apiKey", "in": "header", "name": "authorization",
                 "description": "Bearer Token authentication"}},
         },
@@ -68,7 +68,7 @@ fn reference(name: &str) -> Value {
 
 fn operation_value(operation: &Operation) -> Value {
     let parameters: Vec<Value> = operation.parameters.iter().map(|p| query(p)).collect();
-    let answer = match &operation.answer {
+    let response = match &operation.response {
         Some(name) => {
             let content: Map<String, Value> = MEDIA_TYPES
                 .iter()
@@ -79,12 +79,12 @@ fn operation_value(operation: &Operation) -> Value {
         None => json!({"description": "OK", "content": {"*/*": {"schema": {"type": "string"}}}}),
     };
     let mut responses = Map::new();
-    responses.insert("200".to_owned(), answer.clone());
+    responses.insert("200".to_owned(), response.clone());
     if operation.action == "post" {
-        responses.insert("201".to_owned(), with_description(&answer, "Created"));
-        responses.insert("202".to_owned(), with_description(&answer, "Accepted"));
+        responses.insert("201".to_owned(), with_description(&response, "Created"));
+        responses.insert("202".to_owned(), with_description(&response, "Accepted"));
     } else if ["put", "patch"].contains(&operation.action) {
-        responses.insert("201".to_owned(), with_description(&answer, "Created"));
+        responses.insert("201".to_owned(), with_description(&response, "Created"));
     }
     responses.insert("401".to_owned(), json!({"description": "Unauthorized"}));
     let mut value = json!({
@@ -111,8 +111,8 @@ fn operation_value(operation: &Operation) -> Value {
     value
 }
 
-fn with_description(answer: &Value, description: &str) -> Value {
-    let mut answer = answer.clone();
-    answer["description"] = description.into();
-    answer
+fn with_description(response: &Value, description: &str) -> Value {
+    let mut response = response.clone();
+    response["description"] = description.into();
+    response
 }

@@ -31,7 +31,7 @@ impl Budget {
 
 /// Every operation checks the depth, because even dropping a very deep tree overflows the stack.
 fn fitting(value: &Value, path: &[String]) -> Option<Extent> {
-    Some(Extent::of(value)).filter(|extent| path.len() + extent.depth <= MAX_DEPTH)
+    Some(Extent::measure(value)).filter(|extent| path.len() + extent.depth <= MAX_DEPTH)
 }
 
 pub(super) fn apply(patch: &[u8], current: &Value) -> Result<Value, ApiError> {

@@ -146,13 +146,13 @@ fn retain_keys(original: &mut Map<String, Value>, patch: &mut Map<String, Value>
     Ok(())
 }
 
-fn delete_from_list(original: &mut Map<String, Value>, name: &str, doomed: &Value) -> Result<()> {
-    let doomed = doomed
+fn delete_from_list(original: &mut Map<String, Value>, name: &str, to_delete: &Value) -> Result<()> {
+    let to_delete = to_delete
         .as_array()
         .filter(|_| !name.is_empty() && !name.contains('/'))
         .ok_or_else(|| bad("invalid patch format of primitive list"))?;
     if let Some(Value::Array(list)) = original.get_mut(name) {
-        list.retain(|item| !doomed.contains(item));
+        list.retain(|item| !to_delete.contains(item));
     }
     Ok(())
 }

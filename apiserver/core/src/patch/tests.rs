@@ -267,7 +267,7 @@ fn json_patch_adds_to_a_status_that_is_empty_yet() {
 }
 
 #[test]
-fn a_json_patch_is_refused_at_the_operation_that_makes_it_too_deep_or_too_large() {
+fn a_json_patch_is_rejected_at_the_operation_that_makes_it_too_deep_or_too_large() {
     let deep = |levels: usize| format!("/x{}", "/a".repeat(levels));
     let doubling = (0..15).map(|round| json!({"op": "copy", "from": "/x", "path": deep(1 << round)}));
     let adding = (1..200).map(|levels| json!({"op": "add", "path": deep(levels), "value": {}}));

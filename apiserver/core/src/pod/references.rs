@@ -15,7 +15,7 @@ pub(crate) struct Reference<'a> {
     pub kind: Kind,
     /// In the pod's namespace, if the kind has namespaces. It can be empty.
     pub name: Cow<'a, str>,
-    pub place: Place<'a>,
+    pub location: Location<'a>,
 }
 
 /// What is referred to, in the order in which refusals report it.
@@ -39,7 +39,7 @@ pub(crate) enum Kind {
 
 /// Where the pod has the reference, as far as a check depends on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Place<'a> {
+pub(crate) enum Location<'a> {
     PullSecret {
         index: usize,
     },
@@ -76,9 +76,9 @@ const SELF_CONTAINED: [&str; 15] = [
 ];
 
 pub(crate) fn references(pod: &Value) -> Vec<Reference<'_>> {
-    let mut found = Found::default();
+    let mut found = Collector::default();
     let account = tree::text(pod, &["spec", "serviceAccountName"]);
-    found.add_if_named(Kind::ServiceAccount, account, Place::Elsewhere);
+    found.add_if_named(Kind::ServiceAccount, account, Location::Elsewhere);
     for volume in tree::list(pod, &["spec", "volumes"]) {
         found.volume(pod, volume);
     }
@@ -91,7 +91,7 @@ pub(crate) fn references(pod: &Value) -> Vec<Reference<'_>> {
         found.add_if_named(
             Kind::Secret,
             tree::text(secret, &["name"]),
-            Place::PullSecret { index },
+            Location::PullSecret { index },
         );
     }
     found.resource_claims(pod);
@@ -99,38 +99,42 @@ pub(crate) fn references(pod: &Value) -> Vec<Reference<'_>> {
 }
 
 #[derive(Default)]
-struct Found<'a>(Vec<Reference<'a>>);
+struct Collector<'a>(Vec<Reference<'a>>);
 
-impl<'a> Found<'a> {
-    fn add(&mut self, kind: Kind, name: impl Into<Cow<'a, str>>, place: Place<'a>) {
+impl<'a> Collector<'a> {
+    fn add(&mut self, kind: Kind, name: impl Into<Cow<'a, str>>, location: Location<'a>) {
         let name = name.into();
-        self.0.push(Reference { kind, name, place });
+        self.0.push(Reference { kind, name, location });
     }
 
-    fn add_if_named(&mut self, kind: Kind, name: &'a str, place: Place<'a>) {
+    fn add_if_named(&mut self, kind: Kind, name: &'a str, location: Location<'a>) {
         if !name.is_empty() {
-            self.add(kind, name, place);
+            self.add(kind, name, location);
         }
     }
 
     fn environment(&mut self, list: &'static str, container: &'a Value) {
-        let place = |variable| Place::Environment {
+        let location = |variable| Location::Environment {
             list,
             container: tree::text(container, &["name"]),
             variable,
         };
         for variable in tree::list(container, &["env"]) {
-            let place = place(Some(tree::text(variable, &["name"])));
+            let location = location(Some(tree::text(variable, &["name"])));
             for (kind, field) in [
                 (Kind::Secret, "secretKeyRef"),
                 (Kind::ConfigMap, "configMapKeyRef"),
             ] {
-                self.add_if_named(kind, tree::text(variable, &["valueFrom", field, "name"]), place);
+                self.add_if_named(
+                    kind,
+                    tree::text(variable, &["valueFrom", field, "name"]),
+                    location,
+                );
             }
         }
         for source in tree::list(container, &["envFrom"]) {
             for (kind, field) in [(Kind::Secret, "secretRef"), (Kind::ConfigMap, "configMapRef")] {
-                self.add_if_named(kind, tree::text(source, &[field, "name"]), place(None));
+                self.add_if_named(kind, tree::text(source, &[field, "name"]), location(None));
             }
         }
     }
@@ -138,43 +142,43 @@ impl<'a> Found<'a> {
     fn volume(&mut self, pod: &Value, volume: &'a Value) {
         let name = tree::text(volume, &["name"]);
         for (source, settings) in sources(volume) {
-            let place = Place::Volume { source };
+            let location = Location::Volume { source };
             let text = |path: &[&str]| tree::text(settings, path);
             match source {
-                "secret" | "azureFile" => self.add(Kind::Secret, text(&["secretName"]), place),
-                "configMap" => self.add(Kind::ConfigMap, text(&["name"]), place),
-                "persistentVolumeClaim" => self.add(Kind::VolumeClaim, text(&["claimName"]), place),
-                "ephemeral" => self.add(Kind::VolumeClaim, ephemeral_claim(pod, name), place),
-                "glusterfs" => self.add(Kind::Endpoints, text(&["endpoints"]), place),
+                "secret" | "azureFile" => self.add(Kind::Secret, text(&["secretName"]), location),
+                "configMap" => self.add(Kind::ConfigMap, text(&["name"]), location),
+                "persistentVolumeClaim" => self.add(Kind::VolumeClaim, text(&["claimName"]), location),
+                "ephemeral" => self.add(Kind::VolumeClaim, ephemeral_claim(pod, name), location),
+                "glusterfs" => self.add(Kind::Endpoints, text(&["endpoints"]), location),
                 "csi" => {
-                    self.add(Kind::CsiDriver, text(&["driver"]), place);
-                    self.add_if_named(Kind::Secret, text(&["nodePublishSecretRef", "name"]), place);
+                    self.add(Kind::CsiDriver, text(&["driver"]), location);
+                    self.add_if_named(Kind::Secret, text(&["nodePublishSecretRef", "name"]), location);
                 }
                 "cephfs" | "cinder" | "flexVolume" | "iscsi" | "rbd" | "scaleIO" | "storageos" => {
-                    self.add_if_named(Kind::Secret, text(&["secretRef", "name"]), place);
+                    self.add_if_named(Kind::Secret, text(&["secretRef", "name"]), location);
                 }
-                "projected" => self.projected(name, settings, place),
+                "projected" => self.projected(name, settings, location),
                 _ if SELF_CONTAINED.contains(&source) => {}
-                _ => self.add(Kind::UnknownVolume, name, place),
+                _ => self.add(Kind::UnknownVolume, name, location),
             }
         }
     }
 
-    fn projected(&mut self, volume: &'a str, projected: &'a Value, place: Place<'a>) {
+    fn projected(&mut self, volume: &'a str, projected: &'a Value, location: Location<'a>) {
         for projection in tree::list(projected, &["sources"]) {
             if sources(projection).next().is_none() {
-                self.add(Kind::UnknownVolume, volume, place);
+                self.add(Kind::UnknownVolume, volume, location);
             }
             for (source, settings) in sources(projection) {
                 let text = |field: &str| tree::text(settings, &[field]);
                 match source {
-                    "secret" => self.add(Kind::Secret, text("name"), place),
-                    "configMap" => self.add(Kind::ConfigMap, text("name"), place),
-                    "serviceAccountToken" => self.add(Kind::Token, text("audience"), place),
-                    "clusterTrustBundle" => self.add(Kind::TrustBundle, text("name"), place),
-                    "podCertificate" => self.add(Kind::CertificateSigner, text("signerName"), place),
+                    "secret" => self.add(Kind::Secret, text("name"), location),
+                    "configMap" => self.add(Kind::ConfigMap, text("name"), location),
+                    "serviceAccountToken" => self.add(Kind::Token, text("audience"), location),
+                    "clusterTrustBundle" => self.add(Kind::TrustBundle, text("name"), location),
+                    "podCertificate" => self.add(Kind::CertificateSigner, text("signerName"), location),
                     "downwardAPI" => {}
-                    _ => self.add(Kind::UnknownVolume, volume, place),
+                    _ => self.add(Kind::UnknownVolume, volume, location),
                 }
             }
         }
@@ -182,16 +186,16 @@ impl<'a> Found<'a> {
 
     /// The status names the claims that were made for the pod. An entry counts only if the spec has a template for it.
     fn resource_claims(&mut self, pod: &'a Value) {
-        let place = Place::Elsewhere;
+        let location = Location::Elsewhere;
         let mut generated = BTreeSet::new();
         for claim in tree::list(pod, &["spec", "resourceClaims"]) {
             match tree::text(claim, &["resourceClaimName"]) {
                 "" => {
                     generated.insert(tree::text(claim, &["name"]));
                     let template = tree::text(claim, &["resourceClaimTemplateName"]);
-                    self.add(Kind::ResourceClaimTemplate, template, place);
+                    self.add(Kind::ResourceClaimTemplate, template, location);
                 }
-                name => self.add(Kind::ResourceClaim, name, place),
+                name => self.add(Kind::ResourceClaim, name, location),
             }
         }
         let statuses = tree::list(pod, &["status", "resourceClaimStatuses"]).iter();
@@ -200,7 +204,7 @@ impl<'a> Found<'a> {
             self.add_if_named(
                 Kind::ResourceClaim,
                 tree::text(status, &["resourceClaimName"]),
-                place,
+                location,
             );
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kubeschema::{DiscoveryResource, discovery};
 
 use crate::GroupVersionKind;
-use crate::custom::definition_strategy;
+use crate::custom::crd_strategy;
 use crate::field_selector::FieldRule;
 use crate::resource::{GroupVersionResource, Resource, Subresource};
 use crate::strategy::{Strategy, built_in};
@@ -62,7 +62,7 @@ fn resource(group: &str, version: &str, found: &DiscoveryResource) -> Resource {
 fn strategy(group: &str, plural: &str) -> Arc<dyn Strategy> {
     let general = built_in(group, plural);
     match (group, plural) {
-        ("apiextensions.k8s.io", "customresourcedefinitions") => definition_strategy(general),
+        ("apiextensions.k8s.io", "customresourcedefinitions") => crd_strategy(general),
         _ => general,
     }
 }

@@ -45,7 +45,7 @@ fn paths_have_the_methods_that_they_have_upstream() {
     ] {
         for method in ["GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "TRACE"] {
             let info = RequestInfo::read(method, path, "").unwrap();
-            let refusal = match registry.get(&info.group_version_resource()) {
+            let rejection = match registry.get(&info.group_version_resource()) {
                 Some(resource) => route(method, &info, resource).err().map(|error| error.code),
                 None => Some(404),
             };
@@ -53,7 +53,7 @@ fn paths_have_the_methods_that_they_have_upstream() {
                 "" => Some(404),
                 _ => (!allowed.contains(method)).then_some(405),
             };
-            assert_eq!(refusal, expected, "{method} {path}");
+            assert_eq!(rejection, expected, "{method} {path}");
         }
     }
 }

@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_or_out_of_range_is_refused() {
+    fn what_is_taken_or_out_of_range_is_rejected() {
         let cases = [
             (
                 json!({"clusterIP": "10.96.0.10"}),

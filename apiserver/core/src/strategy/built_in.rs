@@ -38,7 +38,7 @@ struct BuiltIn {
 
 /// The strategy of a built-in resource.
 pub fn built_in(group: &str, plural: &str) -> Arc<dyn Strategy> {
-    let (prepare_create, prepare_update) = hooks::of(group, plural);
+    let (prepare_create, prepare_update) = hooks::for_resource(group, plural);
     Arc::new(BuiltIn {
         group: group.to_owned(),
         plural: plural.to_owned(),
@@ -153,7 +153,7 @@ fn needs_version(group: &str, plural: &str) -> bool {
 impl BuiltIn {
     /// Something that a user asks for differs: all but metadata and status. Deployments count a change of
     /// annotations too (`deployment/strategy.go`), slices one of labels.
-    fn intent_changed(&self, new: &Value, old: &Value) -> bool {
+    fn spec_changed(&self, new: &Value, old: &Value) -> bool {
         let intent = |object: &Value| {
             let mut object = object.clone();
             for field in ["metadata", "status", "kind", "apiVersion"] {
@@ -194,7 +194,7 @@ impl Strategy for BuiltIn {
         }
         (self.prepare_update)(new, old);
         if self.generation {
-            let changed = self.intent_changed(new, old);
+            let changed = self.spec_changed(new, old);
             metadata::count_generation(new, old, changed);
         }
     }
@@ -203,15 +203,15 @@ impl Strategy for BuiltIn {
         hooks::prepare_subresource((&self.group, &self.plural), subresource, new, old);
         if self.generation {
             // The node that a pod is bound to is an answer, not a wish.
-            let changed = !matches!(subresource, "status" | "binding") && self.intent_changed(new, old);
+            let changed = !matches!(subresource, "status" | "binding") && self.spec_changed(new, old);
             metadata::count_generation(new, old, changed);
         }
     }
 
     fn note_time(&self, new: &mut Value, old: Option<&Value>, now: &str) {
         match (self.group.as_str(), self.plural.as_str()) {
-            ("", "persistentvolumes") => hooks::note_phase(new, old, now),
-            ("resource.k8s.io", "resourceslices") => defaults::note_taint_times(new, now),
+            ("", "persistentvolumes") => hooks::set_phase_transition_time(new, old, now),
+            ("resource.k8s.io", "resourceslices") => defaults::set_taint_times(new, now),
             _ => {}
         }
     }

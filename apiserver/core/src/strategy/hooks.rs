@@ -11,7 +11,7 @@ pub(super) type Prepare = fn(&mut Value);
 pub(super) type PrepareUpdate = fn(&mut Value, &Value);
 
 /// The hooks of a resource.
-pub(super) fn of(group: &str, plural: &str) -> (Prepare, PrepareUpdate) {
+pub(super) fn for_resource(group: &str, plural: &str) -> (Prepare, PrepareUpdate) {
     match (group, plural) {
         ("", "pods") => (create_pod, keep),
         ("", "namespaces") => (create_namespace, update_namespace),
@@ -32,7 +32,7 @@ fn set_phase(object: &mut Value, phase: &str) {
 }
 
 /// `persistentvolume/strategy.go`: sets the time of the last phase transition, unless the request contains it.
-pub(super) fn note_phase(new: &mut Value, old: Option<&Value>, now: &str) {
+pub(super) fn set_phase_transition_time(new: &mut Value, old: Option<&Value>, now: &str) {
     const SINCE: &[&str] = &["status", "lastPhaseTransitionTime"];
     let of = |path: &[&str]| old.and_then(|old| tree::at(old, path)).cloned();
     let (phase, since) = (tree::at(new, &["status", "phase"]), tree::at(new, SINCE));
@@ -97,7 +97,7 @@ fn label_keys(term: &mut Value, labels: &Value) {
 /// The quality of service of a pod (`ComputePodQOS`): by cpu and memory of its containers, or of the pod.
 pub(crate) fn qos_class(pod: &Value) -> &'static str {
     let (mut any, mut guaranteed) = (false, true);
-    let mut judge = |resources: Option<&Value>| {
+    let mut visit = |resources: Option<&Value>| {
         for name in ["cpu", "memory"] {
             let amount = |side: &str| {
                 resources
@@ -112,11 +112,11 @@ pub(crate) fn qos_class(pod: &Value) -> &'static str {
     };
     let of_pod = tree::at(pod, &["spec", "resources"]).filter(|value| !tree::is_empty(value));
     if of_pod.is_some() {
-        judge(of_pod);
+        visit(of_pod);
     } else {
         for list in ["initContainers", "containers"] {
             for container in tree::list(pod, &["spec", list]) {
-                judge(tree::at(container, &["resources"]));
+                visit(tree::at(container, &["resources"]));
             }
         }
     }

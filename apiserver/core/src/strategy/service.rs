@@ -17,7 +17,7 @@ fn has_cluster_ip(service: &Value) -> bool {
 }
 
 /// `ExternallyAccessible`.
-fn reachable_from_outside(service: &Value) -> bool {
+fn is_externally_accessible(service: &Value) -> bool {
     has_node_port(service)
         || (kind(service) == "ClusterIP" && !tree::list(service, &["spec", "externalIPs"]).is_empty())
 }
@@ -33,7 +33,7 @@ pub(super) fn prepare_update(new: &mut Value, old: &Value) {
     if tree::int(new, &["spec", "healthCheckNodePort"]).unwrap_or(0) == 0 && has_health_port(new) {
         tree::restore(new, old, &["spec", "healthCheckNodePort"]);
     }
-    drop_what_the_type_lacks(new, old);
+    drop_type_dependent_fields(new, old);
 }
 
 fn has_health_port(service: &Value) -> bool {
@@ -45,13 +45,13 @@ type Has = fn(&Value) -> bool;
 
 /// Removes a field if the new type doesn't have it, the old one did, and the user didn't change it. The server has
 /// set most of these fields, so manifests can't remove them.
-fn drop_what_the_type_lacks(new: &mut Value, old: &Value) {
+fn drop_type_dependent_fields(new: &mut Value, old: &Value) {
     let balanced = |service: &Value| kind(service) == "LoadBalancer";
     let fields: [(&str, Has); 4] = [
         ("healthCheckNodePort", has_health_port),
         ("allocateLoadBalancerNodePorts", balanced),
         ("loadBalancerClass", balanced),
-        ("externalTrafficPolicy", reachable_from_outside),
+        ("externalTrafficPolicy", is_externally_accessible),
     ];
     // Decided for all fields before any is removed, because the health check port depends on the traffic policy.
     let gone = fields.map(|(field, has)| {

@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reason_of_the_first_troubled_container_is_the_status() {
+    fn the_reason_of_the_first_failing_container_is_the_status() {
         let spec = json!({"containers": [{"name": "a"}]});
         let waiting = |reason: &str| json!({"phase": "Pending", "containerStatuses": [{"name": "a", "state": {"waiting": {"reason": reason}}}]});
         assert_eq!(

@@ -13,7 +13,7 @@ use crate::{label_selector, names, tree};
 
 const MAX_CONDITIONS: usize = 64;
 const MAX_ANNOTATIONS: usize = 20;
-const LONGEST_ANNOTATION: usize = 5 << 10;
+const MAX_ANNOTATION_BYTES: usize = 5 << 10;
 
 pub(super) fn validating(policy: &Value) -> ErrorList {
     let path = FieldPath::new("spec");
@@ -48,8 +48,8 @@ pub(super) fn validating(policy: &Value) -> ErrorList {
             errors.push(FieldError::duplicate(&path.child("key"), key));
         }
         let value = tree::text(annotation, &["valueExpression"]);
-        if value.trim().len() > LONGEST_ANNOTATION {
-            let why = format!("must not exceed {LONGEST_ANNOTATION} bytes in length");
+        if value.trim().len() > MAX_ANNOTATION_BYTES {
+            let why = format!("must not exceed {MAX_ANNOTATION_BYTES} bytes in length");
             errors.push(FieldError::required(&path.child("valueExpression"), why));
         } else {
             let types = [Type::String, Type::Null];

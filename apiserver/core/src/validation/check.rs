@@ -180,7 +180,7 @@ pub(super) fn int_or_percent(holder: &Value, field: &str, path: &FieldPath) -> E
 }
 
 /// A percentage is at most a hundred.
-pub(super) fn at_most_all(holder: &Value, field: &str, path: &FieldPath) -> Option<FieldError> {
+pub(super) fn at_most_100_percent(holder: &Value, field: &str, path: &FieldPath) -> Option<FieldError> {
     let value = tree::at(holder, &[field])?;
     let text = value.as_str().filter(|text| is_percent(text))?;
     let over = text.trim_end_matches('%').parse::<u64>().is_ok_and(|n| n <= 100);
@@ -255,9 +255,9 @@ mod tests {
         for bad in [json!(-1), json!("5"), json!("%"), json!("-5%"), json!(true)] {
             assert_eq!(int_or_percent(&json!({"n": bad}), "n", &path).len(), 1, "{bad}");
         }
-        assert!(at_most_all(&json!({"n": "100%"}), "n", &path).is_none());
+        assert!(at_most_100_percent(&json!({"n": "100%"}), "n", &path).is_none());
         assert_eq!(
-            texts(at_most_all(&json!({"n": "101%"}), "n", &path)),
+            texts(at_most_100_percent(&json!({"n": "101%"}), "n", &path)),
             ["spec.n: Invalid value: \"101%\": must not be greater than 100%"]
         );
         assert!(is_zero(&json!({"n": "0%"}), "n") && is_zero(&json!({}), "n"));

@@ -115,11 +115,11 @@ pub(super) fn event(object: &Value) -> ErrorList {
         "involvedObject"
     };
     let about = tree::text(object, &[subject, "namespace"]);
-    let home = tree::namespace(object);
+    let namespace_of_event = tree::namespace(object);
     let agrees = if about.is_empty() {
-        matches!(home, "" | "default")
+        matches!(namespace_of_event, "" | "default")
     } else {
-        about == home
+        about == namespace_of_event
     };
     if !agrees {
         let path = FieldPath::new(subject).child("namespace");

@@ -127,7 +127,7 @@ pub(super) fn immutable(new: &Value, old: &Value, fields: &[&str]) -> ErrorList 
 }
 
 pub(super) fn secret_update(new: &Value, old: &Value) -> ErrorList {
-    let mut errors = super::kept(new, old, "", &["type"]);
+    let mut errors = super::immutable_fields(new, old, "", &["type"]);
     errors.extend(immutable(new, old, &["data"]));
     errors
 }

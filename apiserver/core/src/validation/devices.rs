@@ -55,7 +55,7 @@ fn list(
     field: &str,
     most: usize,
     path: &FieldPath,
-    judge: impl Fn(&Value, &FieldPath) -> ErrorList,
+    validate_item: impl Fn(&Value, &FieldPath) -> ErrorList,
 ) -> ErrorList {
     let (items, path) = (tree::list(holder, &[field]), path.child(field));
     if items.len() > most {
@@ -64,7 +64,9 @@ fn list(
             .collect();
     }
     let items = items.iter().enumerate();
-    items.flat_map(|(i, item)| judge(item, &path.index(i))).collect()
+    items
+        .flat_map(|(i, item)| validate_item(item, &path.index(i)))
+        .collect()
 }
 
 /// Items with a key that an earlier one has.
@@ -153,7 +155,7 @@ fn request(request: &Value, path: &FieldPath) -> ErrorList {
             let why = "exactly one of `exactly` or `firstAvailable` is required, but multiple fields are set";
             errors.push(FieldError::invalid(path, Value::Null, why));
         }
-        (Some(exactly), true) => errors.extend(wanted(exactly, &path.child("exactly"))),
+        (Some(exactly), true) => errors.extend(device_request(exactly, &path.child("exactly"))),
         (None, false) => {
             errors.extend(list(
                 request,
@@ -162,7 +164,7 @@ fn request(request: &Value, path: &FieldPath) -> ErrorList {
                 path,
                 |one, path| {
                     let mut errors = name(one, "name", path);
-                    errors.extend(wanted(one, path));
+                    errors.extend(device_request(one, path));
                     errors
                 },
             ));
@@ -173,18 +175,18 @@ fn request(request: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-fn wanted(wanted: &Value, path: &FieldPath) -> ErrorList {
+fn device_request(device_request: &Value, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let class = tree::text(wanted, &["deviceClassName"]);
+    let class = tree::text(device_request, &["deviceClassName"]);
     let class_path = path.child("deviceClassName");
     if class.is_empty() {
         errors.push(FieldError::required(&class_path, ""));
     } else {
         errors.extend(check::subdomain(class, &class_path));
     }
-    errors.extend(selectors(wanted, path));
-    let count = tree::int(wanted, &["count"]).unwrap_or(0);
-    match tree::text(wanted, &["allocationMode"]) {
+    errors.extend(selectors(device_request, path));
+    let count = tree::int(device_request, &["count"]).unwrap_or(0);
+    match tree::text(device_request, &["allocationMode"]) {
         "All" if count != 0 => {
             let why = "must not be specified when allocationMode is 'All'";
             errors.push(FieldError::invalid(&path.child("count"), count, why));
@@ -417,7 +419,7 @@ pub(super) fn slice(object: &Value) -> ErrorList {
         ));
     }
     errors.extend(check::not_negative(pool, &["generation"], &pool_path));
-    errors.extend(place(
+    errors.extend(node_selection(
         spec,
         &path,
         &["nodeName", "nodeSelector", "allNodes", "perDeviceNodeSelection"],
@@ -449,7 +451,7 @@ pub(super) fn slice(object: &Value) -> ErrorList {
 }
 
 /// Checks that exactly one of the fields specifies the nodes.
-fn place(holder: &Value, path: &FieldPath, fields: &[&str], why: &str) -> ErrorList {
+fn node_selection(holder: &Value, path: &FieldPath, fields: &[&str], why: &str) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut set = 0;
     for field in fields {
@@ -494,7 +496,7 @@ fn place(holder: &Value, path: &FieldPath, fields: &[&str], why: &str) -> ErrorL
     errors
 }
 
-fn device(device: &Value, path: &FieldPath, has_place: bool) -> ErrorList {
+fn device(device: &Value, path: &FieldPath, selects_nodes: bool) -> ErrorList {
     let mut errors = name(device, "name", path);
     let entries = |field: &str| tree::map(device, &[field]).into_iter().flatten();
     let count = entries("attributes").count() + entries("capacity").count();
@@ -526,10 +528,10 @@ fn device(device: &Value, path: &FieldPath, has_place: bool) -> ErrorList {
         errors.extend(check::optional_one_of(taint, "effect", &path, &effects));
     }
     let fields = ["nodeName", "nodeSelector", "allNodes"];
-    if has_place {
+    if selects_nodes {
         let why = "exactly one of `nodeName`, `nodeSelector`, or `allNodes` is required when `perDeviceNodeSelection` is \
                    set to true in the ResourceSlice spec";
-        errors.extend(place(device, path, &fields, why));
+        errors.extend(node_selection(device, path, &fields, why));
     } else if fields.iter().any(|field| tree::at(device, &[field]).is_some()) {
         let why = "`nodeName`, `nodeSelector` and `allNodes` can only be set if `perDeviceNodeSelection` is set to true in \
                    the ResourceSlice spec";

@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use self::containers::{Surroundings, image_padding};
+use self::containers::{PodContext, image_padding};
 use super::check;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::pod::MIRROR;
@@ -134,12 +134,12 @@ fn pod_spec(spec: &Value, pod: Option<&str>, path: &FieldPath) -> ErrorList {
         .filter(|name| !name.is_empty())
         .collect();
     errors.extend(resource_claims(spec, path));
-    let around = Surroundings {
+    let context = PodContext {
         spec,
         volumes,
         claims,
     };
-    errors.extend(containers::all(&around, path));
+    errors.extend(containers::all(&context, path));
     errors.extend(resources::pod(spec, path));
     errors.extend(host_network_ports(spec, pod.is_some(), path));
     let policies = ["Always", "OnFailure", "Never"];

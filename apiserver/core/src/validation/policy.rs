@@ -21,7 +21,7 @@ pub(super) fn disruption_budget(object: &Value) -> ErrorList {
     }
     for field in sides {
         errors.extend(check::int_or_percent(spec, field, &path));
-        errors.extend(check::at_most_all(spec, field, &path));
+        errors.extend(check::at_most_100_percent(spec, field, &path));
     }
     if let Some(selector) = tree::at(spec, &["selector"]) {
         errors.extend(label_selector::validate(selector, &path.child("selector")));

@@ -23,7 +23,7 @@ fn is_headless(service: &Value) -> bool {
     texts(service, "clusterIPs") == ["None"]
 }
 
-fn reachable_from_outside(service: &Value) -> bool {
+fn is_externally_accessible(service: &Value) -> bool {
     matches!(kind(service), "LoadBalancer" | "NodePort")
         || (kind(service) == "ClusterIP" && !texts(service, "externalIPs").is_empty())
 }
@@ -284,7 +284,7 @@ fn traffic(service: &Value, path: &FieldPath) -> ErrorList {
     let spec = service.get("spec").unwrap_or(&Value::Null);
     let policies = ["Cluster", "Local"];
     let external = tree::text(spec, &["externalTrafficPolicy"]);
-    if reachable_from_outside(service) {
+    if is_externally_accessible(service) {
         errors.extend(check::one_of(spec, "externalTrafficPolicy", path, &policies));
     } else if !external.is_empty() {
         let why = "may only be set for externally-accessible services";

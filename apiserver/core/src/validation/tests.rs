@@ -447,7 +447,7 @@ fn every_kind_takes_what_is_right_and_names_what_is_wrong() {
 }
 
 #[test]
-fn what_may_not_change_is_refused() {
+fn what_may_not_change_is_rejected() {
     let cases = [
         (
             ("apps", "deployments"),

@@ -11,7 +11,7 @@ use crate::{names, tree};
 
 /// Warnings for an object that is created or changed. Upstream warns of changes only where the generation moves, and never
 /// of those of pods, which people rarely make.
-pub(super) fn of(group: &str, plural: &str, new: &Value, old: Option<&Value>) -> Vec<String> {
+pub(super) fn for_object(group: &str, plural: &str, new: &Value, old: Option<&Value>) -> Vec<String> {
     let mut warnings = Vec::new();
     if old.is_none() {
         warnings.extend(name(group, plural, new));
@@ -19,7 +19,7 @@ pub(super) fn of(group: &str, plural: &str, new: &Value, old: Option<&Value>) ->
     let template: &[&str] = match (group, plural) {
         ("", "pods") => {
             if old.is_none() {
-                warnings.extend(pod::of(new, &FieldPath::default()));
+                warnings.extend(pod::for_pod(new, &FieldPath::default()));
             }
             return warnings;
         }
@@ -33,12 +33,12 @@ pub(super) fn of(group: &str, plural: &str, new: &Value, old: Option<&Value>) ->
             return warnings;
         }
     };
-    let judged = tree::at(new, template);
-    if !old.is_some_and(|old| tree::same(judged, tree::at(old, template)))
-        && let Some(template_of_pods) = judged
+    let new_template = tree::at(new, template);
+    if !old.is_some_and(|old| tree::same(new_template, tree::at(old, template)))
+        && let Some(template_of_pods) = new_template
     {
         let path = FieldPath::new(&template.join("."));
-        warnings.extend(pod::of(template_of_pods, &path));
+        warnings.extend(pod::for_pod(template_of_pods, &path));
     }
     warnings
 }
@@ -89,7 +89,7 @@ fn other(group: &str, plural: &str, new: &Value, is_update: bool) -> Vec<String>
 }
 
 /// Why a label of nodes is better not used any more.
-fn old_label(key: &str) -> Option<&'static str> {
+fn deprecated_label(key: &str) -> Option<&'static str> {
     Some(match key {
         "beta.kubernetes.io/arch" => "deprecated since v1.14; use \"kubernetes.io/arch\" instead",
         "beta.kubernetes.io/os" => "deprecated since v1.14; use \"kubernetes.io/os\" instead",
@@ -112,13 +112,13 @@ fn old_label(key: &str) -> Option<&'static str> {
 }
 
 /// A term of a node selector at `path`.
-fn old_labels_in_term(term: &Value, path: &FieldPath) -> Vec<String> {
+fn deprecated_labels_in_term(term: &Value, path: &FieldPath) -> Vec<String> {
     let expressions = tree::list(term, &["matchExpressions"]).iter().enumerate();
     expressions
         .filter_map(|(i, expression)| {
             let key = tree::text(expression, &["key"]);
             let path = path.child("matchExpressions").index(i).child("key");
-            Some(format!("{path}: {key} is {}", old_label(key)?))
+            Some(format!("{path}: {key} is {}", deprecated_label(key)?))
         })
         .collect()
 }
@@ -182,9 +182,9 @@ fn volume(volume: &Value) -> Vec<String> {
     let terms = ["spec", "nodeAffinity", "required", "nodeSelectorTerms"];
     let path = FieldPath::new(&terms.join("."));
     for (i, term) in tree::list(volume, &terms).iter().enumerate() {
-        warnings.extend(old_labels_in_term(term, &path.index(i)));
+        warnings.extend(deprecated_labels_in_term(term, &path.index(i)));
     }
-    for (kind, since, until) in pod::OLD_VOLUMES {
+    for (kind, since, until) in pod::DEPRECATED_VOLUMES {
         if tree::at(volume, &["spec", kind]).is_some() {
             let path = spec.child(kind);
             warnings.push(format!(

@@ -112,7 +112,11 @@ fn deployment_strategy(spec: &Value, path: &FieldPath) -> ErrorList {
                 let path = rolling_path.child("maxUnavailable");
                 errors.push(FieldError::invalid(&path, shown, why));
             }
-            errors.extend(check::at_most_all(rolling, "maxUnavailable", &rolling_path));
+            errors.extend(check::at_most_100_percent(
+                rolling,
+                "maxUnavailable",
+                &rolling_path,
+            ));
             errors
         }
         _ => {
@@ -175,7 +179,7 @@ fn daemon_rolling(rolling: &Value, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     for field in ["maxUnavailable", "maxSurge"] {
         errors.extend(check::int_or_percent(rolling, field, path));
-        errors.extend(check::at_most_all(rolling, field, path));
+        errors.extend(check::at_most_100_percent(rolling, field, path));
     }
     match (
         check::is_zero(rolling, "maxUnavailable"),
@@ -280,7 +284,11 @@ fn stateful_settings(spec: &Value, path: &FieldPath) -> ErrorList {
                 let path = rolling_path.child("maxUnavailable");
                 errors.push(FieldError::invalid(&path, most.clone(), "cannot be 0"));
             }
-            errors.extend(check::at_most_all(rolling, "maxUnavailable", &rolling_path));
+            errors.extend(check::at_most_100_percent(
+                rolling,
+                "maxUnavailable",
+                &rolling_path,
+            ));
         }
         ("OnDelete" | "RollingUpdate", None) => {}
         _ => {

@@ -28,7 +28,7 @@ const OWN_PREFIXES: [&str; 2] = ["kubelet.kubernetes.io", "node.kubernetes.io"];
 pub(super) fn check(write: &Write<'_>) -> Result<(), ApiError> {
     let name = write.request.name;
     if name != write.node {
-        return write.refuse(format!("is not allowed to modify node \"{name}\""));
+        return write.deny(format!("is not allowed to modify node \"{name}\""));
     }
     let action = match write.request.operation {
         Operation::Create => "set the following labels",
@@ -37,11 +37,11 @@ pub(super) fn check(write: &Write<'_>) -> Result<(), ApiError> {
     };
     let source = ["spec", "configSource"];
     if tree::at(write.new, &source).is_some() && write.changes(&source) {
-        return write.refuse("is not allowed to set a new non-nil configSource");
+        return write.deny("is not allowed to set a new non-nil configSource");
     }
     for path @ [_, field] in [["spec", "taints"], ["metadata", "ownerReferences"]] {
         if write.request.operation == Operation::Update && write.changes(&path) {
-            return write.refuse(format!("is not allowed to modify {field}"));
+            return write.deny(format!("is not allowed to modify {field}"));
         }
     }
     let mut labels = changed_labels(write.new, write.old);
@@ -49,7 +49,7 @@ pub(super) fn check(write: &Write<'_>) -> Result<(), ApiError> {
     if labels.is_empty() {
         return Ok(());
     }
-    write.refuse(format!("is not allowed to {action}: {}", labels.join(", ")))
+    write.deny(format!("is not allowed to {action}: {}", labels.join(", ")))
 }
 
 fn changed_labels<'a>(new: &'a Value, old: &'a Value) -> Vec<&'a str> {

@@ -2,13 +2,13 @@
 
 use super::{Write, unexpected};
 use crate::admission::Operation;
-use crate::pod::{self, Kind, MIRROR, Place, Reference};
+use crate::pod::{self, Kind, Location, MIRROR, Reference};
 use crate::status::ApiError;
 use crate::tree;
 use serde_json::Value;
 
 /// Labels put a pod behind Services and policies, and the node may read the claims that the status names.
-const KEPT_BY_STATUS: [([&str; 2], &str); 3] = [
+const IMMUTABLE_IN_STATUS_UPDATE: [([&str; 2], &str); 3] = [
     (["metadata", "labels"], "labels through pod status"),
     (["status", "resourceClaimStatuses"], "resource claim statuses"),
     (
@@ -29,8 +29,11 @@ pub(super) fn check(write: &Write<'_>) -> Result<(), ApiError> {
         ))),
         ("status", Operation::Update) => {
             own(write, write.old, "update pod status for")?;
-            match KEPT_BY_STATUS.iter().find(|(path, _)| write.changes(path)) {
-                Some((_, what)) => write.refuse(format!("cannot update {what}")),
+            match IMMUTABLE_IN_STATUS_UPDATE
+                .iter()
+                .find(|(path, _)| write.changes(path))
+            {
+                Some((_, what)) => write.deny(format!("cannot update {what}")),
                 None => Ok(()),
             }
         }
@@ -49,7 +52,7 @@ fn own(write: &Write<'_>, pod: &Value, action: &str) -> Result<(), ApiError> {
     if write.is_own(pod) {
         return Ok(());
     }
-    write.refuse(format!("can only {action} pods with spec.nodeName set to itself"))
+    write.deny(format!("can only {action} pods with spec.nodeName set to itself"))
 }
 
 fn mirror(write: &Write<'_>) -> Result<(), ApiError> {
@@ -65,7 +68,10 @@ fn mirror(write: &Write<'_>) -> Result<(), ApiError> {
         .iter()
         .min_by_key(|reference| reference.kind)
     {
-        Some(reference) => write.refuse(format!("can not create pods that reference {}", shown(reference))),
+        Some(reference) => write.deny(format!(
+            "can not create pods that reference {}",
+            describe(reference)
+        )),
         None => Ok(()),
     }
 }
@@ -77,14 +83,14 @@ fn owner(write: &Write<'_>) -> Result<(), ApiError> {
         |owner: &Value| owner["apiVersion"] == "v1" && owner["kind"] == "Node" && owner["name"] == node;
     let owner = match tree::list(write.new, &["metadata", "ownerReferences"]) {
         [owner] if is_node(owner) => owner,
-        [] | [_] => return write.refuse("can only create pods with an owner reference set to itself"),
-        _ => return write.refuse("can only create pods with a single owner reference set to itself"),
+        [] | [_] => return write.deny("can only create pods with an owner reference set to itself"),
+        _ => return write.deny("can only create pods with a single owner reference set to itself"),
     };
     if !tree::flag(owner, &["controller"]) {
-        return write.refuse("can only create pods with a controller owner reference set to itself");
+        return write.deny("can only create pods with a controller owner reference set to itself");
     }
     if tree::flag(owner, &["blockOwnerDeletion"]) {
-        return write.refuse("must not set blockOwnerDeletion on an owner reference");
+        return write.deny("must not set blockOwnerDeletion on an owner reference");
     }
     let stored = write.existing("nodes", "", node)?;
     let (given, stored) = (tree::text(owner, &["uid"]), tree::uid(&stored));
@@ -95,13 +101,13 @@ fn owner(write: &Write<'_>) -> Result<(), ApiError> {
     Ok(())
 }
 
-fn shown(reference: &Reference<'_>) -> &'static str {
-    match (reference.kind, reference.place) {
+fn describe(reference: &Reference<'_>) -> &'static str {
+    match (reference.kind, reference.location) {
         (Kind::ServiceAccount, _) => "serviceaccounts",
         (Kind::Secret, _) => "secrets",
         (Kind::ConfigMap, _) => "configmaps",
         (Kind::ResourceClaim | Kind::ResourceClaimTemplate, _) => "resourceclaims",
-        (Kind::VolumeClaim, Place::Volume { source: "ephemeral" }) => {
+        (Kind::VolumeClaim, Location::Volume { source: "ephemeral" }) => {
             "persistentvolumeclaims (via ephemeral volumes)"
         }
         (Kind::VolumeClaim, _) => "persistentvolumeclaims",

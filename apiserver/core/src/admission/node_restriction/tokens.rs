@@ -59,7 +59,7 @@ fn is_needed(write: &Write<'_>, pod: &Value, audience: &str) -> bool {
         let of_kind = references.iter().filter(move |reference| reference.kind == kind);
         of_kind.map(|reference| &*reference.name)
     };
-    let asks = |driver: &str| {
+    let requests_audience = |driver: &str| {
         let driver = write.objects.get("storage.k8s.io", "csidrivers", "", driver);
         driver.is_some_and(|driver| {
             let mut requests = tree::list(&driver, &["spec", "tokenRequests"]).iter();
@@ -70,10 +70,10 @@ fn is_needed(write: &Write<'_>, pod: &Value, audience: &str) -> bool {
         || tree::list(pod, &["spec", "volumes"])
             .iter()
             .filter_map(driver_of)
-            .any(asks)
+            .any(requests_audience)
         || named(Kind::VolumeClaim)
             .filter_map(|claim| driver_of_claim(write, claim))
-            .any(|driver| asks(&driver))
+            .any(|driver| requests_audience(&driver))
 }
 
 /// `volume` is a volume of a pod, or the spec of a PersistentVolume.

@@ -152,7 +152,7 @@ impl<'a> Subject<'a> {
     }
 
     /// Root in a user namespace has no rights on the host.
-    fn has_own_users(&self) -> bool {
+    fn uses_user_namespace(&self) -> bool {
         self.minor >= 35 && tree::at(self.spec(), &["hostUsers"]) == Some(&Value::Bool(false))
     }
 }
@@ -339,7 +339,7 @@ fn privileged(subject: &Subject<'_>) -> Option<Violation> {
 }
 
 fn proc_mounts(subject: &Subject<'_>) -> Option<Violation> {
-    if subject.level == Level::Baseline && subject.has_own_users() {
+    if subject.level == Level::Baseline && subject.uses_user_namespace() {
         return None;
     }
     let mut bad = BTreeSet::new();
@@ -537,7 +537,7 @@ fn restricted_volumes(subject: &Subject<'_>) -> Option<Violation> {
 }
 
 fn run_as_non_root(subject: &Subject<'_>) -> Option<Violation> {
-    if subject.has_own_users() {
+    if subject.uses_user_namespace() {
         return None;
     }
     let path = ["securityContext", "runAsNonRoot"];
@@ -558,7 +558,7 @@ fn run_as_non_root(subject: &Subject<'_>) -> Option<Violation> {
 }
 
 fn run_as_root_user(subject: &Subject<'_>) -> Option<Violation> {
-    if subject.minor < 23 || subject.has_own_users() {
+    if subject.minor < 23 || subject.uses_user_namespace() {
         return None;
     }
     let setters = subject.setters(|at| tree::int(at, &["securityContext", "runAsUser"]) == Some(0))?;

@@ -72,7 +72,7 @@ fn version(text: &str) -> Option<Option<u32>> {
 
 /// The policies of a namespace, and what is wrong with its labels. A level that can't be read is enforced at its
 /// strictest, and warns of nothing.
-pub(super) fn of(namespace: &Value) -> (Policies, Vec<FieldError>) {
+pub(super) fn from_namespace(namespace: &Value) -> (Policies, Vec<FieldError>) {
     let mut errors = Vec::new();
     let mut read = |mode: &str| {
         let mut policy = NONE;

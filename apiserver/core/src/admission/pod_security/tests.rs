@@ -153,10 +153,10 @@ fn the_standard_is_that_of_the_version_that_the_namespace_asks_for() {
 }
 
 #[test]
-fn a_namespace_that_refuses_warns_too_and_its_labels_are_read_strictly() {
+fn a_namespace_that_rejects_warns_too_and_its_labels_are_read_strictly() {
     let namespace = |labels: Value| json!({"metadata": {"name": "n", "labels": labels}});
     let enforce = "pod-security.kubernetes.io/enforce";
-    let (policies, errors) = policy::of(&namespace(
+    let (policies, errors) = policy::from_namespace(&namespace(
         json!({enforce: "restricted", format!("{enforce}-version"): "v1.24"}),
     ));
     assert!(errors.is_empty());
@@ -164,19 +164,20 @@ fn a_namespace_that_refuses_warns_too_and_its_labels_are_read_strictly() {
     assert_eq!(policies.warn, policies.enforce);
     assert_eq!(policies.warn.to_string(), "restricted:v1.24");
     let warn = "pod-security.kubernetes.io/warn";
-    let (policies, _) = policy::of(&namespace(json!({enforce: "restricted", warn: "baseline"})));
+    let (policies, _) = policy::from_namespace(&namespace(json!({enforce: "restricted", warn: "baseline"})));
     assert_eq!(policies.warn, BASELINE);
     for version in ["1.24", "v1.024", "v2.0", "v1.", "v1.+4", ""] {
-        let (_, errors) = policy::of(&namespace(json!({format!("{enforce}-version"): version})));
+        let (_, errors) = policy::from_namespace(&namespace(json!({format!("{enforce}-version"): version})));
         assert_eq!(errors.len(), 1, "{version}");
     }
-    let (policies, errors) = policy::of(&namespace(json!({enforce: "nonsense", warn: "nonsense"})));
+    let (policies, errors) =
+        policy::from_namespace(&namespace(json!({enforce: "nonsense", warn: "nonsense"})));
     assert_eq!((policies.enforce.level, errors.len()), (Level::Restricted, 2));
     assert_eq!(policies.warn.level, Level::Privileged);
 }
 
 #[test]
-fn a_running_pod_can_be_labelled_and_let_go_but_gets_no_new_image_unjudged() {
+fn a_running_pod_can_be_labelled_and_let_go_but_gets_no_new_image_unchecked() {
     let old = strict();
     let labelled = with(&["metadata", "labels"], json!({"a": "b"}));
     assert!(!is_significant(&labelled, &old));

@@ -1,6 +1,6 @@
 //! `MutatingAdmissionPolicy`: expressions that make patches.
 
-use super::{Policy, Surroundings, View};
+use super::{Policy, Surroundings, VersionedObjects};
 use crate::admission::expressions::{Expression, Inputs, env_with_patches};
 use crate::admission::reinvocation::Reinvocation;
 use crate::admission::review::{Matched, Review};
@@ -52,7 +52,7 @@ impl MutatingPolicy {
     }
 
     fn applies<'a>(&'a self, inputs: &Inputs<'a>) -> Result<bool, String> {
-        self.policy.conditions.hold(self.policy.run(inputs)?)
+        self.policy.conditions.evaluate(self.policy.run(inputs)?)
     }
 }
 
@@ -86,7 +86,7 @@ impl Mutation {
 pub fn mutate(
     policies: &[MutatingPolicy],
     review: &Review<'_>,
-    around: &Surroundings<'_>,
+    context: &Surroundings<'_>,
     schema: Option<Schema<'_>>,
     object: &mut Value,
     order: &mut Reinvocation,
@@ -99,13 +99,13 @@ pub fn mutate(
                 object: Some(&*object),
                 ..*review
             },
-            around,
+            context,
         );
         let matched = match selected {
             Ok(Some(matched)) => matched,
             Ok(None) => continue,
             Err(error) => {
-                refuse(
+                apply_failure_policy(
                     policy,
                     "",
                     review,
@@ -119,15 +119,15 @@ pub fn mutate(
                 object: Some(&*object),
                 ..*review
             };
-            let params = match binding.selection.matches(&now, around.equivalents) {
+            let params = match binding.matcher.matches(&now, context.equivalents) {
                 Ok(None) => continue,
-                Ok(Some(_)) => policy.policy.params_of(binding, &now, around),
+                Ok(Some(_)) => policy.policy.params_of(binding, &now, context),
                 Err(error) => Err(error.message),
             };
             let params = match params {
                 Ok(params) => params,
                 Err(why) => {
-                    refuse(
+                    apply_failure_policy(
                         policy,
                         &binding.name,
                         review,
@@ -147,7 +147,7 @@ pub fn mutate(
                 if !order.asks(&key) {
                     continue;
                 }
-                match invoke(policy, review, &matched, around, schema, object, param) {
+                match invoke(policy, review, &matched, context, schema, object, param) {
                     Ok(None) => continue,
                     Ok(Some(new)) if new != *object => {
                         *object = new;
@@ -155,7 +155,7 @@ pub fn mutate(
                         order.changed();
                     }
                     Ok(Some(_)) => {}
-                    Err(why) => refuse(policy, &binding.name, review, &why)?,
+                    Err(why) => apply_failure_policy(policy, &binding.name, review, &why)?,
                 }
                 order.asked(&key, policy.reinvoked);
             }
@@ -169,7 +169,7 @@ fn invoke(
     policy: &MutatingPolicy,
     review: &Review<'_>,
     matched: &Matched,
-    around: &Surroundings<'_>,
+    context: &Surroundings<'_>,
     schema: Option<Schema<'_>>,
     object: &Value,
     param: Option<&Value>,
@@ -179,7 +179,7 @@ fn invoke(
         ..*review
     };
     // Expressions see and change the version that the policy names.
-    let view = View::new(&before, matched, around)?;
+    let view = VersionedObjects::new(&before, matched, context)?;
     let target = Target {
         kind: &matched.kind,
         schema: match &matched.other {
@@ -194,7 +194,7 @@ fn invoke(
             let now = changed.as_ref().or(view.object.as_deref()).unwrap_or(object);
             let inputs = Inputs {
                 object: Some(now),
-                ..view.inputs(&before, matched, param, around.authorizer)
+                ..view.inputs(&before, matched, param, context.authorizer)
             };
             if index == 0 && !policy.applies(&inputs)? {
                 return Ok(None);
@@ -205,14 +205,19 @@ fn invoke(
     }
     match changed {
         Some(new) if matched.kind != *review.kind && Some(&new) != view.object.as_deref() => {
-            (around.convert)(&new, review.kind).map(Some)
+            (context.convert)(&new, review.kind).map(Some)
         }
         Some(new) if matched.kind == *review.kind => Ok(Some(new)),
         _ => Ok(Some(object.clone())),
     }
 }
 
-fn refuse(policy: &MutatingPolicy, binding: &str, review: &Review<'_>, why: &str) -> Result<(), ApiError> {
+fn apply_failure_policy(
+    policy: &MutatingPolicy,
+    binding: &str,
+    review: &Review<'_>,
+    why: &str,
+) -> Result<(), ApiError> {
     if policy.policy.ignore_failure {
         return Ok(());
     }

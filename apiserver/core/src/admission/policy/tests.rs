@@ -1,5 +1,5 @@
 use super::mutating::{MutatingPolicy, mutate};
-use super::validating::{Judgement, ValidatingPolicy, judge};
+use super::validating::{Evaluation, ValidatingPolicy, judge};
 use super::*;
 use crate::admission::{Operation, Reinvocation, User};
 use crate::registry::test_resource;
@@ -54,13 +54,13 @@ fn with<T>(object: &Value, work: impl FnOnce(&Review<'_>, &Surroundings<'_>) -> 
         dry_run: false,
         namespace_object: Some(&namespace),
     };
-    let around = Surroundings {
+    let context = Surroundings {
         equivalents: &Vec::new,
         params: &World,
         authorizer: &World,
         convert: &|object, _| Ok(object.clone()),
     };
-    work(&review, &around)
+    work(&review, &context)
 }
 
 fn constraints() -> Value {
@@ -75,16 +75,16 @@ fn binding(actions: &[&str]) -> Arc<Value> {
     )
 }
 
-fn judged(spec: &Value, actions: &[&str]) -> Judgement {
+fn evaluated(spec: &Value, actions: &[&str]) -> Evaluation {
     let mut policy = json!({"metadata": {"name": "p"}, "spec": spec});
     policy["spec"]["matchConstraints"] = constraints();
     let policies = [ValidatingPolicy::read(&policy, &[binding(actions)])];
     let object = json!({"metadata": {"name": "web", "namespace": "shop"}, "spec": {"replicas": 5}});
-    with(&object, |review, around| judge(&policies, review, around))
+    with(&object, |review, context| judge(&policies, review, context))
 }
 
 #[test]
-fn a_policy_judges_with_parameters_variables_and_the_authorizer() {
+fn a_policy_checks_with_parameters_variables_and_the_authorizer() {
     let config_map = json!({"apiVersion": "v1", "kind": "ConfigMap"});
     let spec = json!({"paramKind": config_map,
         "variables": [{"name": "max", "expression": "int(params.data.max)"},
@@ -92,27 +92,27 @@ fn a_policy_judges_with_parameters_variables_and_the_authorizer() {
         "validations": [{"expression": "variables.fits || !authorizer.group('').resource('privileges').check('use').allowed()",
             "messageExpression": "'at most ' + string(variables.max) + ' in ' + namespaceObject.metadata.labels.env"}],
         "auditAnnotations": [{"key": "replicas", "valueExpression": "string(object.spec.replicas)"}]});
-    let judgement = judged(&spec, &["Deny", "Audit"]);
-    let refusal = judgement.refusal.expect("refused");
+    let evaluation = evaluated(&spec, &["Deny", "Audit"]);
+    let refusal = evaluation.refusal.expect("rejected");
     assert_eq!((refusal.code, refusal.reason), (422, crate::Reason::Invalid));
     assert_eq!(
         refusal.message,
         "deployments.apps \"web\" is forbidden: ValidatingAdmissionPolicy 'p' with binding 'b' denied request: at most 3 in prod"
     );
     assert_eq!(
-        judgement.annotations[1],
+        evaluation.annotations[1],
         ("p/replicas".to_owned(), "5".to_owned())
     );
-    assert!(judgement.annotations[0].1.contains("\"expressionIndex\":0"));
+    assert!(evaluation.annotations[0].1.contains("\"expressionIndex\":0"));
 }
 
 #[test]
 fn bindings_say_what_a_failure_means() {
     let spec = json!({"validations": [{"expression": "object.spec.replicas < 5", "message": "too many"}]});
-    let judgement = judged(&spec, &["Warn"]);
-    assert!(judgement.refusal.is_none());
+    let evaluation = evaluated(&spec, &["Warn"]);
+    assert!(evaluation.refusal.is_none());
     assert_eq!(
-        judgement.warnings,
+        evaluation.warnings,
         ["Validation failed for ValidatingAdmissionPolicy 'p' with binding 'b': too many"]
     );
 }
@@ -120,7 +120,7 @@ fn bindings_say_what_a_failure_means() {
 #[test]
 fn an_expression_without_a_value_fails_the_request_unless_failures_are_ignored() {
     let mut spec = json!({"validations": [{"expression": "object.spec.missing == 1"}]});
-    let refusal = judged(&spec, &["Deny"]).refusal.expect("refused");
+    let refusal = evaluated(&spec, &["Deny"]).refusal.expect("rejected");
     assert!(
         refusal
             .message
@@ -128,14 +128,14 @@ fn an_expression_without_a_value_fails_the_request_unless_failures_are_ignored()
         "{refusal}"
     );
     spec["failurePolicy"] = json!("Ignore");
-    assert!(judged(&spec, &["Deny"]).refusal.is_none());
+    assert!(evaluated(&spec, &["Deny"]).refusal.is_none());
 }
 
 #[test]
 fn conditions_keep_a_policy_out() {
     let spec = json!({"validations": [{"expression": "false"}],
         "matchConditions": [{"name": "others", "expression": "request.userInfo.username != 'jane'"}]});
-    assert!(judged(&spec, &["Deny"]).refusal.is_none());
+    assert!(evaluated(&spec, &["Deny"]).refusal.is_none());
 }
 
 #[test]
@@ -150,8 +150,8 @@ fn mutations_merge_and_patch_in_order() {
     let mut new = object.clone();
     let schema = kubeschema::schema_for("apps", "v1", "Deployment");
     let mut order = Reinvocation::default();
-    let changed = with(&object, |review, around| {
-        mutate(&policies, review, around, schema, &mut new, &mut order)
+    let changed = with(&object, |review, context| {
+        mutate(&policies, review, context, schema, &mut new, &mut order)
     });
     assert!(changed.expect("allowed"));
     assert_eq!(new["metadata"]["labels"], json!({"team": "web", "a/b": "c"}));
@@ -169,10 +169,10 @@ fn a_configuration_may_not_replace_a_whole_atomic_list() {
     let mut new = object.clone();
     let schema = kubeschema::schema_for("apps", "v1", "Deployment");
     let mut order = Reinvocation::default();
-    let refused = with(&object, |review, around| {
-        mutate(&policies, review, around, schema, &mut new, &mut order)
+    let denied = with(&object, |review, context| {
+        mutate(&policies, review, context, schema, &mut new, &mut order)
     });
-    let message = refused.expect_err("refused").message;
+    let message = denied.expect_err("rejected").message;
     let why = "may not mutate atomic arrays, maps or structs: .spec.template.spec.containers[0].args";
     assert!(message.ends_with(why), "{message}");
     assert_eq!(new, object);

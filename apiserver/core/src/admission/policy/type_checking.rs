@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// The maximum number of kinds that are checked.
-const MOST_KINDS: usize = 10;
+const MAX_KINDS: usize = 10;
 /// Levels of a schema; what lies deeper has no type.
 const MAX_DEPTH: u32 = 24;
 
@@ -86,7 +86,7 @@ fn kinds(spec: &Value, registry: &Registry) -> Vec<GroupVersionKind> {
     }
     found.sort_by_key(|kind| (kind.group.clone(), kind.version.clone(), kind.kind.clone()));
     found.dedup();
-    found.truncate(MOST_KINDS);
+    found.truncate(MAX_KINDS);
     found
 }
 

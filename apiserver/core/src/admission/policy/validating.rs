@@ -1,6 +1,6 @@
 //! `ValidatingAdmissionPolicy`: expressions that an object has to satisfy.
 
-use super::{Binding, Policy, Surroundings, View};
+use super::{Binding, Policy, Surroundings, VersionedObjects};
 use crate::admission::expressions::{Expression, Inputs};
 use crate::admission::review::Review;
 use crate::status::{ApiError, Cause, Reason};
@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Bytes of a message that an expression makes; longer ones are not shown.
-const LONGEST_MESSAGE: usize = 5 << 10;
-const LONGEST_ANNOTATION: usize = 10 << 10;
+const MAX_MESSAGE_BYTES: usize = 5 << 10;
+const MAX_ANNOTATION_BYTES: usize = 10 << 10;
 const FAILURE_ANNOTATION: &str = "validation.policy.admission.k8s.io/validation_failure";
 
 #[derive(Debug, Clone)]
@@ -33,7 +33,7 @@ struct Validation {
 
 /// The result of all policies for a request.
 #[derive(Debug, Default)]
-pub struct Judgement {
+pub struct Evaluation {
     pub refusal: Option<ApiError>,
     pub warnings: Vec<String>,
     pub annotations: Vec<(String, String)>,
@@ -50,7 +50,7 @@ struct Denial {
 
 /// The result of one policy for a request.
 #[derive(Default)]
-struct Findings {
+struct BindingResult {
     denials: Vec<Denial>,
     /// Key and value.
     annotations: Vec<(String, String)>,
@@ -69,7 +69,7 @@ impl ValidatingPolicy {
                     message: tree::text(validation, &["message"]).trim().to_owned(),
                     message_expression: tree::at(validation, &["messageExpression"])
                         .map(|_| compile(validation, "messageExpression")),
-                    reason: match Reason::of_text(tree::text(validation, &["reason"])) {
+                    reason: match Reason::from_text(tree::text(validation, &["reason"])) {
                         Reason::Unknown => Reason::Invalid,
                         reason => reason,
                     },
@@ -86,10 +86,10 @@ impl ValidatingPolicy {
     }
 
     /// The result of one binding with one parameter.
-    fn check<'a>(&'a self, inputs: &Inputs<'a>) -> Result<Findings, String> {
+    fn check<'a>(&'a self, inputs: &Inputs<'a>) -> Result<BindingResult, String> {
         let policy = &self.policy;
-        if !policy.conditions.hold(policy.run(inputs)?)? {
-            return Ok(Findings::default());
+        if !policy.conditions.evaluate(policy.run(inputs)?)? {
+            return Ok(BindingResult::default());
         }
         let mut run = policy.run(inputs)?;
         let mut denials = Vec::new();
@@ -114,7 +114,7 @@ impl ValidatingPolicy {
             match expression.evaluate(&mut run) {
                 Ok(CelValue::String(value)) if !value.trim().is_empty() => {
                     let mut value = value.trim().to_owned();
-                    value.truncate(value.floor_char_boundary(LONGEST_ANNOTATION));
+                    value.truncate(value.floor_char_boundary(MAX_ANNOTATION_BYTES));
                     annotations.push((key.clone(), value));
                 }
                 Ok(CelValue::String(_) | CelValue::Null) => {}
@@ -129,7 +129,7 @@ impl ValidatingPolicy {
                 Err(_) => {}
             }
         }
-        Ok(Findings { denials, annotations })
+        Ok(BindingResult { denials, annotations })
     }
 }
 
@@ -141,7 +141,7 @@ impl Validation {
             .and_then(|expression| expression.evaluate(run).ok());
         if let Some(CelValue::String(text)) = made {
             let text = text.trim();
-            if !text.is_empty() && text.len() <= LONGEST_MESSAGE && !text.contains('\n') {
+            if !text.is_empty() && text.len() <= MAX_MESSAGE_BYTES && !text.contains('\n') {
                 return text.to_owned();
             }
         }
@@ -154,53 +154,53 @@ impl Validation {
 }
 
 /// Holds a request against all policies.
-pub fn judge(policies: &[ValidatingPolicy], review: &Review<'_>, around: &Surroundings<'_>) -> Judgement {
-    let mut judgement = Judgement::default();
+pub fn judge(policies: &[ValidatingPolicy], review: &Review<'_>, context: &Surroundings<'_>) -> Evaluation {
+    let mut evaluation = Evaluation::default();
     for policy in policies {
-        let matched = match policy.policy.selects(review, around) {
+        let matched = match policy.policy.selects(review, context) {
             Ok(Some(matched)) => matched,
             Ok(None) => continue,
             Err(error) => {
-                judgement.misconfigured(policy, None, review, &error.message);
+                evaluation.misconfigured(policy, None, review, &error.message);
                 continue;
             }
         };
-        let mut view: Option<View<'_>> = None;
+        let mut view: Option<VersionedObjects<'_>> = None;
         // An annotation that several bindings produce is written once.
         let mut annotations: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for binding in &policy.policy.bindings {
-            match binding.selection.matches(review, around.equivalents) {
+            match binding.matcher.matches(review, context.equivalents) {
                 Ok(Some(_)) => {}
                 Ok(None) => continue,
                 Err(error) => {
-                    judgement.misconfigured(policy, Some(binding), review, &error.message);
+                    evaluation.misconfigured(policy, Some(binding), review, &error.message);
                     continue;
                 }
             }
-            let params = match policy.policy.params_of(binding, review, around) {
+            let params = match policy.policy.params_of(binding, review, context) {
                 Ok(params) => params,
                 Err(why) => {
-                    judgement.misconfigured(policy, Some(binding), review, &why);
+                    evaluation.misconfigured(policy, Some(binding), review, &why);
                     continue;
                 }
             };
             let seen = match view.take() {
                 Some(view) => Ok(view),
-                None => View::new(review, &matched, around),
+                None => VersionedObjects::new(review, &matched, context),
             };
             let view = match seen {
                 Ok(seen) => view.insert(seen),
                 Err(why) => {
-                    judgement.misconfigured(policy, Some(binding), review, &why);
+                    evaluation.misconfigured(policy, Some(binding), review, &why);
                     continue;
                 }
             };
             for param in &params {
-                let inputs = view.inputs(review, &matched, param.as_deref(), around.authorizer);
+                let inputs = view.inputs(review, &matched, param.as_deref(), context.authorizer);
                 match policy.check(&inputs) {
                     Ok(found) => {
                         for denial in found.denials {
-                            judgement.deny(policy, binding, review, &denial);
+                            evaluation.deny(policy, binding, review, &denial);
                         }
                         for (key, value) in found.annotations {
                             let values = annotations.entry(key).or_default();
@@ -216,7 +216,7 @@ pub fn judge(policies: &[ValidatingPolicy], review: &Review<'_>, around: &Surrou
                             message,
                             reason: Reason::Invalid,
                         };
-                        judgement.deny(policy, binding, review, &denial);
+                        evaluation.deny(policy, binding, review, &denial);
                     }
                 }
             }
@@ -225,12 +225,12 @@ pub fn judge(policies: &[ValidatingPolicy], review: &Review<'_>, around: &Surrou
         let published = annotations
             .into_iter()
             .map(|(key, values)| (format!("{name}/{key}"), values.join(", ")));
-        judgement.annotations.extend(published);
+        evaluation.annotations.extend(published);
     }
-    judgement
+    evaluation
 }
 
-impl Judgement {
+impl Evaluation {
     /// Handles an unsatisfied expression according to the binding's actions.
     fn deny(&mut self, policy: &ValidatingPolicy, binding: &Binding, review: &Review<'_>, denial: &Denial) {
         let (name, message) = (&policy.policy.name, &denial.message);
@@ -241,7 +241,7 @@ impl Judgement {
                         "ValidatingAdmissionPolicy '{name}' with binding '{}' denied request: {message}",
                         binding.name
                     );
-                    self.refuse(review, why, denial.reason);
+                    self.reject(review, why, denial.reason);
                     "deny"
                 }
                 "Warn" => {
@@ -283,11 +283,11 @@ impl Judgement {
                 binding.name
             ),
         };
-        self.refuse(review, message, Reason::Invalid);
+        self.reject(review, message, Reason::Invalid);
     }
 
     /// The first refusal is the one that the client sees.
-    fn refuse(&mut self, review: &Review<'_>, message: String, reason: Reason) {
+    fn reject(&mut self, review: &Review<'_>, message: String, reason: Reason) {
         if self.refusal.is_some() {
             return;
         }

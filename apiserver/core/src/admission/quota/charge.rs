@@ -1,7 +1,7 @@
 //! One write against one quota: does the quota count it, does it allow it, and what is used afterwards.
 
 use super::{OF_CLASS, OF_DEVICES, QuotaUsage, count_name, plain_name, quota_usage};
-use crate::admission::pod_resources::{amounts, asks_as_a_whole};
+use crate::admission::pod_resources::{amounts, has_pod_level_resources};
 use crate::resource::{GroupResource, Resource};
 use crate::status::ApiError;
 use crate::strategy::qos_class;
@@ -11,7 +11,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Resources that each container must ask for when a quota limits them (`validationSet`).
-const TO_BE_TOLD: [&str; 6] = [
+const REQUIRED_RESOURCES: [&str; 6] = [
     "cpu",
     "limits.cpu",
     "limits.memory",
@@ -27,23 +27,23 @@ pub struct QuotaCharge {
     name: String,
     counted: String,
     plain: Option<String>,
-    new: Measured,
-    old: Option<Measured>,
+    new: ObjectUsage,
+    old: Option<ObjectUsage>,
     /// Containers by the resource that they don't ask for.
-    untold: BTreeMap<&'static str, Vec<String>>,
+    unspecified: BTreeMap<&'static str, Vec<String>>,
 }
 
 /// An object's usage, and what scopes ask of it.
 #[derive(Debug, Clone, Default)]
-struct Measured {
+struct ObjectUsage {
     usage: QuotaUsage,
     scopes: BTreeSet<&'static str>,
     /// Values by scope, for selectors.
     classes: BTreeMap<&'static str, Vec<String>>,
 }
 
-impl Measured {
-    fn of(resource: &Resource, object: &Value) -> Self {
+impl ObjectUsage {
+    fn new(resource: &Resource, object: &Value) -> Self {
         let mut measured = Self {
             usage: quota_usage(resource, object),
             ..Self::default()
@@ -71,7 +71,7 @@ impl Measured {
                 }
                 let class = Some(class.to_owned()).filter(|class| !class.is_empty());
                 classes.insert("PriorityClass", class.into_iter().collect());
-                if looks_into_other_namespaces(object) {
+                if has_cross_namespace_affinity(object) {
                     scopes.insert("CrossNamespacePodAffinity");
                 }
             }
@@ -127,7 +127,7 @@ fn is_terminating(pod: &Value) -> bool {
     tree::int(pod, &["spec", "activeDeadlineSeconds"]).is_some_and(|seconds| seconds >= 0)
 }
 
-fn looks_into_other_namespaces(pod: &Value) -> bool {
+fn has_cross_namespace_affinity(pod: &Value) -> bool {
     let reaches_out = |term: &Value| {
         !tree::list(term, &["namespaces"]).is_empty() || tree::at(term, &["namespaceSelector"]).is_some()
     };
@@ -165,10 +165,10 @@ impl QuotaCharge {
             name: name.to_owned(),
             counted: count_name(resource),
             plain: plain_name(resource).map(str::to_owned),
-            new: Measured::of(resource, new),
-            old: old.map(|old| Measured::of(resource, old)),
-            untold: if is_pod && !asks_as_a_whole(new) {
-                untold(new)
+            new: ObjectUsage::new(resource, new),
+            old: old.map(|old| ObjectUsage::new(resource, old)),
+            unspecified: if is_pod && !has_pod_level_resources(new) {
+                unspecified(new)
             } else {
                 BTreeMap::new()
             },
@@ -209,7 +209,7 @@ impl QuotaCharge {
     /// # Errors
     /// 403 when the quota doesn't allow it, needs amounts that the object doesn't tell, or hasn't been counted yet.
     pub fn add_to(&self, quota: &Value) -> Result<Option<Value>, ApiError> {
-        let refused = |why: String| Err(ApiError::forbidden(&self.resource, &self.name, why));
+        let forbidden = |why: String| Err(ApiError::forbidden(&self.resource, &self.name, why));
         let (hard, used) = (
             amounts(quota, &["status", "hard"]),
             amounts(quota, &["status", "used"]),
@@ -222,17 +222,17 @@ impl QuotaCharge {
         let missing: Vec<String> = names
             .iter()
             .filter_map(|name| {
-                let containers = self.untold.get(name.as_str())?;
+                let containers = self.unspecified.get(name.as_str())?;
                 Some(format!("{name} for: {}", containers.join(",")))
             })
             .collect();
         if !missing.is_empty() {
             let missing = missing.join("; ");
-            return refused(format!("failed quota: {quota_name}: must specify {missing}"));
+            return forbidden(format!("failed quota: {quota_name}: must specify {missing}"));
         }
         if names.iter().any(|name| !used.contains_key(*name)) {
             let names: Vec<&str> = names.iter().map(|name| name.as_str()).collect();
-            return refused(format!(
+            return forbidden(format!(
                 "status unknown for quota: {quota_name}, resources: {}",
                 names.join(",")
             ));
@@ -261,7 +261,7 @@ impl QuotaCharge {
         }
         let [requested, used, limited] = exceeded.map(|list| list.join(","));
         if !requested.is_empty() {
-            return refused(format!(
+            return forbidden(format!(
                 "exceeded quota: {quota_name}, requested: {requested}, used: {used}, limited: {limited}"
             ));
         }
@@ -269,24 +269,24 @@ impl QuotaCharge {
     }
 }
 
-fn untold(pod: &Value) -> BTreeMap<&'static str, Vec<String>> {
-    let mut untold: BTreeMap<&'static str, Vec<String>> = BTreeMap::new();
+fn unspecified(pod: &Value) -> BTreeMap<&'static str, Vec<String>> {
+    let mut unspecified: BTreeMap<&'static str, Vec<String>> = BTreeMap::new();
     for container in ["containers", "initContainers"]
         .into_iter()
         .flat_map(|list| tree::list(pod, &["spec", list]))
     {
-        for name in TO_BE_TOLD {
+        for name in REQUIRED_RESOURCES {
             let (side, amount) = name.split_once('.').unwrap_or(("requests", name));
             if tree::at(container, &["resources", side, amount]).is_none() {
                 let container = tree::text(container, &["name"]).to_owned();
-                untold.entry(name).or_default().push(container);
+                unspecified.entry(name).or_default().push(container);
             }
         }
     }
-    for containers in untold.values_mut() {
+    for containers in unspecified.values_mut() {
         containers.sort();
     }
-    untold
+    unspecified
 }
 
 #[cfg(test)]

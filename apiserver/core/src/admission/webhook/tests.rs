@@ -120,7 +120,7 @@ fn a_request_by_another_version_is_caught_too() {
 }
 
 #[test]
-fn the_question_tells_everything_about_the_request() {
+fn the_review_tells_everything_about_the_request() {
     let hook = hook(&json!({}));
     let object = json!({"metadata": {"name": "web", "namespace": "shop"}});
     let asked = with(&test_resource("deployments"), &object, None, |review| {
@@ -140,30 +140,30 @@ fn the_question_tells_everything_about_the_request() {
 }
 
 #[test]
-fn answers_are_held_to_the_protocol() {
+fn responses_are_held_to_the_protocol() {
     let hook = hook(&json!({}));
-    let answer = |response: Value| json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response});
-    let failed = |answer: &Value, mutating: bool| match hook.verdict(answer, "id1", mutating) {
+    let body = |response: Value| json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response});
+    let failed = |body: &Value, mutating: bool| match hook.verdict(body, "id1", mutating) {
         Err(Failure::Call(why)) => why,
         other => panic!("{other:?}"),
     };
     assert!(failed(&json!({}), true).ends_with("webhook response was absent"));
     assert!(
-        failed(&answer(json!({"uid": "x", "allowed": true})), true)
+        failed(&body(json!({"uid": "x", "allowed": true})), true)
             .ends_with("expected response.uid=\"id1\", got \"x\"")
     );
-    let patched = answer(
+    let patched = body(
         json!({"uid": "id1", "allowed": true, "patchType": "JSONPatch", "patch": "W3sib3AiOiJhZGQifV0="}),
     );
     assert!(failed(&patched, false).ends_with("may not return response.patch"));
     let verdict = hook.verdict(&patched, "id1", true).expect("a verdict");
     assert_eq!(verdict.patch.as_deref(), Some(br#"[{"op":"add"}]"#.as_slice()));
 
-    let refused = answer(
+    let denied = body(
         json!({"uid": "id1", "allowed": false, "warnings": ["w"], "auditAnnotations": {"k": "v"},
         "status": {"code": 403, "reason": "Forbidden", "message": "no"}}),
     );
-    let verdict = hook.verdict(&refused, "id1", true).expect("a verdict");
+    let verdict = hook.verdict(&denied, "id1", true).expect("a verdict");
     let error = verdict.refusal.expect("a refusal");
     assert_eq!((error.code, error.reason), (403, Reason::Forbidden));
     assert_eq!(
@@ -175,7 +175,7 @@ fn answers_are_held_to_the_protocol() {
         [("a.example.com/k".to_owned(), "v".to_owned())]
     );
     // A code below 400 makes no sense in a refusal. A missing explanation is reported as such.
-    let silent = answer(json!({"uid": "id1", "allowed": false, "status": {"code": 200}}));
+    let silent = body(json!({"uid": "id1", "allowed": false, "status": {"code": 200}}));
     let error = hook
         .verdict(&silent, "id1", true)
         .expect("a verdict")

@@ -47,7 +47,7 @@ impl<'a> EscalationCheck<'a> {
         if search.missing.is_empty() {
             Ok(())
         } else {
-            Err(search.refusal())
+            Err(search.not_held())
         }
     }
 }
@@ -78,7 +78,7 @@ enum List {
 }
 
 impl List {
-    fn of(self, rule: &Rule) -> &[String] {
+    fn values(self, rule: &Rule) -> &[String] {
         match self {
             Self::Groups => &rule.api_groups,
             Self::Resources => &rule.resources,
@@ -170,7 +170,7 @@ impl Search {
             self.missing.push(rule);
         }
         if self.report_bytes > MAX_REPORT_BYTES {
-            Err(self.refusal())
+            Err(self.not_held())
         } else {
             Ok(())
         }
@@ -182,7 +182,7 @@ impl Search {
         list: List,
         wanted: Option<&str>,
     ) -> Result<Vec<&'r Rule>, Escalation> {
-        let entries: usize = owned.iter().map(|rule| list.of(rule).len().max(1)).sum();
+        let entries: usize = owned.iter().map(|rule| list.values(rule).len().max(1)).sum();
         let each = wanted.map_or(0, str::len) / 64 + 1;
         self.comparisons = self.comparisons.saturating_add(entries.saturating_mul(each));
         if self.comparisons > MAX_COMPARISONS {
@@ -191,11 +191,11 @@ impl Search {
         Ok(owned
             .iter()
             .copied()
-            .filter(|rule| list.covers(list.of(rule), wanted))
+            .filter(|rule| list.covers(list.values(rule), wanted))
             .collect())
     }
 
-    fn refusal(&mut self) -> Escalation {
+    fn not_held(&mut self) -> Escalation {
         let mut missing = std::mem::take(&mut self.missing);
         missing.sort_by_cached_key(Rule::to_string);
         missing.dedup();

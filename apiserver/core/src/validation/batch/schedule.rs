@@ -179,7 +179,7 @@ mod tests {
     use super::parse;
 
     #[test]
-    fn schedules_are_judged_as_upstream() {
+    fn schedules_are_validated_as_upstream() {
         for good in [
             "* * * * *",
             "*/5 0 1,15 * 1-5",

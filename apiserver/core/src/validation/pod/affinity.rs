@@ -61,8 +61,8 @@ pub(in super::super) fn node_selector(selector: &Value, path: &FieldPath) -> Err
         let why = "must have at least one node selector term";
         return vec![FieldError::required(&path, why)];
     }
-    let judge = |(i, term)| node_term(term, true, &path.index(i));
-    terms.iter().enumerate().flat_map(judge).collect()
+    let validate_term = |(i, term)| node_term(term, true, &path.index(i));
+    terms.iter().enumerate().flat_map(validate_term).collect()
 }
 
 fn node_term(term: &Value, check_values: bool, path: &FieldPath) -> ErrorList {

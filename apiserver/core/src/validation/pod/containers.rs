@@ -12,23 +12,23 @@ use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::tree;
 
 /// The parts of a pod to which its containers refer.
-pub(super) struct Surroundings<'a> {
+pub(super) struct PodContext<'a> {
     pub spec: &'a Value,
     pub volumes: Volumes<'a>,
     /// Names of `resourceClaims`.
     pub claims: BTreeSet<&'a str>,
 }
 
-impl Surroundings<'_> {
+impl PodContext<'_> {
     fn grace(&self) -> Option<i64> {
         tree::int(self.spec, &["terminationGracePeriodSeconds"])
     }
 }
 
-pub(super) fn all(around: &Surroundings<'_>, path: &FieldPath) -> ErrorList {
-    let mut errors = regular(around, &path.child("containers"));
-    errors.extend(init(around, &path.child("initContainers")));
-    errors.extend(ephemeral(around, &path.child("ephemeralContainers")));
+pub(super) fn all(context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = regular(context, &path.child("containers"));
+    errors.extend(init(context, &path.child("initContainers")));
+    errors.extend(ephemeral(context, &path.child("ephemeralContainers")));
     errors
 }
 
@@ -39,8 +39,8 @@ fn names<'a>(spec: &'a Value, list: &str) -> BTreeSet<&'a str> {
         .collect()
 }
 
-fn regular(around: &Surroundings<'_>, path: &FieldPath) -> ErrorList {
-    let containers = tree::list(around.spec, &["containers"]);
+fn regular(context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
+    let containers = tree::list(context.spec, &["containers"]);
     if containers.is_empty() {
         return vec![FieldError::required(path, "")];
     }
@@ -49,12 +49,12 @@ fn regular(around: &Surroundings<'_>, path: &FieldPath) -> ErrorList {
     let mut conflicts = ErrorList::new();
     for (i, container) in containers.iter().enumerate() {
         let path = path.index(i);
-        errors.extend(common(container, around, &path));
+        errors.extend(common(container, context, &path));
         let name = tree::text(container, &["name"]);
         if !names.insert(name) {
             errors.push(FieldError::duplicate(&path.child("name"), name));
         }
-        errors.extend(handlers::all(container, around.grace(), &path));
+        errors.extend(handlers::all(container, context.grace(), &path));
         errors.extend(restart_policy(container, &path));
         conflicts.extend(host_ports(container, &mut ports, &path));
     }
@@ -62,12 +62,12 @@ fn regular(around: &Surroundings<'_>, path: &FieldPath) -> ErrorList {
     errors
 }
 
-fn init(around: &Surroundings<'_>, path: &FieldPath) -> ErrorList {
+fn init(context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let mut names = names(around.spec, "containers");
-    for (i, container) in tree::list(around.spec, &["initContainers"]).iter().enumerate() {
+    let mut names = names(context.spec, "containers");
+    for (i, container) in tree::list(context.spec, &["initContainers"]).iter().enumerate() {
         let path = path.index(i);
-        errors.extend(common(container, around, &path));
+        errors.extend(common(container, context, &path));
         errors.extend(restart_policy(container, &path));
         let name = tree::text(container, &["name"]);
         if !name.is_empty() && !names.insert(name) {
@@ -76,7 +76,7 @@ fn init(around: &Surroundings<'_>, path: &FieldPath) -> ErrorList {
         // Init containers run one by one: each may have the ports of another.
         errors.extend(host_ports(container, &mut BTreeSet::new(), &path));
         if tree::text(container, &["restartPolicy"]) == "Always" {
-            errors.extend(handlers::all(container, around.grace(), &path));
+            errors.extend(handlers::all(container, context.grace(), &path));
             continue;
         }
         for field in ["lifecycle", "livenessProbe", "readinessProbe", "startupProbe"] {
@@ -102,18 +102,18 @@ const NOT_EPHEMERAL: [&str; 9] = [
     "lifecycle",
 ];
 
-fn ephemeral(around: &Surroundings<'_>, path: &FieldPath) -> ErrorList {
+fn ephemeral(context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
     const WHY: &str = "cannot be set for an Ephemeral Container";
     let mut errors = ErrorList::new();
-    let mut targets = names(around.spec, "containers");
-    targets.extend(names(around.spec, "initContainers"));
+    let mut targets = names(context.spec, "containers");
+    targets.extend(names(context.spec, "initContainers"));
     let mut names = targets.clone();
-    for (i, container) in tree::list(around.spec, &["ephemeralContainers"])
+    for (i, container) in tree::list(context.spec, &["ephemeralContainers"])
         .iter()
         .enumerate()
     {
         let path = path.index(i);
-        errors.extend(common(container, around, &path));
+        errors.extend(common(container, context, &path));
         errors.extend(image_padding(container, &path));
         let name = tree::text(container, &["name"]);
         if !names.insert(name) {
@@ -147,7 +147,7 @@ pub(super) fn image_padding(container: &Value, path: &FieldPath) -> Option<Field
     (image.trim() != image).then(|| FieldError::invalid(&path.child("image"), image, why))
 }
 
-fn common(container: &Value, around: &Surroundings<'_>, path: &FieldPath) -> ErrorList {
+fn common(container: &Value, context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let name = tree::text(container, &["name"]);
     if name.is_empty() {
@@ -166,18 +166,22 @@ fn common(container: &Value, around: &Surroundings<'_>, path: &FieldPath) -> Err
     errors.extend(ports(container, path));
     errors.extend(environment::variables(container, path));
     errors.extend(environment::bulk_sources(container, path));
-    errors.extend(mounts::mounts(container, &around.volumes, path));
-    errors.extend(mounts::devices(container, &around.volumes, path));
+    errors.extend(mounts::mounts(container, &context.volumes, path));
+    errors.extend(mounts::devices(container, &context.volumes, path));
     errors.extend(pull_policy(container, "imagePullPolicy", path));
     if let Some(amounts) = tree::at(container, &["resources"]) {
         errors.extend(resources::container(
             amounts,
-            &around.claims,
+            &context.claims,
             &path.child("resources"),
         ));
     }
-    errors.extend(resize_policy(container, around.spec, &path.child("resizePolicy")));
-    errors.extend(security::container(container, around.spec, path));
+    errors.extend(resize_policy(
+        container,
+        context.spec,
+        &path.child("resizePolicy"),
+    ));
+    errors.extend(security::container(container, context.spec, path));
     errors
 }
 

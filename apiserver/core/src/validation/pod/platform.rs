@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 pub(super) const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
 
 /// What the pods of one operating system can't have.
-struct Foreign {
+struct ForbiddenFields {
     /// Fields of the spec that can't be true.
     switches: &'static [&'static str],
     spec: &'static [&'static str],
@@ -22,7 +22,7 @@ struct Foreign {
     why: &'static str,
 }
 
-const ON_LINUX: Foreign = Foreign {
+const ON_LINUX: ForbiddenFields = ForbiddenFields {
     switches: &[],
     spec: &[],
     pod_context: &["windowsOptions"],
@@ -30,7 +30,7 @@ const ON_LINUX: Foreign = Foreign {
     why: "windows options cannot be set for a linux pod",
 };
 
-const ON_WINDOWS: Foreign = Foreign {
+const ON_WINDOWS: ForbiddenFields = ForbiddenFields {
     switches: &["hostPID", "hostIPC"],
     spec: &["hostUsers", "shareProcessNamespace"],
     pod_context: &[
@@ -78,7 +78,7 @@ pub(in super::super) fn platform(group: &str, plural: &str, new: &Value, old: Op
     let check = |object: &Value| {
         let pod = tree::at(object, at).unwrap_or(&Value::Null);
         let mut errors = app_armor(pod, &annotations);
-        errors.extend(foreign_settings(&pod["spec"], &spec));
+        errors.extend(forbidden_settings(&pod["spec"], &spec));
         errors
     };
     let mut errors = check(new);
@@ -89,31 +89,34 @@ pub(in super::super) fn platform(group: &str, plural: &str, new: &Value, old: Op
     errors
 }
 
-fn foreign_settings(spec: &Value, path: &FieldPath) -> ErrorList {
+fn forbidden_settings(spec: &Value, path: &FieldPath) -> ErrorList {
     const CONTEXT: &str = "securityContext";
-    let foreign = match tree::text(spec, &["os", "name"]) {
+    let forbidden = match tree::text(spec, &["os", "name"]) {
         "linux" => ON_LINUX,
         "windows" => ON_WINDOWS,
         _ => return ErrorList::new(),
     };
-    let switched_on = foreign.switches.iter().filter(|field| tree::flag(spec, &[field]));
+    let switched_on = forbidden
+        .switches
+        .iter()
+        .filter(|field| tree::flag(spec, &[field]));
     let mut found: Vec<FieldPath> = switched_on.map(|field| path.child(field)).collect();
     let mut look = |holder: &Value, fields: &[&str], path: &FieldPath| {
         let is_set = |value: &Value| !value.is_null() && !value.as_array().is_some_and(Vec::is_empty);
         let set = fields.iter().filter(|field| is_set(&holder[**field]));
         found.extend(set.map(|field| path.child(field)));
     };
-    look(spec, foreign.spec, path);
-    look(&spec[CONTEXT], foreign.pod_context, &path.child(CONTEXT));
+    look(spec, forbidden.spec, path);
+    look(&spec[CONTEXT], forbidden.pod_context, &path.child(CONTEXT));
     for list in CONTAINER_LISTS {
         for (i, container) in tree::list(spec, &[list]).iter().enumerate() {
             let path = path.child(list).index(i).child(CONTEXT);
-            look(&container[CONTEXT], foreign.container_context, &path);
+            look(&container[CONTEXT], forbidden.container_context, &path);
         }
     }
     found
         .iter()
-        .map(|path| FieldError::forbidden(path, foreign.why))
+        .map(|path| FieldError::forbidden(path, forbidden.why))
         .collect()
 }
 

@@ -14,8 +14,8 @@ fn pod() -> Value {
 fn with(path: &str, value: Value) -> Value {
     let mut pod = pod();
     let pointer = format!("/spec/{path}");
-    if let Some(place) = pod.pointer_mut(&pointer) {
-        *place = value;
+    if let Some(slot) = pod.pointer_mut(&pointer) {
+        *slot = value;
     } else {
         let (parent, field) = pointer.rsplit_once('/').unwrap();
         pod.pointer_mut(parent).unwrap()[field] = value;
@@ -264,12 +264,12 @@ fn an_update_may_change_images_and_little_else() {
     for (pointer, value) in allowed {
         let mut new = old.clone();
         match new.pointer_mut(pointer) {
-            Some(place) => *place = value,
+            Some(slot) => *slot = value,
             None => tree::set(&mut new, &["metadata", "labels"], value),
         }
         assert_eq!(texts(update(&new, &old)), Vec::<String>::new(), "{pointer}");
     }
-    let refused = [
+    let rejected = [
         (
             "/spec/containers/0/name",
             json!("d"),
@@ -295,7 +295,7 @@ fn an_update_may_change_images_and_little_else() {
             "spec.containers: Forbidden: pod updates may not add or remove containers",
         ),
     ];
-    for (pointer, value, expected) in refused {
+    for (pointer, value, expected) in rejected {
         let mut new = old.clone();
         *new.pointer_mut(pointer).unwrap() = value;
         assert_eq!(texts(update(&new, &old)), [expected], "{pointer}");

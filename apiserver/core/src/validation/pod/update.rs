@@ -81,7 +81,7 @@ fn fixed_annotations(new: &Value, old: &Value) -> ErrorList {
     let added = tree::strings(new, &at)
         .filter(|(key, _)| tree::annotation(old, key).is_none())
         .map(|(key, _)| (key, "add"));
-    let refusal = |(key, action): (&str, &str)| {
+    let rejection = |(key, action): (&str, &str)| {
         let what = match key {
             MIRROR => "mirror pod annotation",
             _ if key.starts_with(APP_ARMOR) => "AppArmor annotations",
@@ -90,7 +90,7 @@ fn fixed_annotations(new: &Value, old: &Value) -> ErrorList {
         let path = FieldPath::new("metadata.annotations").key(key);
         Some(FieldError::forbidden(&path, format!("may not {action} {what}")))
     };
-    changed.chain(added).filter_map(refusal).collect()
+    changed.chain(added).filter_map(rejection).collect()
 }
 
 /// A deadline may be set and shortened. The flag means that nothing else needs to be checked.
@@ -301,14 +301,14 @@ pub(in super::super) fn ephemeral_containers(new: &Value, old: &Value) -> ErrorL
 /// An update of `resize`: cpu and memory of containers, and of the pod as a whole.
 pub(in super::super) fn resize(new: &Value, old: &Value) -> ErrorList {
     let path = FieldPath::new("spec");
-    let refusal = if tree::annotation(old, MIRROR).is_some() {
+    let rejection = if tree::annotation(old, MIRROR).is_some() {
         Some("static pods cannot be resized")
     } else if tree::text(old, &["spec", "os", "name"]) == "windows" {
         Some("windows pods cannot be resized")
     } else {
         None
     };
-    if let Some(why) = refusal {
+    if let Some(why) = rejection {
         return vec![FieldError::forbidden(&FieldPath::default(), why)];
     }
     let mut errors = any(new);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::{fractional, old_label, old_labels_in_term};
+use super::{deprecated_label, deprecated_labels_in_term, fractional};
 use crate::field_error::FieldPath;
 use crate::tree;
 
@@ -13,7 +13,7 @@ const MAX_COMPARED: usize = 100;
 /// Warnings about such pairs, for one volume or for all ports.
 const MAX_PAIRS: usize = 16;
 
-const OLD_ANNOTATIONS: [(&str, &str); 3] = [
+const DEPRECATED_ANNOTATIONS: [(&str, &str); 3] = [
     (
         "scheduler.alpha.kubernetes.io/critical-pod",
         "non-functional in v1.16+; use the \"priorityClassName\" field instead",
@@ -32,7 +32,7 @@ const CONTAINER_SECCOMP: &str = "container.seccomp.security.alpha.kubernetes.io/
 const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
 
 /// Volume plugins of the older kind: since when deprecated, and since when without effect.
-pub(super) const OLD_VOLUMES: [(&str, &str, &str); 8] = [
+pub(super) const DEPRECATED_VOLUMES: [(&str, &str, &str); 8] = [
     ("photonPersistentDisk", "v1.11", "v1.16"),
     ("scaleIO", "v1.16", "v1.22"),
     ("flocker", "v1.22", "v1.25"),
@@ -46,7 +46,7 @@ pub(super) const OLD_VOLUMES: [(&str, &str, &str); 8] = [
 const SELECTOR: &str = "a null labelSelector results in matching no pod";
 
 /// `pod`: a pod, or the template at `at`.
-pub(super) fn of(pod: &Value, at: &FieldPath) -> Vec<String> {
+pub(super) fn for_pod(pod: &Value, at: &FieldPath) -> Vec<String> {
     let Some(spec) = pod.get("spec") else {
         return Vec::new();
     };
@@ -102,7 +102,7 @@ fn containers<'a>(spec: &'a Value, path: &FieldPath) -> Vec<(&'a Value, FieldPat
 fn placement(spec: &Value, path: &FieldPath) -> Vec<String> {
     let mut warnings = Vec::new();
     for (key, _) in tree::map(spec, &["nodeSelector"]).into_iter().flatten() {
-        if let Some(why) = old_label(key) {
+        if let Some(why) = deprecated_label(key) {
             warnings.push(format!("{}: {why}", path.child("nodeSelector").key(key)));
         }
     }
@@ -115,12 +115,15 @@ fn placement(spec: &Value, path: &FieldPath) -> Vec<String> {
         .iter()
         .enumerate()
     {
-        warnings.extend(old_labels_in_term(term, &at.index(i)));
+        warnings.extend(deprecated_labels_in_term(term, &at.index(i)));
     }
     let at = path_of("nodeAffinity", PREFERRED);
     for (i, term) in tree::list(nodes, &[PREFERRED]).iter().enumerate() {
         let preference = term.get("preference").unwrap_or(&Value::Null);
-        warnings.extend(old_labels_in_term(preference, &at.index(i).child("preference")));
+        warnings.extend(deprecated_labels_in_term(
+            preference,
+            &at.index(i).child("preference"),
+        ));
     }
     for (i, constraint) in tree::list(spec, &["topologySpreadConstraints"])
         .iter()
@@ -128,7 +131,7 @@ fn placement(spec: &Value, path: &FieldPath) -> Vec<String> {
     {
         let path = path.child("topologySpreadConstraints").index(i);
         let key = tree::text(constraint, &["topologyKey"]);
-        if let Some(why) = old_label(key) {
+        if let Some(why) = deprecated_label(key) {
             warnings.push(format!("{}: {key} is {why}", path.child("topologyKey")));
         }
         if tree::at(constraint, &["labelSelector"]).is_none() {
@@ -157,7 +160,7 @@ fn annotations(pod: &Value, spec: &Value, path: &FieldPath) -> Vec<String> {
     let has = |key: &str| tree::annotation(pod, key).is_some();
     let mut warnings = Vec::new();
     let mut warn = |key: &str, why: &str| warnings.push(format!("{}: {why}", path.key(key)));
-    for (key, why) in OLD_ANNOTATIONS {
+    for (key, why) in DEPRECATED_ANNOTATIONS {
         if has(key) {
             warn(key, why);
         }
@@ -188,7 +191,7 @@ fn volumes(spec: &Value, path: &FieldPath) -> Vec<String> {
     let mut warnings = Vec::new();
     for (i, volume) in tree::list(spec, &["volumes"]).iter().enumerate() {
         let path = path.child("volumes").index(i);
-        for (kind, since, until) in OLD_VOLUMES {
+        for (kind, since, until) in DEPRECATED_VOLUMES {
             if tree::at(volume, &[kind]).is_some() {
                 let path = path.child(kind);
                 warnings.push(format!(
@@ -217,7 +220,7 @@ fn volumes(spec: &Value, path: &FieldPath) -> Vec<String> {
 fn overlapping_paths(volume: &Value) -> Vec<String> {
     let name = tree::text(volume, &["name"]);
     let mut warnings = Vec::new();
-    let mut judge = |shown: &str, files: Vec<(String, String)>| {
+    let mut check_overlaps = |shown: &str, files: Vec<(String, String)>| {
         for (i, (path, source)) in files.iter().enumerate() {
             for (other, other_source) in &files[..i.min(MAX_COMPARED)] {
                 if warnings.len() >= MAX_PAIRS {
@@ -250,11 +253,11 @@ fn overlapping_paths(volume: &Value) -> Vec<String> {
     ] {
         if let Some(source) = tree::at(volume, &[kind]) {
             let shown = format!("{word} {:?}", tree::text(source, &[field]));
-            judge(&shown, files(source, ""));
+            check_overlaps(&shown, files(source, ""));
         }
     }
     if let Some(source) = tree::at(volume, &["downwardAPI"]) {
-        judge("DownwardAPI", files(source, ""));
+        check_overlaps("DownwardAPI", files(source, ""));
     }
     let mut projected = Vec::new();
     for source in tree::list(volume, &["projected", "sources"]) {
@@ -273,7 +276,7 @@ fn overlapping_paths(volume: &Value) -> Vec<String> {
             projected.push((path, " (ServiceAccountToken)".to_owned()));
         }
     }
-    judge("Projected", projected);
+    check_overlaps("Projected", projected);
     warnings
 }
 

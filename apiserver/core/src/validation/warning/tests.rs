@@ -1,9 +1,9 @@
-use super::of;
+use super::for_object;
 use serde_json::{Value, json};
 
 /// The warnings about a new pod with this specification.
 fn pod(spec: Value) -> Vec<String> {
-    of(
+    for_object(
         "",
         "pods",
         &json!({"metadata": {"name": "p"}, "spec": spec}),
@@ -23,19 +23,19 @@ fn hidden_entries_are_told_when_a_pod_is_created() {
         ]
     );
     let changed = json!({"metadata": {"name": "p"}, "spec": spec});
-    assert_eq!(of("", "pods", &changed, Some(&json!({}))), [""; 0]);
+    assert_eq!(for_object("", "pods", &changed, Some(&json!({}))), [""; 0]);
 }
 
 #[test]
-fn a_template_is_judged_when_it_changes() {
+fn a_template_is_validated_when_it_changes() {
     let set = json!({"metadata": {"name": "d"},
         "spec": {"template": {"spec": {"nodeSelector": {"beta.kubernetes.io/os": "linux"}}}}});
     let why = "deprecated since v1.14; use \"kubernetes.io/os\" instead";
     let wanted = [format!(
         "spec.template.spec.nodeSelector[beta.kubernetes.io/os]: {why}"
     )];
-    assert_eq!(of("apps", "deployments", &set, None), wanted);
-    assert_eq!(of("apps", "deployments", &set, Some(&set)), [""; 0]);
+    assert_eq!(for_object("apps", "deployments", &set, None), wanted);
+    assert_eq!(for_object("apps", "deployments", &set, Some(&set)), [""; 0]);
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn an_eighth_of_a_byte_is_not_what_was_meant() {
     );
     let claim = json!({"spec": {"resources": {"requests": {"storage": "128m"}}}});
     assert_eq!(
-        of("", "persistentvolumeclaims", &claim, None),
+        for_object("", "persistentvolumeclaims", &claim, None),
         [format!("spec.resources.requests[storage]: {why}")]
     );
 }
@@ -108,10 +108,10 @@ fn other_kinds_have_their_warnings() {
         ),
     ];
     for ((group, plural), object, wanted) in cases {
-        assert_eq!(of(group, plural, &object, None), [wanted]);
+        assert_eq!(for_object(group, plural, &object, None), [wanted]);
     }
     let dotted = json!({"metadata": {"name": "a.b"}});
-    let found = of("apps", "deployments", &dotted, None);
+    let found = for_object("apps", "deployments", &dotted, None);
     assert!(
         found[0].starts_with("metadata.name: this is used in Pod names and hostnames"),
         "{found:?}"

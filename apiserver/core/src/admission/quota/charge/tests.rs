@@ -29,7 +29,7 @@ fn pod(resources: Value) -> Value {
 const PODS: (&str, &str) = ("", "pods");
 
 #[test]
-fn a_quota_counts_what_is_used_and_refuses_the_rest() {
+fn a_quota_counts_what_is_used_and_rejects_the_rest() {
     let quota = quota(
         &json!({"pods": "2", "requests.cpu": "1", "services": "1"}),
         &json!({"pods": "1", "requests.cpu": "600m", "services": "0"}),
@@ -60,9 +60,9 @@ fn a_quota_counts_what_is_used_and_refuses_the_rest() {
 }
 
 #[test]
-fn a_quota_without_a_count_refuses_requests() {
+fn a_quota_without_a_count_rejects_requests() {
     let fresh = quota(&json!({"pods": "2"}), &json!({}));
-    let error = charged(PODS, &fresh, &pod(json!({})), None).expect_err("refused");
+    let error = charged(PODS, &fresh, &pod(json!({})), None).expect_err("rejected");
     assert_eq!(
         error,
         "pods \"p\" is forbidden: status unknown for quota: q, resources: pods"
@@ -86,7 +86,7 @@ fn objects_of_every_kind_can_be_counted() {
             &json!({"metadata": {"name": "o"}}),
             None,
         );
-        let error = error.expect_err("refused");
+        let error = error.expect_err("rejected");
         assert!(
             error.contains(&format!("requested: {name}=1, used: {name}=1")),
             "{error}"
@@ -156,7 +156,7 @@ fn services_and_claims_are_charged_for_what_an_update_adds() {
         charged(services, &quota_of_services, &plain, Some(&plain)),
         Ok(None)
     );
-    let error = charged(services, &quota_of_services, &open, Some(&plain)).expect_err("refused");
+    let error = charged(services, &quota_of_services, &open, Some(&plain)).expect_err("rejected");
     assert!(error.ends_with(
         "requested: services.nodeports=2, used: services.nodeports=0, limited: services.nodeports=1"
     ));

@@ -62,7 +62,7 @@ fn what_no_owned_rule_covers_is_reported() {
 }
 
 #[test]
-fn a_rule_with_millions_of_combinations_is_refused_without_expanding_it() {
+fn a_rule_with_millions_of_combinations_is_rejected_without_expanding_it() {
     assert_eq!(
         EscalationCheck::new(&[]).confirm(&with_entries(70)),
         Err(Escalation::TooManyPermissions)
@@ -73,8 +73,8 @@ fn a_rule_with_millions_of_combinations_is_refused_without_expanding_it() {
 
 #[test]
 fn the_report_of_missing_permissions_is_bounded() {
-    let refusal = EscalationCheck::new(&[]).confirm(&with_entries(30)).unwrap_err();
-    assert!((MAX_REPORT_BYTES..2 * MAX_REPORT_BYTES).contains(&refusal.to_string().len()));
+    let rejection = EscalationCheck::new(&[]).confirm(&with_entries(30)).unwrap_err();
+    assert!((MAX_REPORT_BYTES..2 * MAX_REPORT_BYTES).contains(&rejection.to_string().len()));
 }
 
 #[test]

@@ -16,7 +16,7 @@ enum Level {
 
 pub(super) fn structural(schema: &Value, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    judge(schema, Level::Root, path, &mut errors);
+    validate_node(schema, Level::Root, path, &mut errors);
     nested::complete(schema, path, &mut errors);
     let metadata = tree::map(schema, &["properties", "metadata", "properties"]);
     let more = metadata
@@ -35,7 +35,7 @@ pub(super) fn structural(schema: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-fn judge(schema: &Value, level: Level, path: &FieldPath, errors: &mut ErrorList) {
+fn validate_node(schema: &Value, level: Level, path: &FieldPath, errors: &mut ErrorList) {
     let kind = tree::text(schema, &["type"]);
     let int_or_string = tree::flag(schema, &["x-kubernetes-int-or-string"]);
     let preserves = tree::flag(schema, &["x-kubernetes-preserve-unknown-fields"]);
@@ -76,10 +76,10 @@ fn judge(schema: &Value, level: Level, path: &FieldPath, errors: &mut ErrorList)
         errors.push(FieldError::forbidden(&path.child("additionalProperties"), why));
     }
     for (name, field) in properties.into_iter().flatten() {
-        judge(field, Level::Field, &path.child("properties").key(name), errors);
+        validate_node(field, Level::Field, &path.child("properties").key(name), errors);
     }
     if let Some(additional) = additional.filter(|value| value.is_object()) {
-        judge(
+        validate_node(
             additional,
             Level::Field,
             &path.child("additionalProperties"),
@@ -87,7 +87,7 @@ fn judge(schema: &Value, level: Level, path: &FieldPath, errors: &mut ErrorList)
         );
     }
     match tree::at(schema, &["items"]) {
-        Some(items) if items.is_object() => judge(items, Level::Item, &path.child("items"), errors),
+        Some(items) if items.is_object() => validate_node(items, Level::Item, &path.child("items"), errors),
         Some(_) => {
             let why = "items must be a schema object and not an array";
             errors.push(FieldError::forbidden(&path.child("items"), why));

@@ -35,7 +35,7 @@ pub(super) fn create(object: &Value) -> ErrorList {
         );
         errors.push(FieldError::required(&path, why));
     }
-    errors.extend(definition(object));
+    errors.extend(validate(object));
     errors
 }
 
@@ -44,7 +44,7 @@ fn joined(path: &FieldPath, value: &str, reasons: &[String], before: &str) -> Op
     (!reasons.is_empty()).then(|| FieldError::invalid(path, value, format!("{before}{}", reasons.join(","))))
 }
 
-pub(super) fn definition(object: &Value) -> ErrorList {
+pub(super) fn validate(object: &Value) -> ErrorList {
     let path = FieldPath::new("spec");
     let spec = object.get("spec").unwrap_or(&Value::Null);
     let mut errors = ErrorList::new();
@@ -180,7 +180,7 @@ fn resource_names(own: &Value, path: &FieldPath) -> ErrorList {
         ("listKind", true),
     ] {
         let name = tree::text(own, &[field]);
-        let (judged, before) = if mixed {
+        let (normalized, before) = if mixed {
             (
                 name.to_lowercase(),
                 "may have mixed case, but should otherwise match: ",
@@ -189,7 +189,7 @@ fn resource_names(own: &Value, path: &FieldPath) -> ErrorList {
             (name.to_owned(), "")
         };
         if !name.is_empty() {
-            let reasons = names::dns1035_label(&judged, false);
+            let reasons = names::dns1035_label(&normalized, false);
             errors.extend(joined(&path.child(field), name, &reasons, before));
         }
     }

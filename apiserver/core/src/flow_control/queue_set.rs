@@ -46,7 +46,7 @@ struct Level {
     hand: usize,
     queue_limit: usize,
     /// The service that the last served queue had received.
-    now: u64,
+    virtual_time: u64,
 }
 
 /// All levels of a server.
@@ -94,14 +94,14 @@ impl FlowLevels {
 
     /// Adds a request with its own number. A missing level counts as full.
     pub fn enter(&mut self, name: &str, flow: u64, ticket: u64) -> Admission {
-        let has_place = self.has_place(name);
+        let has_seat = self.has_seat(name);
         let Some(level) = self.levels.get_mut(name) else {
             return Admission::Refused;
         };
         if level.exempt {
             return Admission::Exempt;
         }
-        if has_place && level.waiting() == 0 {
+        if has_seat && level.waiting() == 0 {
             level.running += 1;
             return Admission::Runs;
         }
@@ -110,10 +110,10 @@ impl FlowLevels {
             .min_by_key(|index| level.queues[*index].waiting.len());
         match queue {
             Some(index) if level.queues[index].waiting.len() < level.queue_limit => {
-                let now = level.now;
+                let virtual_time = level.virtual_time;
                 let queue = &mut level.queues[index];
                 if queue.waiting.is_empty() {
-                    queue.served = queue.served.max(now);
+                    queue.served = queue.served.max(virtual_time);
                 }
                 queue.waiting.push_back((ticket, flow));
                 Admission::Waits
@@ -164,7 +164,7 @@ impl FlowLevels {
 
     fn start(&mut self, name: &str) -> Vec<u64> {
         let mut next = Vec::new();
-        while self.has_place(name) {
+        while self.has_seat(name) {
             let Some(ticket) = self.levels.get_mut(name).and_then(Level::next) else {
                 break;
             };
@@ -174,7 +174,7 @@ impl FlowLevels {
     }
 
     /// Whether the level has a free place, or can borrow one.
-    fn has_place(&self, name: &str) -> bool {
+    fn has_seat(&self, name: &str) -> bool {
         let Some(level) = self.levels.get(name) else {
             return false;
         };
@@ -230,10 +230,10 @@ impl Level {
             queues: vec![Queue::default(); queues],
             hand: number("handSize", 8).clamp(1, queues.clamp(1, MAX_HAND)),
             queue_limit: number("queueLengthLimit", 50),
-            now: 0,
+            virtual_time: 0,
         };
         if old.queues.len() == queues {
-            (level.queues, level.now) = (old.queues, old.now);
+            (level.queues, level.virtual_time) = (old.queues, old.virtual_time);
         } else {
             // Assigned to queues again in the order in which they arrived.
             let mut waiting: Vec<(u64, u64)> =
@@ -279,7 +279,7 @@ impl Level {
         let waiting = self.queues.iter_mut().filter(|queue| !queue.waiting.is_empty());
         let queue = waiting.min_by_key(|queue| queue.served)?;
         let (ticket, _) = queue.waiting.pop_front()?;
-        self.now = queue.served;
+        self.virtual_time = queue.served;
         queue.served += 1;
         self.running += 1;
         Some(ticket)

@@ -24,13 +24,13 @@ pub type Source = Arc<dyn AsRef<[u8]> + Send + Sync>;
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Head {
+struct Header {
     metadata: Metadata,
     spec: Spec,
     status: Status,
 }
 
-impl Head {
+impl Header {
     fn spec_id(&self) -> String {
         let metadata = &self.metadata;
         // A deletion counts as a change of the generation, but changes no schema.
@@ -143,7 +143,7 @@ struct Compiled {
 
 /// A definition.
 pub struct Definition {
-    head: Head,
+    header: Header,
     source: Source,
     /// One a version; shared by later states of the same definition with the same spec.
     compiled: Arc<[OnceLock<Compiled>]>,
@@ -152,7 +152,7 @@ pub struct Definition {
 impl fmt::Debug for Definition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Definition")
-            .field(&self.head.metadata.name)
+            .field(&self.header.metadata.name)
             .finish()
     }
 }
@@ -161,33 +161,33 @@ impl Definition {
     /// Parses a definition. `before` is an earlier state of it, whose schemas are reused if they are the same.
     /// Returns `None` if the text isn't a definition.
     pub fn read(source: Source, before: Option<&Definition>) -> Option<Self> {
-        let head: Head = serde_json::from_slice((*source).as_ref()).ok()?;
-        let compiled = match before.filter(|before| before.spec_id() == head.spec_id()) {
+        let header: Header = serde_json::from_slice((*source).as_ref()).ok()?;
+        let compiled = match before.filter(|before| before.spec_id() == header.spec_id()) {
             Some(before) => Arc::clone(&before.compiled),
-            None => head.spec.versions.iter().map(|_| OnceLock::new()).collect(),
+            None => header.spec.versions.iter().map(|_| OnceLock::new()).collect(),
         };
         Some(Self {
-            head,
+            header,
             source,
             compiled,
         })
     }
 
     pub fn name(&self) -> &str {
-        &self.head.metadata.name
+        &self.header.metadata.name
     }
 
     pub fn group(&self) -> &str {
-        &self.head.spec.group
+        &self.header.spec.group
     }
 
     /// Whether it is being deleted.
     pub fn is_deleted(&self) -> bool {
-        self.head.metadata.deletion_timestamp.is_some()
+        self.header.metadata.deletion_timestamp.is_some()
     }
 
     fn condition(&self, kind: &str) -> bool {
-        let conditions = &self.head.status.conditions;
+        let conditions = &self.header.status.conditions;
         conditions
             .iter()
             .any(|condition| condition.kind == kind && condition.status == "True")
@@ -202,13 +202,13 @@ impl Definition {
     pub fn is_settled(&self) -> bool {
         self.is_established()
             && self.condition("NamesAccepted")
-            && self.head.spec.names == self.head.status.accepted_names
-            && !is_protected(&self.head.spec.group)
+            && self.header.spec.names == self.header.status.accepted_names
+            && !is_protected(&self.header.spec.group)
     }
 
     /// Adds the names that it was given.
     pub fn claim(&self, claimed: &mut Claimed) {
-        let names = &self.head.status.accepted_names;
+        let names = &self.header.status.accepted_names;
         claimed
             .resources
             .extend([names.plural.clone(), names.singular.clone()]);
@@ -229,12 +229,12 @@ impl Definition {
 
     /// Changes whenever the spec does.
     pub fn spec_id(&self) -> String {
-        self.head.spec_id()
+        self.header.spec_id()
     }
 
     /// The webhook that converts between versions, if they differ in more than their name.
     pub fn conversion_webhook(&self) -> Option<&Value> {
-        let conversion = &self.head.spec.conversion;
+        let conversion = &self.header.spec.conversion;
         conversion
             .webhook
             .as_ref()
@@ -245,20 +245,20 @@ impl Definition {
     pub fn storage_prefix(&self) -> String {
         format!(
             "/registry/{}/{}",
-            self.head.spec.group, self.head.status.accepted_names.plural
+            self.header.spec.group, self.header.status.accepted_names.plural
         )
     }
 
     fn kind(&self, version: &str) -> GroupVersionKind {
         GroupVersionKind::new(
-            &*self.head.spec.group,
+            &*self.header.spec.group,
             version,
-            &*self.head.status.accepted_names.kind,
+            &*self.header.status.accepted_names.kind,
         )
     }
 
     fn storage_version(&self) -> usize {
-        let versions = &self.head.spec.versions;
+        let versions = &self.header.spec.versions;
         versions.iter().position(|version| version.storage).unwrap_or(0)
     }
 
@@ -267,8 +267,8 @@ impl Definition {
         if !self.is_established() {
             return Vec::new();
         }
-        (0..self.head.spec.versions.len())
-            .filter(|at| self.head.spec.versions[*at].served)
+        (0..self.header.spec.versions.len())
+            .filter(|at| self.header.spec.versions[*at].served)
             .map(|at| {
                 CustomVersion {
                     definition: Arc::clone(self),
@@ -291,7 +291,7 @@ impl Definition {
 
     fn compiled(&self, at: usize) -> &Compiled {
         self.compiled[at].get_or_init(|| {
-            let version = &self.head.spec.versions[at];
+            let version = &self.header.spec.versions[at];
             let schema = self.json_schemas().into_iter().nth(at).flatten();
             Compiled {
                 table: kubeschema::custom::table(self.kind(&version.name), schema.as_ref()),
@@ -303,7 +303,7 @@ impl Definition {
 
     /// The fields that can be selected in any version: cached objects keep them all.
     pub fn cached_fields(&self) -> FieldRule {
-        let spec = &self.head.spec;
+        let spec = &self.header.spec;
         let mut fields: Vec<String> = spec
             .versions
             .iter()
@@ -322,7 +322,7 @@ impl Definition {
             .rsplit('/')
             .next()
             .unwrap_or_default();
-        let versions = &self.head.spec.versions;
+        let versions = &self.header.spec.versions;
         let storage = self.storage_version();
         let at = versions
             .iter()
@@ -342,7 +342,7 @@ impl Definition {
 
     fn conform(&self, at: usize, object: &mut Value) -> bool {
         let compiled = self.compiled(at);
-        let kind = self.kind(&self.head.spec.versions[at].name);
+        let kind = self.kind(&self.header.spec.versions[at].name);
         let schema = compiled.table.schema_for(&kind.group, &kind.version, &kind.kind);
         let pruned = schema.is_some_and(|schema| prune(object, schema));
         let nulls = prune_nulls(object, Some(&compiled.root));
@@ -359,7 +359,7 @@ pub struct CustomVersion {
 
 impl CustomVersion {
     fn version(&self) -> &Version {
-        &self.definition.head.spec.versions[self.at]
+        &self.definition.header.spec.versions[self.at]
     }
 
     pub(super) fn root(&self) -> &Node {
@@ -416,10 +416,10 @@ impl CustomVersion {
             return Some(text.clone());
         }
         let (group, kind) = (
-            &self.definition.head.spec.group,
-            &self.definition.head.status.accepted_names.kind,
+            &self.definition.header.spec.group,
+            &self.definition.header.status.accepted_names.kind,
         );
-        let newer = self.definition.head.spec.versions.iter().filter(|other| {
+        let newer = self.definition.header.spec.versions.iter().filter(|other| {
             other.served && !other.deprecated && compare_versions(&other.name, &version.name).is_lt()
         });
         let newest = newer.min_by(|a, b| compare_versions(&a.name, &b.name));
@@ -431,7 +431,7 @@ impl CustomVersion {
 
     fn resource(self) -> Resource {
         let definition = Arc::clone(&self.definition);
-        let (spec, names) = (&definition.head.spec, &definition.head.status.accepted_names);
+        let (spec, names) = (&definition.header.spec, &definition.header.status.accepted_names);
         let version = &spec.versions[self.at];
         let kind = definition.kind(&version.name);
         let namespaced = spec.scope == "Namespaced";
