@@ -1,14 +1,14 @@
-//! The syntax tree: made by the parser, annotated by the checker, walked by the interpreter.
+//! The syntax tree, which the parser builds, the checker annotates and the interpreter evaluates.
 
 use crate::library::Overload;
 use crate::types::Type;
 
-/// An expression and where it begins, for messages.
+/// An expression with its source position and its type.
 #[derive(Debug, Clone)]
 pub(crate) struct Node {
-    /// Characters before it in the source.
+    /// The character offset in the source, for error messages.
     pub at: u32,
-    /// Levels of expressions in it; bounded, because everything that walks the tree is recursive.
+    /// The height of this subtree. It is limited, because all traversals are recursive.
     pub depth: u16,
     /// The type that the checker has determined.
     pub ty: Type,
@@ -20,7 +20,7 @@ pub(crate) enum Kind {
     Literal(Literal),
     Ident(Ident),
     Select(Box<Select>),
-    /// `a && b && c` (true) or `a || b || c` (false).
+    /// A chain of `&&` if the flag is true, otherwise a chain of `||`.
     Logic(bool, Vec<Node>),
     Conditional(Box<[Node; 3]>),
     Call(Box<Call>),
@@ -48,16 +48,16 @@ pub(crate) struct Ident {
     pub resolution: Resolution,
 }
 
-/// The source of a name's value.
+/// What the checker has resolved an identifier to.
 #[derive(Debug, Clone, Default)]
 pub(crate) enum Resolution {
     #[default]
     Unresolved,
-    /// A variable of a macro: its place among those that are in scope.
+    /// A variable bound by a macro, as an index into the local scope.
     Local(usize),
-    /// A variable of the environment.
+    /// A variable declared in the environment.
     Variable,
-    /// A variable that is itself an expression: `variables.NAME`.
+    /// A composited variable, `variables.NAME`, whose value is another expression.
     Computed(usize),
     /// The name of a type.
     Type(Type),
@@ -67,9 +67,9 @@ pub(crate) enum Resolution {
 pub(crate) struct Select {
     pub operand: Node,
     pub field: String,
-    /// `has(a.b)`: whether it is there.
+    /// True for the presence test `has(a.b)`.
     pub test: bool,
-    /// `a.?b`: the value as an optional.
+    /// True for the optional selection `a.?b`.
     pub optional: bool,
 }
 
@@ -78,9 +78,9 @@ pub(crate) struct Call {
     pub function: String,
     pub target: Option<Node>,
     pub args: Vec<Node>,
-    /// The overloads that the types of the arguments allow; more than one when some type is known only at run time.
+    /// The overloads that match the argument types. There may be several if a type is only known at run time.
     pub overloads: Vec<&'static Overload>,
-    /// The compiled form of a pattern that is a literal.
+    /// The precompiled regular expression, if the pattern argument is a literal.
     pub regex: Option<regex::Regex>,
 }
 
@@ -111,12 +111,12 @@ pub(crate) struct Field {
     pub optional: bool,
 }
 
-/// A macro that iterates over a list or map.
+/// A comprehension: a macro that iterates over a list or map.
 #[derive(Debug, Clone)]
 pub(crate) struct Fold {
     pub kind: FoldKind,
     pub range: Node,
-    /// One variable: the item of a list, the key of a map.
+    /// The loop variable. If there is only one, it is the item of a list or the key of a map.
     pub variable: String,
     /// If there is a second variable, the first one is the index or key, and this one the value.
     pub second: Option<String>,
@@ -129,17 +129,17 @@ pub(crate) enum FoldKind {
     All,
     Exists,
     ExistsOne,
-    /// The items for which `body` is true.
+    /// `filter`: keeps the items for which `body` is true.
     Filter,
-    /// `map` and `transformList`.
+    /// `map` and `transformList`: builds a list from the values of `body`.
     List,
-    /// `transformMap`: the same keys, `body` as values.
+    /// `transformMap`: keeps the keys, with `body` as the values.
     Map,
     /// `transformMapEntry`: `body` is a map whose entries are added.
     MapEntry,
 }
 
-/// A named value: `cel.bind`, and the basis of `optMap`, `optFlatMap` and `sortBy`.
+/// Binds a name to a value within `body`. `cel.bind`, `optMap`, `optFlatMap` and `sortBy` expand to this.
 #[derive(Debug, Clone)]
 pub(crate) struct Bind {
     pub name: String,
@@ -176,7 +176,7 @@ impl Node {
         )
     }
 
-    /// `a.b.c` as the text of a name, if it is nothing else.
+    /// Returns the dotted name, such as `a.b.c`, if the expression consists only of an identifier and field selections.
     pub(crate) fn qualified_name(&self) -> Option<String> {
         match &self.kind {
             Kind::Ident(ident) => Some(ident.name.clone()),
@@ -187,7 +187,7 @@ impl Node {
         }
     }
 
-    /// A value that is known before the expression runs.
+    /// Whether the expression consists only of literals.
     pub(crate) fn is_constant(&self) -> bool {
         match &self.kind {
             Kind::Literal(_) => true,

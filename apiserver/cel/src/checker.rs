@@ -1,4 +1,4 @@
-//! Finds the type of every part of an expression, the overloads of its calls, and where its names lead.
+//! The type checker: infers the type of every subexpression, selects overloads, and resolves identifiers.
 //!
 //! Follows `checker/checker.go` of `cel-go`, with the validators that Kubernetes turns on
 //! (`staging/src/k8s.io/apiserver/pkg/cel/environment/base.go`, 1.36).
@@ -11,11 +11,11 @@ use crate::error::Issue;
 use crate::library::{overloads, type_named};
 use crate::types::{Substitutions, Type, most_general};
 
-/// Types that only the making of patches uses.
+/// `JSONPatch` and `Object` are the types that only mutating admission policies can construct.
 const PATCH: &str = "JSONPatch";
 const OBJECT: &str = "Object";
 
-/// Annotates the tree of an expression of `length` bytes; what is wrong, if anything is.
+/// Type-checks and annotates the tree of an expression of `length` bytes, and returns the errors.
 pub(crate) fn check(env: &Env, root: &mut Node, length: usize) -> Vec<Issue> {
     let mut checker = Checker {
         env,
@@ -39,9 +39,9 @@ pub(crate) fn check(env: &Env, root: &mut Node, length: usize) -> Vec<Issue> {
 struct Checker<'e> {
     env: &'e Env,
     substitutions: Substitutions,
-    /// Type parameters given out.
+    /// The number of type parameters allocated so far.
     params: u32,
-    /// Variables of macros, the innermost last.
+    /// The variables bound by enclosing macros, with the innermost last.
     scope: Vec<(String, Type)>,
     issues: Vec<Issue>,
 }
@@ -133,7 +133,7 @@ impl Checker<'_> {
                 ty
             }
         };
-        // Measured here, before another expression can double it.
+        // Resolve the type now to enforce the size limit, before an enclosing expression can double it.
         self.substitutions.resolve(&ty, false);
         let ty = if self.substitutions.is_exhausted() {
             Type::Error
@@ -144,7 +144,7 @@ impl Checker<'_> {
         ty
     }
 
-    /// Replaces what was found out later, everywhere.
+    /// Replaces the type parameters in the whole tree with their inferred types.
     fn substitute_all(&self, node: &mut Node) {
         node.ty = self.substitutions.resolve(&node.ty, true);
         for part in node.kind.parts_mut() {
@@ -171,7 +171,8 @@ impl Checker<'_> {
         Type::object(name)
     }
 
-    /// The type of an element; that of an optional one (`?x`) must be an optional.
+    /// Returns the type of a literal's element. An optional element (`?x`) must have an optional type, which is
+    /// unwrapped.
     fn given(&mut self, at: u32, ty: Type, optional: bool) -> Type {
         if !optional {
             return ty;
@@ -229,7 +230,7 @@ impl Checker<'_> {
             if !known {
                 return self.issue(at, format!("undefined field '{field}'"));
             }
-            // `has(variables.a)`, and `a` is declared.
+            // This is `has(variables.a)` with `a` declared, which is always true.
             node.kind = Kind::Literal(Literal::Bool(true));
             return Type::Bool;
         }
@@ -245,7 +246,7 @@ impl Checker<'_> {
         }
     }
 
-    /// `a.b` that is one name: a variable, a computed one, or a type.
+    /// Resolves `a.b` as one qualified name of a variable, a composited variable or a type, if there is one.
     fn qualified(&mut self, node: &mut Node) -> Option<Type> {
         let name = node.qualified_name()?;
         let root = name.split('.').next()?;
@@ -295,7 +296,7 @@ impl Checker<'_> {
 
     fn call(&mut self, at: u32, call: &mut Call) -> Type {
         let mut given: Vec<Type> = call.args.iter_mut().map(|arg| self.check(arg)).collect();
-        // `a.b.c(x)` is the function `a.b.c`, if there is one.
+        // `a.b.c(x)` calls the namespaced function `a.b.c`, if there is one.
         let namespaced = call.target.as_ref().and_then(|target| {
             let name = format!("{}.{}", target.qualified_name()?, call.function);
             overloads(&name).map(|_| name)
@@ -349,7 +350,7 @@ impl Checker<'_> {
         )
     }
 
-    /// `condition ? a : b`, which some macros expand to as well.
+    /// Checks the types of `condition ? a : b`. Some macros expand to this too.
     fn choice(&mut self, at: u32, given: &[Type; 3]) -> Type {
         let result = self.fresh();
         let wanted = [Type::Bool, result.clone(), result.clone()];

@@ -1,8 +1,8 @@
 //! The cost of expressions: measured while they run, and estimated in advance from the declared sizes.
 //!
-//! The unit is upstream's, about 50 ns of its time. Both follow `interpreter/runtimecost.go` and `checker/cost.go` of
-//! `cel-go`, and `staging/src/k8s.io/apiserver/pkg/cel/library/cost.go` of Kubernetes 1.36. Whether a rule is
-//! accepted depends on the estimate, so the same rules must pass.
+//! One cost unit is about 50 ns in upstream's implementation. Both follow `interpreter/runtimecost.go` and
+//! `checker/cost.go` of `cel-go`, and `staging/src/k8s.io/apiserver/pkg/cel/library/cost.go` of Kubernetes 1.36.
+//! Whether a rule is accepted depends on the estimate, so the same rules must pass.
 
 mod estimate;
 mod range;
@@ -21,11 +21,11 @@ pub(crate) const LIST: u64 = 10;
 pub(crate) const MAP: u64 = 30;
 pub(crate) const STRUCT: u64 = 40;
 
-/// The cost of iterating over a text, for each character.
+/// The cost of traversing a string, per character.
 const TRAVERSAL: f64 = 0.1;
-/// The cost of a pattern, for each of its characters, multiplied by that of the text.
+/// The cost of a regex per character of the pattern. It is multiplied by the cost of traversing the input.
 const PATTERN: f64 = 0.25;
-/// Two of them in an expression, no more.
+/// The cost of an authorization check. At most two fit within an expression's cost limit.
 const AUTHORIZATION: u64 = 350_000;
 
 #[allow(
@@ -37,7 +37,7 @@ fn scaled(size: u64, factor: f64) -> u64 {
     (size as f64 * factor).ceil() as u64
 }
 
-/// The part of a call's cost that is only known afterwards.
+/// Returns the part of a call's cost that depends on its result.
 pub(crate) fn of_result(call: &Call, result: &Value<'_>) -> u64 {
     match call.function.as_str() {
         "join" => scaled(result.size(), 2.0 * TRAVERSAL),
@@ -46,7 +46,7 @@ pub(crate) fn of_result(call: &Call, result: &Value<'_>) -> u64 {
     }
 }
 
-/// The cost of a call without that of its arguments and its result. The target of a member call comes first.
+/// Returns the cost of a call, excluding its arguments and result. For a member call, `args` starts with the receiver.
 pub(crate) fn of_call(call: &Call, args: &[Value<'_>]) -> u64 {
     let size = |at: usize| args.get(at).map_or(0, Value::size);
     let once = |at: usize| scaled(size(at), TRAVERSAL);
@@ -134,7 +134,7 @@ fn traversal(value: &Value<'_>) -> u64 {
     }
 }
 
-/// Types whose values are compared in one step.
+/// Whether the type is a Kubernetes type whose values are compared at constant cost.
 fn is_plain_opaque(ty: &Type) -> bool {
     matches!(ty, Type::Opaque(_)) && *ty != Type::URL && *ty != Type::FORMAT
 }

@@ -1,4 +1,4 @@
-//! Declarations beyond the type of a value: the fields of objects, and maximum sizes.
+//! Declarations, which extend a value's type with the fields of objects and with maximum sizes.
 //!
 //! The sizes limit the estimated cost of a rule. Follows `staging/src/k8s.io/apiserver/pkg/cel/types.go` of
 //! Kubernetes 1.36.
@@ -7,13 +7,13 @@ use crate::types::Type;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A declared value.
+/// The declared type and size bounds of a value.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Decl {
     pub kind: DeclKind,
-    /// Characters, items or entries, at most.
+    /// The maximum number of characters, list items or map entries.
     pub max_elements: u64,
-    /// Bytes of the shortest JSON of it.
+    /// The minimum size of the value as JSON, in bytes.
     pub min_size: u64,
 }
 
@@ -24,22 +24,22 @@ pub enum DeclKind {
     Map(Arc<Decl>),
     Object {
         name: Arc<str>,
-        /// By their escaped names: `x__dash__y`.
+        /// The fields by their escaped names, such as `x__dash__y`.
         fields: BTreeMap<String, Arc<Decl>>,
     },
 }
 
-/// How lists are compared and what `+` does; `x-kubernetes-list-type`.
+/// The `x-kubernetes-list-type`, which determines how lists are compared and concatenated.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum ListKind {
     #[default]
     Atomic,
     Set,
-    /// Items with the same values in these fields are the same.
+    /// A list whose items are identified by these key fields.
     Map(Vec<String>),
 }
 
-/// The longest JSON that a request may carry.
+/// The maximum size of a request body, which bounds values that declare no size.
 pub const MAX_REQUEST_BYTES: u64 = 3 * 1024 * 1024;
 
 impl Decl {
@@ -75,7 +75,7 @@ impl Decl {
         }
     }
 
-    /// `fields` by their names in JSON; those that can't be escaped are out of reach of expressions.
+    /// Declares an object. `fields` have their JSON names; those that can't be escaped are inaccessible to expressions.
     pub fn object(name: &str, fields: impl IntoIterator<Item = (String, Decl)>) -> Self {
         let fields = fields
             .into_iter()
@@ -100,7 +100,7 @@ impl Decl {
         }
     }
 
-    /// A field by the name that expressions use; reserved words may be written as they are.
+    /// Looks up a field by its escaped name. Reserved words are also accepted unescaped.
     pub(crate) fn field(&self, name: &str) -> Option<&Arc<Decl>> {
         match &self.kind {
             DeclKind::Object { fields, .. } => fields.get(name).or_else(|| {
@@ -113,13 +113,13 @@ impl Decl {
         }
     }
 
-    /// Every object in it, by name.
+    /// Adds all object types in this declaration to `found`, by name.
     pub(crate) fn objects(self: &Arc<Self>, found: &mut BTreeMap<Arc<str>, Arc<Decl>>) {
         match &self.kind {
             DeclKind::Simple(_) => {}
             DeclKind::List(of, _) | DeclKind::Map(of) => of.objects(found),
             DeclKind::Object { name, fields } => {
-                // The outermost one is whole; within itself a type that repeats is only named.
+                // Keep the outermost declaration of a recursive type, because the inner ones have no fields.
                 if !found.contains_key(name) {
                     found.insert(Arc::clone(name), Arc::clone(self));
                     fields.values().for_each(|field| field.objects(found));
@@ -135,7 +135,7 @@ impl From<Type> for Decl {
     }
 }
 
-/// Words that the language keeps for itself.
+/// The reserved words of CEL.
 const RESERVED: [&str; 21] = [
     "true",
     "false",
@@ -167,7 +167,7 @@ const ESCAPES: [(&str, &str); 4] = [
     ("/", "__slash__"),
 ];
 
-/// The name by which expressions reach a field; `None` for names that have none.
+/// Escapes a field name so that it is a CEL identifier. Returns `None` if that isn't possible.
 ///
 /// Follows `staging/src/k8s.io/apiserver/pkg/cel/escaping.go` of Kubernetes 1.36.
 pub fn escape(name: &str) -> Option<String> {
@@ -196,7 +196,7 @@ pub fn escape(name: &str) -> Option<String> {
     Some(escaped)
 }
 
-/// The field's own name.
+/// Converts an escaped identifier back to the JSON field name.
 pub(crate) fn unescape(name: &str) -> std::borrow::Cow<'_, str> {
     if !name.contains("__") {
         return name.into();

@@ -1,4 +1,4 @@
-//! The variable `device` of selectors in device classes and claims on devices.
+//! The CEL variable `device`, which DRA selectors in DeviceClasses and ResourceClaims use.
 //!
 //! Follows `staging/src/k8s.io/dynamic-resource-allocation/cel/compile.go` of Kubernetes 1.36: attributes and capacities
 //! are grouped by domain, and a name without a domain belongs to the driver's.
@@ -14,9 +14,9 @@ use std::sync::Arc;
 
 /// The cost limit of a selector (`CELSelectorExpressionMaxCost`).
 pub const SELECTOR_BUDGET: u64 = 1_000_000;
-/// Attributes and capacities of a device together, at most.
+/// The maximum total number of attributes and capacities of a device.
 const MAX_ENTRIES: u64 = 32;
-/// Characters of an attribute's value, at most.
+/// The maximum length of an attribute's value.
 const MAX_VALUE: u64 = 64;
 const MAX_DRIVER: u64 = 63;
 
@@ -26,7 +26,7 @@ pub struct Device<'a> {
     pub driver: &'a str,
     pub allows_multiple_allocations: bool,
     pub attributes: Vec<(&'a str, Attribute<'a>)>,
-    /// Amounts as text: `16Gi`.
+    /// The capacities by name, as quantity strings such as `16Gi`.
     pub capacity: Vec<(&'a str, &'a str)>,
 }
 
@@ -39,12 +39,12 @@ pub enum Attribute<'a> {
     Version(&'a str),
 }
 
-/// Whether a text is a semantic version, in the format of attributes.
+/// Whether `text` is a semantic version, as version attributes require.
 pub fn is_version(text: &str) -> bool {
     Version::parse(text).is_ok()
 }
 
-/// The variables and functions for selectors.
+/// Returns the CEL environment for device selectors.
 pub fn device_env() -> Env {
     let text = |most| Decl {
         max_elements: most,
@@ -66,10 +66,10 @@ pub fn device_env() -> Env {
 }
 
 impl<'a> Device<'a> {
-    /// The value of `device`.
+    /// Converts the device to the value of the CEL variable `device`.
     ///
     /// # Errors
-    /// When an attribute or a capacity isn't what it's said to be.
+    /// Fails if a version attribute or a capacity can't be parsed.
     pub fn value(&self) -> Result<Value<'a>, String> {
         let mut attributes = Domains::new(self.driver);
         for (name, attribute) in &self.attributes {
@@ -178,7 +178,7 @@ mod tests {
                 r#"device.capacity["gpu.example.com"].memory.compareTo(quantity("20Gi")) >= 0"#,
                 Ok(true),
             ),
-            // A domain that the device doesn't have is empty, and no error.
+            // A domain that the device doesn't have reads as an empty map, not as an error.
             (r#"has(device.attributes["other.example.com"].model)"#, Ok(false)),
             (r#""model" in device.attributes["other.example.com"]"#, Ok(false)),
             (r#""other.example.com" in device.attributes"#, Ok(false)),

@@ -9,7 +9,7 @@ use crate::types::Type;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The variables of expressions and what is known about them.
+/// The environment in which expressions are compiled: the declared variables and their types.
 #[derive(Debug, Clone, Default)]
 pub struct Env {
     variables: BTreeMap<String, Arc<Decl>>,
@@ -23,7 +23,7 @@ impl Env {
         Self::default()
     }
 
-    /// Declares a variable. A name with a dot, `authorizer.requestResource`, is one too.
+    /// Declares a variable. Its name may contain dots, as in `authorizer.requestResource`.
     #[must_use]
     pub fn variable(mut self, name: &str, decl: impl Into<Decl>) -> Self {
         let decl = Arc::new(decl.into());
@@ -32,23 +32,23 @@ impl Env {
         self
     }
 
-    /// Declares `variables.NAME`, whose value is that of another expression; see [`crate::Run::compute`]. Their order is
-    /// that of the declarations.
+    /// Declares `variables.NAME`, whose value is another expression. Call [`crate::Run::compute`] in the same order as
+    /// these declarations.
     pub fn computed(&mut self, name: &str, ty: Type) {
         self.computed.push((name.to_owned(), ty));
     }
 
-    /// Lets expressions make `Object{...}` and `JSONPatch{...}`.
+    /// Allows expressions to construct `Object{...}` and `JSONPatch{...}`.
     #[must_use]
     pub fn mutations(mut self) -> Self {
         self.mutations = true;
         self
     }
 
-    /// Reads an expression and checks its types.
+    /// Parses and type-checks an expression.
     ///
     /// # Errors
-    /// Everything that is wrong with it.
+    /// Returns the first syntax error, or all type errors.
     pub fn compile(&self, source: &str) -> Result<Program, CompileError> {
         let mut root =
             crate::parser::parse(source).map_err(|issue| CompileError::new(source, vec![issue]))?;
@@ -60,7 +60,7 @@ impl Env {
         }
     }
 
-    /// The maximum cost of a run according to the declared sizes.
+    /// Estimates the cost of evaluating `program` from the declared sizes.
     pub fn estimate(&self, program: &Program) -> CostEstimate {
         estimate(self, &program.root)
     }

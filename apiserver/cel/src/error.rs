@@ -1,8 +1,8 @@
-//! Errors in expressions, and errors while they run.
+//! Compile errors and evaluation errors.
 
 use std::fmt;
 
-/// Everything that is wrong with an expression, as `cel-go` prints it.
+/// The compile errors of an expression, formatted as `cel-go` does.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}", self.text())]
 pub struct CompileError {
@@ -10,17 +10,17 @@ pub struct CompileError {
     issues: Vec<Issue>,
 }
 
-/// One fault and where it is.
+/// One compile error with its position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Issue {
-    /// Characters before it in the source.
+    /// The character offset in the source.
     pub at: u32,
     pub message: String,
 }
 
-/// Lines longer than this aren't shown with the message.
+/// Source lines longer than this aren't quoted in the message.
 const MAX_SNIPPET_CHARS: usize = 16384;
-/// Once a message is this long, further faults are only counted. Each repeats its line of the expression.
+/// Once the message is this long, further errors are only counted, because each one quotes its source line.
 const MAX_MESSAGE_BYTES: usize = 16384;
 
 impl CompileError {
@@ -32,7 +32,7 @@ impl CompileError {
         }
     }
 
-    /// The messages without their places.
+    /// Returns the error messages without their positions.
     pub fn messages(&self) -> impl Iterator<Item = &str> {
         self.issues.iter().map(|issue| issue.message.as_str())
     }
@@ -86,7 +86,7 @@ impl CompileError {
     }
 }
 
-/// Why an expression has no value.
+/// An error during the evaluation of an expression.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EvalError(Box<Cause>);
 
@@ -113,7 +113,7 @@ impl EvalError {
         Self::new(format!("no such key: {key}"))
     }
 
-    /// The cost limit ended it; nothing may treat this as an answer.
+    /// Whether the cost limit was exceeded. Unlike other errors, `&&`, `||` and macros must never absorb this one.
     pub fn is_cost(&self) -> bool {
         *self.0 == Cause::TooCostly
     }

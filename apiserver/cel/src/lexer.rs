@@ -1,4 +1,4 @@
-//! Source text to tokens, by the lexical rules of CEL.
+//! Splits CEL source text into tokens.
 
 use crate::ast::Literal;
 use crate::error::Issue;
@@ -6,15 +6,15 @@ use crate::error::Issue;
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Token {
     Identifier(String),
-    /// Between backquotes: a field name with characters that identifiers don't have.
+    /// A field name in backquotes, which may contain characters that identifiers can't.
     Quoted(String),
     Literal(Literal),
-    /// Operators, brackets, and the words `in`, `true`, `false`, `null`.
+    /// An operator, a bracket or the keyword `in`.
     Symbol(&'static str),
     End,
 }
 
-/// A token, where it begins, and its text.
+/// A token with its source position and text.
 #[derive(Debug, Clone)]
 pub(crate) struct Lexeme {
     pub at: u32,
@@ -22,7 +22,7 @@ pub(crate) struct Lexeme {
     pub text: String,
 }
 
-/// Longer ones first.
+/// The operators and brackets. Longer ones come first, so that `<=` isn't read as `<`.
 const SYMBOLS: [&str; 24] = [
     "==", "!=", "<=", ">=", "&&", "||", "<", ">", "+", "-", "*", "/", "%", "!", "?", ":", ".", ",", "(", ")",
     "[", "]", "{", "}",
@@ -181,7 +181,7 @@ impl Lexer<'_> {
                 .map(Literal::Uint)
                 .map_err(|_| self.plain(start, "invalid uint literal"));
         }
-        // One more than fits may still be meant: the sign comes before it.
+        // Accept `i64::MAX + 1` too: it is valid after a minus sign, which the parser checks.
         match u64::from_str_radix(digits, radix) {
             Ok(number) if number <= i64::MAX as u64 => Ok(Literal::Int(number.cast_signed())),
             Ok(LOWEST) => Ok(Literal::Int(i64::MIN)),
@@ -202,7 +202,7 @@ impl Lexer<'_> {
         }
     }
 
-    /// A string or bytes, if one begins here.
+    /// Reads a string or bytes literal, if one starts here.
     fn text_literal(&mut self) -> Result<Option<Literal>, Issue> {
         let start = self.at;
         let (mut raw, mut bytes, mut length) = (false, false, 0);
@@ -228,14 +228,14 @@ impl Lexer<'_> {
         let mut content = Content::default();
         loop {
             let Some(c) = self.peek(0) else {
-                return Err(self.issue(start, "token recognition error: the text has no end"));
+                return Err(self.issue(start, "token recognition error: unterminated string literal"));
             };
             if c == quote && (!triple || (self.peek(1) == Some(quote) && self.peek(2) == Some(quote))) {
                 self.at += if triple { 3 } else { 1 };
                 break;
             }
             if !triple && matches!(c, '\n' | '\r') {
-                return Err(self.issue(start, "token recognition error: the text has no end on its line"));
+                return Err(self.issue(start, "token recognition error: newline in string literal"));
             }
             self.at += 1;
             if c == '\\' && !raw {
@@ -245,7 +245,7 @@ impl Lexer<'_> {
                     && raw
                     && let Some(next) = self.peek(0).filter(|next| *next == quote)
                 {
-                    // A raw text keeps both.
+                    // A raw string keeps both the backslash and the quote.
                     content.push(c);
                     content.push(next);
                     self.at += 1;
@@ -307,7 +307,7 @@ impl Lexer<'_> {
     }
 }
 
-/// The magnitude of the lowest integer.
+/// The absolute value of `i64::MIN`.
 const LOWEST: u64 = i64::MIN.unsigned_abs();
 
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! The Common Expression Language as Kubernetes 1.36 has it: rules of custom resources, admission policies, match
+//! The Common Expression Language (CEL) as in Kubernetes 1.36, for CRD validation rules, admission policies and match
 //! conditions.
 //!
 //! ```
@@ -12,11 +12,12 @@
 //! ```
 //!
 //! [`Env`] declares variables and compiles: `lexer` → `parser` (which expands macros) → `checker` (types, overloads).
-//! [`Run`] holds the values of variables, evaluates programs and stops those that cost too much. `library` has the
-//! functions. [`Decl`] describes typed values, also from the schema of a custom resource; [`Env::estimate`] bounds the
-//! cost of an expression by it. [`Device`] is what the selectors of device classes and claims read.
+//! [`Run`] holds the values of variables, evaluates programs and enforces cost limits. `library` has the functions.
+//! [`Decl`] declares the types and sizes of values, for example from a CRD's schema, and [`Env::estimate`] uses them to
+//! bound an expression's cost. [`Device`] is the input of DRA device selectors.
 //!
-//! Why not a published crate: see the root manifest. Pure: no clock, no I/O; the time zone database is compiled in.
+//! The root manifest explains why no published crate is used. The crate reads no clock and does no I/O; the time zone
+//! database is compiled in.
 
 mod ast;
 mod checker;

@@ -33,22 +33,23 @@ use std::sync::OnceLock;
 
 type Implementation = for<'a> fn(&[Value<'a>]) -> Outcome<'a>;
 
-/// A function as its file declares it.
+/// A CEL function with its signatures and implementation.
 struct Function {
     name: &'static str,
-    /// `(string, int) -> string`, or `string.(int) -> string` for a member; one capital letter is any type.
+    /// Signatures such as `(string, int) -> string`, or `string.(int) -> string` for a member function. A capital
+    /// letter is a type parameter.
     signatures: &'static [&'static str],
     call: Implementation,
 }
 
-/// One way to call a function.
+/// One signature of a function, with its implementation.
 #[derive(Debug)]
 pub(crate) struct Overload {
     pub member: bool,
-    /// The target of a member call comes first.
+    /// The argument types. For a member call, the receiver comes first.
     pub args: Vec<Type>,
     pub result: Type,
-    /// Different type parameters in it.
+    /// The number of distinct type parameters in the signature.
     pub params: u32,
     pub call: Implementation,
 }

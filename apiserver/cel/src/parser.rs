@@ -1,6 +1,6 @@
-//! Tokens to a tree, by the grammar of CEL (`parser/gen/CEL.g4` of `cel-go`). Macros are expanded on the way.
+//! Parses tokens into a syntax tree and expands macros. Follows the grammar `parser/gen/CEL.g4` of `cel-go`.
 //!
-//! Nested expressions are bounded: whatever the text, parsing needs a bounded stack, and so does all that follows.
+//! The nesting depth is limited, so parsing and all later passes use a bounded stack for any input.
 
 mod macros;
 
@@ -8,12 +8,12 @@ use crate::ast::{Element, Entry, Field, Kind, Literal, Node, Select, Struct};
 use crate::error::Issue;
 use crate::lexer::{Lexeme, Token, lex};
 
-/// Levels of expressions within expressions; upstream's default.
+/// The maximum nesting depth of an expression, as in upstream.
 pub(crate) const MAX_DEPTH: u16 = 250;
-/// Characters of an expression; upstream's default.
+/// The maximum length of an expression in characters, as in upstream.
 const MAX_LENGTH: usize = 100_000;
 
-/// Names that only other languages of the family use.
+/// The reserved words, which can't be used as identifiers.
 const RESERVED: [&str; 18] = [
     "as",
     "break",
@@ -68,7 +68,7 @@ struct Parser {
     lexemes: Vec<Lexeme>,
     next: usize,
     level: u16,
-    /// The number that a sign belongs to.
+    /// The index of the last numeric literal that was merged with a preceding minus sign.
     negated: Option<usize>,
 }
 
@@ -81,7 +81,7 @@ fn syntax(at: u32, message: String) -> Issue {
     }
 }
 
-/// The binary operators, from those that bind least; `&&`, `||` and `?:` are apart.
+/// Returns the precedence and function name of a binary operator. `&&`, `||` and `?:` are parsed separately.
 fn binary(token: &Token) -> Option<(u8, &'static str)> {
     let Token::Symbol(symbol) = token else {
         return None;
@@ -112,7 +112,7 @@ impl Parser {
         matches!(self.peek().token, Token::Symbol(found) if found == symbol)
     }
 
-    /// Where the symbol was, if it is next.
+    /// Consumes the next token if it is `symbol`, and returns its position.
     fn take(&mut self, symbol: &str) -> Option<u32> {
         self.is(symbol).then(|| self.advance().at)
     }
@@ -132,7 +132,7 @@ impl Parser {
         })
     }
 
-    /// A node, unless it lies too deep.
+    /// Creates a node, and fails if it exceeds the depth limit.
     fn make(at: u32, kind: Kind) -> Parsed {
         Self::bounded(Node::new(at, kind))
     }
@@ -165,7 +165,7 @@ impl Parser {
         Self::make(at, Kind::Conditional(Box::new([condition, yes, no])))
     }
 
-    /// `||` of `&&` of comparisons.
+    /// Parses a chain of `&&` if `and` is true, otherwise a chain of `||`.
     fn logic(&mut self, and: bool) -> Parsed {
         let symbol = if and { "&&" } else { "||" };
         let first = self.term(and)?;
@@ -206,7 +206,7 @@ impl Parser {
             while self.take(symbol).is_some() {
                 count += 1;
             }
-            // The last minus belongs to a number.
+            // A minus directly before a numeric literal is part of that literal.
             if symbol == "-"
                 && matches!(
                     self.peek().token,
@@ -230,7 +230,7 @@ impl Parser {
         self.negated = Some(self.next);
         if let Token::Literal(literal) = &mut self.lexemes[self.next].token {
             match literal {
-                // The lowest one is negative already.
+                // The lexer has already turned the magnitude of `i64::MIN` into a negative number.
                 Literal::Int(number) => *number = number.checked_neg().unwrap_or(*number),
                 Literal::Double(number) => *number = -*number,
                 _ => {}

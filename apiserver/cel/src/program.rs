@@ -13,23 +13,23 @@ use allowance::Allowance;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Levels of an expression together with those of the variables that it computes.
+/// The maximum evaluation depth, including the composited variables that an expression evaluates.
 const MAX_DEPTH: u16 = 2 * crate::parser::MAX_DEPTH;
 
-/// An expression that has been checked.
+/// A compiled and type-checked expression.
 #[derive(Debug, Clone)]
 pub struct Program {
     pub(crate) root: Node,
 }
 
 impl Program {
-    /// The type of its value. `Dyn` if it is only known at run time.
+    /// Returns the result type, which is `Dyn` if it is only known at run time.
     pub fn ty(&self) -> &Type {
         &self.root.ty
     }
 }
 
-/// The values that expressions see, and what their evaluation has cost so far.
+/// An evaluation context: the values of the variables, and the cost spent so far.
 #[derive(Debug)]
 pub struct Run<'a> {
     variables: Vec<(&'a str, Value<'a>)>,
@@ -38,7 +38,7 @@ pub struct Run<'a> {
     /// The cost limit of all expressions together.
     budget: u64,
     spent: u64,
-    /// The cost at which the current expression has to stop.
+    /// The total cost at which the current expression is aborted.
     limit: u64,
     allowance: Allowance,
     depth: u16,
@@ -48,7 +48,7 @@ pub struct Run<'a> {
 struct Computed<'a> {
     name: &'a str,
     program: &'a Program,
-    /// Evaluated when it is first used.
+    /// The cached result, evaluated on first use.
     value: Option<Outcome<'a>>,
 }
 
@@ -63,7 +63,8 @@ impl<'a> Run<'a> {
         Self::with_budget(u64::MAX)
     }
 
-    /// `budget`: what all expressions of this run may cost together. Each may cost [`PER_CALL_LIMIT`].
+    /// Creates a run in which all expressions together may cost `budget`. Each one is also limited to
+    /// [`PER_CALL_LIMIT`].
     pub fn with_budget(budget: u64) -> Self {
         Self {
             variables: Vec::new(),
@@ -97,18 +98,18 @@ impl<'a> Run<'a> {
         self
     }
 
-    /// The cost of everything that was evaluated.
+    /// Returns the total cost of all evaluations in this run.
     pub fn spent(&self) -> u64 {
         self.spent
     }
 
-    /// The value of an expression.
+    /// Evaluates a program and returns its value.
     ///
     /// # Errors
-    /// It has none, or finding it costs too much.
+    /// Fails on a runtime error, or if a cost limit is exceeded.
     pub fn evaluate(&mut self, program: &'a Program) -> Outcome<'a> {
         self.limit = self.budget.min(self.spent.saturating_add(PER_CALL_LIMIT));
-        // The values of computed variables outlive an expression, so they share one allowance.
+        // Composited variables outlive an expression, so the allowance is only reset if there are none.
         if self.computed.is_empty() {
             self.allowance = Allowance::FULL;
         }
@@ -116,10 +117,10 @@ impl<'a> Run<'a> {
         self.eval(&program.root)
     }
 
-    /// The value of an expression that is a condition.
+    /// Evaluates a program that must return a boolean.
     ///
     /// # Errors
-    /// As for [`Run::evaluate`], or the value isn't a boolean.
+    /// Fails like [`Run::evaluate`], or if the result isn't a boolean.
     pub fn test(&mut self, program: &'a Program) -> Result<bool, EvalError> {
         match self.evaluate(program)? {
             Value::Bool(value) => Ok(value),
@@ -201,13 +202,15 @@ impl<'a> Run<'a> {
 
     fn computed(&mut self, index: usize) -> Outcome<'a> {
         let Some(found) = self.computed.get(index) else {
-            return Err(EvalError::new("a variable has no expression"));
+            return Err(EvalError::new(
+                "no expression was provided for a composited variable",
+            ));
         };
         if let Some(value) = &found.value {
             return value.clone();
         }
         let (name, program) = (found.name, found.program);
-        // Its own variables of macros begin at the bottom.
+        // The variable's expression indexes its locals from zero, so give it an empty scope.
         let locals = std::mem::take(&mut self.locals);
         let value = self.eval(&program.root).map_err(|error| {
             if error.is_cost() {
@@ -246,7 +249,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// An error counts only when no other term decides.
+    /// Evaluates `&&` or `||`. An error in one term is ignored if another term determines the result.
     fn logic(&mut self, and: bool, terms: &'a [Node]) -> Outcome<'a> {
         let mut failed = None;
         for term in terms {
@@ -304,7 +307,7 @@ impl<'a> Run<'a> {
         Ok(result)
     }
 
-    /// Lists, maps and objects that are written out. Those of literals only cost nothing.
+    /// Evaluates a list, map or object literal. Constant lists and maps cost nothing.
     fn literal(&mut self, node: &'a Node) -> Outcome<'a> {
         let constant = node.is_constant();
         match &node.kind {
@@ -345,7 +348,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// The value, or the one within an optional.
+    /// Evaluates an element of a literal. An optional element is unwrapped, and is `None` if it has no value.
     fn element(&mut self, node: &'a Node, optional: bool) -> Result<Option<Value<'a>>, EvalError> {
         match self.eval(node)? {
             Value::Optional(value) if optional => Ok(value.map(|value| (*value).clone())),

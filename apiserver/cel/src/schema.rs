@@ -1,7 +1,7 @@
-//! Structural schemas of custom resources as declarations.
+//! Converts the structural schemas of CRDs to CEL declarations.
 //!
-//! Follows `staging/src/k8s.io/apiserver/pkg/cel/common/schemas.go` of Kubernetes 1.36: what a schema doesn't bound is
-//! bounded by the size of a request.
+//! Follows `staging/src/k8s.io/apiserver/pkg/cel/common/schemas.go` of Kubernetes 1.36. Where a schema sets no maximum
+//! size, it is derived from the maximum size of a request.
 
 use crate::decl::{Decl, DeclKind, ListKind, MAX_REQUEST_BYTES, escape};
 use crate::types::Type;
@@ -12,10 +12,10 @@ use std::sync::Arc;
 const LONGEST: u64 = MAX_REQUEST_BYTES - 2;
 
 impl Decl {
-    /// The declaration of a value with this schema (`openAPIV3Schema` or a part of it). `name` names its type in messages;
-    /// `resource`: it is a whole object, with `apiVersion`, `kind` and `metadata.name`.
+    /// Converts an `openAPIV3Schema`, or a part of one. `name` is the type's name in messages. `resource` is true for a
+    /// whole API object, which also has `apiVersion`, `kind` and `metadata.name`.
     ///
-    /// `None` for what expressions can't reach, such as an object whose fields aren't described.
+    /// Returns `None` for values that expressions can't access, such as those without a type.
     pub fn from_schema(schema: &Value, name: &str, resource: bool) -> Option<Self> {
         if !schema.is_object() {
             return None;
@@ -140,12 +140,12 @@ fn bound(schema: &Value, name: &str) -> Option<u64> {
     Some(u64::try_from(bound).unwrap_or(0))
 }
 
-/// `maxLength` counts characters, of up to four bytes.
+/// Converts `maxLength` to bytes, at up to four bytes per character.
 fn length_of(schema: &Value) -> Option<u64> {
     Some(bound(schema, "maxLength")?.saturating_mul(4))
 }
 
-/// A resource's own fields, as far as rules may use them.
+/// Adds `apiVersion`, `kind` and the metadata fields that rules may access to a resource's schema.
 fn with_metadata(schema: &Value) -> Value {
     let text = json!({"type": "string"});
     let mut full = schema.clone();

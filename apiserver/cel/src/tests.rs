@@ -1,4 +1,4 @@
-//! Expressions and their values, and their costs as upstream has them.
+//! Tests that expressions have the same values and costs as in upstream.
 
 mod expansion;
 
@@ -143,7 +143,7 @@ fn values_have_the_types_of_their_schema() {
         error.messages().collect::<Vec<_>>(),
         ["undefined field 'nothing'"]
     );
-    // The order of a set means nothing.
+    // Sets are compared regardless of order.
     let program = env
         .variable("oldSelf", decl.clone())
         .compile("self.set == oldSelf.set")
@@ -167,7 +167,7 @@ fn an_expression_that_costs_too_much_is_stopped() {
     assert!(error.is_cost(), "{error}");
 }
 
-/// From `library/cost_test.go` of Kubernetes 1.36: expression, least and most by estimate, cost when run.
+/// Cases from `library/cost_test.go` of Kubernetes 1.36: expression, estimated minimum and maximum, and actual cost.
 #[test]
 fn costs_are_those_of_upstream() {
     for (source, min, max, actual) in [

@@ -1,4 +1,4 @@
-//! Durations and points in time, as Go reads and writes them.
+//! Parses and formats durations and timestamps as Go does.
 
 use jiff::Timestamp;
 use jiff::civil::Date;
@@ -6,7 +6,7 @@ use jiff::tz::TimeZone;
 
 const SECOND: i128 = 1_000_000_000;
 
-/// `1h30m`, `-1.5s`, `300ms`, `0`; Go's `time.ParseDuration`.
+/// Parses a duration such as `1h30m` or `-1.5s` into nanoseconds, as Go's `time.ParseDuration` does.
 pub(crate) fn parse_duration(text: &str) -> Option<i64> {
     let (negative, mut rest) = match text.as_bytes().first()? {
         b'-' => (true, &text[1..]),
@@ -55,7 +55,7 @@ pub(crate) fn parse_duration(text: &str) -> Option<i64> {
     i64::try_from(if negative { -total } else { total }).ok()
 }
 
-/// Seconds with their fraction: `5400s`.
+/// Formats a duration as seconds, such as `5400s` or `1.5s`.
 pub(crate) fn duration_text(nanos: i64) -> String {
     let (sign, nanos) = (if nanos < 0 { "-" } else { "" }, nanos.unsigned_abs());
     let (seconds, fraction) = (nanos / 1_000_000_000, nanos % 1_000_000_000);
@@ -66,20 +66,20 @@ pub(crate) fn duration_text(nanos: i64) -> String {
     )
 }
 
-/// RFC 3339, with its `T` and an offset.
+/// Parses an RFC 3339 timestamp, which must have the `T` separator and an offset.
 pub(crate) fn parse_timestamp(text: &str) -> Option<Timestamp> {
     let shaped = text.len() >= 20 && text.as_bytes()[10] == b'T' && text.is_ascii();
     let offset = text.ends_with('Z') || text.as_bytes().get(text.len().wrapping_sub(3)) == Some(&b':');
     (shaped && offset).then(|| text.parse().ok()).flatten()
 }
 
-/// A day, as its first moment.
+/// Parses a date as the timestamp of its midnight in UTC.
 pub(crate) fn parse_date(text: &str) -> Option<Timestamp> {
     let date: Date = (text.len() == 10).then(|| text.parse().ok()).flatten()?;
     Some(date.to_zoned(TimeZone::UTC).ok()?.timestamp())
 }
 
-/// `UTC`, an offset such as `-08:00`, or a name of the time zone database, which is part of the program.
+/// Looks up a time zone: `UTC`, an offset such as `-08:00`, or a name in the built-in time zone database.
 pub(crate) fn zone(name: &str) -> Option<TimeZone> {
     if name.is_empty() || name == "UTC" {
         return Some(TimeZone::UTC);

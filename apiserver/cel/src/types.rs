@@ -1,20 +1,20 @@
-//! The types of expressions, and when one fits another.
+//! CEL types and their unification.
 //!
-//! Follows `checker/types.go` of `cel-go`: a type parameter stands for whatever it was first compared with, `dyn`
-//! fits everything.
+//! Follows `checker/types.go` of `cel-go`: a type parameter is bound to the first type that it is unified with, and
+//! `dyn` is compatible with every type.
 
 use std::cell::Cell;
 use std::fmt;
 use std::sync::Arc;
 
-/// Parts of types that one comparison or substitution may visit. `{x: x}` doubles the parts of a type.
+/// The most type nodes that one unification or substitution may visit. Each `{x: x}` doubles the size of a type.
 const MAX_PARTS: u32 = 1024;
-/// Lists, maps and optionals that checking an expression may visit: this many, and as many again for each KiB of it.
+/// The most list, map and optional types that the checker may visit, plus as many again per KiB of source.
 const CONTAINERS: usize = 20_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Type {
-    /// Known only at run time.
+    /// A type that is only known at run time.
     #[default]
     Dyn,
     /// The type of an expression for which an error was already reported.
@@ -37,11 +37,11 @@ pub enum Type {
     Object(Arc<str>),
     /// One of Kubernetes' own types, which have functions and no fields.
     Opaque(&'static str),
-    /// A type that is to be found out.
+    /// A type parameter that the checker has to infer.
     Param(u32),
 }
 
-/// Kubernetes' own types.
+/// The opaque types of Kubernetes' CEL libraries.
 impl Type {
     pub const URL: Self = Self::Opaque("kubernetes.URL");
     pub const IP: Self = Self::Opaque("net.IP");
@@ -109,7 +109,7 @@ impl Type {
         }
     }
 
-    /// The parameters of a signature, made different from those of every other use.
+    /// Renumbers the type parameters by an offset, so that each use of a signature gets fresh ones.
     pub(crate) fn shifted(&self, by: u32) -> Self {
         match self {
             Self::Param(id) => Self::Param(id + by),
@@ -150,15 +150,15 @@ impl fmt::Display for Type {
 #[derive(Debug)]
 pub(crate) struct Substitutions {
     types: Vec<Option<Type>>,
-    /// The values that changes have replaced, so that they can be restored.
+    /// An undo log of previous bindings, for rolling back a failed unification.
     replaced: Vec<(u32, Option<Type>)>,
-    /// Parts that the current comparison or substitution has visited.
+    /// The number of type nodes that the current unification or substitution has visited.
     parts: Cell<u32>,
     containers_left: Cell<usize>,
 }
 
 impl Substitutions {
-    /// For an expression of `length` bytes.
+    /// Creates empty substitutions, with a work limit for an expression of `length` bytes.
     pub(crate) fn new(length: usize) -> Self {
         Self {
             types: Vec::new(),
@@ -168,12 +168,12 @@ impl Substitutions {
         }
     }
 
-    /// Whether types have grown beyond a limit. From then on, no result means anything.
+    /// Whether types have exceeded a size limit. All later results are invalid.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.containers_left.get() == 0
     }
 
-    /// Counts one step through a type. False beyond a limit.
+    /// Counts a visit to one type node. Returns false once a limit is exceeded.
     fn visit(&self, ty: &Type) -> bool {
         self.parts.update(|parts| parts + 1);
         if self.parts.get() > MAX_PARTS {
@@ -196,7 +196,7 @@ impl Substitutions {
         self.replaced.push((id, self.types[index].replace(ty)));
     }
 
-    /// Puts what is known in the place of parameters; the others stay, or become `dyn` when `last`.
+    /// Replaces type parameters with their inferred types. Unbound ones are kept, or become `dyn` if `last` is true.
     pub(crate) fn resolve(&self, ty: &Type, last: bool) -> Type {
         self.parts.set(0);
         self.substitute(ty, last)
@@ -217,7 +217,7 @@ impl Substitutions {
         }
     }
 
-    /// Whether each type in `given` fits. Inferred parameters are only kept in this case.
+    /// Unifies all pairs of types. If any pair fails, no inferred parameter is kept.
     pub(crate) fn fit_all<'t>(&mut self, pairs: impl Iterator<Item = (&'t Type, &'t Type)>) -> bool {
         let before = self.replaced.len();
         for (a, b) in pairs {
@@ -289,7 +289,7 @@ impl Substitutions {
 enum Fit {
     Yes,
     No,
-    /// The parameter is something else already.
+    /// The parameter is already bound to an incompatible type.
     Taken,
 }
 
@@ -319,7 +319,7 @@ mod tests {
         assert!(found.fit_all([(&Type::list(Type::Int), &list), (&Type::Int, &a)].into_iter()));
         assert!(!found.fit(&Type::String, &a));
         assert_eq!(found.resolve(&list, true), Type::list(Type::Int));
-        // A list can't be its own item.
+        // The occurs check: a list type can't be its own item type.
         assert!(!found.fit(&Type::list(Type::Param(1)), &Type::Param(1)));
     }
 

@@ -30,18 +30,18 @@ pub enum Value<'a> {
     Double(f64),
     String(Text<'a>),
     Bytes(Arc<[u8]>),
-    /// Nanoseconds.
+    /// A duration in nanoseconds.
     Duration(i64),
     Timestamp(Timestamp),
     List(List<'a>),
     Map(MapValue<'a>),
-    /// Made by an expression: `Object{spec: ...}`.
+    /// An object that an expression constructed, such as `Object{spec: ...}`.
     Object(Arc<Object<'a>>),
     Type(Arc<Type>),
     Optional(Option<Arc<Value<'a>>>),
     Url(Arc<Url>),
     Ip(IpAddr),
-    /// An address and the length of the prefix.
+    /// An IP address and a prefix length.
     Cidr(IpAddr, u8),
     Quantity(Arc<Quantity>),
     Semver(Arc<Version>),
@@ -50,7 +50,7 @@ pub enum Value<'a> {
     Decision(Arc<Decision>),
 }
 
-/// Text of the request, of the expression, or made while it ran.
+/// A string that is borrowed from the input or the program, or was created during evaluation.
 #[derive(Debug, Clone)]
 pub enum Text<'a> {
     Borrowed(&'a str),
@@ -87,11 +87,11 @@ pub enum List<'a> {
 pub enum MapValue<'a> {
     Json(&'a serde_json::Map<String, serde_json::Value>, Option<&'a Decl>),
     Owned(Arc<BTreeMap<Key<'a>, Value<'a>>>),
-    /// A map of maps. Where a key has none, an expression reads an empty one.
+    /// A map of maps, in which a missing key reads as an empty map.
     Nested(Arc<BTreeMap<Key<'a>, Value<'a>>>),
 }
 
-/// The key of a map. `1` and `1u` are the same one.
+/// A map key. The integers `1` and `1u` are the same key.
 #[derive(Debug, Clone)]
 pub enum Key<'a> {
     Bool(bool),
@@ -135,10 +135,10 @@ impl<'a> List<'a> {
         (0..self.len()).filter_map(|index| self.get(index))
     }
 
-    /// All items.
+    /// Returns all items of the list.
     ///
     /// # Errors
-    /// An item isn't what its schema says.
+    /// Fails if an item doesn't match its declared type.
     pub(crate) fn items(&self) -> Result<Cow<'_, [Value<'a>]>, EvalError> {
         match self {
             Self::Owned(items) => Ok(Cow::Borrowed(items)),
@@ -159,7 +159,7 @@ impl<'a> MapValue<'a> {
         self.len() == 0
     }
 
-    /// The value of a field, by the name that expressions use.
+    /// Looks up a field by its escaped name.
     pub(crate) fn field(&self, name: &str) -> Option<Outcome<'a>> {
         match self {
             Self::Json(fields, Some(decl)) if matches!(decl.kind, DeclKind::Object { .. }) => {
@@ -186,7 +186,7 @@ impl<'a> MapValue<'a> {
         }
     }
 
-    /// Whether there is such an entry, as the operator `in` asks.
+    /// Whether the key exists, for the operator `in`.
     pub(crate) fn contains(&self, key: &Key<'_>) -> bool {
         match self {
             Self::Nested(entries) => order::find(entries, key).is_some(),
@@ -292,7 +292,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Characters, items, entries; 1 for what has no parts.
+    /// Returns the number of characters, bytes, items or entries, or 1 for a scalar.
     pub(crate) fn size(&self) -> u64 {
         let size = match self {
             Self::String(text) => text.chars().count(),
@@ -307,7 +307,7 @@ impl<'a> Value<'a> {
         size as u64
     }
 
-    /// Whether the value fits a type in a signature, as far as this is visible without examining its items.
+    /// Whether the value matches a type in a signature. For a list, only the first item is checked.
     pub(crate) fn is_of(&self, ty: &Type) -> bool {
         match (self, ty) {
             (_, Type::Dyn | Type::Param(_))

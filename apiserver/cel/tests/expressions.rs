@@ -1,4 +1,4 @@
-//! Random expressions from a fixed seed, against an evaluation of the same tree by hand.
+//! Evaluates random expressions from a fixed seed, and compares the results with those of a naive evaluator.
 
 use apiserver_cel::{Env, Run, Value};
 use proptest::prelude::*;
@@ -31,7 +31,7 @@ impl Number {
         }
     }
 
-    /// `None`: overflow, or a division by zero.
+    /// Returns `None` on overflow or division by zero.
     fn value(&self) -> Option<i64> {
         match self {
             Self::Literal(value) => Some(*value),
@@ -68,7 +68,7 @@ impl Truth {
         }
     }
 
-    /// One side that decides makes up for an error on the other.
+    /// An operand that determines the result hides an error in the other one.
     fn value(&self) -> Option<bool> {
         match self {
             Self::Literal(value) => Some(*value),

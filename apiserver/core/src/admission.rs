@@ -1,9 +1,9 @@
 //! Admission: the default plugins, as functions over the request, the object and other objects in the cluster.
 //!
-//! Mutating plugins run first and in upstream's order, then the validating ones on the final object. Nothing is
-//! written here and nothing waits: other objects come from [`Objects`], which the server answers from its caches. It asks
-//! the store about each object that they lack, and then runs the plugins again. Follows
-//! `pkg/kubeapiserver/options/plugins.go` and `plugin/pkg/admission` of Kubernetes 1.36.
+//! Mutating plugins run first, in upstream's order; validating plugins then see the final object. Plugins do no I/O:
+//! they look up other objects through [`Objects`], which the server backs with its caches. On a cache miss, the server
+//! reads the object from the store and runs the plugins again. Follows `pkg/kubeapiserver/options/plugins.go` and
+//! `plugin/pkg/admission` of Kubernetes 1.36.
 
 mod certificates;
 mod defaults;
@@ -49,7 +49,7 @@ pub enum Operation {
     Connect,
 }
 
-/// A write on its way to the store. `old` is the stored object of an update or delete.
+/// A write request under admission. `old` is the stored object for an update or a delete.
 #[derive(Debug, Clone, Copy)]
 pub struct Request<'a> {
     pub operation: Operation,
@@ -79,18 +79,18 @@ impl Request<'_> {
     }
 }
 
-/// The objects that plugins look up. `None` means that the object doesn't exist.
+/// Gives plugins read access to the cluster's objects. `None` means that the object doesn't exist.
 pub trait Objects {
     fn get(&self, group: &str, resource: &str, namespace: &str, name: &str) -> Option<Arc<Value>>;
-    /// All objects of a resource, of one namespace or (empty) of all, in name order.
+    /// Lists the objects of a resource in name order. An empty `namespace` means all namespaces.
     fn list(&self, group: &str, resource: &str, namespace: &str) -> Vec<Arc<Value>>;
     fn authorized(&self, attributes: &Attributes<'_>) -> bool;
 }
 
-/// The input and output of plugins in addition to the object.
+/// The dependencies of the admission plugins, and the warnings that they emit.
 pub struct Context<'a> {
     pub objects: &'a dyn Objects,
-    /// Draws the five characters of a generated name.
+    /// Returns a random five-character suffix for a generated name.
     pub suffix: &'a mut dyn FnMut() -> String,
     pub tolerations: DefaultTolerations,
     pub warnings: Vec<String>,
@@ -137,7 +137,7 @@ const VALIDATIONS: &[Validation] = &[
 /// Runs the mutating plugins on an object that is to be created or updated.
 ///
 /// # Errors
-/// The first plugin's refusal.
+/// Returns the error of the first plugin that rejects the request.
 pub fn mutate(request: &Request<'_>, object: &mut Value, context: &mut Context<'_>) -> Result<(), ApiError> {
     namespace_lifecycle::check(request, context.objects)?;
     MUTATIONS
@@ -148,7 +148,7 @@ pub fn mutate(request: &Request<'_>, object: &mut Value, context: &mut Context<'
 /// Runs the validating plugins; `object` is absent for a delete.
 ///
 /// # Errors
-/// The first plugin's refusal.
+/// Returns the error of the first plugin that rejects the request.
 pub fn validate(
     request: &Request<'_>,
     object: Option<&Value>,

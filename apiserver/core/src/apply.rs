@@ -1,11 +1,11 @@
-//! Server-side apply, and the field managers of every other write.
+//! Server-side apply, and the tracking of managed fields for all other writes.
 //!
 //! * [`track_update`] after a create, update or patch: writes `metadata.managedFields` of the new object.
 //! * [`apply`] for an apply patch: merges the configuration, removes fields that the manager no longer applies and that
-//!   have no other owner, and refuses to take fields from others unless forced.
+//!   have no other owner, and reports conflicts with other managers unless forced.
 //!
 //! Both take the schema of the kind; without one it is deduced from the values (maps merge, lists are atomic).
-//! Sets of other API versions of the kind are compared as they are, without conversion.
+//! Field sets recorded for other API versions of the kind are compared without conversion.
 //!
 //! Follows `apimachinery/pkg/util/managedfields/internal` and `sigs.k8s.io/structured-merge-diff/v6` (1.36).
 
@@ -33,23 +33,23 @@ pub use field_set::{FieldSet, PathElement};
 use managed_fields::{ManagedFields, ManagerKey};
 use updater::{Conflicting, Outcome};
 
-/// The writing manager.
+/// The field manager of a write, and the request's attributes that go into `managedFields`.
 #[derive(Clone, Copy, Debug)]
 pub struct Writer<'a> {
-    /// the field manager; see [`crate::options::field_manager`]
+    /// The field manager's name; see [`crate::options::field_manager`].
     pub manager: &'a str,
-    /// of the request: `v1`, `apps/v1`
+    /// The API version of the request, such as `v1` or `apps/v1`.
     pub api_version: &'a str,
-    /// `status`, `scale`, …; empty for the main resource
+    /// The subresource, such as `status` or `scale`; empty for the main resource.
     pub subresource: &'a str,
-    /// RFC 3339, whole seconds
+    /// The current time in RFC 3339 format, with whole seconds.
     pub now: &'a str,
     /// The fields that this endpoint never changes, and so never owns; see [`reset_fields`].
     pub reset: &'a [&'a [&'a str]],
 }
 
-/// The fields that a write to an endpoint leaves alone, for resources with a status sub-resource: the status for
-/// the main resource, the spec for the status; for the status of a custom resource its metadata, too.
+/// Returns the fields that writes to an endpoint can't change. With a status subresource, the main resource ignores
+/// `status`, and the subresource ignores `spec` (for custom resources also `metadata`).
 pub fn reset_fields(has_status: bool, custom: bool, subresource: &str) -> &'static [&'static [&'static str]] {
     match subresource {
         "" if has_status => &[&["status"]],
@@ -59,8 +59,8 @@ pub fn reset_fields(has_status: bool, custom: bool, subresource: &str) -> &'stat
     }
 }
 
-/// Writes the managed fields of `new`, which a create (`live` is `None`), update or patch made from `live`.
-/// Both are defaulted and in normal form. Never fails: what cannot be read of old managed fields is dropped.
+/// Updates `managedFields` in `new` after a create (`live` is `None`), update or patch. Both objects must be defaulted
+/// and in normal form. Existing managed fields that can't be parsed are dropped.
 pub fn track_update(schema: Option<Schema<'_>>, live: Option<&Value>, new: &mut Value, writer: &Writer<'_>) {
     let managed = decode_live_or_new(live, new, writer);
     take_managed_fields(new);
@@ -76,11 +76,11 @@ pub fn track_update(schema: Option<Schema<'_>>, live: Option<&Value>, new: &mut 
     managed.write(new);
 }
 
-/// `object` with `configuration` merged in, as an apply patch would, without regard to who owns what.
+/// Merges `configuration` into a copy of `object` as server-side apply does, but ignores field ownership.
 ///
 /// # Errors
-/// The configuration doesn't fit the schema, or replaces a whole list, map or object where its author may have meant to
-/// change a part of it.
+/// Fails if the configuration doesn't match the schema, or sets an atomic list, map or struct, which would be replaced
+/// as a whole.
 pub fn merged(schema: Option<Schema<'_>>, object: &Value, configuration: &Value) -> Result<Value, String> {
     if let Some(schema) = schema {
         typed::check(configuration, schema, &mut String::new())
@@ -97,7 +97,7 @@ pub fn merged(schema: Option<Schema<'_>>, object: &Value, configuration: &Value)
     Ok(merged.unwrap_or_else(|| object.clone()))
 }
 
-/// The managed fields to start from: those that a write of the main resource brings, else the live ones.
+/// Returns the managed fields to start from: those sent in a write to the main resource, or else the live object's.
 fn decode_live_or_new(live: Option<&Value>, new: &Value, writer: &Writer<'_>) -> ManagedFields {
     let of_live = || {
         live.and_then(|live| ManagedFields::read(live).ok())
@@ -130,8 +130,8 @@ fn empty_object(of: &Value) -> Value {
     })
 }
 
-/// A copy with the plain structs and lists that a typed object always prints (`spec: {}`, `containers: null`), so
-/// that they never count as added.
+/// Returns a copy with the empty structs and lists that Go always serializes (`spec: {}`, `containers: null`), so that
+/// they never count as added fields.
 fn filled(value: &Value, schema: Option<Schema<'_>>) -> Value {
     let mut copy = value.clone();
     if let Some(schema) = schema {
@@ -167,11 +167,10 @@ fn fill_structs(value: &mut Value, schema: Schema<'_>) {
     }
 }
 
-/// Reads the body of an apply patch (YAML, of which JSON is a part): an applied configuration is kept as it is
-/// written, without the normal form.
+/// Parses the YAML or JSON body of an apply patch. The configuration isn't normalized.
 ///
 /// # Errors
-/// 400 for text that does not parse, and with strict validation for repeated fields.
+/// Returns 400 for a syntax error and, with strict field validation, for duplicate fields.
 pub fn decode_configuration(body: &[u8], target: Target<'_>) -> Result<Decoded, ApiError> {
     let parsed = parse_yaml(body, None).map_err(|e| ApiError::bad_request(e.to_string()))?;
     if !parsed.value.is_object() {
@@ -191,8 +190,8 @@ pub fn decode_configuration(body: &[u8], target: Target<'_>) -> Result<Decoded, 
     })
 }
 
-/// Applies a configuration (from [`decode_configuration`]) to the live object, or to none. The outcome is in
-/// normal form; defaulting, admission and validation come after it. When it equals `live` nothing is to be written.
+/// Applies a configuration from [`decode_configuration`] to the live object, if there is one. The result is in normal
+/// form; defaulting, admission and validation come afterwards. If it equals `live`, no write is needed.
 ///
 /// # Errors
 /// 400 for a configuration of another kind or with managed fields, 409 for conflicts, 500 (as upstream) for a
@@ -257,10 +256,10 @@ pub fn apply(
     Ok(object)
 }
 
-/// Brings what only looks different from the live object, which is in normal form, to the same form: otherwise it
-/// would count as a change at every apply, and as a conflict with managers that applied the very same.
+/// Rewrites values to the canonical form that the live object has. Otherwise, equal values would count as a change on
+/// every apply, and as a conflict with managers that applied the same value.
 ///
-/// `creationTimestamp: null` and its like, which generated manifests carry, mean nothing; `0.5` is `500m`.
+/// For example, `0.5` becomes `500m`, and the `creationTimestamp: null` of generated manifests is removed.
 fn canonicalize(value: &mut Value, schema: Schema<'_>) {
     match (schema.shape(), value) {
         (Shape::Object(object), Value::Object(map)) => map.retain(|key, value| {
@@ -327,12 +326,12 @@ fn check_configuration(
     Ok(())
 }
 
-/// An error that upstream has no reason for: 500 with its bare text.
+/// Returns a 500 error without a reason or prefix, as upstream does for unclassified errors.
 fn plain_error(message: String) -> ApiError {
     ApiError::new(500, crate::status::Reason::Unknown, message)
 }
 
-/// `namespace/name; group/version, Kind=Kind`
+/// Formats an object for error messages: `namespace/name; group/version, Kind=Kind`.
 fn describe(object: &Value) -> String {
     let text = |name: &str| object.get(name).and_then(Value::as_str).unwrap_or_default();
     format!(
@@ -344,7 +343,7 @@ fn describe(object: &Value) -> String {
     )
 }
 
-/// `"manager" with subresource "status" using apps/v1`
+/// Formats a manager for conflict messages: `"manager" with subresource "status" using apps/v1`.
 fn describe_manager(key: &ManagerKey) -> String {
     let mut text = quote(&key.manager);
     if !key.subresource.is_empty() {

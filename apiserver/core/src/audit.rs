@@ -1,4 +1,4 @@
-//! Determines which parts of a request are written to the audit log: the policy's rules, and the event.
+//! Audit policies: their rules determine which parts of a request are written to the audit log.
 //!
 //! Follows `apiserver/pkg/audit/policy/checker.go` and `apis/audit/v1` (Kubernetes 1.36).
 
@@ -17,11 +17,11 @@ pub use validation::PolicyError;
 pub enum Level {
     #[default]
     None,
-    /// A request with its user and result.
+    /// Log the request's metadata, such as the user and the status code.
     Metadata,
-    /// The object that was sent, too.
+    /// Also log the request body.
     Request,
-    /// The object that was answered, too.
+    /// Also log the request and response bodies.
     RequestResponse,
 }
 
@@ -36,10 +36,10 @@ impl Level {
     }
 }
 
-/// Moments of a request that get an event of their own.
+/// The stages of a request for which an audit event can be written.
 pub const STAGES: [&str; 4] = ["RequestReceived", "ResponseStarted", "ResponseComplete", "Panic"];
 
-/// The parts of a request that the policy selects.
+/// The audit level and omissions that the policy selects for a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Wanted {
     pub level: Level,
@@ -47,7 +47,7 @@ pub struct Wanted {
     pub omit_managed_fields: bool,
 }
 
-/// A policy whose first matching rule counts; what no rule matches is not written down.
+/// An audit policy. The first matching rule applies, and requests that match no rule aren't logged.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Policy {
@@ -61,10 +61,10 @@ pub struct Policy {
 }
 
 impl Policy {
-    /// Reads a policy file. Unknown fields and repeated keys deserve only a warning, as upstream.
+    /// Parses a policy file. As in upstream, unknown fields and duplicate keys only cause warnings.
     ///
     /// # Errors
-    /// What is wrong with it, and where.
+    /// Fails if the text isn't valid YAML or isn't a valid policy.
     pub fn parse(text: &str) -> Result<yaml::Object<Self>, PolicyError> {
         let policy = yaml::object_from_slice(text.as_bytes())?;
         validation::check(&policy.value)?;
@@ -126,7 +126,7 @@ rules:
                 Level::Metadata,
             ),
             ("ann", "POST", "/api/v1/namespaces/n/pods/p/exec", Level::Metadata),
-            // Upstream's `pods/*` means the pods themselves, too.
+            // As in upstream, `pods/*` also matches the pods themselves.
             ("ann", "GET", "/api/v1/namespaces/n/pods", Level::Metadata),
             (
                 "ann",
@@ -164,7 +164,7 @@ rules:
             (
                 "audit.k8s.io/v1\n",
                 "audit.k8s.io/v1beta1\n",
-                "no Policy of audit.k8s.io/v1",
+                "expected a Policy of audit.k8s.io/v1",
             ),
             (
                 "level: Request\n",

@@ -1,7 +1,7 @@
-//! May this user do this? RBAC and the node authorizer, as functions over roles, bindings and pods given as data.
+//! Authorization: RBAC and the node authorizer, as pure functions over roles, bindings and pods.
 //!
-//! The server keeps [`RbacIndex`] and [`NodeGraph`] current from its watch caches; nothing here waits or stores.
-//! Authorizers are asked in order, and the first one that allows or denies decides. If none does, the request is refused.
+//! The server keeps [`RbacIndex`] and [`NodeGraph`] up to date from its watch caches; this module does no I/O.
+//! Authorizers run in order, and the first one that allows or denies decides. If none does, the request is denied.
 //! Follows `plugin/pkg/auth/authorizer/{rbac,node}` of Kubernetes 1.36.
 
 mod attributes;

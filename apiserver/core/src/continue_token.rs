@@ -1,7 +1,7 @@
 //! Tokens for the next page of a list.
 //!
-//! The form is upstream's (`apiserver/pkg/storage/continue.go`, 1.36): unpadded URL-safe base64 of a small JSON
-//! document that names the resource version and the key to go on from, relative to the listed prefix.
+//! The format is upstream's (`apiserver/pkg/storage/continue.go`, 1.36): unpadded URL-safe base64 of a small JSON
+//! document with the resource version and the key to resume from, relative to the listed prefix.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 
 const VERSION: &str = "meta.k8s.io/v1";
 
-/// The beginning of the next page.
+/// The position at which a paginated list resumes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContinueToken {
-    /// The resource version of the first page; -1: whatever is the latest (an inconsistent continuation).
+    /// The resource version of the first page, or -1 to continue inconsistently at the latest version.
     pub resource_version: i64,
     /// The first key of the next page, without the listed prefix.
     pub start_key: String,
@@ -35,11 +35,11 @@ impl ContinueToken {
             resource_version: self.resource_version,
             start: self.start_key.clone(),
         };
-        URL_SAFE_NO_PAD.encode(serde_json::to_vec(&document).expect("a document of strings and numbers"))
+        URL_SAFE_NO_PAD.encode(serde_json::to_vec(&document).expect("strings and numbers always serialize"))
     }
 
     /// # Errors
-    /// Why the token is none of ours; the text of a bad request.
+    /// Returns the message for a 400 response if the token is invalid.
     pub fn decode(token: &str) -> Result<Self, String> {
         let bytes = URL_SAFE_NO_PAD
             .decode(token)
@@ -63,7 +63,7 @@ impl ContinueToken {
                 "continue key is not valid: encoded start key empty (version meta.k8s.io/v1)".to_owned(),
             );
         }
-        // A token is made by us but held by the client: it must not lead out of the listed prefix.
+        // The client could have altered the token, so make sure that the key stays within the listed prefix.
         if document.start.split('/').any(|part| part == ".." || part == ".")
             || document.start.starts_with('/')
         {

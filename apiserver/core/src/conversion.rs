@@ -1,4 +1,4 @@
-//! Conversion between the served versions of a resource that shares its objects with another one.
+//! Converts built-in objects between API versions that share the same storage.
 //!
 //! Two pairs exist in 1.36: `events` (core and events.k8s.io) and `horizontalpodautoscalers` (v1 and v2). Follows
 //! `pkg/apis/events/v1/conversion.go` and `pkg/apis/autoscaling/v1/conversion.go`.
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::GroupVersionKind;
 use crate::tree;
 
-/// Rewrites an object to another kind and version; `apiVersion` and `kind` are set in any case.
+/// Converts an object in place. Always sets `apiVersion` and `kind`, even if no other field differs.
 pub fn convert(object: &mut Value, to: &GroupVersionKind) {
     let from = GroupVersionKind::from_api_version(
         tree::text(object, &["apiVersion"]),
@@ -33,7 +33,7 @@ pub fn convert(object: &mut Value, to: &GroupVersionKind) {
     }
 }
 
-/// Core name, new name.
+/// The Event fields that are named differently in the core group and in `events.k8s.io`.
 const EVENT_FIELDS: [(&str, &str); 7] = [
     ("involvedObject", "regarding"),
     ("message", "note"),
@@ -118,7 +118,7 @@ fn autoscaler_to_v2(object: &mut Value) {
     let mut take_annotation = |key: &str, part: &str, field: &str| {
         let text = tree::remove(object, &["metadata", "annotations", key])?;
         let value = kubeschema::json::parse(text.as_str()?.as_bytes()).ok()?;
-        // A value of the wrong type is ignored, as upstream. It would fail the whole list in a typed client.
+        // Ignore a value of the wrong type, as upstream does: a typed client would fail to decode the whole list.
         let schema = kubeschema::schema_for("autoscaling", "v2", "HorizontalPodAutoscaler")?;
         crate::field_validation::normalize(&mut json!({part: {field: value}}), schema).ok()?;
         Some(value)

@@ -1,10 +1,10 @@
-//! Custom resources: what a CustomResourceDefinition means.
+//! Custom resources and their CustomResourceDefinitions (CRDs).
 //!
-//! * [`Definition`]: what discovery, routing and the status of a definition need. Schemas are parsed when the first object
-//!   is written or read, and kept as long as the definition stays the same. Unused definitions cost only their text.
-//! * [`CustomVersion`]: one version of a definition, which a [`crate::Resource`] refers to. Its strategy defaults and
+//! * [`Definition`]: a parsed CRD, for discovery, routing and its status. Schemas are compiled when the first object is
+//!   written or read, and cached until the CRD's spec changes. An unused CRD costs only the memory of its JSON.
+//! * [`CustomVersion`]: one version of a CRD, which a [`crate::Resource`] refers to. Its strategy defaults and
 //!   validates by the schema, so that custom resources take the same write pipeline as built-in ones.
-//! * [`conditions`]: which names are accepted, and whether the definition is established.
+//! * [`conditions`]: decides which names are accepted, and whether the CRD is established.
 //!
 //! Follows `apiextensions-apiserver/pkg` (1.36).
 

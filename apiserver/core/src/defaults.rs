@@ -1,7 +1,7 @@
-//! Defaulting: what the server fills in where the user said nothing.
+//! Defaulting: sets the fields that the user left unset.
 //!
-//! Follows `pkg/apis/*/*/defaults.go` (1.36). Each function is idempotent: objects read from the store pass
-//! through again, so that a default added by a newer release appears on old objects.
+//! Follows `pkg/apis/*/*/defaults.go` (1.36). Each function is idempotent. Objects read from the store are defaulted
+//! again, so that a default added by a newer release appears on old objects.
 
 mod batch;
 mod devices;
@@ -82,7 +82,7 @@ fn canonical_quantity(value: &mut Value) {
     }
 }
 
-/// `stringData` is write-only: it goes into `data`, encoded.
+/// Defaults a Secret, and moves the write-only `stringData` into `data` as base64.
 fn secret(object: &mut Value) {
     use base64::Engine;
     tree::set_default_text(object, "type", "Opaque");
@@ -118,8 +118,8 @@ fn node(object: &mut Value) {
     }
 }
 
-/// `SetDefaults_LimitRangeItem`: a container's default limit is its maximum, its default request its default limit
-/// and else its minimum.
+/// For containers, `default` defaults to `max`, and `defaultRequest` to `default` or else `min`
+/// (`SetDefaults_LimitRangeItem`).
 fn limit_range(object: &mut Value) {
     for item in tree::list_mut(object, &["spec", "limits"]) {
         for field in ["max", "min", "default", "defaultRequest", "maxLimitRequestRatio"] {

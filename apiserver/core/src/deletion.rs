@@ -1,6 +1,6 @@
 //! Deletion of objects: grace periods, finalizers, propagation to dependents, preconditions.
 //!
-//! A pure function determines what a deletion request does to an object. The shell writes the result, guarded by the
+//! A pure function determines what a delete request does to an object. The server writes the result, guarded by the
 //! object's revision. Follows `apiserver/pkg/registry/generic/registry/store.go` (`Delete`,
 //! `deletionFinalizersForGarbageCollection`), `rest/delete.go` and `pod/strategy.go` (1.36).
 
@@ -12,26 +12,26 @@ use crate::status::ApiError;
 use crate::strategy::{DefaultPropagation, DeleteStyle};
 use crate::tree;
 
-/// Holds an object until its dependents are let go.
+/// Keeps an object until the garbage collector has orphaned its dependents.
 pub const ORPHAN_FINALIZER: &str = "orphan";
-/// Holds an object until its dependents are gone.
+/// Keeps an object until the garbage collector has deleted its dependents.
 pub const FOREGROUND_FINALIZER: &str = "foregroundDeletion";
 
-/// No deletion is scheduled further ahead. It is the longest duration that Go's clients can represent, 292 years.
+/// Grace periods are capped at the longest duration that Go clients can represent, 292 years.
 const MAX_GRACE_SECONDS: i64 = i64::MAX / 1_000_000_000;
 
 /// The result of a deletion.
 #[derive(Clone, Debug, PartialEq)]
 pub enum DeletionOutcome {
-    /// Remove the object. This is its last state, for watchers.
+    /// Remove the object now. The value is its final state, for watchers.
     Remove(Value),
-    /// Write this state. The object is removed later.
+    /// Store this marked state. The object is removed later.
     Update(Value),
-    /// It is already going away just so: answer with the object as it is.
+    /// The object is already being deleted and nothing changes; respond with it as it is.
     AlreadyDeleting,
 }
 
-/// What deleting `object` means. `now` is RFC 3339 with whole seconds, `now_seconds` the same since the epoch.
+/// Determines the effect of a delete request on `object` at the time `now`.
 ///
 /// # Errors
 /// 409 when a precondition does not hold.
@@ -48,7 +48,7 @@ pub fn delete(
 
     if style == DeleteStyle::Namespace && deleting && !tree::list(object, &["spec", "finalizers"]).is_empty()
     {
-        // Its content is being removed already.
+        // The namespace controller is already deleting its contents.
         return Ok(DeletionOutcome::AlreadyDeleting);
     }
 
@@ -128,7 +128,7 @@ fn mark(object: &mut Value, now: jiff::Timestamp, grace: i64) {
     let ends = jiff::Timestamp::from_second(now.as_second() + grace.min(MAX_GRACE_SECONDS)).unwrap_or(now);
     tree::set(object, &["metadata", "deletionTimestamp"], rfc3339(ends));
     tree::set(object, &["metadata", "deletionGracePeriodSeconds"], grace);
-    // Upstream counts a deletion as a change of the spec, for resources with generations.
+    // Upstream increments the generation on deletion, for resources that have one.
     if let Some(generation) =
         tree::int(object, &["metadata", "generation"]).filter(|generation| *generation > 0)
     {
@@ -136,13 +136,13 @@ fn mark(object: &mut Value, now: jiff::Timestamp, grace: i64) {
     }
 }
 
-/// The time as Kubernetes writes it: whole seconds, `Z`.
+/// Formats a time as Kubernetes does: RFC 3339 in UTC, with whole seconds.
 pub fn rfc3339(time: jiff::Timestamp) -> String {
     let whole = jiff::Timestamp::from_second(time.as_second()).unwrap_or(time);
     whole.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
 
-/// The grace period of a pod: that of the request, or the pod's own. Zero for pods that never ran or have ended.
+/// Returns the grace period of the request, or else the pod's own. It is zero for unscheduled and finished pods.
 fn pod_grace(pod: &Value, options: &DeleteOptions) -> i64 {
     let mut grace = options
         .grace_period_seconds
@@ -227,7 +227,7 @@ fn check_preconditions(object: &Value, resource: &Resource, options: &DeleteOpti
     Ok(())
 }
 
-/// After an update: the object was being deleted and nothing holds it any more, so it is to be removed now.
+/// Whether a terminating object has no finalizers or grace period left after an update, and must be removed now.
 pub fn is_released(object: &Value, resource: &Resource) -> bool {
     if tree::at(object, &["metadata", "deletionTimestamp"]).is_none()
         || !tree::list(object, &["metadata", "finalizers"]).is_empty()

@@ -1,8 +1,8 @@
 //! Discovery documents: which groups, versions and resources are served.
 //!
-//! A [`Catalog`] is made from the [`Registry`], custom resources included, and again whenever it changes. The
-//! built-in groups come first, in upstream's order; other groups follow by name, their versions the most stable
-//! first. Every function is pure; [`Document`] holds the bytes and the entity tag to answer with.
+//! A [`Catalog`] is built from the [`Registry`], including custom resources, and rebuilt whenever that changes.
+//! Built-in groups come first, in upstream's order; other groups follow by name, with their most stable version first.
+//! Every function is pure; [`Document`] holds the response body and its ETag.
 //!
 //! | path | document |
 //! |---|---|
@@ -43,7 +43,7 @@ impl AggregatedVersion {
         }
     }
 
-    /// The `Content-Type` of the answer: clients look for exactly these parameters.
+    /// Returns the response's `Content-Type`. Clients look for exactly these parameters.
     pub fn content_type(self) -> &'static str {
         match self {
             Self::V2 => "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList",
@@ -52,11 +52,11 @@ impl AggregatedVersion {
     }
 }
 
-/// A serialized document.
+/// A serialized discovery document with its ETag.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Document {
     pub body: Vec<u8>,
-    /// quoted; an equal `If-None-Match` is answered by 304
+    /// The quoted ETag. A request with the same `If-None-Match` gets a 304.
     pub etag: String,
 }
 
@@ -71,24 +71,24 @@ impl Document {
     }
 }
 
-/// The served groups in order.
+/// The served API groups, in discovery order.
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     pub groups: Vec<CatalogGroup>,
 }
 
-/// A group; `""` is the core group.
+/// An API group. The core group has an empty name.
 #[derive(Clone, Debug)]
 pub struct CatalogGroup {
     pub name: String,
-    /// the preferred one first
+    /// The group's versions, with the preferred one first.
     pub versions: Vec<CatalogVersion>,
 }
 
 #[derive(Clone, Debug)]
 pub struct CatalogVersion {
     pub version: String,
-    /// by name
+    /// The version's resources, sorted by name.
     pub resources: Vec<Arc<Resource>>,
 }
 
@@ -142,7 +142,7 @@ impl Catalog {
         &mut versions[at]
     }
 
-    /// `GET /api`. `server_address` is `host:port`.
+    /// Returns the document for `GET /api`. `server_address` is `host:port`.
     pub fn api_versions(&self, server_address: &str) -> Value {
         json!({
             "kind": "APIVersions",
@@ -151,7 +151,7 @@ impl Catalog {
         })
     }
 
-    /// `GET /apis`
+    /// Returns the document for `GET /apis`.
     pub fn group_list(&self) -> Value {
         let groups: Vec<Value> = self
             .groups
@@ -162,7 +162,7 @@ impl Catalog {
         json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups})
     }
 
-    /// `GET /apis/G`
+    /// Returns the document for `GET /apis/GROUP`.
     pub fn group(&self, name: &str) -> Option<Value> {
         let group = self.groups.iter().find(|g| g.name == name && !name.is_empty())?;
         let mut body = group_body(group);
@@ -171,7 +171,7 @@ impl Catalog {
         Some(Value::Object(body))
     }
 
-    /// `GET /api/v1`, `GET /apis/G/V`
+    /// Returns the document for `GET /api/v1` or `GET /apis/GROUP/VERSION`.
     pub fn resource_list(&self, group: &str, version: &str) -> Option<Value> {
         let found = self.version(group, version)?;
         let mut entries: Vec<Value> = found
@@ -196,7 +196,7 @@ impl Catalog {
         group.versions.iter().find(|v| v.version == version)
     }
 
-    /// `GET /api` (`core`) and `GET /apis` in their aggregated form.
+    /// Returns the aggregated discovery document for `GET /api` if `core` is true, otherwise for `GET /apis`.
     pub fn aggregated(&self, version: AggregatedVersion, core: bool) -> Value {
         let items: Vec<Value> = self
             .groups
@@ -237,7 +237,7 @@ fn group_body(group: &CatalogGroup) -> Map<String, Value> {
     body
 }
 
-/// A resource and its sub-resources, as the flat entries of an `APIResourceList`.
+/// Returns the `APIResourceList` entries for a resource and its subresources.
 fn resource_entries(resource: &Resource) -> Vec<Value> {
     let mut entry = json!({
         "name": resource.gvr.resource,
@@ -273,13 +273,13 @@ fn resource_entries(resource: &Resource) -> Vec<Value> {
     entries
 }
 
-/// Group and version of a kind that is not of the resource's own version.
+/// Returns the kind's group and version if they differ from the resource's.
 fn foreign<'k>(resource: &Resource, kind: &'k GroupVersionKind) -> Option<(&'k str, &'k str)> {
     let own = kind.group == resource.gvr.group && kind.version == resource.gvr.version;
     (!own).then_some((kind.group.as_str(), kind.version.as_str()))
 }
 
-/// Upstream's `discovery.StorageVersionHash`.
+/// Computes the `storageVersionHash` of a kind, as upstream's `discovery.StorageVersionHash` does.
 pub fn storage_version_hash(kind: &GroupVersionKind) -> String {
     let digest = Sha256::digest(format!("{}/{}/{}", kind.group, kind.version, kind.kind));
     STANDARD.encode(&digest[..8])
@@ -304,7 +304,7 @@ fn aggregated_group(group: &CatalogGroup) -> Value {
 
 fn aggregated_resource(resource: &Resource) -> Value {
     let response_kind = |kind: &GroupVersionKind| {
-        // Custom resources name their group and version, built-in ones only where it is another one.
+        // Custom resources always list their group and version; built-in ones only if they differ from the resource's.
         let shown = resource
             .custom
             .then_some((kind.group.as_str(), kind.version.as_str()));

@@ -1,4 +1,4 @@
-//! Field errors: where an object is wrong and why, in the words of Kubernetes.
+//! Validation errors for single fields, with the same types and messages as in Kubernetes.
 //!
 //! Follows `apimachinery/pkg/util/validation/field/{errors,path}.go` (1.36).
 
@@ -32,7 +32,7 @@ impl FieldPath {
     }
 
     pub fn as_str(&self) -> &str {
-        // Upstream prints a nil path so.
+        // Upstream prints an empty path as `<nil>`.
         if self.0.is_empty() { "<nil>" } else { &self.0 }
     }
 }
@@ -50,7 +50,7 @@ pub enum FieldErrorKind {
     Required,
     Duplicate,
     Invalid,
-    /// Invalid, without showing the value: it would be a whole object.
+    /// Like `Invalid`, but the message omits the value, which would be a whole object.
     InvalidWhole,
     NotSupported,
     Forbidden,
@@ -92,7 +92,7 @@ impl FieldErrorKind {
     }
 }
 
-/// One problem of one field.
+/// A validation error for one field.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FieldError {
     pub kind: FieldErrorKind,
@@ -120,7 +120,7 @@ impl FieldError {
         Self::new(FieldErrorKind::Invalid, field, value.into(), detail)
     }
 
-    /// An error about a whole object or list.
+    /// Creates an `Invalid` error that omits the value, for whole objects and lists.
     pub fn invalid_without_value(field: &FieldPath, detail: impl Into<String>) -> Self {
         Self::new(FieldErrorKind::InvalidWhole, field, Value::Null, detail)
     }
@@ -174,7 +174,7 @@ impl FieldError {
         Self::new(FieldErrorKind::Internal, field, Value::Null, detail)
     }
 
-    /// The error without its field: the message of a status cause.
+    /// Formats the error without its field path, for the message of a `StatusCause`.
     pub fn body(&self) -> String {
         use FieldErrorKind as Kind;
         let mut text = self.kind.text().to_owned();
@@ -203,10 +203,10 @@ impl fmt::Display for FieldError {
     }
 }
 
-/// All problems of one object, in the order of its fields.
+/// All validation errors of one object, in the order of its fields.
 pub type ErrorList = Vec<FieldError>;
 
-/// The text of several errors: one as it is, more in brackets, repeated ones once.
+/// Joins errors into one message without duplicates. Several errors are enclosed in brackets.
 pub fn aggregate<T: fmt::Display>(errors: &[T]) -> String {
     let mut texts: Vec<String> = Vec::new();
     for error in errors {
@@ -222,7 +222,7 @@ pub fn aggregate<T: fmt::Display>(errors: &[T]) -> String {
     }
 }
 
-/// A string as Go's `%q` prints it.
+/// Quotes a string as Go's `%q` does.
 pub fn quote(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
     quoted.push('"');

@@ -8,16 +8,16 @@ use serde_json::Value;
 use crate::status::ApiError;
 use crate::tree;
 
-/// One condition on one field.
+/// One requirement of a field selector, such as `status.phase!=Running`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldRequirement {
     pub field: String,
     pub value: String,
-    /// `!=`.
+    /// True for `!=`, false for `=` and `==`.
     pub negated: bool,
 }
 
-/// A conjunction of conditions.
+/// A field selector. An object must meet all of its requirements.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct FieldSelector {
     pub requirements: Vec<FieldRequirement>,
@@ -36,7 +36,7 @@ impl FieldSelector {
             .map(|req| req.value.as_str())
     }
 
-    /// The object matches; `rule` is the one that the selector was checked with.
+    /// Whether the object matches. `rule` must be the one that the selector was validated with.
     pub fn matches(&self, object: &Value, rule: &FieldRule) -> bool {
         self.requirements
             .iter()
@@ -45,7 +45,7 @@ impl FieldSelector {
 }
 
 /// # Errors
-/// Upstream's text, for a bad request.
+/// Returns upstream's message for a 400 response if the selector is malformed.
 pub fn parse(text: &str) -> Result<FieldSelector, String> {
     let mut requirements = Vec::new();
     for term in split_terms(text) {
@@ -64,7 +64,7 @@ pub fn parse(text: &str) -> Result<FieldSelector, String> {
     Ok(FieldSelector { requirements })
 }
 
-/// Splits at commas that no backslash precedes.
+/// Splits the selector at unescaped commas.
 fn split_terms(text: &str) -> Vec<&str> {
     let mut terms = Vec::new();
     let (mut start, mut escaped) = (0, false);
@@ -120,14 +120,15 @@ fn unescape(value: &str) -> Result<String, String> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldRule {
     namespaced: bool,
-    /// Field label → where its value is. Labels are mostly the path itself.
+    /// The supported field labels besides name and namespace, each with the path of its value.
     extra: Vec<(String, Vec<String>)>,
-    /// The resource has its own conversion function: it words the refusal differently.
+    /// Whether upstream has a field label conversion for this resource, which rejects unknown fields with another
+    /// message.
     has_label_conversion: bool,
 }
 
 impl FieldRule {
-    /// The rule of a built-in resource.
+    /// Returns the selectable fields of a built-in resource.
     pub fn built_in(group: &str, plural: &str, namespaced: bool) -> Self {
         let fields: &[&str] = match (group, plural) {
             ("", "pods") => &[
@@ -184,7 +185,7 @@ impl FieldRule {
         rule
     }
 
-    /// The rule of a custom resource with its `selectableFields` (without leading dots).
+    /// Returns the selectable fields of a custom resource, given its `selectableFields` without leading dots.
     pub fn custom(namespaced: bool, fields: Vec<String>) -> Self {
         let extra = fields
             .into_iter()
@@ -197,7 +198,7 @@ impl FieldRule {
         }
     }
 
-    /// The field can be selected.
+    /// Whether selectors may use `field`.
     pub fn supports(&self, field: &str) -> bool {
         field == "metadata.name"
             || (field == "metadata.namespace" && (self.namespaced || !self.has_label_conversion))
@@ -233,12 +234,12 @@ impl FieldRule {
         }
     }
 
-    /// The value of a field as the selector compares it: text, with the defaults that upstream's field sets have.
+    /// Returns a field's value as the string that selectors compare, with upstream's defaults for missing fields.
     pub fn value_of(&self, field: &str, object: &Value) -> String {
         match field {
             "metadata.name" => return tree::name(object).to_owned(),
             "metadata.namespace" => return tree::namespace(object).to_owned(),
-            // Upstream shows the first address under both names.
+            // Upstream exposes the first pod IP as both `status.podIP` and `status.podIPs`.
             "status.podIPs" => return tree::text(object, &["status", "podIP"]).to_owned(),
             "status.successful" => return number(object, &["status", "succeeded"]),
             "status.replicas" => return number(object, &["status", "replicas"]),

@@ -1,12 +1,12 @@
-//! Request bodies to object trees: decoding, unknown and repeated fields, types, normal form.
+//! Decodes request bodies: checks for unknown and duplicate fields and wrong types, and normalizes the result.
 //!
-//! [`decode`] is the one way in for JSON, YAML and protobuf bodies. What comes out of it is in **normal form**,
+//! [`decode`] is the only entry point for JSON, YAML and protobuf bodies. Its result is in **normal form**,
 //! the form in which upstream's typed objects would print: unknown fields are dropped (with a warning or an error,
 //! as `fieldValidation` says), `null`s, empty lists and maps and plain zero values are absent, times are in UTC and
 //! quantities canonical. [`normalize`] brings a patched tree to the same form.
 //!
-//! Custom resources are walked by their own schema (or none): unknown fields are dropped where the schema does not
-//! keep them, and nothing else is touched; wrong types are for schema validation to report.
+//! Custom resources use their own schema, if they have one: unknown fields are dropped unless the schema preserves
+//! them, and nothing else changes. Schema validation reports wrong types later.
 //!
 //! Follows `apiserver/pkg/endpoints/handlers/{create,update,rest}.go` and `sigs.k8s.io/json` (1.36).
 
@@ -26,7 +26,7 @@ use crate::status::ApiError;
 pub use check::{TypeError, normalize};
 pub use parse::{Parsed, SyntaxError, parse_json, parse_yaml};
 
-/// The form of a request body.
+/// The encoding of a request body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BodyFormat {
     Json,
@@ -46,17 +46,17 @@ impl BodyFormat {
     }
 }
 
-/// The expected content of a body.
+/// The kind, schema and field validation mode with which a body is decoded.
 #[derive(Clone, Copy)]
 pub struct Target<'s> {
-    /// The kind of the endpoint: fills in a missing `apiVersion` and `kind`.
+    /// The endpoint's kind, used if the body lacks `apiVersion` or `kind`.
     pub kind: &'s GroupVersionKind,
-    /// `None`: a custom resource without a schema.
+    /// The kind's schema; `None` for a custom resource without one.
     pub schema: Option<Schema<'s>>,
     pub validation: FieldValidation,
 }
 
-/// A body in normal form.
+/// A decoded and normalized request body.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Decoded {
     pub value: Value,
@@ -64,11 +64,11 @@ pub struct Decoded {
     pub warnings: Vec<String>,
 }
 
-/// Reads a request body.
+/// Decodes and normalizes a request body.
 ///
 /// # Errors
-/// 400 for text that does not parse, another kind than the target's, wrong types, and, with
-/// [`FieldValidation::Strict`], unknown or repeated fields.
+/// Returns 400 for a syntax error, an unexpected kind or a wrong type. With [`FieldValidation::Strict`], it also does
+/// so for unknown or duplicate fields.
 pub fn decode(body: &[u8], format: BodyFormat, target: Target<'_>) -> Result<Decoded, ApiError> {
     let parsed = match format {
         BodyFormat::Json => parse_json(body, target.schema),
@@ -98,7 +98,7 @@ fn decode_protobuf(body: &[u8], target: Target<'_>) -> Result<Decoded, ApiError>
     finish(value, &[], target)
 }
 
-/// Applies `fieldValidation` to what parsing found, then brings the object to normal form.
+/// Normalizes the object, and reports the parser's `problems` according to `fieldValidation`.
 fn finish(mut value: Value, problems: &[String], target: Target<'_>) -> Result<Decoded, ApiError> {
     if let Some(schema) = target.schema {
         normalize(&mut value, schema).map_err(|e| cannot_be_handled(target.kind, &e.to_string()))?;
@@ -108,7 +108,7 @@ fn finish(mut value: Value, problems: &[String], target: Target<'_>) -> Result<D
     Ok(Decoded { value, warnings })
 }
 
-/// Handles unknown and repeated fields: returns warnings, or the text of an error.
+/// Turns unknown and duplicate fields into warnings or an error, according to `validation`.
 pub fn report_problems(problems: &[String], validation: FieldValidation) -> Result<Vec<String>, String> {
     match validation {
         FieldValidation::Strict if !problems.is_empty() => {
@@ -119,7 +119,7 @@ pub fn report_problems(problems: &[String], validation: FieldValidation) -> Resu
     }
 }
 
-/// One for each line of a YAML parser's errors (`parseYAMLWarnings`).
+/// Splits a multi-line YAML parser error into one warning per line (`parseYAMLWarnings`).
 fn warnings(problem: &str) -> Vec<String> {
     match problem.strip_prefix(YAML_ERRORS) {
         Some(lines) => lines.lines().map(|line| line.trim().to_owned()).collect(),
@@ -127,7 +127,7 @@ fn warnings(problem: &str) -> Vec<String> {
     }
 }
 
-/// Fills in a missing kind, and refuses another one.
+/// Fills in a missing `apiVersion` and `kind`, and rejects unexpected ones.
 fn complete_kind(value: &mut Value, expected: &GroupVersionKind) -> Result<(), ApiError> {
     let text = |name: &str| {
         value

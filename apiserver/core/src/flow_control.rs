@@ -1,10 +1,10 @@
-//! Priority and fairness: which requests share places, which wait, and whose turn it is.
+//! API Priority and Fairness: assigns requests to priority levels, limits their concurrency, and queues the rest.
 //!
-//! Plain functions over data; the server holds the waiting requests and knows them by numbers. Follows
+//! These are pure data structures; the server holds the waiting requests and identifies them by ticket numbers. Follows
 //! `apiserver/pkg/util/flowcontrol` (Kubernetes 1.36), simplified:
-//! - every request takes one place, however much it lists;
-//! - a level borrows from others at the moment of need, where upstream adjusts limits every ten seconds. A lender gets its
-//!   own share back at once, so the sum can exceed the total while borrowed places are in use.
+//! - every request takes one seat, even a large list;
+//! - a level borrows seats on demand, whereas upstream adjusts limits every ten seconds. A lender gets its
+//!   own share back at once, so the sum can exceed the total while borrowed seats are in use.
 
 mod queue_set;
 mod schema;

@@ -1,4 +1,4 @@
-//! Label selectors: the text form of list requests and the object form of workloads.
+//! Label selectors, both as query strings and as the `LabelSelector` objects of workloads.
 //!
 //! Follows `apimachinery/pkg/labels/selector.go` and `pkg/apis/meta/v1/helpers.go` (1.36), error texts included.
 
@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::{names, tree};
 
-/// How a requirement compares.
+/// The operator of a label requirement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operator {
     Equals,
@@ -23,12 +23,12 @@ pub enum Operator {
     LessThan,
 }
 
-/// One condition on one label.
+/// One requirement of a label selector, such as `env in (a,b)`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Requirement {
     pub key: String,
     pub operator: Operator,
-    /// Sorted, without repeats.
+    /// The values, sorted and deduplicated.
     pub values: Vec<String>,
 }
 
@@ -57,18 +57,18 @@ impl Requirement {
     }
 }
 
-/// A conjunction of requirements.
+/// A label selector. An object must meet all of its requirements.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct LabelSelector {
     pub requirements: Vec<Requirement>,
-    /// Selects no object at all (the selector of a `null` object form).
+    /// Whether the selector matches no object, as a null `LabelSelector` does.
     pub nothing: bool,
 }
 
 /// Parses the text form: `a=b,c!=d,e in (f,g),h,!i`.
 ///
 /// # Errors
-/// Upstream's text, for a bad request.
+/// Returns upstream's message for a 400 response if the selector is malformed.
 pub fn parse(text: &str) -> Result<LabelSelector, String> {
     Ok(LabelSelector {
         requirements: parser::parse(text)?,
@@ -88,12 +88,12 @@ impl LabelSelector {
         }
     }
 
-    /// Selects every object.
+    /// Whether the selector has no requirements, and so matches every object.
     pub fn is_empty(&self) -> bool {
         !self.nothing && self.requirements.is_empty()
     }
 
-    /// Compares labels. `get` returns the value of a label.
+    /// Whether a set of labels matches. `get` returns the value of a label.
     pub fn matches_labels<'a>(&self, get: impl Fn(&str) -> Option<&'a str>) -> bool {
         !self.nothing
             && self
@@ -102,18 +102,18 @@ impl LabelSelector {
                 .all(|requirement| requirement.matches(get(&requirement.key)))
     }
 
-    /// By `metadata.labels`.
+    /// Whether the object's `metadata.labels` match.
     pub fn matches(&self, object: &Value) -> bool {
         self.matches_labels(|key| tree::label(object, key))
     }
 
-    /// By a plain map of labels.
+    /// Whether a map of labels matches.
     pub fn matches_map(&self, labels: Option<&Value>) -> bool {
         self.matches_labels(|key| labels.and_then(|labels| labels.get(key)).and_then(Value::as_str))
     }
 
-    /// From the object form (`matchLabels`, `matchExpressions`): absent selects nothing, empty everything.
-    /// Expressions that are not valid select nothing; validation reports them.
+    /// Converts a `LabelSelector` object. An absent one matches nothing, and an empty one matches everything. One with
+    /// an invalid operator matches nothing; validation reports it.
     pub fn from_object(selector: Option<&Value>) -> Self {
         let Some(selector) = selector.filter(|selector| selector.is_object()) else {
             return Self::nothing();
@@ -145,7 +145,7 @@ impl LabelSelector {
         }
     }
 
-    /// From a plain map (`spec.selector` of a Service).
+    /// Converts a plain map of labels, such as the `spec.selector` of a Service.
     pub fn from_map(labels: &Value) -> Self {
         Self {
             requirements: equalities(tree::strings(labels, &[])),
@@ -164,7 +164,7 @@ fn equalities<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<Requi
         .collect()
 }
 
-/// Checks the object form; follows `ValidateLabelSelector`.
+/// Validates a `LabelSelector` object (`ValidateLabelSelector`).
 pub fn validate(selector: &Value, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let labels = path.child("matchLabels");

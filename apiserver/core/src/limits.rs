@@ -1,20 +1,20 @@
-//! The size and depth of objects. Whatever is stored must be readable for every component.
+//! Limits the size and nesting depth of objects, so that every component can decode whatever is stored.
 
 use crate::field_error::{FieldError, FieldPath};
 use crate::{ApiError, Resource, tree};
 use kubeschema::json::RESERVED_KEY;
 use serde_json::Value;
 
-/// Levels of maps and lists, `managedFields` included. Clients read 127, and lists and reviews add a few.
+/// The maximum nesting depth, including `managedFields`. Clients decode 127 levels, and lists and reviews add a few.
 pub(crate) const MAX_DEPTH: usize = 120;
-/// The limit of request bodies. Patches and webhooks can't make a larger object either.
+/// The maximum size of a request body. It also applies to the results of patches and webhooks.
 pub(crate) const MAX_BYTES: usize = 3 << 20;
 
-/// Checks an object before it is stored. One that is beyond a limit already may stay so, or its finalizers couldn't be
-/// removed.
+/// Checks an object before it is stored. An object that already exceeds a limit may be updated as long as it doesn't
+/// grow, so that its finalizers can be removed.
 ///
 /// # Errors
-/// 413 if it is too large, 422 if clients couldn't read it.
+/// Returns 413 if the object is too large, and 422 if clients couldn't decode it.
 pub fn check(new: &Value, old: Option<&Value>, resource: &Resource) -> Result<(), ApiError> {
     let extent = Extent::measure(new);
     let before = || old.map(Extent::measure).unwrap_or_default();
@@ -39,10 +39,10 @@ pub fn check(new: &Value, old: Option<&Value>, resource: &Resource) -> Result<()
     ))
 }
 
-/// The measurements of a tree.
+/// The depth and size of a JSON value.
 #[derive(Debug, Default)]
 pub(crate) struct Extent {
-    /// Zero for a scalar.
+    /// The nesting depth; zero for a scalar.
     pub depth: usize,
     pub values: usize,
     /// A lower bound for the size as JSON.

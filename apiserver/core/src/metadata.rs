@@ -1,4 +1,4 @@
-//! Object metadata: checks, and the book-keeping of the server at creation and update.
+//! Validates object metadata, and sets its server-managed fields on create and update.
 //!
 //! Follows `apimachinery/pkg/api/validation/objectmeta.go`, `apiserver/pkg/registry/rest/{create,update,meta}.go`
 //! (1.36).
@@ -19,19 +19,19 @@ pub use validation::{validate, validate_annotations, validate_labels, validate_u
 pub struct Creation<'a> {
     /// A new random UUID.
     pub uid: &'a str,
-    /// RFC 3339, whole seconds: `2006-01-02T15:04:05Z`.
+    /// The current time in RFC 3339 format, with whole seconds: `2006-01-02T15:04:05Z`.
     pub now: &'a str,
-    /// For the name, when only `generateName` is given.
+    /// Random bytes for the name's suffix, used if only `generateName` is set.
     pub random: [u8; 5],
     /// The namespace of the request path; empty for cluster-scoped resources.
     pub namespace: &'a str,
 }
 
-/// Fills in what the server sets at creation and clears what a client may not set. Called before defaulting
-/// strategies and admission; the object has to be a map.
+/// Sets the server-managed metadata of a new object, and clears the fields that clients may not set. Call it before
+/// strategies and admission. The object must be a JSON object.
 ///
 /// # Errors
-/// 400 when the namespace of the object is not the one of the request.
+/// Returns 400 if the object's namespace differs from the request's.
 pub fn begin_create(
     object: &mut Value,
     resource: &Resource,
@@ -65,14 +65,14 @@ pub fn generate_name(object: &mut Value, random: [u8; 5]) -> bool {
     true
 }
 
-/// The namespace of the object has to be absent or the one of the request; it is set to it.
+/// Sets the object's namespace to that of the request.
 ///
 /// # Errors
-/// 400 with upstream's text.
+/// Returns 400 if the object names another namespace.
 pub fn check_namespace(object: &mut Value, resource: &Resource, namespace: &str) -> Result<(), ApiError> {
     let given = tree::namespace(object).to_owned();
     if !resource.namespaced {
-        // Upstream keeps it until validation, which refuses it with 422.
+        // As in upstream, a namespace on a cluster-scoped object is left for validation, which rejects it with 422.
         return Ok(());
     }
     if !given.is_empty() && given != namespace {
@@ -84,20 +84,20 @@ pub fn check_namespace(object: &mut Value, resource: &Resource, namespace: &str)
     Ok(())
 }
 
-/// The checks of a new object: metadata and the strategy's own.
+/// Validates a new object's metadata, and runs its strategy's validation.
 ///
 /// # Errors
-/// 422 with every problem found.
+/// Returns 422 with all validation errors.
 pub fn validate_create(object: &Value, resource: &Resource) -> Result<(), ApiError> {
     let mut errors = validate(object, resource);
     errors.extend(resource.strategy.validate(object));
     fail_if_any(object, resource, errors)
 }
 
-/// 422 if there are errors.
+/// Converts the validation errors of an object to an API error.
 ///
 /// # Errors
-/// That one.
+/// Returns 422 unless `errors` is empty.
 pub fn fail_if_any(object: &Value, resource: &Resource, errors: ErrorList) -> Result<(), ApiError> {
     if errors.is_empty() {
         return Ok(());
@@ -114,11 +114,11 @@ pub fn fail_if_any(object: &Value, resource: &Resource, errors: ErrorList) -> Re
     ))
 }
 
-/// Takes over from the old object what an update cannot change. Called before the strategy's own preparation.
+/// Copies the immutable metadata from the old object. Call it before the strategy's `prepare_for_update`.
 ///
 /// # Errors
-/// 400 for another name or namespace, 409 for another uid, 422 for a missing resource version where it is
-/// mandatory.
+/// Returns 400 if the name or namespace differs, 409 if the UID or resource version differs, and 422 if a required
+/// resource version is missing.
 pub fn begin_update(new: &mut Value, old: &Value, resource: &Resource) -> Result<(), ApiError> {
     check_namespace(new, resource, tree::namespace(old))?;
     let name = tree::name(new).to_owned();
@@ -168,15 +168,14 @@ pub fn begin_update(new: &mut Value, old: &Value, resource: &Resource) -> Result
         tree::restore(new, old, &["metadata", field]);
     }
     tree::remove(new, &["metadata", "selfLink"]);
-    // An object whose generation was never counted starts to be counted with its first spec change.
     tree::restore(new, old, &["metadata", "generateName"]);
     Ok(())
 }
 
-/// The checks of a changed object: metadata and the strategy's own.
+/// Validates an updated object's metadata, and runs its strategy's validation.
 ///
 /// # Errors
-/// 422 with every problem found.
+/// Returns 422 with all validation errors.
 pub fn validate_change(
     new: &Value,
     old: &Value,
@@ -211,7 +210,7 @@ pub fn count_generation(new: &mut Value, old: &Value, changed: bool) {
     }
 }
 
-/// Nothing but the times in `managedFields` and the resource version differ: the write is a no-op.
+/// Whether a write is a no-op: the objects differ at most in resource version and `managedFields` timestamps.
 pub fn is_same(new: &Value, old: &Value) -> bool {
     let strip = |object: &Value| {
         let mut object = object.clone();

@@ -1,6 +1,6 @@
-//! The forms of names: why a text is no DNS label, no label key and so on.
+//! Validates the formats of names, such as DNS labels and label keys.
 //!
-//! Each function returns the reasons in upstream's words; an empty list means the text is fine. Follows
+//! Each function returns upstream's error messages; an empty list means that the input is valid. Follows
 //! `apimachinery/pkg/util/validation/validation.go` and `pkg/api/validation/name.go` (1.36).
 
 /// Longest DNS-1123 and DNS-1035 label, in bytes.
@@ -21,7 +21,7 @@ fn max_len(max: usize) -> String {
 fn with_example(message: &str, examples: &[&str], regex: &str) -> String {
     let examples: Vec<String> = examples.iter().map(|example| format!("'{example}'")).collect();
     let examples = examples.join(", or ");
-    // Upstream: "(e.g. 'a',  or 'b', regex used for validation is '...')"
+    // Upstream's format has two spaces before "or": "(e.g. 'a',  or 'b', regex used for validation is '...')".
     format!(
         "{message} (e.g. {}, regex used for validation is '{regex}')",
         examples.replace(", or ", ",  or ")
@@ -50,7 +50,7 @@ fn is_qualified_part(text: &str) -> bool {
         && bytes[bytes.len() - 1].is_ascii_alphanumeric()
 }
 
-/// A prefix of a generated name may end with a dash: the suffix follows.
+/// Replaces a trailing dash if `name` is a `generateName` prefix, because a suffix will follow it.
 fn masked(name: &str, prefix: bool) -> std::borrow::Cow<'_, str> {
     match name.strip_suffix('-') {
         Some(start) if prefix && name.len() > 1 => format!("{start}a").into(),
@@ -58,7 +58,7 @@ fn masked(name: &str, prefix: bool) -> std::borrow::Cow<'_, str> {
     }
 }
 
-/// `a-b.c`, at most 253 bytes.
+/// Validates a DNS-1123 subdomain, such as `a-b.c`, of at most 253 bytes.
 pub fn dns1123_subdomain(name: &str, prefix: bool) -> Vec<String> {
     let name = masked(name, prefix);
     let mut why = Vec::new();
@@ -75,7 +75,7 @@ pub fn dns1123_subdomain(name: &str, prefix: bool) -> Vec<String> {
     why
 }
 
-/// `a-b`, at most 63 bytes.
+/// Validates a DNS-1123 label, such as `a-b`, of at most 63 bytes.
 pub fn dns1123_label(name: &str, prefix: bool) -> Vec<String> {
     let name = masked(name, prefix);
     let mut why = Vec::new();
@@ -96,7 +96,7 @@ pub fn dns1123_label(name: &str, prefix: bool) -> Vec<String> {
     why
 }
 
-/// As [`dns1123_label`], and starts with a letter.
+/// Validates a DNS-1035 label: like [`dns1123_label`], but it must start with a letter.
 pub fn dns1035_label(name: &str, prefix: bool) -> Vec<String> {
     let name = masked(name, prefix);
     let mut why = Vec::new();
@@ -113,7 +113,7 @@ pub fn dns1035_label(name: &str, prefix: bool) -> Vec<String> {
     why
 }
 
-/// Anything that can stand as one part of a URL path (names of RBAC objects and others).
+/// Validates a name that only has to be usable as a URL path segment, as for RBAC objects.
 pub fn path_segment(name: &str, prefix: bool) -> Vec<String> {
     let mut why = Vec::new();
     if !prefix && (name == "." || name == "..") {
@@ -127,7 +127,7 @@ pub fn path_segment(name: &str, prefix: bool) -> Vec<String> {
     why
 }
 
-/// A label or annotation key, a finalizer: `name` or `prefix/name`.
+/// Validates a label key, annotation key or finalizer: `name` or `prefix/name`.
 pub fn qualified_name(text: &str) -> Vec<String> {
     let mut why = Vec::new();
     let parts: Vec<&str> = text.split('/').collect();
@@ -171,7 +171,7 @@ pub fn qualified_name(text: &str) -> Vec<String> {
     why
 }
 
-/// A label value.
+/// Validates a label value.
 pub fn label_value(text: &str) -> Vec<String> {
     let mut why = Vec::new();
     if text.len() > LABEL_MAX {
@@ -187,7 +187,7 @@ pub fn label_value(text: &str) -> Vec<String> {
     why
 }
 
-/// A key of a ConfigMap or Secret.
+/// Validates a key of a ConfigMap or Secret.
 pub fn config_map_key(text: &str) -> Vec<String> {
     let mut why = Vec::new();
     if text.len() > SUBDOMAIN_MAX {
@@ -217,7 +217,7 @@ fn no_dots(text: &str) -> Option<String> {
     }
 }
 
-/// The name of an environment variable. Any printable ASCII without `=` has been allowed since 1.34.
+/// Validates the name of an environment variable. Since 1.34, any printable ASCII except `=` is allowed.
 pub fn env_var_name(text: &str) -> Vec<String> {
     let mut why = Vec::new();
     if text.is_empty() || !text.bytes().all(|c| (b' '..=b'~').contains(&c) && c != b'=') {
@@ -229,7 +229,7 @@ pub fn env_var_name(text: &str) -> Vec<String> {
     why
 }
 
-/// A named port of a pod: `http`, at most 15 bytes.
+/// Validates a port name, such as `http`, of at most 15 bytes.
 pub fn port_name(text: &str) -> Vec<String> {
     let mut why = Vec::new();
     if text.len() > 15 {
@@ -250,7 +250,7 @@ pub fn port_name(text: &str) -> Vec<String> {
     why
 }
 
-/// A port number.
+/// Validates that a port number is between 1 and 65535.
 pub fn port_number(port: i64) -> Vec<String> {
     if (1..=65535).contains(&port) {
         Vec::new()
@@ -259,7 +259,7 @@ pub fn port_number(port: i64) -> Vec<String> {
     }
 }
 
-/// An IPv4 or IPv6 address.
+/// Validates an IPv4 or IPv6 address.
 pub fn ip(text: &str) -> Vec<String> {
     if text.parse::<std::net::IpAddr>().is_ok() {
         Vec::new()
@@ -268,12 +268,12 @@ pub fn ip(text: &str) -> Vec<String> {
     }
 }
 
-/// The 27 characters of generated names: no vowels and nothing that reads as another character.
+/// The alphabet of generated names. It has no vowels and no easily confused characters.
 const SUFFIX_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
-/// Names are cut so that base and suffix fit a DNS label.
+/// A `generateName` prefix is truncated to this length, so that the name with its suffix fits a DNS label.
 const GENERATED_BASE_MAX: usize = 58;
 
-/// A generated name: the base, cut to fit, and five characters chosen by `random`.
+/// Generates a name from `base`, truncated if necessary, and five characters chosen by `random`.
 pub fn generate(base: &str, random: [u8; 5]) -> String {
     let mut end = base.len().min(GENERATED_BASE_MAX);
     while !base.is_char_boundary(end) {
@@ -284,7 +284,7 @@ pub fn generate(base: &str, random: [u8; 5]) -> String {
     name
 }
 
-/// Five characters for a generated name.
+/// Returns the five-character suffix of a generated name.
 pub fn suffix(random: [u8; 5]) -> String {
     random
         .iter()

@@ -1,10 +1,11 @@
-//! OpenAPI documents: v3 by group-version, v2 in one piece, as JSON and in the protobuf form of v2.
+//! Builds the OpenAPI documents: v3 for each group version, and a single v2 document as JSON and protobuf.
 //!
-//! The shapes come from the schema tables of `kubeschema` (merge keys, list types, kinds) and from the JSON schemas
-//! of `k8s-openapi` (types and descriptions); those of custom resources from their definitions. [`OpenApi`] makes
-//! each document when it is first asked for, and keeps only compressed bytes: the trees are far larger.
+//! Built-in schemas come from `kubeschema` (merge keys, list types, kinds) and `k8s-openapi` (types and descriptions);
+//! those of custom resources come from their CRDs. [`OpenApi`] builds each document on first use, and caches only its
+//! compressed bytes, because the JSON trees are far larger.
 //!
-//! The hash of a v3 document is made from what it depends on, not from its bytes, so that the index costs nothing.
+//! The hash of a v3 document is computed from its inputs, not its bytes, so the index is served without building any
+//! document.
 //!
 //! Follows `k8s.io/kube-openapi` (builder, builder3, handler, handler3) as clients see it (1.36).
 
@@ -30,16 +31,16 @@ use crate::discovery::{Catalog, CatalogVersion, Document};
 
 pub use aggregated::part;
 
-/// The content type of [`OpenApi::v2_protobuf`]. Clients ask for `spec.v2@v1.0` too, but Go refuses to parse a type with an `@`
-/// in an answer (`kube-openapi/pkg/handler/handler.go`).
+/// The content type of [`OpenApi::v2_protobuf`]. Clients also request `spec.v2@v1.0`, but Go can't parse a content
+/// type with an `@` in a response (`kube-openapi/pkg/handler/handler.go`).
 pub const V2_PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
 
-/// A document, compressed.
+/// A gzip-compressed OpenAPI document with its ETag.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Compressed {
-    /// for clients that accept gzip
+    /// The response body for clients that accept gzip.
     pub gzip: Vec<u8>,
-    /// quoted
+    /// The ETag, in quotes.
     pub etag: String,
 }
 
@@ -55,7 +56,7 @@ impl Compressed {
         Self { gzip, etag }
     }
 
-    /// The document itself, for clients that do not accept gzip.
+    /// Decompresses the document, for clients that don't accept gzip.
     pub fn plain(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.gzip.len() * 8);
         match GzDecoder::new(self.gzip.as_slice()).read_to_end(&mut bytes) {
@@ -65,7 +66,7 @@ impl Compressed {
     }
 }
 
-/// One group-version's document.
+/// The lazily built v3 document of one group version.
 #[derive(Debug)]
 struct Entry {
     group: String,
@@ -74,13 +75,13 @@ struct Entry {
     document: OnceLock<Arc<Compressed>>,
 }
 
-/// All documents of one set of served resources. Made again, by [`OpenApi::changed`], when that set changes.
+/// The OpenAPI documents for one set of served resources. Call [`OpenApi::changed`] when that set changes.
 #[derive(Debug)]
 pub struct OpenApi {
     catalog: Catalog,
-    /// The parts of other API servers in v2.
+    /// The parts of the v2 document that come from aggregated API servers.
     parts: Vec<Arc<Value>>,
-    /// by path below `/openapi/v3/`
+    /// The v3 documents, by their path below `/openapi/v3/`.
     entries: BTreeMap<String, Entry>,
     v2: OnceLock<Arc<Compressed>>,
     v2_protobuf: OnceLock<Arc<Compressed>>,
@@ -111,7 +112,7 @@ impl OpenApi {
         }
     }
 
-    /// The documents of a changed set; those that stayed the same are taken over.
+    /// Returns the documents for a new catalog, reusing the v3 documents that are unchanged.
     pub fn changed(&self, catalog: Catalog) -> Self {
         let new = Self::new(catalog);
         for (path, entry) in &new.entries {
@@ -125,13 +126,13 @@ impl OpenApi {
         new
     }
 
-    /// Adds the v2 documents of other API servers in the form of [`part`].
+    /// Adds the v2 documents of aggregated API servers, as extracted by [`part`].
     #[must_use]
     pub fn with_parts(self, parts: Vec<Arc<Value>>) -> Self {
         Self { parts, ..self }
     }
 
-    /// `GET /openapi/v3`
+    /// Returns the index document for `GET /openapi/v3`.
     pub fn v3_index(&self) -> Document {
         let paths: Map<String, Value> = self
             .entries
@@ -144,13 +145,13 @@ impl OpenApi {
         Document::new(&json!({"paths": paths}))
     }
 
-    /// The current hash of a document. A request with another one is redirected to it (301); a request with it may
-    /// be cached for good (`Cache-Control: public, immutable`).
+    /// Returns the current hash of a v3 document. A request with a stale hash is redirected (301), and a response for
+    /// the current hash may be cached forever (`Cache-Control: public, immutable`).
     pub fn v3_hash(&self, path: &str) -> Option<&str> {
         self.entries.get(path).map(|entry| entry.hash.as_str())
     }
 
-    /// `GET /openapi/v3/PATH`, where PATH is `api/v1` or `apis/G/V`. JSON.
+    /// Returns the JSON document for `GET /openapi/v3/PATH`, where PATH is `api/v1` or `apis/GROUP/VERSION`.
     pub fn v3(&self, path: &str) -> Option<Arc<Compressed>> {
         let entry = self.entries.get(path)?;
         let document = entry.document.get_or_init(|| {
@@ -174,7 +175,7 @@ impl OpenApi {
         document
     }
 
-    /// `GET /openapi/v2`. JSON.
+    /// Returns the JSON document for `GET /openapi/v2`.
     pub fn v2(&self) -> Arc<Compressed> {
         let document = self.v2.get_or_init(|| {
             let value = self.v2_document();
@@ -183,7 +184,7 @@ impl OpenApi {
         document.clone()
     }
 
-    /// `GET /openapi/v2` as [`V2_PROTOBUF`].
+    /// Returns the document for `GET /openapi/v2` with the content type [`V2_PROTOBUF`].
     pub fn v2_protobuf(&self) -> Arc<Compressed> {
         let document = self.v2_protobuf.get_or_init(|| {
             let value = self.v2_document();
@@ -193,7 +194,7 @@ impl OpenApi {
     }
 }
 
-/// `api/v1`, `apis/apps/v1`
+/// Returns the URL path of a group version, such as `api/v1` or `apis/apps/v1`.
 fn path_of(group: &str, version: &str) -> String {
     if group.is_empty() {
         format!("api/{version}")

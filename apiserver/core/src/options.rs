@@ -1,4 +1,4 @@
-//! The options of requests, read from the query (and for deletions from the body too), with upstream's checks.
+//! Parses and validates request options from the query string and, for deletes, from the body.
 //!
 //! Follows `apimachinery/pkg/apis/meta/{v1,internalversion}/validation/validation.go` (1.36).
 
@@ -11,7 +11,7 @@ use crate::request_info::{query_pairs, truthy};
 use crate::status::ApiError;
 use crate::tree;
 
-/// How a list reads its resource version.
+/// The `resourceVersionMatch` option of a list request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResourceVersionMatch {
     Exact,
@@ -23,7 +23,7 @@ pub enum ResourceVersionMatch {
 pub struct ListOptions {
     pub label_selector: LabelSelector,
     pub field_selector: FieldSelector,
-    /// The selectors as given, for error texts.
+    /// The selectors as the client sent them, for error messages.
     pub label_selector_text: String,
     pub field_selector_text: String,
     pub watch: bool,
@@ -31,17 +31,17 @@ pub struct ListOptions {
     pub resource_version: String,
     pub resource_version_match: Option<ResourceVersionMatch>,
     pub timeout_seconds: Option<u64>,
-    /// 0: no limit.
+    /// The page size; 0 means no limit.
     pub limit: u64,
     pub continue_token: String,
     pub send_initial_events: Option<bool>,
 }
 
 impl ListOptions {
-    /// Reads and checks the options.
+    /// Parses and validates the options.
     ///
     /// # Errors
-    /// 400 for what cannot be read, 422 for what does not go together.
+    /// Returns 400 for malformed values, and 422 for invalid combinations.
     pub fn from_query(query: &str) -> Result<Self, ApiError> {
         let mut options = Self::default();
         let mut matching = String::new();
@@ -152,7 +152,7 @@ impl ListOptions {
     }
 }
 
-/// How to handle unknown and repeated fields.
+/// The `fieldValidation` option: how to handle unknown and duplicate fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum FieldValidation {
     Ignore,
@@ -161,13 +161,13 @@ pub enum FieldValidation {
     Strict,
 }
 
-/// The kind of write whose options are read.
+/// The kind of write request, which determines the valid options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteKind {
     Create,
     Update,
     Patch,
-    /// A patch by server-side apply.
+    /// A server-side apply patch.
     Apply,
 }
 
@@ -175,18 +175,18 @@ pub enum WriteKind {
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct WriteOptions {
     pub dry_run: bool,
-    /// The value in the request, possibly empty. See [`field_manager`].
+    /// The `fieldManager` parameter, which may be empty. See [`field_manager`].
     pub field_manager: String,
     pub field_validation: FieldValidation,
-    /// Apply takes fields from other managers.
+    /// Whether server-side apply takes over conflicting fields from other managers.
     pub force: bool,
 }
 
 impl WriteOptions {
-    /// Reads and checks the options.
+    /// Parses and validates the options.
     ///
     /// # Errors
-    /// 422 (400 for values that cannot be read).
+    /// Returns 422 for invalid options.
     pub fn from_query(query: &str, kind: WriteKind) -> Result<Self, ApiError> {
         let mut options = Self::default();
         let mut force = None;
@@ -253,7 +253,7 @@ fn check_dry_run(given: &[String]) -> Option<FieldError> {
         .then(|| FieldError::not_supported(&FieldPath::new("dryRun"), json!(given), &["All"]))
 }
 
-/// The name under which a write owns fields: the given one, or the first part of the user agent.
+/// Returns the field manager of a write: the given one, or else the user agent up to its first slash.
 pub fn field_manager(given: &str, user_agent: &str) -> String {
     if !given.is_empty() {
         return given.to_owned();
@@ -270,7 +270,7 @@ pub enum PropagationPolicy {
     Foreground,
 }
 
-/// The option that deletes an unreadable value.
+/// The delete option that removes an object even if its stored value can't be decoded.
 pub const IGNORE_READ_ERRORS: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";
 
 /// Options of delete and deletecollection.
@@ -278,7 +278,7 @@ pub const IGNORE_READ_ERRORS: &str = "ignoreStoreReadErrorWithClusterBreakingPot
 pub struct DeleteOptions {
     pub grace_period_seconds: Option<i64>,
     pub propagation_policy: Option<PropagationPolicy>,
-    /// The older form of the propagation policy.
+    /// The deprecated predecessor of `propagationPolicy`.
     pub orphan_dependents: Option<bool>,
     pub precondition_uid: Option<String>,
     pub precondition_resource_version: Option<String>,
@@ -287,10 +287,10 @@ pub struct DeleteOptions {
 }
 
 impl DeleteOptions {
-    /// Reads the body if there is one, else the query.
+    /// Parses the options from the body if there is one, and otherwise from the query.
     ///
     /// # Errors
-    /// 400 for a body of another kind, 422 for values that do not fit.
+    /// Returns 400 if the body isn't a `DeleteOptions`, and 422 for invalid values.
     pub fn read(query: &str, body: Option<&Value>) -> Result<Self, ApiError> {
         let mut options = Self::default();
         let mut policy = String::new();

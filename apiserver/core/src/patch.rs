@@ -62,7 +62,7 @@ fn unsupported(accepted: &[PatchType]) -> ApiError {
     ApiError::unsupported_media_type(&media_types)
 }
 
-/// Patches `current`.
+/// Applies a patch to `current` and returns the normalized result.
 ///
 /// # Errors
 /// 400 for a patch that does not parse or is malformed, 413 for too many operations, 415 for a strategic patch
@@ -116,8 +116,8 @@ pub fn patch(
     })
 }
 
-/// Typed objects always have a `spec` and a `status` in Go: a JSON patch may add a field to one that is empty, and so isn't
-/// there.
+/// Applies a JSON patch with an empty `spec` and `status` filled in. Go's typed objects always have both, so a patch
+/// may add fields below them.
 fn json_patch_typed(patch: &[u8], current: &Value, schema: Option<Schema<'_>>) -> Result<Value, ApiError> {
     let builtin = schema.filter(|schema| std::ptr::eq(schema.table(), kubeschema::builtin()));
     let is_struct = |name: &str| {
@@ -150,13 +150,13 @@ fn json_patch_typed(patch: &[u8], current: &Value, schema: Option<Schema<'_>>) -
     Ok(patched)
 }
 
-/// A patch whose outcome is not an object of the kind.
+/// Returns the error for a patch whose result isn't a valid object of the kind.
 fn not_valid(patched: &Value, why: &str) -> ApiError {
     let error = FieldError::invalid(&FieldPath::new("patch"), patched.to_string(), why);
     ApiError::invalid("", "", "", &[error])
 }
 
-/// A patch that does not apply to the object.
+/// Returns the error for a patch that can't be applied to the object.
 fn unprocessable() -> ApiError {
     ApiError::new(
         422,

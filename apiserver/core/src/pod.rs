@@ -1,4 +1,4 @@
-//! The parts of a pod that validation, admission and authorization have to agree on.
+//! Facts about pods that validation, admission and authorization share.
 
 mod references;
 
@@ -7,7 +7,7 @@ pub(crate) use references::{Kind, Location, Reference, references};
 use crate::tree;
 use serde_json::Value;
 
-/// The annotation of a pod that shows a node's static pod.
+/// The annotation that marks a mirror pod, the API object for a node's static pod.
 pub(crate) const MIRROR: &str = "kubernetes.io/config.mirror";
 pub(crate) const CONTAINER_LISTS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
 
@@ -15,7 +15,7 @@ pub(crate) fn is_mirror(pod: &Value) -> bool {
     tree::annotation(pod, MIRROR).is_some()
 }
 
-/// Where the objects of a resource have their pod template.
+/// Returns the path of the pod template in objects of a resource, if they have one.
 pub(crate) fn template_path(group: &str, resource: &str) -> Option<&'static [&'static str]> {
     match (group, resource) {
         ("", "podtemplates") => Some(&["template"]),

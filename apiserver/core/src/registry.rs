@@ -1,7 +1,7 @@
 //! All resources that are served, by group, version and name.
 //!
-//! Built once from the discovery table; custom resources join and leave by [`Registry::insert`] and
-//! [`Registry::remove`]. The shell keeps it behind a shared pointer and swaps a changed copy in.
+//! It is built once from the discovery table; custom resources are added by [`Registry::insert`] and removed by
+//! [`Registry::remove`]. The server keeps it behind a shared pointer and swaps in a modified copy.
 
 mod aggregated_resources;
 mod discovery_table;
@@ -15,7 +15,7 @@ use crate::resource::{GroupResource, GroupVersionResource, Resource};
 pub use aggregated_resources::aggregated_resources;
 pub use discovery_table::built_in_resources;
 
-/// The served resources.
+/// An index of all served resources.
 #[derive(Clone, Debug, Default)]
 pub struct Registry {
     by_resource: BTreeMap<GroupVersionResource, Arc<Resource>>,
@@ -59,7 +59,7 @@ impl Registry {
         self.by_kind.get(gvk).and_then(|gvr| self.by_resource.get(gvr))
     }
 
-    /// The versions of a resource, the stored one first.
+    /// Returns all versions of a resource, with the storage version first.
     pub fn versions_of(&self, resource: &GroupResource) -> Vec<&Arc<Resource>> {
         let mut found: Vec<_> = self
             .iter()
@@ -73,13 +73,13 @@ impl Registry {
         self.by_resource.values()
     }
 
-    /// One resource for each storage prefix, the one of the stored version: what a watch cache is made for.
+    /// Returns the storage version of each stored resource. Each of them gets one watch cache.
     pub fn stored(&self) -> impl Iterator<Item = &Arc<Resource>> {
         self.iter()
             .filter(|resource| resource.is_stored() && !resource.needs_conversion())
     }
 
-    /// The resource of the stored version behind a served one.
+    /// Returns the storage version of a served resource.
     pub fn storage_of(&self, resource: &Resource) -> Option<&Arc<Resource>> {
         self.by_kind(&resource.storage_kind)
     }
@@ -100,7 +100,7 @@ pub(crate) fn test_resource(plural: &str) -> Resource {
     built_in_resources()
         .into_iter()
         .find(|resource| resource.gvr.resource == plural && !resource.needs_conversion())
-        .expect("a built-in resource")
+        .expect("the test names a built-in resource")
 }
 
 #[cfg(test)]

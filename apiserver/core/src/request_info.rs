@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use crate::field_selector;
 use crate::resource::{GroupResource, GroupVersionResource};
 
-/// The reading of one request.
+/// The verb and the target of an HTTP request, parsed from its method and URL.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct RequestInfo {
     /// False for paths such as `/healthz`, `/apis` and `/openapi/v3`: then only `path` and `verb` (the method in
@@ -17,7 +17,7 @@ pub struct RequestInfo {
     /// The path without the query.
     pub path: String,
     pub verb: String,
-    /// `api` or `apis`.
+    /// The first path segment: `api` or `apis`.
     pub api_prefix: String,
     pub api_group: String,
     pub api_version: String,
@@ -28,9 +28,9 @@ pub struct RequestInfo {
     /// The parts after the API version and namespace: resource, name, subresource and what follows it, for
     /// example the path behind `proxy`.
     pub parts: Vec<String>,
-    /// The path uses the old form `/watch/...`.
+    /// Whether the path uses the deprecated `/watch/...` form.
     pub deprecated_watch: bool,
-    /// The resource comes after `/namespaces/NAME` in the path.
+    /// Whether the resource follows `/namespaces/NAME` in the path.
     pub below_namespace: bool,
 }
 
@@ -38,10 +38,10 @@ const LIST_PARAMETERS: [&str; 4] = ["command", "dryRun", "exclude", "ports"];
 const NAMESPACE_SUBRESOURCES: [&str; 2] = ["status", "finalize"];
 
 impl RequestInfo {
-    /// Reads a request. `query` is the raw query string, without `?`; it may be empty.
+    /// Parses a request. `query` is the raw query string without `?`, and may be empty.
     ///
     /// # Errors
-    /// The text of a bad request, when a special verb is not followed by a resource.
+    /// Returns the message for a 400 response if `/watch` or `/proxy` isn't followed by a resource.
     pub fn read(method: &str, path: &str, query: &str) -> Result<Self, String> {
         let mut info = Self {
             path: path.to_owned(),
@@ -117,7 +117,7 @@ impl RequestInfo {
             "delete" => self.verb = "deletecollection".to_owned(),
             _ => {}
         }
-        // One object selected by name is authorized as that object.
+        // A list or watch that selects one object by `metadata.name` is authorized for that name.
         if self.has_selectors()
             && self.verb != "deletecollection"
             && let Some(selector) = query_value(query, "fieldSelector")
@@ -134,7 +134,7 @@ impl RequestInfo {
         !self.deprecated_watch && matches!(self.verb.as_str(), "list" | "watch" | "deletecollection")
     }
 
-    /// The path up to the subresource, and the rest as it was sent. A proxy forwards that rest.
+    /// Splits the path after the subresource. The rest isn't decoded, because a proxy forwards it.
     pub fn split_after_subresource(&self) -> (&str, &str) {
         let path = self.path.trim_end_matches('/');
         let further_parts = self.parts.len().saturating_sub(3);
@@ -152,8 +152,8 @@ impl RequestInfo {
     }
 }
 
-/// Go's boolean forms, and a parameter without value counts as true (upstream `Convert_Slice_string_To_bool`:
-/// everything but `false` and `0` is true).
+/// Parses a boolean query parameter. Everything but `false` and `0` is true, including an empty value (upstream's
+/// `Convert_Slice_string_To_bool`).
 pub fn truthy(value: &str) -> bool {
     !(value.eq_ignore_ascii_case("false") || value == "0")
 }

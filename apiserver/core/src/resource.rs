@@ -1,4 +1,4 @@
-//! Names of things in the API, and one served resource.
+//! API group, version and resource names, and the description of a served resource.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use crate::custom::CustomVersion;
 use crate::field_selector::FieldRule;
 use crate::strategy::Strategy;
 
-/// A group and a resource in it: `deployments.apps`, or `pods` for the group without name.
+/// An API group and a resource. It prints as `deployments.apps`, or as `pods` for the core group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct GroupResource {
     pub group: String,
@@ -61,13 +61,13 @@ impl GroupVersionResource {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subresource {
     pub name: String,
-    /// The kind of its bodies; for example `autoscaling/v1 Scale`. An empty group and version in the discovery
-    /// table means those of the resource, and is filled in here.
+    /// The kind of its request and response bodies, such as `autoscaling/v1 Scale`. Group and version are always filled
+    /// in, even where the discovery table omits them.
     pub kind: GroupVersionKind,
     pub verbs: Vec<String>,
 }
 
-/// One resource in one version, as served.
+/// A served API resource in one version.
 #[derive(Clone)]
 pub struct Resource {
     pub gvr: GroupVersionResource,
@@ -89,11 +89,11 @@ pub struct Resource {
     pub field_rule: FieldRule,
     /// The behaviour that is specific to this resource.
     pub strategy: Arc<dyn Strategy>,
-    /// Defined by a CustomResourceDefinition.
+    /// Whether a CRD defines this resource.
     pub custom: bool,
-    /// The version of the definition.
+    /// The CRD version that defines this resource, if any.
     pub defined_by: Option<CustomVersion>,
-    /// Another API server answers for it, or this one out of what others know: nothing of it is stored here.
+    /// Whether the resource belongs to an aggregated API, or is computed from other sources. It isn't stored here.
     pub aggregated: bool,
 }
 
@@ -127,7 +127,7 @@ impl Resource {
         }
     }
 
-    /// The schema of a kind that requests about this resource send: its own, or that of a subresource.
+    /// Returns the schema of a request body's kind, which is the resource's own or that of a subresource.
     pub fn schema_of(&self, kind: &GroupVersionKind) -> Option<Schema<'_>> {
         if *kind == self.gvk() {
             self.schema()
@@ -141,7 +141,7 @@ impl Resource {
         if let Some(version) = &self.defined_by {
             return version.deprecation();
         }
-        // The lifecycle tags in `k8s.io/api` 1.36.
+        // These messages follow the lifecycle tags in `k8s.io/api` 1.36.
         let text = match (self.gvr.group.as_str(), self.gvr.resource.as_str()) {
             ("", "endpoints") => {
                 "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice"
@@ -162,23 +162,23 @@ impl Resource {
             .find(|subresource| subresource.name == name)
     }
 
-    /// Objects of it are stored; false for reviews and other answers without state.
+    /// Whether objects of this resource are persisted. Reviews and other virtual resources aren't.
     pub fn is_stored(&self) -> bool {
         self.has_verb("get") && !self.aggregated && self.kind != "ComponentStatus"
     }
 
-    /// The objects in the store are of another version than the one served.
+    /// Whether the storage version differs from this served version.
     pub fn needs_conversion(&self) -> bool {
         self.storage_kind != self.gvk()
     }
 
-    /// A webhook converts between its versions.
+    /// Whether a CRD conversion webhook converts between the resource's versions.
     pub fn has_conversion_webhook(&self) -> bool {
         let version = self.defined_by.as_ref();
         version.is_some_and(|version| version.definition.conversion_webhook().is_some())
     }
 
-    /// The key of an object. `namespace` is ignored for cluster-scoped resources.
+    /// Returns an object's key in the store. `namespace` is ignored for cluster-scoped resources.
     pub fn key(&self, namespace: &str, name: &str) -> String {
         if self.namespaced {
             format!("{}/{namespace}/{name}", self.storage_prefix)
@@ -187,7 +187,7 @@ impl Resource {
         }
     }
 
-    /// The prefix of the keys of all objects, or of those in a namespace when it is not empty; ends with a slash.
+    /// Returns the key prefix, ending in a slash, of the objects in `namespace`, or of all objects if it is empty.
     pub fn key_prefix(&self, namespace: &str) -> String {
         if self.namespaced && !namespace.is_empty() {
             format!("{}/{namespace}/", self.storage_prefix)

@@ -1,16 +1,16 @@
-//! The meaning of the resource version in a read.
+//! Interprets the `resourceVersion` parameter of get, list and watch requests.
 //!
 //! Follows the tables of `apiserver/pkg/storage/interfaces.go` and the API concepts documentation (1.36).
 
 use crate::options::{ListOptions, ResourceVersionMatch};
 use crate::status::ApiError;
 
-/// The state that a get or list requests.
+/// The consistency that a get or list request asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadAt {
-    /// Nothing older than the latest acknowledged write.
+    /// A consistent read, which includes the latest acknowledged write.
     MostRecent,
-    /// Whatever is at hand.
+    /// Any available state, which may be stale.
     Any,
     /// The given revision or a later one.
     NotOlderThan(u64),
@@ -18,21 +18,21 @@ pub enum ReadAt {
     Exact(u64),
 }
 
-/// The start of a watch.
+/// The point at which a watch starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WatchFrom {
-    /// The most recent state as synthetic additions, then changes (no resource version given).
+    /// Sends the most recent state as `ADDED` events, then changes. Used if `resourceVersion` is unset.
     MostRecent,
-    /// Any state at hand as synthetic additions, then changes (`0`).
+    /// Sends any available state as `ADDED` events, then changes. Used for `resourceVersion=0`.
     Any,
-    /// The changes after a revision.
+    /// Sends only the changes after this revision.
     After(u64),
 }
 
 /// Parses a resource version in a request. An empty one is 0.
 ///
 /// # Errors
-/// 400 when it is not a number, as upstream says it.
+/// Returns 400 with upstream's message if it isn't a number.
 pub fn parse(text: &str) -> Result<u64, ApiError> {
     if text.is_empty() {
         return Ok(0);
@@ -50,10 +50,10 @@ pub fn parse(text: &str) -> Result<u64, ApiError> {
     })
 }
 
-/// The state that a get requests.
+/// Interprets the resource version of a get request.
 ///
 /// # Errors
-/// As [`parse`].
+/// Returns 400 if it isn't a number.
 pub fn of_get(resource_version: &str) -> Result<ReadAt, ApiError> {
     Ok(match (resource_version, parse(resource_version)?) {
         ("", _) => ReadAt::MostRecent,
@@ -62,10 +62,10 @@ pub fn of_get(resource_version: &str) -> Result<ReadAt, ApiError> {
     })
 }
 
-/// The state that a list without a continue token requests. `options` must have been validated.
+/// Interprets the resource version of a list without a continue token. `options` must have been validated.
 ///
 /// # Errors
-/// As [`parse`].
+/// Returns 400 if it isn't a number.
 pub fn of_list(options: &ListOptions) -> Result<ReadAt, ApiError> {
     let revision = parse(&options.resource_version)?;
     Ok(
@@ -77,17 +77,17 @@ pub fn of_list(options: &ListOptions) -> Result<ReadAt, ApiError> {
             (_, Some(ResourceVersionMatch::Exact)) => ReadAt::Exact(revision),
             _ if revision == 0 => ReadAt::Any,
             (_, Some(ResourceVersionMatch::NotOlderThan)) => ReadAt::NotOlderThan(revision),
-            // The older form: a limit together with a resource version asked for that exact version.
+            // For backward compatibility, a limit together with a resource version means an exact match.
             (_, None) if options.limit > 0 => ReadAt::Exact(revision),
             (_, None) => ReadAt::NotOlderThan(revision),
         },
     )
 }
 
-/// The start of a watch.
+/// Interprets the resource version of a watch request.
 ///
 /// # Errors
-/// As [`parse`].
+/// Returns 400 if it isn't a number.
 pub fn of_watch(resource_version: &str) -> Result<WatchFrom, ApiError> {
     Ok(match (resource_version, parse(resource_version)?) {
         ("", _) => WatchFrom::MostRecent,

@@ -1,15 +1,15 @@
 //! The table of routes. A request for a resource reaches a handler only if a row allows it.
 //!
-//! Authorization trusts the namespace and the verb that the path names. So a path with the wrong scope, or with a method
-//! that doesn't fit its verb, must lead nowhere. Follows `apiserver/pkg/endpoints/installer.go` (1.36), but HEAD is
-//! allowed for objects and lists.
+//! Authorization trusts the namespace and the verb derived from the path. A path with the wrong scope, or a method that
+//! doesn't match its verb, must therefore reach no handler. Follows `apiserver/pkg/endpoints/installer.go` (1.36), but
+//! HEAD is allowed for objects and lists.
 
 use crate::{ApiError, RequestInfo, Resource, names};
 
-/// The handler of a request.
+/// Selects the handler for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Route {
-    /// A verb of the resource or of the subresource that the path names.
+    /// A standard verb on the resource or subresource.
     Verb(Verb),
     Connect(Connect),
 }
@@ -30,25 +30,25 @@ pub enum Verb {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Connect {
     Log,
-    /// `exec`, `attach` and `portforward`.
+    /// A streaming request: `exec`, `attach` or `portforward`.
     Stream,
     Proxy,
 }
 
-/// What a path names.
+/// The shape of a request path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
-    /// A namespaced resource without a namespace.
+    /// The collection of a namespaced resource across all namespaces.
     AllNamespaces,
     Collection,
     Object,
-    /// Any of the above after `/watch/`.
+    /// A collection or object under the deprecated `/watch/` prefix.
     Watch,
     Subresource,
     Connect(Connect),
 }
 
-/// The form of the path, the methods, and the verb that the resource or subresource must list in discovery.
+/// Each route has a path shape, HTTP methods, and the verb that the resource or subresource must list in discovery.
 const ROUTES: &[(Form, &[&str], Verb)] = &[
     (Form::AllNamespaces, &["GET", "HEAD"], Verb::List),
     (Form::AllNamespaces, &["GET"], Verb::Watch),
@@ -90,7 +90,7 @@ pub fn route(method: &str, info: &RequestInfo, resource: &Resource) -> Result<Ro
         .filter(|(known, _, verb)| *known == form && served.iter().any(|served| served == verb.name()))
         .peekable();
     rows.peek().ok_or_else(ApiError::path_not_found)?;
-    // OPTIONS has no verb. Only a rule for all verbs authorizes it.
+    // OPTIONS maps to no verb, so only an RBAC rule for all verbs authorizes it.
     let is_authorized = |verb: Verb| info.verb == verb.name() || method == "OPTIONS";
     let Some(&(_, _, verb)) =
         rows.find(|(_, methods, verb)| methods.contains(&method) && is_authorized(*verb))
@@ -110,7 +110,7 @@ pub fn route(method: &str, info: &RequestInfo, resource: &Resource) -> Result<Ro
     })
 }
 
-/// The form of the path, and the verbs that are served there.
+/// Returns the shape of the path, and the verbs that are served there.
 fn form<'r>(info: &RequestInfo, resource: &'r Resource) -> Option<(Form, &'r [String])> {
     let is_core = resource.gvr.group.is_empty();
     if is_core != (info.api_prefix == "api")

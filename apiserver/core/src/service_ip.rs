@@ -1,9 +1,8 @@
 //! Chooses the cluster IPs and node ports of Services.
 //!
-//! Follows `pkg/registry/core/service/{ipallocator,portallocator,storage/alloc.go}` (1.36). A range has two parts:
-//! the lower one is reserved for addresses that users choose, as long as the upper one has room. Whether an address
-//! is taken is a question to the caller. The shell ensures with a guarded write that two API servers can't take the
-//! same one.
+//! Follows `pkg/registry/core/service/{ipallocator,portallocator,storage/alloc.go}` (1.36). A range has two bands: the
+//! lower one is reserved for addresses that users choose, as long as the upper one has room. The caller reports which
+//! addresses are taken. The server uses a guarded write, so that two API servers can't allocate the same one.
 
 mod allocation;
 
@@ -13,7 +12,7 @@ use ipnet::IpNet;
 
 pub use allocation::{Allocated, ServiceAllocator, Taken, released};
 
-/// Node ports when nothing else is configured.
+/// The default range of node ports.
 pub const NODE_PORTS: std::ops::RangeInclusive<u16> = 30000..=32767;
 
 fn nth(network: &IpNet, index: u128) -> IpAddr {
@@ -26,7 +25,7 @@ fn nth(network: &IpNet, index: u128) -> IpAddr {
     }
 }
 
-/// How many addresses of a range can be given out: not the first, and in IPv4 not the last. Huge ranges are cut.
+/// Counts the allocatable addresses of a range: all but the first and, in IPv4, the last. Ranges are capped at 2^64.
 fn usable(network: &IpNet) -> u128 {
     let host_bits = network.max_prefix_len() - network.prefix_len();
     let size = if host_bits >= 64 {
@@ -38,7 +37,7 @@ fn usable(network: &IpNet) -> u128 {
     size.saturating_sub(reserved)
 }
 
-/// The size of the lower band: a sixteenth, between 16 and 256 (`calculateRangeOffset`).
+/// Returns the size of the band for static IPs: a sixteenth of the range, between 16 and 256 (`calculateRangeOffset`).
 fn static_band(usable: u128) -> u128 {
     const MIN: u128 = 16;
     if usable < MIN {
@@ -48,12 +47,12 @@ fn static_band(usable: u128) -> u128 {
     }
 }
 
-/// The first address of a range: that of the `kubernetes` Service.
+/// Returns the first usable address of a range, which the `kubernetes` Service gets.
 pub fn first_ip(network: &IpNet) -> IpAddr {
     nth(network, 1)
 }
 
-/// A free address: in the upper band from a random place on, else in the lower one. `None`: the range is full.
+/// Picks a free address from a random offset, preferring the upper band. Returns `None` if the range is full.
 pub fn pick_ip(network: &IpNet, taken: impl Fn(IpAddr) -> bool, random: u64) -> Option<IpAddr> {
     let usable = usable(network);
     let band = static_band(usable);
@@ -70,7 +69,8 @@ fn pick(from: u128, to: u128, random: u64, free: impl Fn(u128) -> bool) -> Optio
         .find(|index| free(*index))
 }
 
-/// A free node port, from the upper band first (`calculateRangeOffset` of ports: 1/32, between 16 and 128).
+/// Picks a free node port, preferring the upper band. The lower band is 1/32 of the range, between 16 and 128 ports
+/// (`calculateRangeOffset`).
 pub fn pick_port(
     ports: &std::ops::RangeInclusive<u16>,
     taken: impl Fn(u16) -> bool,

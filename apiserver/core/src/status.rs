@@ -93,19 +93,19 @@ pub struct Cause {
     pub field: String,
 }
 
-/// The subject of an error.
+/// Identifies the object that an error is about, and lists the causes (`metav1.StatusDetails`).
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Details {
     pub name: String,
     pub group: String,
-    /// A resource name (`pods`) or a kind (`Pod`), as upstream has it for each reason.
+    /// A resource name (`pods`) or a kind (`Pod`), depending on the reason, as in upstream.
     pub kind: String,
     pub uid: String,
     pub causes: Vec<Cause>,
     pub retry_after_seconds: u32,
 }
 
-/// A failed request, in the form that clients get.
+/// An API error, which is sent to the client as a `Status` object.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct ApiError {
     pub code: u16,
@@ -160,7 +160,7 @@ impl ApiError {
         Self::new(404, Reason::NotFound, message).about(resource, name)
     }
 
-    /// A path that no resource or endpoint serves.
+    /// Returns the 404 for a path that no resource or endpoint serves.
     pub fn path_not_found() -> Self {
         let mut error = Self::new(
             404,
@@ -176,7 +176,7 @@ impl ApiError {
         Self::new(409, Reason::AlreadyExists, message).about(resource, name)
     }
 
-    /// All generated names were taken.
+    /// Returns the 409 for a create in which every generated name was already taken.
     pub fn generate_name_conflict(resource: &GroupResource, name: &str) -> Self {
         let message = format!(
             "{resource} {} already exists, the server was not able to generate a unique name for the object",
@@ -195,7 +195,7 @@ impl ApiError {
         Self::new(409, Reason::Conflict, message).about(resource, name)
     }
 
-    /// The `resourceVersion` given is not the one stored.
+    /// Returns the 409 for a write with a stale `resourceVersion`.
     pub fn modified(resource: &GroupResource, name: &str) -> Self {
         Self::conflict(
             resource,
@@ -204,7 +204,7 @@ impl ApiError {
         )
     }
 
-    /// Another field manager owns fields that an apply request wants to change.
+    /// Returns the 409 for a server-side apply that would change fields of another manager.
     pub fn apply_conflict(causes: Vec<Cause>, message: impl Into<String>) -> Self {
         let mut error = Self::new(409, Reason::Conflict, message);
         error.details = Some(Box::new(Details {
@@ -214,7 +214,7 @@ impl ApiError {
         error
     }
 
-    /// `group` and `kind` are those of the object, for example `apps` and `Deployment`.
+    /// Returns the 422 for an invalid object. `group` and `kind` are the object's, such as `apps` and `Deployment`.
     pub fn invalid(group: &str, kind: &str, name: &str, errors: &[FieldError]) -> Self {
         let qualified = if group.is_empty() {
             kind.to_owned()
@@ -244,7 +244,7 @@ impl ApiError {
         error
     }
 
-    /// `pods "x" is forbidden: why`; without a name, or without a resource, shorter.
+    /// Returns a 403 with the message `pods "x" is forbidden: why`. An empty name or resource is left out.
     pub fn forbidden(resource: &GroupResource, name: &str, why: impl fmt::Display) -> Self {
         let message = if resource.resource.is_empty() {
             format!("forbidden: {why}")
@@ -268,17 +268,18 @@ impl ApiError {
         Self::new(410, Reason::Gone, message)
     }
 
-    /// A resource version that is compacted away.
+    /// Returns the 410 for a resource version that has been compacted.
     pub fn expired(message: impl Into<String>) -> Self {
         Self::new(410, Reason::Expired, message)
     }
 
-    /// A watch from a resource version older than the history kept.
+    /// Returns the 410 for a watch from a resource version older than the retained history.
     pub fn too_old_resource_version(requested: u64, oldest: u64) -> Self {
         Self::expired(format!("too old resource version: {requested} ({oldest})"))
     }
 
-    /// A continue token whose revision is compacted; `token` goes on from the same key at the latest revision.
+    /// Returns the 410 for a continue token whose revision was compacted. `token` resumes from the same key at the
+    /// latest revision.
     pub fn expired_continue(token: String) -> Self {
         let mut error = Self::expired(
             "The provided continue parameter is too old to display a consistent list result. You can start a new \
@@ -291,12 +292,12 @@ impl ApiError {
         error
     }
 
-    /// An exact list of a compacted revision.
+    /// Returns the 410 for a list at an exact revision that has been compacted.
     pub fn expired_list() -> Self {
         Self::expired("The resourceVersion for the provided list is too old.")
     }
 
-    /// A resource version that the server has not reached in time.
+    /// Returns the 504 for a resource version that the server didn't reach in time.
     pub fn resource_version_too_large(requested: u64, current: u64) -> Self {
         Self::timeout(
             format!("Too large resource version: {requested}, current: {current}"),
@@ -313,7 +314,7 @@ impl ApiError {
         Self::new(429, Reason::TooManyRequests, message).with_retry_after(retry_after_seconds)
     }
 
-    /// An eviction that a disruption budget does not allow now.
+    /// Returns the 429 for an eviction that would violate a PodDisruptionBudget.
     pub fn disruption_budget(message: impl Into<String>) -> Self {
         Self::new(
             429,
@@ -331,7 +332,7 @@ impl ApiError {
         Self::new(504, Reason::Timeout, format!("Timeout: {message}")).with_retry_after(retry_after_seconds)
     }
 
-    /// The operation could not be finished in time and may be tried again.
+    /// Returns the 500 for an operation that timed out and may be retried.
     pub fn server_timeout(resource: &GroupResource, operation: &str, retry_after_seconds: u32) -> Self {
         let message = format!(
             "The {operation} operation against {resource} could not be completed at this time, please try again."
@@ -349,7 +350,7 @@ impl ApiError {
         Self::new(405, Reason::MethodNotAllowed, message).about(resource, "")
     }
 
-    /// A method that a path without resources does not serve.
+    /// Returns the 405 for an unsupported HTTP method, without naming a resource.
     pub fn path_method_not_allowed() -> Self {
         Self::new(
             405,
@@ -399,7 +400,7 @@ impl ApiError {
         Self::new(503, Reason::ServiceUnavailable, message)
     }
 
-    /// The body of the answer.
+    /// Returns the `Status` object for the response body.
     pub fn to_status(&self) -> Value {
         let mut metadata = Map::new();
         if let Some(token) = &self.continue_token {

@@ -1,8 +1,8 @@
-//! What is special about a resource: hooks of the one write pipeline.
+//! Strategies: the resource-specific hooks of the write pipeline.
 //!
-//! The pipeline calls, in order — create: `default`, `prepare_for_create`, admission, `validate`;
-//! update: `default`, `prepare_for_update`, admission, `validate_update`; status and other subresources alike
-//! with their own hooks. Follows the strategies in `pkg/registry/*/*/strategy.go` (1.36).
+//! A create calls `default`, `prepare_for_create`, admission and `validate`, in this order. An update calls `default`,
+//! `prepare_for_update`, admission and `validate_update`. Subresources such as `status` have their own hooks. Follows
+//! the strategies in `pkg/registry/*/*/strategy.go` (1.36).
 
 mod built_in;
 mod hooks;
@@ -15,42 +15,42 @@ use crate::field_error::ErrorList;
 pub use built_in::built_in;
 pub(crate) use hooks::qos_class;
 
-/// How the objects of a resource go away.
+/// How the objects of a resource are deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeleteStyle {
-    /// Immediately, unless there are finalizers.
+    /// The object is removed immediately, unless it has finalizers.
     Immediate,
-    /// After a grace period, by the node agent.
+    /// The node agent removes the pod within its grace period.
     Pod,
-    /// By the namespace controller, after `spec.finalizers` are removed.
+    /// The namespace is removed once the namespace controller has cleared `spec.finalizers`.
     Namespace,
 }
 
-/// The default for dependents if the deletion request contains no policy.
+/// The propagation policy for delete requests that don't specify one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DefaultPropagation {
     Background,
     Orphan,
 }
 
-/// The hooks. The defaults suit a resource without special behaviour.
+/// The resource-specific hooks for writes. The default methods suit a resource without special behaviour.
 pub trait Strategy: Send + Sync {
-    /// Fills in what the user left out. Also run on objects read from the store.
+    /// Sets default values. It also runs on objects read from the store.
     fn default(&self, _object: &mut Value) {}
 
-    /// Clears what a user may not set at creation, sets the first generation.
+    /// Clears the fields that a user may not set on create, and sets the first generation.
     fn prepare_for_create(&self, _object: &mut Value) {}
 
-    /// Takes fields from `old` that an update of the main resource may not change; counts the generation.
+    /// Restores the fields that an update of the main resource may not change, and increments the generation if needed.
     fn prepare_for_update(&self, _new: &mut Value, _old: &Value) {}
 
-    /// Takes everything from `old` that an update of `subresource` (`status`, `approval`, …) may not change.
+    /// Restores the fields that an update of `subresource`, such as `status` or `approval`, may not change.
     fn prepare_for_subresource_update(&self, _subresource: &str, _new: &mut Value, _old: &Value) {}
 
-    /// Adds timestamps for what a created or updated object reports first. `now` is RFC 3339.
+    /// Sets server-generated timestamps, such as `lastPhaseTransitionTime`. `now` is in RFC 3339 format.
     fn note_time(&self, _new: &mut Value, _old: Option<&Value>, _now: &str) {}
 
-    /// Marks an object whose deletion is asked for the first time. `now` is RFC 3339.
+    /// Runs on the first delete request for an object. `now` is in RFC 3339 format.
     fn prepare_for_deletion(&self, _object: &mut Value, _now: &str) {}
 
     fn validate(&self, _object: &Value) -> ErrorList {
@@ -65,22 +65,22 @@ pub trait Strategy: Send + Sync {
         ErrorList::new()
     }
 
-    /// Texts of `Warning` headers for a created or updated object.
+    /// Returns the messages for `Warning` headers about a created or updated object.
     fn warnings(&self, _new: &Value, _old: Option<&Value>) -> Vec<String> {
         Vec::new()
     }
 
-    /// Why `name` isn't valid for such an object, or empty. `prefix`: it is a `generateName`.
+    /// Returns the reasons why `name` is invalid, if any. `prefix` is true for a `generateName`.
     fn validate_name(&self, name: &str, prefix: bool) -> Vec<String> {
         crate::names::dns1123_subdomain(name, prefix)
     }
 
-    /// A PUT of a missing object creates it.
+    /// Whether a PUT of a missing object creates it.
     fn allow_create_on_update(&self) -> bool {
         false
     }
 
-    /// A PUT without `resourceVersion` overwrites.
+    /// Whether a PUT without `resourceVersion` is allowed.
     fn allow_unconditional_update(&self) -> bool {
         true
     }
@@ -94,7 +94,7 @@ pub trait Strategy: Send + Sync {
     }
 }
 
-/// No special behaviour at all.
+/// The strategy of a resource without special behaviour.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Plain;
 

@@ -1,4 +1,4 @@
-//! Server-side printing: objects as rows of a `meta.k8s.io/v1` Table.
+//! Server-side printing: renders objects as rows of a `meta.k8s.io/v1` Table.
 //!
 //! Every kind has one [`Printer`]: its columns and a function from an object to a row's cells. Time is an
 //! argument; nothing here reads a clock. Columns, their order and priorities follow Kubernetes 1.36,
@@ -28,7 +28,7 @@ pub use render::{IncludeObject, TableOptions, list_table, partial_list, partial_
 use jiff::Timestamp;
 use serde_json::Value;
 
-/// A column's heading. `priority` above 0 shows only in wide output.
+/// A table column. Columns with a `priority` above 0 appear only in wide output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Column {
     pub name: &'static str,
@@ -95,7 +95,7 @@ const fn wide(name: &'static str) -> Column {
 
 const AGE: Column = text("Age");
 
-/// The printer of a built-in resource; of any other the default one, `Name` and `Created At`.
+/// Returns the printer of a built-in resource, or the default one with `Name` and `Created At`.
 pub fn printer_for(group: &str, resource: &str) -> Printer {
     match (group, resource) {
         ("", "pods") => pods::PODS,

@@ -1,7 +1,7 @@
 //! Reading and writing object trees (`serde_json::Value`).
 //!
-//! Reads are forgiving: a missing field and a field of another type read as absent, as the zero value would in
-//! a typed object. Shape errors are reported earlier, by schema validation.
+//! Reads never fail: a missing field or a field of another type reads as absent, like the zero value in a Go object.
+//! Schema validation reports wrong types earlier.
 
 use serde_json::{Map, Value};
 
@@ -34,7 +34,7 @@ pub fn list<'a>(value: &'a Value, path: &[&str]) -> &'a [Value] {
         .map_or(&[], Vec::as_slice)
 }
 
-/// The list at a path, to change its items; empty when absent.
+/// Returns the list at a path as a mutable slice, which is empty if the list is absent.
 pub fn list_mut<'a>(value: &'a mut Value, path: &[&str]) -> &'a mut [Value] {
     at_mut(value, path)
         .and_then(Value::as_array_mut)
@@ -54,14 +54,14 @@ pub fn strings<'a>(value: &'a Value, path: &[&str]) -> impl Iterator<Item = (&'a
         .filter_map(|(key, value)| Some((key.as_str(), value.as_str()?)))
 }
 
-/// The value at a path, to change it, or `None`.
+/// Returns a mutable reference to the value at a path, or `None` if it is absent or null.
 pub fn at_mut<'a>(value: &'a mut Value, path: &[&str]) -> Option<&'a mut Value> {
     path.iter()
         .try_fold(value, |value, field| value.get_mut(field))
         .filter(|value| !value.is_null())
 }
 
-/// The object at a path, made (with its parents) when it is absent or not an object.
+/// Returns the map at a path. It is created, with its parents, if it is absent or not a map.
 pub fn ensure_map<'a>(value: &'a mut Value, path: &[&str]) -> &'a mut Map<String, Value> {
     let mut current = value;
     for field in path {
@@ -76,10 +76,12 @@ fn object_of(value: &mut Value) -> &mut Map<String, Value> {
     if !value.is_object() {
         *value = Value::Object(Map::new());
     }
-    value.as_object_mut().expect("was made an object above")
+    value
+        .as_object_mut()
+        .expect("the value was replaced with an object above")
 }
 
-/// Sets the value at a path, making its parents.
+/// Sets the value at a path, creating missing parents.
 pub fn set(value: &mut Value, path: &[&str], new: impl Into<Value>) {
     let Some((last, parents)) = path.split_last() else {
         return;
@@ -87,7 +89,7 @@ pub fn set(value: &mut Value, path: &[&str], new: impl Into<Value>) {
     ensure_map(value, parents).insert((*last).to_owned(), new.into());
 }
 
-/// Sets the value at a path if nothing is there (a null counts as nothing); parents must exist already.
+/// Sets `field` if it is absent or null. Does nothing if `value` isn't a map.
 pub fn set_default(value: &mut Value, field: &str, new: impl Into<Value>) {
     if let Some(map) = value.as_object_mut()
         && map.get(field).is_none_or(Value::is_null)
@@ -117,7 +119,7 @@ pub fn remove(value: &mut Value, path: &[&str]) -> Option<Value> {
     current.as_object_mut()?.remove(*last)
 }
 
-/// Makes the field of `new` the same as in `old`: copied when there, removed when not.
+/// Copies the field at `path` from `old` to `new`, or removes it from `new` if `old` lacks it.
 pub fn restore(new: &mut Value, old: &Value, path: &[&str]) {
     match at(old, path) {
         Some(value) => set(new, path, value.clone()),
@@ -125,7 +127,7 @@ pub fn restore(new: &mut Value, old: &Value, path: &[&str]) {
     }
 }
 
-/// Two optional values are the same when absent, null and empty are taken as one ("semantic equality" upstream).
+/// Compares two values, treating absent, null and empty as equal (upstream's "semantic equality").
 pub fn same(a: Option<&Value>, b: Option<&Value>) -> bool {
     match (a.filter(|v| !is_empty(v)), b.filter(|v| !is_empty(v))) {
         (None, None) => true,
@@ -142,7 +144,7 @@ pub fn same(a: Option<&Value>, b: Option<&Value>) -> bool {
     }
 }
 
-/// [`same`] for two objects, apart from some fields of their sections.
+/// Like [`same`], but ignores the fields at the `ignored` paths.
 pub fn same_except(a: &Value, b: &Value, ignored: &[[&str; 2]]) -> bool {
     let [a, b] = [a, b].map(|object| {
         let mut rest = object.clone();
@@ -154,7 +156,7 @@ pub fn same_except(a: &Value, b: &Value, ignored: &[[&str; 2]]) -> bool {
     same(Some(&a), Some(&b))
 }
 
-/// Null, an empty list, an empty map.
+/// Whether the value is null, an empty list or an empty map.
 pub fn is_empty(value: &Value) -> bool {
     match value {
         Value::Null => true,

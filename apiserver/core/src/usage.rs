@@ -1,4 +1,4 @@
-//! CPU and memory of nodes and containers: read from a node's `/metrics/resource`, shown as `metrics.k8s.io/v1beta1` does.
+//! Converts a node's `/metrics/resource` into the CPU and memory metrics of `metrics.k8s.io/v1beta1`.
 //!
 //! A node reports the CPU time that each container has used so far. Usage is the difference between two readings, divided by
 //! the time between them, as metrics-server calculates it.
@@ -13,7 +13,7 @@ use crate::tree;
 pub const GROUP: &str = "metrics.k8s.io";
 pub const VERSION: &str = "v1beta1";
 
-/// A measurement of a node at one time.
+/// One sample of the CPU and memory usage of a node and its containers.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Reading {
     at: Timestamp,
@@ -21,12 +21,12 @@ pub struct Reading {
     containers: BTreeMap<PodKey, BTreeMap<String, Used>>,
 }
 
-/// Namespace and name.
+/// A pod's namespace and name.
 type PodKey = (String, String);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 struct Used {
-    /// Since the start.
+    /// The cumulative CPU time.
     cpu_seconds: f64,
     memory_bytes: f64,
 }
@@ -40,7 +40,7 @@ impl Used {
         }
     }
 
-    /// `None` if the counter was reset, which happens when a container restarts.
+    /// Returns the usage since `before`, or `None` if the CPU counter was reset, as happens when a container restarts.
     fn since(&self, before: &Self, window: SignedDuration) -> Option<Value> {
         let cpu = (self.cpu_seconds - before.cpu_seconds) / window.as_secs_f64();
         let usable = cpu.is_finite() && cpu >= 0.0;
@@ -51,7 +51,7 @@ impl Used {
 }
 
 impl Reading {
-    /// Reads Prometheus' text format; other metrics than those of CPU and memory are skipped.
+    /// Parses the Prometheus text format, and keeps only the CPU and memory metrics.
     pub fn read(text: &str, at: Timestamp) -> Self {
         let mut reading = Self {
             at,
@@ -59,7 +59,7 @@ impl Reading {
             containers: BTreeMap::new(),
         };
         for line in text.lines() {
-            // Without an answer there is nothing to add.
+            // Skip lines that are malformed or contain other metrics.
             let _ = reading.add(line);
         }
         reading
@@ -74,7 +74,7 @@ impl Reading {
             "container_memory_working_set_bytes" => (false, false),
             _ => return None,
         };
-        // The value may be followed by a time.
+        // The value may be followed by a timestamp.
         let (labels, rest) = match line.split_once('{') {
             Some((_, rest)) => rest.split_once('}')?,
             None => ("", line.strip_prefix(name)?),
@@ -101,14 +101,14 @@ impl Reading {
         now.duration_since(self.at)
     }
 
-    /// `NodeMetrics` of the node that was read.
+    /// Computes the `NodeMetrics` from this sample and an earlier one.
     pub fn of_node(&self, before: &Self, node: &Value) -> Option<Value> {
         let mut metrics = self.metrics("NodeMetrics", before, node);
         metrics["usage"] = self.node.since(&before.node, self.age_of(before))?;
         Some(metrics)
     }
 
-    /// `PodMetrics` of a pod on that node; `None` until all its containers were read twice.
+    /// Computes the `PodMetrics` of a pod on this node. Returns `None` until all its containers are in both samples.
     pub fn of_pod(&self, before: &Self, pod: &Value) -> Option<Value> {
         let key = (tree::namespace(pod).to_owned(), tree::name(pod).to_owned());
         let (now, before_of_pod) = (self.containers.get(&key)?, before.containers.get(&key)?);

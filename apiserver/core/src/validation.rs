@@ -1,10 +1,10 @@
-//! Validation: what an object must be before it is stored.
+//! Validates built-in objects before they are stored.
 //!
 //! Runs after defaulting and admission. Follows `pkg/apis/*/validation/validation.go` (1.36): the same fields, kinds
 //! of error and texts. The shape (types, unknown fields) is checked earlier, by the schema.
 //!
-//! Where upstream lets an old object keep what newer checks refuse, this judges the new object as a whole. The
-//! exception is `pod/platform.rs`, whose rules stored objects may break.
+//! Upstream lets an existing object keep some values that newer checks reject; here, the updated object is validated as
+//! a whole. The exception is `pod/platform.rs`, whose rules stored objects may violate.
 
 mod admission_policy;
 mod autoscaling;
@@ -56,7 +56,7 @@ pub fn validate(group: &str, plural: &str, object: &Value) -> ErrorList {
     errors
 }
 
-/// Rules for both creations and updates.
+/// Runs the validation that applies to both creates and updates.
 fn validate_common(group: &str, plural: &str, object: &Value) -> ErrorList {
     match (group, plural) {
         ("", "podtemplates") => {
@@ -195,18 +195,18 @@ pub fn validate_subresource_update(
     }
 }
 
-/// Texts for `Warning` headers.
+/// Returns the messages for `Warning` headers about a created or updated object.
 pub fn warnings(group: &str, plural: &str, new: &Value, old: Option<&Value>) -> Vec<String> {
     warning::for_object(group, plural, new, old)
 }
 
-/// The range of the other family of addresses may be added to a ServiceCIDR that has one.
+/// Whether an update adds a second CIDR to a single-stack ServiceCIDR, which is the only change allowed.
 fn gets_second_family(new: &Value, old: &Value) -> bool {
     let cidrs = |object| tree::list(object, &["spec", "cidrs"]);
     cidrs(old).len() == 1 && cidrs(new).len() == 2 && cidrs(new).first() == cidrs(old).first()
 }
 
-/// Fields below `holder` (the object itself when it is empty) that may not change.
+/// Checks that `fields` of the section `holder` are unchanged. An empty `holder` means the top level.
 fn immutable_fields(new: &Value, old: &Value, holder: &str, fields: &[&str]) -> ErrorList {
     if holder.is_empty() {
         return check::immutable(new, old, fields, &FieldPath::default());
@@ -216,13 +216,13 @@ fn immutable_fields(new: &Value, old: &Value, holder: &str, fields: &[&str]) -> 
     check::immutable(new, old, fields, &FieldPath::new(holder))
 }
 
-/// The finalizers that have no domain.
+/// The finalizers that are allowed without a domain prefix.
 const STANDARD_FINALIZERS: [&str; 3] = ["kubernetes", "orphan", "foregroundDeletion"];
 const NOT_A_FINALIZER: &str = "name is neither a standard finalizer name nor is it fully qualified";
 
-/// Finalizers without a domain are those of Kubernetes itself (`validateKubeFinalizerName`).
+/// Checks that every finalizer is a standard one or has a domain prefix (`validateKubeFinalizerName`).
 fn finalizers(group: &str, object: &Value) -> ErrorList {
-    // The groups that upstream checks with machinery of their own.
+    // Upstream doesn't apply this check to these API groups.
     if matches!(group, EXTENSIONS | "apiregistration.k8s.io" | ADMISSION) {
         return ErrorList::new();
     }

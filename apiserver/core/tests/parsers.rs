@@ -1,4 +1,4 @@
-//! Random input for the parsers of requests, from a fixed seed: what is written reads as it was meant, and nonsense is an
+//! Feeds the request parsers random input from a fixed seed: valid input must round-trip, and invalid input must be an
 //! error.
 
 use apiserver_core::continue_token::ContinueToken;
@@ -29,7 +29,7 @@ fn each<T: Debug>(
         .unwrap_or_else(|failure| panic!("{failure}"));
 }
 
-/// A condition on one label, by what it means.
+/// The model of one label requirement.
 #[derive(Debug, Clone)]
 enum Condition {
     In(Vec<String>, bool),
@@ -91,7 +91,7 @@ fn a_label_selector_selects_what_its_conditions_mean() {
     );
 }
 
-/// `parseValues` in upstream's `labels/selector.go`.
+/// Follows `parseValues` in upstream's `labels/selector.go`.
 #[test]
 fn empty_parentheses_stand_for_the_empty_value() {
     let selector = label_selector::parse("a in ()").expect("valid");
@@ -184,7 +184,7 @@ fn config_map() -> Target<'static> {
     }
 }
 
-/// An object of no known kind.
+/// Returns a decoding target without a schema.
 fn free() -> Target<'static> {
     Target {
         schema: None,
@@ -225,7 +225,7 @@ fn the_json_patch_between_two_documents_makes_one_the_other() {
     });
 }
 
-/// RFC 7386 in its own words.
+/// A direct transcription of the algorithm in RFC 7386.
 fn merged(target: &Value, change: &Value) -> Value {
     let Value::Object(change) = change else {
         return change.clone();
@@ -244,7 +244,7 @@ fn merged(target: &Value, change: &Value) -> Value {
 
 #[test]
 fn a_merge_patch_does_what_its_standard_says() {
-    // Nulls delete: some values of the change become one.
+    // Set some values of the patch to null, which deletes them.
     let change = (document(), any::<u8>()).prop_map(|(mut change, nulls)| {
         let fields = change.as_object_mut().expect("an object");
         for (i, value) in fields.values_mut().enumerate() {

@@ -1,4 +1,4 @@
-//! Checks of literals before the expression runs; `cel/validator.go` of `cel-go`.
+//! Validates literals at compile time. Follows `cel/validator.go` of `cel-go`.
 
 use crate::ast::{Call, Kind, Literal, Node};
 use crate::error::Issue;
@@ -6,10 +6,12 @@ use crate::library::compile_pattern;
 use crate::time;
 use crate::types::Type;
 
-/// Patterns of one expression that are kept compiled, at up to 1 MiB each. Further ones are compiled when they are used.
+/// The most regular expressions that are precompiled for one expression, at up to 1 MiB each. Others are compiled on
+/// use.
 const KEPT_PATTERNS: usize = 16;
 
-/// `in_format`: the arguments of `format` may be of several types. `patterns` counts those that were compiled.
+/// Validates the literals below `node`. `in_format` is true inside a call of `format`, whose list may mix types.
+/// `patterns` counts the compiled regular expressions.
 pub(super) fn check(node: &mut Node, in_format: bool, patterns: &mut usize, issues: &mut Vec<Issue>) {
     let mut within = in_format;
     match &mut node.kind {
@@ -35,7 +37,8 @@ pub(super) fn check(node: &mut Node, in_format: bool, patterns: &mut usize, issu
     }
 }
 
-/// All of one type, as far as types are known. An optional element (true) counts as what is in it.
+/// Checks that all elements have the same type, as far as it is known. Elements flagged as optional are unwrapped
+/// first.
 fn uniform<'n>(nodes: impl Iterator<Item = (&'n Node, bool)>, issues: &mut Vec<Issue>) {
     let mut first: Option<&Type> = None;
     for (node, optional) in nodes {
@@ -64,7 +67,7 @@ fn alike(a: &Type, b: &Type) -> bool {
     }
 }
 
-/// Finds invalid times and patterns. Valid patterns are kept in compiled form.
+/// Reports invalid duration, timestamp and regex literals, and precompiles valid regexes.
 fn argument(call: &mut Call, issues: &mut Vec<Issue>) {
     let pattern = matches!(call.function.as_str(), "matches" | "find" | "findAll");
     let arg = match (pattern, call.target.is_some()) {

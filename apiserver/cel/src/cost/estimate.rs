@@ -1,4 +1,4 @@
-//! The least and the most that an expression can cost, by the sizes that are declared.
+//! Estimates the minimum and maximum cost of an expression from the declared sizes of its inputs.
 
 use super::{AUTHORIZATION, CostEstimate, LIST, MAP, PATTERN, STRUCT, TRAVERSAL, is_plain_opaque};
 use crate::ast::{Call, Fold, FoldKind, Kind, Literal, Node, Resolution};
@@ -20,14 +20,14 @@ struct Estimator<'e> {
     scope: Vec<NodeEstimate<'e>>,
 }
 
-/// The known properties of a part's value.
+/// The estimated cost of a subexpression, and the estimated size of its value.
 #[derive(Debug, Clone, Copy, Default)]
 struct NodeEstimate<'e> {
     cost: CostEstimate,
     size: Option<CostEstimate>,
-    /// Its declaration, if it is part of a declared value.
+    /// The value's declaration, if it is part of a declared variable.
     decl: Option<&'e Decl>,
-    /// The sizes of its keys and items.
+    /// The estimated sizes of the value's keys and items.
     parts: Option<(CostEstimate, CostEstimate)>,
 }
 
@@ -176,7 +176,7 @@ impl<'e> Estimator<'e> {
         let body = self.estimate(&fold.body);
         self.scope.truncate(outside);
         let fixed = CostEstimate::fixed;
-        // Of the expansion: the start value, the condition and step of each round, the result.
+        // The costs of the expanded macro: its initial value, the condition and step of each iteration, and its result.
         let (start, round, result) = match fold.kind {
             FoldKind::All | FoldKind::Exists => {
                 let condition = if fold.kind == FoldKind::All { 2 } else { 3 };
@@ -274,12 +274,12 @@ fn either_parts(a: Parts, b: Parts) -> Parts {
     Some((a.0.either(b.0), a.1.either(b.1)))
 }
 
-/// `filter ? step : what there was`.
+/// Returns the cost of one iteration, which is `filter ? step : accumulator` if there is a filter.
 fn choice(filter: Option<CostEstimate>, step: CostEstimate) -> CostEstimate {
     filter.map_or(step, |filter| filter.add(step.either(ONE)))
 }
 
-/// The known properties of the keys and items of a value.
+/// Returns the estimates for the keys and the items of a list or map.
 fn parts_of<'e>(of: &NodeEstimate<'e>, ty: &Type) -> (NodeEstimate<'e>, NodeEstimate<'e>) {
     let item = of.decl.and_then(|decl| match &decl.kind {
         DeclKind::List(item, _) | DeclKind::Map(item) => Some(&**item),
@@ -298,7 +298,7 @@ fn parts_of<'e>(of: &NodeEstimate<'e>, ty: &Type) -> (NodeEstimate<'e>, NodeEsti
     (part(keys, None), part(of.parts.map(|parts| parts.1), item))
 }
 
-/// The cost of the call itself, and the size of its result.
+/// Estimates the cost of a call without its arguments, and the size of its result.
 fn of_overload(
     call: &Call,
     overload: &Overload,
@@ -464,7 +464,7 @@ fn of_overload(
     }
 }
 
-/// The length of a text after `replace`.
+/// Estimates the length of a string after `replace`.
 fn replaced(text: CostEstimate, old: CostEstimate, new: CostEstimate) -> CostEstimate {
     let bound = |text: u64, old: u64, new: u64, changes: bool| {
         if old == 0 {

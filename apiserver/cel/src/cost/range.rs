@@ -1,6 +1,6 @@
-//! Numbers that are known to lie between two others. They stop at the largest number.
+//! Ranges of costs and sizes, with saturating arithmetic.
 
-/// Least and most.
+/// The inclusive lower and upper bounds of a cost or size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct CostEstimate {
     pub min: u64,
@@ -8,7 +8,7 @@ pub struct CostEstimate {
 }
 
 impl CostEstimate {
-    /// Nothing is known.
+    /// The range of a size about which nothing is known.
     pub(super) const UNKNOWN: Self = Self {
         min: 0,
         max: u64::MAX,
@@ -35,7 +35,7 @@ impl CostEstimate {
         }
     }
 
-    /// Rounded up.
+    /// Multiplies both bounds by `factor`, rounding up.
     pub(super) fn scaled(self, factor: f64) -> Self {
         #[allow(
             clippy::cast_precision_loss,

@@ -1,4 +1,4 @@
-//! Checks of permissions in expressions. Follows Kubernetes' `library/authz.go`.
+//! The `authorizer` functions, with which expressions check permissions. Follows Kubernetes' `library/authz.go`.
 //!
 //! An expression builds a [`Check`] step by step; `check(verb)` passes it to the caller's [`Authorizer`].
 
@@ -10,7 +10,7 @@ use crate::value::{Outcome, Value};
 use std::fmt;
 use std::sync::Arc;
 
-/// Answers for the user of a request, or for a service account that an expression names.
+/// Authorizes checks for the requesting user, or for a service account that an expression names.
 pub trait Authorizer: Sync {
     fn authorize(&self, check: &Check<'_>) -> Decision;
 }
@@ -23,14 +23,14 @@ pub struct Decision {
     pub error: Option<String>,
 }
 
-/// A question, as far as it has been put.
+/// An authorization check that an expression is building.
 #[derive(Clone)]
 pub struct Check<'a> {
     authorizer: &'a dyn Authorizer,
     kind: CheckKind,
-    /// Namespace and name of who is asked about instead of the request's user.
+    /// The namespace and name of the service account to check instead of the requesting user.
     pub service_account: Option<(String, String)>,
-    /// Of a question about a path; empty for resources.
+    /// The non-resource URL to check; empty for resource checks.
     pub path: String,
     pub group: String,
     pub resource: String,
@@ -51,7 +51,7 @@ enum CheckKind {
 }
 
 impl<'a> Check<'a> {
-    /// The variable `authorizer`.
+    /// Creates the value of the variable `authorizer`.
     pub fn new(authorizer: &'a dyn Authorizer) -> Self {
         Self {
             authorizer,
@@ -69,7 +69,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// The variable `authorizer.requestResource`: what the request is about.
+    /// Creates the value of `authorizer.requestResource`, a check for the requested resource.
     pub fn for_resource(authorizer: &'a dyn Authorizer, group: &str, resource: &str) -> Self {
         Self {
             kind: CheckKind::Resource,
@@ -217,7 +217,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     },
 ];
 
-/// `needed`: what the text is, if it may not be empty.
+/// Returns a copy of the check with one attribute set. If `needed` names the attribute, an empty value is an error.
 fn set<'a>(args: &[Value<'a>], needed: &str, change: fn(&mut Check<'a>, String)) -> Outcome<'a> {
     let Some(Value::Check(check)) = args.first() else {
         return Err(EvalError::no_such_overload());

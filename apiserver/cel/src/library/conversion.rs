@@ -1,4 +1,4 @@
-//! Conversions between types, sizes, and the text of numbers as Go prints it.
+//! Type conversions, `size`, and the formatting of numbers as in Go.
 
 use super::Function;
 use crate::error::EvalError;
@@ -194,7 +194,7 @@ fn to_uint<'a>(args: &[Value<'a>]) -> Outcome<'a> {
         .ok_or_else(|| out_of_range("unsigned integer"))
 }
 
-/// The value as text, without quotes.
+/// Formats a value as a string, without quotes.
 pub(super) fn plain(value: &Value<'_>) -> String {
     match value {
         Value::Null => "null".to_owned(),
@@ -219,7 +219,7 @@ pub(super) fn plain(value: &Value<'_>) -> String {
     }
 }
 
-/// As Go's `%v`: the shortest text that reads back, with an exponent from 1e21 and below 1e-4.
+/// Formats a double as Go's `%v` does: the shortest form that round-trips, with an exponent from 1e21 and below 1e-4.
 pub(super) fn double(value: f64) -> String {
     if value.is_nan() {
         return "NaN".to_owned();

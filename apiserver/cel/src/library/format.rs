@@ -1,4 +1,4 @@
-//! Named formats of text; Kubernetes' `library/format.go`.
+//! Named string formats, such as `format.dns1123Label()`. Follows Kubernetes' `library/format.go`.
 
 use super::{Function, urls};
 use crate::error::EvalError;
@@ -8,11 +8,11 @@ use base64::Engine as _;
 use regex::Regex;
 use std::sync::OnceLock;
 
-/// A format by name: what is wrong with a text that isn't of it.
+/// A named string format with its validation function.
 #[derive(Debug)]
 pub struct Format {
     pub name: &'static str,
-    /// Characters of the pattern behind it, for its cost.
+    /// The length of the equivalent regex, which determines the cost of validation.
     pub(crate) pattern_size: u64,
     check: fn(&str) -> Vec<String>,
 }
@@ -62,7 +62,7 @@ static FORMATS: [Format; 13] = [
     }),
 ];
 
-/// The rules for a kind of names, in the words of `k8s.io/apimachinery/pkg/util/validation`.
+/// The constraints on one kind of name, with the message of `k8s.io/apimachinery/pkg/util/validation`.
 struct Rule {
     longest: usize,
     pattern: &'static str,
@@ -111,9 +111,9 @@ static NAME_PART: Rule = rule(
 );
 
 fn name(text: &str, rule: &'static Rule) -> Vec<String> {
-    let pattern = rule
-        .compiled
-        .get_or_init(|| Regex::new(&format!("^(?:{})$", rule.pattern)).expect("a pattern of this file"));
+    let pattern = rule.compiled.get_or_init(|| {
+        Regex::new(&format!("^(?:{})$", rule.pattern)).expect("the built-in patterns are valid")
+    });
     let mut wrong = Vec::new();
     if text.len() > rule.longest {
         wrong.push(format!("must be no more than {} characters", rule.longest));
@@ -124,7 +124,7 @@ fn name(text: &str, rule: &'static Rule) -> Vec<String> {
     wrong
 }
 
-/// A prefix may end with a dash, because something follows it.
+/// Replaces the trailing dash of a name prefix, which is valid because a suffix will follow it.
 fn whole(prefix: &str) -> String {
     match prefix.strip_suffix('-') {
         Some(start) if !start.is_empty() => format!("{start}a"),
@@ -145,7 +145,7 @@ fn qualified(text: &str) -> Vec<String> {
             wrong.extend(name(part, &NAME_PART));
             return wrong;
         }
-        Some(_) => return vec!["a valid name has at most one '/'".to_owned()],
+        Some(_) => return vec!["a qualified name must contain at most one '/'".to_owned()],
     };
     name(part, &NAME_PART)
 }
@@ -162,7 +162,7 @@ fn named(name: &str) -> Option<&'static Format> {
     FORMATS.iter().find(|format| format.name == name)
 }
 
-/// `format.NAME()` for each of them.
+/// Declares `format.NAME()` for each format, along with `format.named` and `validate`.
 macro_rules! constants {
     ($($name:literal),*) => { &[
         $(Function {

@@ -1,10 +1,10 @@
-//! `"%s".format([...])`; `ext/formatting.go` of `cel-go`.
+//! String formatting, as in `"%s".format([...])`. Follows `ext/formatting.go` of `cel-go`.
 
 use super::conversion::{double, plain};
 use crate::error::EvalError;
 use crate::value::Value;
 
-/// Digits after the point, at most, and when none are given.
+/// The maximum precision of a formatted number. `DIGITS` is the default.
 const MAX_DIGITS: usize = 1000;
 const DIGITS: usize = 6;
 
@@ -30,7 +30,7 @@ pub(super) fn format(template: &str, values: &[Value<'_>]) -> Result<String, Eva
         };
         let formatted = clause(verb, precision, value).ok_or_else(|| {
             EvalError::new(format!(
-                "error during formatting: %{verb} can't show argument {index}, which is of type {}",
+                "error during formatting: %{verb} cannot format argument {index} of type {}",
                 value.ty()
             ))
         })?;
@@ -111,7 +111,7 @@ fn special(value: f64) -> String {
     name.to_owned()
 }
 
-/// `%s`: lists and maps in full, text within them in quotes.
+/// Formats a value for `%s`. Strings inside lists and maps are quoted.
 fn shown(value: &Value<'_>, inner: bool) -> Option<String> {
     Some(match value {
         Value::String(text) if inner => format!("\"{}\"", &**text),

@@ -1,4 +1,4 @@
-//! Lists: Kubernetes' `library/lists.go` and `ext/lists.go` (version 3).
+//! List functions. Follows Kubernetes' `library/lists.go` and `ext/lists.go` (version 3).
 
 use super::Function;
 use crate::decl::ListKind;
@@ -6,7 +6,7 @@ use crate::error::EvalError;
 use crate::value::{List, MapValue, Outcome, Value};
 use std::cmp::Ordering;
 
-/// Items of a list that an expression makes, at most; a request couldn't hold more.
+/// The longest list that `lists.range` creates. A request couldn't hold more items.
 const MAX_ITEMS: i64 = 3 << 20;
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -120,7 +120,9 @@ pub(super) const FUNCTIONS: &[Function] = &[
         signatures: &["(int) -> list<int>"],
         call: |args| match args[0] {
             Value::Int(end) if end <= MAX_ITEMS => Ok(Value::list((0..end).map(Value::Int).collect())),
-            _ => Err(EvalError::new("the list would be too long")),
+            _ => Err(EvalError::new(format!(
+                "lists.range: the size must be at most {MAX_ITEMS}"
+            ))),
         },
     },
     Function {
@@ -181,7 +183,7 @@ fn order(a: &Value<'_>, b: &Value<'_>) -> Result<Ordering, EvalError> {
 }
 
 fn sum<'a>(args: &[Value<'a>], zero: Value<'a>) -> Outcome<'a> {
-    let add = super::overloads("_+_").expect("the language has addition")[0].call;
+    let add = super::overloads("_+_").expect("the `+` operator is always declared")[0].call;
     items(args)?
         .into_iter()
         .try_fold(zero, |sum, item| add(&[sum, item]))
@@ -252,7 +254,7 @@ fn sorted<'a>(items: &[Value<'a>], keys: &[Value<'a>]) -> Outcome<'a> {
     ))
 }
 
-/// `a + b`. Lists that are sets or maps by their schema are merged as server-side apply would.
+/// Concatenates two lists. Lists of type `set` or `map` are merged as in server-side apply.
 pub(super) fn joined<'a>(a: &List<'a>, b: &List<'a>) -> Outcome<'a> {
     let mut items = a.items()?.into_owned();
     let added = b.items()?;

@@ -1,4 +1,4 @@
-//! What `transformMap` and `transformMapEntry` add to.
+//! Map insertion, which the macros `transformMap` and `transformMapEntry` use.
 
 use super::Function;
 use crate::error::EvalError;
@@ -14,7 +14,7 @@ pub(super) const FUNCTIONS: &[Function] = &[Function {
     call: |_| Err(EvalError::no_such_overload()),
 }];
 
-/// Adds an entry; a key that is there already is an error.
+/// Inserts an entry, and fails if the key already exists.
 pub(crate) fn insert<'a>(
     entries: &mut BTreeMap<Key<'a>, Value<'a>>,
     key: Key<'a>,

@@ -1,4 +1,4 @@
-//! IP addresses and their ranges; Kubernetes' `library/ip.go` and `library/cidr.go`.
+//! IP address and CIDR functions. Follows Kubernetes' `library/ip.go` and `library/cidr.go`.
 
 use super::Function;
 use super::strings::one;

@@ -1,4 +1,4 @@
-//! Arithmetic, comparison and look-ups. The interpreter itself evaluates `&&`, `||` and `?:`.
+//! Arithmetic, comparison and index operators. The interpreter itself evaluates `&&`, `||` and `?:`.
 
 use super::Function;
 use crate::error::EvalError;

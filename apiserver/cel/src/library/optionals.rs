@@ -1,6 +1,6 @@
-//! Values that may be absent; `cel/library.go`, version 2 of the optional types.
+//! Functions on optional values. Follows version 2 of the optional types in `cel/library.go`.
 //!
-//! `or` and `orValue` look at their argument only when they need it: that is the interpreter's.
+//! The interpreter short-circuits `or` and `orValue`, so their argument is only evaluated if it is needed.
 
 use super::Function;
 use super::lists::items;

@@ -1,4 +1,4 @@
-//! Amounts of resources; Kubernetes' `library/quantity.go`.
+//! Functions on resource quantities. Follows Kubernetes' `library/quantity.go`.
 
 use super::Function;
 use super::strings::one;

@@ -1,4 +1,4 @@
-//! Lists as sets; `ext/sets.go`.
+//! Set operations on lists. Follows `ext/sets.go`.
 
 use super::Function;
 use super::lists::items;
@@ -31,7 +31,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     },
 ];
 
-/// Every one of `a` is among `b`.
+/// Whether every item of `a` is in `b`.
 fn within(a: &[Value<'_>], b: &[Value<'_>]) -> bool {
     a.iter().all(|item| b.iter().any(|other| item.equals(other)))
 }

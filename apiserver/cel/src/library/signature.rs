@@ -1,4 +1,4 @@
-//! Signatures from their text. The texts are those of this crate: a wrong one is a fault of the program.
+//! Parses function signatures. They are constants of this crate, so a malformed one is a bug and panics.
 
 use super::{Implementation, Overload};
 use crate::types::Type;
@@ -20,12 +20,12 @@ pub(super) fn read(text: &str, call: Implementation) -> Overload {
         member,
         args: types,
         result,
-        params: u32::try_from(params.len()).expect("few letters"),
+        params: u32::try_from(params.len()).expect("a signature has at most 26 type parameters"),
         call,
     }
 }
 
-/// At the commas that aren't within angle brackets.
+/// Splits a list of types at the commas outside angle brackets.
 fn split(text: &str) -> Vec<&str> {
     let mut parts = Vec::new();
     let (mut depth, mut start) = (0, 0);
@@ -54,7 +54,7 @@ fn ty(text: &str, params: &mut Vec<char>) -> Type {
             ("list", [of]) => Type::list(of.clone()),
             ("optional", [of]) => Type::optional(of.clone()),
             ("map", [key, value]) => Type::map(key.clone(), value.clone()),
-            _ => panic!("no type {text}"),
+            _ => panic!("unknown type in a function signature: {text}"),
         };
     }
     match text {
@@ -82,7 +82,10 @@ fn ty(text: &str, params: &mut Vec<char>) -> Type {
         "decision" => Type::DECISION,
         _ => {
             let letter = text.chars().next().expect("a type has a name");
-            assert!(text.len() == 1 && letter.is_ascii_uppercase(), "no type {text}");
+            assert!(
+                text.len() == 1 && letter.is_ascii_uppercase(),
+                "unknown type in a function signature: {text}"
+            );
             let id = params
                 .iter()
                 .position(|known| *known == letter)
@@ -90,7 +93,7 @@ fn ty(text: &str, params: &mut Vec<char>) -> Type {
                     params.push(letter);
                     params.len() - 1
                 });
-            Type::Param(u32::try_from(id).expect("few letters"))
+            Type::Param(u32::try_from(id).expect("a signature has at most 26 type parameters"))
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Text: the language's own functions, `ext/strings.go` (version 2) and Kubernetes' regular expressions.
+//! String functions: the standard ones, `ext/strings.go` (version 2) and Kubernetes' regex functions.
 //!
 //! Indexes count characters, not bytes.
 
@@ -143,7 +143,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     },
 ];
 
-/// Bytes of a compiled pattern, at most: an expression can't make the server hold more.
+/// The maximum size of a compiled regex in bytes, which bounds the memory that an expression can use.
 const PATTERN_SIZE: usize = 1 << 20;
 
 pub(crate) fn compile(pattern: &str) -> Result<Regex, EvalError> {
@@ -167,7 +167,7 @@ fn search_dynamic<'a>(function: &str, args: &[Value<'a>]) -> Outcome<'a> {
     }
 }
 
-/// `matches`, `find` and `findAll` with a compiled pattern.
+/// Evaluates `matches`, `find` or `findAll` with a compiled regex.
 pub(crate) fn search<'a>(function: &str, pattern: &Regex, args: &[Value<'a>]) -> Outcome<'a> {
     let most = usize::try_from(number(args, 2).unwrap_or(-1)).unwrap_or(usize::MAX);
     one(args, |text| {
@@ -239,7 +239,7 @@ fn position<'a>(args: &[Value<'a>], last: bool) -> Outcome<'a> {
     Ok(found.map_or(Value::Int(-1), Value::length))
 }
 
-/// As Go's `strings.SplitN`: the last part keeps the rest; without a separator, each character.
+/// Splits like Go's `strings.SplitN`: the last part keeps the rest, and an empty separator splits into characters.
 fn split(text: &str, separator: &str, most: usize) -> Vec<String> {
     if !separator.is_empty() {
         return text.splitn(most, separator).map(str::to_owned).collect();
@@ -300,7 +300,7 @@ fn texts(list: &List<'_>) -> Result<Vec<String>, EvalError> {
         .collect()
 }
 
-/// A literal that reads as the text.
+/// Quotes and escapes `text` as a CEL string literal.
 fn quote(text: &str) -> String {
     let mut quoted = String::from('"');
     for c in text.chars() {

@@ -1,4 +1,4 @@
-//! Parts of points in time and of durations.
+//! Accessors for the components of timestamps and durations.
 
 use super::Function;
 use crate::error::EvalError;
@@ -6,7 +6,7 @@ use crate::time::zone;
 use crate::value::{Outcome, Value};
 use jiff::Zoned;
 
-/// In UTC, or in the zone that is named.
+/// The signatures of a timestamp accessor, which uses UTC unless it is given a time zone.
 const PART: &[&str] = &["timestamp.() -> int", "timestamp.(string) -> int"];
 const PART_OR_WHOLE: &[&str] = &[
     "timestamp.() -> int",

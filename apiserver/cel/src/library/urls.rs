@@ -1,4 +1,4 @@
-//! URLs as Go's `net/url` reads them; Kubernetes' `library/urls.go`.
+//! URL functions, which parse as Go's `net/url` does. Follows Kubernetes' `library/urls.go`.
 
 use super::Function;
 use super::strings::one;
@@ -8,11 +8,11 @@ use percent_encoding::percent_decode_str;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// An absolute URL, or a path from the root.
+/// A parsed absolute URL or absolute path.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Url {
     scheme: String,
-    /// With its port.
+    /// The host, including the port if there is one.
     host: String,
     path: String,
     query: String,
@@ -105,7 +105,7 @@ fn query<'a>(args: &[Value<'a>]) -> Outcome<'a> {
     ))
 }
 
-/// A host and the port after its last colon, which isn't one of an IPv6 address.
+/// Splits `host:port` at the last colon, unless that is inside an IPv6 address.
 fn split_port(host: &str) -> (&str, Option<&str>) {
     match host.rsplit_once(':') {
         Some((name, port)) if !port.contains(']') => (name, Some(port)),
@@ -113,7 +113,7 @@ fn split_port(host: &str) -> (&str, Option<&str>) {
     }
 }
 
-/// Go's `ParseRequestURI`, and `Parse` for the fragment.
+/// Parses a URL as Go's `ParseRequestURI` does, but strips the fragment as `Parse` does.
 pub(super) fn parse(text: &str) -> Result<Url, String> {
     if text.is_empty() {
         return Err("empty url".to_owned());
@@ -130,7 +130,7 @@ pub(super) fn parse(text: &str) -> Result<Url, String> {
         ..Url::default()
     };
     if !rest.starts_with('/') {
-        // `mailto:a@b`: neither host nor path.
+        // An opaque URL such as `mailto:a@b` has neither a host nor a path.
         return if scheme.is_empty() {
             Err("invalid URI for request".to_owned())
         } else {

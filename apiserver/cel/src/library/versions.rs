@@ -1,4 +1,4 @@
-//! Semantic versions; Kubernetes' `library/semverlib.go` (version 1).
+//! Semantic version functions. Follows Kubernetes' `library/semverlib.go` (version 1).
 
 use super::Function;
 use crate::error::EvalError;
@@ -51,7 +51,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     },
 ];
 
-/// The second argument: also take `v1`, `1.2` and `01.2.3`.
+/// Parses a version. If the second argument is true, forms such as `v1`, `1.2` and `01.2.3` are normalized first.
 fn parse(args: &[Value<'_>]) -> Result<Version, EvalError> {
     let Some(Value::String(text)) = args.first() else {
         return Err(EvalError::no_such_overload());

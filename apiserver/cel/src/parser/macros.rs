@@ -1,4 +1,4 @@
-//! Calls that aren't calls: `has`, the comprehensions, `cel.bind`, and those of optionals and sorted lists.
+//! Expands macros: `has`, the comprehensions, `cel.bind`, `optMap`, `optFlatMap` and `sortBy`.
 
 use crate::ast::{Bind, Fold, FoldKind, Kind, Node};
 use crate::error::Issue;
@@ -10,7 +10,7 @@ fn issue(at: u32, message: &str) -> Issue {
     }
 }
 
-/// `name(args)`.
+/// Builds the node for `name(args)`, expanding it if it is a macro.
 pub(super) fn global(at: u32, name: &str, mut args: Vec<Node>) -> Result<Node, Issue> {
     if name != "has" || args.len() != 1 {
         return Ok(Node::call(at, name, None, args));
@@ -26,7 +26,7 @@ pub(super) fn global(at: u32, name: &str, mut args: Vec<Node>) -> Result<Node, I
     Ok(node)
 }
 
-/// `target.name(args)`.
+/// Builds the node for `target.name(args)`, expanding it if it is a macro.
 pub(super) fn member(at: u32, name: &str, target: Node, mut args: Vec<Node>) -> Result<Node, Issue> {
     let count = args.len();
     if name == "bind" && count == 3 && matches!(&target.kind, Kind::Ident(ident) if ident.name == "cel") {
@@ -58,8 +58,9 @@ pub(super) fn member(at: u32, name: &str, target: Node, mut args: Vec<Node>) -> 
     } else {
         None
     };
-    let body = args.pop().expect("counted above");
-    let filter = (args.len() > 1 + usize::from(two)).then(|| args.pop().expect("counted above"));
+    let body = args.pop().expect("the argument count was checked above");
+    let filter = (args.len() > 1 + usize::from(two))
+        .then(|| args.pop().expect("the argument count was checked above"));
     Ok(Node::new(
         at,
         Kind::Fold(Box::new(Fold {
@@ -85,10 +86,12 @@ fn bind(at: u32, name: &str, value: Node, body: Node) -> Node {
     Node::new(at, Kind::Bind(Box::new(Bind { name, value, body })))
 }
 
-/// `target.hasValue() ? optional.of(body) : optional.none()`, with the value under the name that was given.
+/// Expands `optMap` and `optFlatMap`. The former becomes `target.hasValue() ? optional.of(body) : optional.none()`.
 fn opt_map(at: u32, name: &str, target: Node, mut args: Vec<Node>) -> Result<Node, Issue> {
     const TARGET: &str = "@optional";
-    let body = args.pop().expect("two arguments");
+    let body = args
+        .pop()
+        .expect("the caller checked that there are two arguments");
     let message = format!("{name}() variable name must be a simple identifier");
     let variable = simple_name(&args[0], &message)?;
     let optional = |function: &str, args| Node::call(at, function, Some(Node::ident(at, "optional")), args);
@@ -101,10 +104,12 @@ fn opt_map(at: u32, name: &str, target: Node, mut args: Vec<Node>) -> Result<Nod
     Ok(bind(at, TARGET, target, Node::new(at, choice)))
 }
 
-/// The list, sorted by a list of keys that is made from it.
+/// Expands `sortBy`: maps the list to its keys, and sorts it by them.
 fn sort_by(at: u32, target: Node, mut args: Vec<Node>) -> Result<Node, Issue> {
     const INPUT: &str = "@__sortBy_input__";
-    let body = args.pop().expect("two arguments");
+    let body = args
+        .pop()
+        .expect("the caller checked that there are two arguments");
     let variable = simple_name(&args[0], "argument must be a simple name")?;
     let keys = Node::new(
         at,

@@ -1,27 +1,27 @@
-//! Limits the memory and the time of an expression where upstream's cost doesn't.
+//! Limits an expression's memory and time in cases that upstream's cost model doesn't cover.
 //!
 //! `x + x` and `[x, x]` cost the same however large `x` is, so a short expression can double a value dozens of times.
-//! Here a value weighs what it would take in memory if it shared nothing. Beyond a limit, the expression fails as if it
-//! had cost too much.
+//! Here, a value's weight is the memory that it would take without any sharing. If a limit is exceeded, the expression
+//! fails with the cost limit error.
 
 use crate::error::EvalError;
 use crate::value::{Key, List, MapValue, Value};
 use serde_json::Value as Json;
 
-/// The weight of all values that one expression makes. A whole request has 3 MiB at most.
+/// The maximum total weight of the values that one expression creates. A whole request has at most 3 MiB.
 const MAX_MADE: usize = 128 << 20;
-/// The weight of all arguments that its functions read: about a second of work.
+/// The maximum total weight of the arguments that an expression's calls read: about a second of work.
 const MAX_READ: usize = 2 << 30;
-/// Levels of a value. Values are compared and dropped recursively.
+/// The maximum nesting depth of a value, because values are compared and dropped recursively.
 const MAX_DEPTH: usize = 512;
 /// The weight of a value without its contents.
 const VALUE: usize = 32;
-/// Compiling a pattern takes as long as reading this much.
+/// The weight charged for compiling a regex, which takes as long as reading this many bytes.
 const PATTERN: usize = 64 << 10;
-/// The longest number that `format` writes.
+/// The length of the longest number that `format` can produce.
 const FORMATTED_NUMBER: usize = 1400;
 
-/// What an expression may still make and read.
+/// The remaining weight that an expression may allocate and read.
 #[derive(Debug)]
 pub(super) struct Allowance {
     made: usize,
@@ -34,12 +34,12 @@ impl Allowance {
         read: MAX_READ,
     };
 
-    /// Accounts for a new value.
+    /// Charges the weight of a newly created value.
     pub fn make(&mut self, value: &Value<'_>) -> Result<(), EvalError> {
         take_weight(value, 0, &mut self.made)
     }
 
-    /// Accounts for reading the arguments of a call, and refuses a call whose result would be too large to allocate.
+    /// Charges for reading the arguments of a call, and rejects a call whose result would be too large to allocate.
     pub fn call(&mut self, function: &str, args: &[Value<'_>]) -> Result<(), EvalError> {
         let before = self.read;
         for arg in args {
@@ -53,13 +53,13 @@ impl Allowance {
         Ok(())
     }
 
-    /// Accounts for a pattern that is compiled at run time.
+    /// Charges for compiling a regex at run time.
     pub fn compile_pattern(&mut self) -> Result<(), EvalError> {
         take(PATTERN, &mut self.read)
     }
 }
 
-/// Whether a call neither reads its arguments whole nor makes a large value.
+/// Whether a call is a cheap lookup, which neither scans its arguments nor creates a large value.
 pub(super) fn is_lookup(function: &str, args: &[Value<'_>]) -> bool {
     match function {
         "_[_]" | "_[?_]" | "dyn" | "type" | "value" | "hasValue" | "or" | "orValue" | "first" | "last" => {
@@ -72,7 +72,7 @@ pub(super) fn is_lookup(function: &str, args: &[Value<'_>]) -> bool {
     }
 }
 
-/// How often a function may read its arguments again.
+/// Returns an upper bound for the extra passes that a function makes over its arguments.
 fn further_passes(function: &str, args: &[Value<'_>]) -> usize {
     match (function, args) {
         ("distinct", [Value::List(list)]) => list.len(),
@@ -84,7 +84,7 @@ fn further_passes(function: &str, args: &[Value<'_>]) -> usize {
     }
 }
 
-/// How much a result may outweigh the arguments, for the functions that multiply them.
+/// Returns an upper bound for how much heavier than its arguments a function's result can be.
 fn growth(function: &str, args: &[Value<'_>]) -> usize {
     let (count, each) = match (function, args) {
         ("replace", [Value::String(text), Value::String(old), Value::String(new), ..]) => {

@@ -1,4 +1,4 @@
-//! The macros that go through lists and maps.
+//! Evaluates comprehensions, the macros that iterate over lists and maps.
 //!
 //! Upstream expands them to a loop with an accumulator; the cost here is that of the expansion.
 
@@ -10,9 +10,9 @@ use crate::library::{insert, insert_all};
 use crate::value::{Key, Outcome, Value};
 use std::collections::BTreeMap;
 
-/// The intermediate result.
+/// The intermediate result of a comprehension.
 enum Accumulator<'a> {
-    /// `all` (true) and `exists` (false), until something decides; the first error.
+    /// The result so far of `all` (initially true) or `exists` (initially false), and the first error.
     Open(bool, Option<EvalError>),
     Count(u64),
     Items(Vec<Value<'a>>),
@@ -54,7 +54,7 @@ impl<'a> Run<'a> {
                 (Value::List(list), _) => (Value::length(at), list.get(at)),
                 _ => return Err(EvalError::no_such_overload()),
             };
-            // With one variable, it is the key of a map or the item of a list.
+            // A single loop variable is bound to the key of a map or the item of a list.
             if fold.second.is_some() {
                 self.locals.push(key);
                 self.locals.push(value.unwrap_or(Ok(Value::Null))?);
@@ -84,7 +84,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// One element; false when the rest makes no difference.
+    /// Processes one element. Returns false if the result is determined and the loop can stop.
     fn step(
         &mut self,
         fold: &'a Fold,

@@ -1,4 +1,4 @@
-//! Short expressions that stand for enormous types, values or amounts of work.
+//! Tests short expressions that expand to enormous types, values or amounts of work.
 
 use super::{evaluate, holds};
 use crate::{Env, Run, Type};

@@ -1,4 +1,4 @@
-//! JSON to values and back.
+//! Converts between JSON and CEL values.
 
 use super::{Key, List, MapValue, Text, Value};
 use crate::decl::{Decl, DeclKind, unescape};
@@ -10,12 +10,12 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::Value as Json;
 
 impl<'a> Value<'a> {
-    /// The value as it stands in JSON, without a schema: times are text, whole numbers are integers.
+    /// Converts JSON without a schema: timestamps stay strings, and whole numbers become integers.
     pub fn json(json: &'a Json) -> Self {
         Self::read(json, None).unwrap_or(Value::Null)
     }
 
-    /// The value with the types that are declared for it.
+    /// Converts JSON to the types that `decl` declares.
     pub fn typed(json: &'a Json, decl: &'a Decl) -> Result<Self, EvalError> {
         Self::read(json, Some(decl))
     }
@@ -59,10 +59,10 @@ impl<'a> Value<'a> {
         })
     }
 
-    /// As JSON, for patches and for what an expression adds to an object.
+    /// Converts the value to JSON, for example to use it as a patch.
     ///
     /// # Errors
-    /// It holds a value that JSON has no form for.
+    /// Fails if it contains a value that JSON can't represent.
     pub fn to_json(&self) -> Result<Json, EvalError> {
         Ok(match self {
             Self::Null | Self::Optional(None) => Json::Null,
@@ -84,7 +84,9 @@ impl<'a> Value<'a> {
             Self::Map(MapValue::Owned(entries) | MapValue::Nested(entries)) => {
                 let entries = entries.iter().map(|(key, value)| match key {
                     Key::String(name) => Ok((name.to_string(), value.to_json()?)),
-                    _ => Err(EvalError::new("a key of JSON must be a string")),
+                    _ => Err(EvalError::new(
+                        "cannot convert a map with non-string keys to JSON",
+                    )),
                 });
                 Json::Object(entries.collect::<Result<_, _>>()?)
             }
@@ -94,7 +96,10 @@ impl<'a> Value<'a> {
                 Json::Object(fields.collect::<Result<_, EvalError>>()?)
             }
             other => {
-                return Err(EvalError::new(format!("type {} has no form in JSON", other.ty())));
+                return Err(EvalError::new(format!(
+                    "cannot convert a value of type {} to JSON",
+                    other.ty()
+                )));
             }
         })
     }

@@ -51,7 +51,7 @@ impl Ord for Key<'_> {
     }
 }
 
-/// A look-up with a key whose lifetime is shorter than that of the map's keys.
+/// Looks up a key whose lifetime is shorter than that of the map's keys.
 pub(super) fn find<'m, 'a>(
     entries: &'m BTreeMap<Key<'a>, Value<'a>>,
     key: &Key<'_>,
@@ -66,7 +66,7 @@ pub(super) fn find<'m, 'a>(
 }
 
 impl<'a> Value<'a> {
-    /// Equality across types: numbers by their value, everything else only with its like.
+    /// Tests equality. Numbers of different types are compared by value; other values of different types are unequal.
     pub(crate) fn equals(&self, other: &Value<'a>) -> bool {
         match (self, other) {
             (Self::Null, Self::Null) => true,
@@ -105,7 +105,7 @@ impl<'a> Value<'a> {
         matches!(self, Self::Int(_) | Self::Uint(_) | Self::Double(_))
     }
 
-    /// `None` for what has no order.
+    /// Compares two values. Returns `None` if they can't be ordered.
     pub(crate) fn compare(&self, other: &Value<'_>) -> Option<Ordering> {
         match (self, other) {
             (Self::Int(a), Value::Int(b)) => Some(a.cmp(b)),
@@ -127,7 +127,7 @@ impl<'a> Value<'a> {
     }
 }
 
-/// Exactly, also where a double can't hold the integer.
+/// Compares a double with an integer exactly, even if a double can't represent the integer.
 fn with_integer(double: f64, integer: i128) -> Option<Ordering> {
     if double.is_nan() {
         return None;
@@ -165,7 +165,7 @@ fn same_list<'a>(a: &List<'a>, b: &List<'a>) -> bool {
     };
     match a.kind() {
         None | Some(ListKind::Atomic) => left.iter().zip(right.iter()).all(|(a, b)| a.equals(b)),
-        // Their order is irrelevant.
+        // Lists of type `set` and `map` are compared regardless of order.
         Some(ListKind::Set | ListKind::Map(_)) => {
             left.iter().all(|a| right.iter().any(|b| a.equals(b)))
                 && right.iter().all(|b| left.iter().any(|a| a.equals(b)))

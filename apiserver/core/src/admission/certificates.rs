@@ -1,4 +1,4 @@
-//! Checks the permission to approve and sign certificates, and which are never signed. Follows
+//! Admission for CSRs: checks the permissions to approve and to sign, and restricts certificate subjects. Follows
 //! `plugin/pkg/admission/certificates`.
 
 use super::{Context, Operation, Request};
@@ -15,10 +15,10 @@ use x509_parser::prelude::{AttributeTypeAndValue, FromDer as _};
 const GROUP: &str = "certificates.k8s.io";
 const REQUESTS: &str = "certificatesigningrequests";
 const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
-/// No role binding could take away what this group may do.
+/// The superuser group, whose permissions RBAC can't revoke.
 const MASTERS: &str = "system:masters";
 
-/// CertificateSubjectRestriction: no client certificate makes its holder a member of `system:masters`.
+/// CertificateSubjectRestriction: rejects CSRs for client certificates in the group `system:masters`.
 pub(super) fn validate_subject(
     request: &Request<'_>,
     object: Option<&Value>,
@@ -31,7 +31,7 @@ pub(super) fn validate_subject(
         return Ok(());
     }
     let subject = requested_subject(tree::text(object, &["spec", "request"]))
-        .ok_or_else(|| request.forbidden("failed to parse CSR: it is no PKCS#10 request in PEM"))?;
+        .ok_or_else(|| request.forbidden("failed to parse CSR: not a PEM-encoded PKCS#10 request"))?;
     if subject.organizations.iter().any(|name| name == MASTERS) {
         return Err(request.forbidden(format!(
             "use of {CLIENT_SIGNER} signer with {MASTERS} group is not allowed"
@@ -46,13 +46,13 @@ pub(super) struct RequestedSubject {
     pub organizations: Vec<String>,
 }
 
-/// `request` is base64 of PEM. `None` if it can't be read.
+/// Parses the subject of a CSR, given as base64-encoded PEM. Returns `None` if it is malformed.
 pub(super) fn requested_subject(request: &str) -> Option<RequestedSubject> {
     let text = STANDARD.decode(request).ok()?;
     let (_, block) = parse_x509_pem(&text).ok()?;
     let (_, request) = X509CertificationRequest::from_der(&block.contents).ok()?;
     let subject = &request.certification_request_info.subject;
-    // A name in an encoding that can't be read might be any.
+    // Fail on names in an unsupported encoding: such a name could be anything, including a forbidden one.
     let read = |name: &AttributeTypeAndValue<'_>| name.as_str().ok().map(str::to_owned);
     Some(RequestedSubject {
         common_names: subject.iter_common_name().map(read).collect::<Option<_>>()?,
@@ -88,7 +88,7 @@ pub(super) fn validate_signing(
     let (Some(new), Some(old)) = (object, request.old) else {
         return Ok(());
     };
-    // Only issuing and failing is signing; other status changes are free.
+    // Only changes to the certificate or the conditions need the permission to sign.
     let path = ["status", "certificate"];
     let conditions = ["status", "conditions"];
     if tree::same(tree::at(new, &path), tree::at(old, &path))
@@ -147,7 +147,7 @@ mod tests {
     use super::requested_subject;
     use base64::Engine as _;
 
-    /// `openssl req -new -subj /O=people/O=system:masters/CN=x`
+    /// A CSR created with `openssl req -new -subj /O=people/O=system:masters/CN=x`.
     const REQUEST: &str = "\
 -----BEGIN CERTIFICATE REQUEST-----\n\
 MIHxMIGYAgEAMDYxDzANBgNVBAoMBnBlb3BsZTEXMBUGA1UECgwOc3lzdGVtOm1h\n\

@@ -1,4 +1,4 @@
-//! The default ingress class. Follows `plugin/pkg/admission/network/defaultingressclass`.
+//! Assigns the default IngressClass to new Ingresses. Follows `plugin/pkg/admission/network/defaultingressclass`.
 
 use super::{Context, Request};
 use crate::status::ApiError;

@@ -1,4 +1,4 @@
-//! Admin access to devices, which other pods may be using, is for namespaces that an administrator has marked.
+//! Allows admin access to DRA devices, which other pods may be using, only in namespaces that are labelled for it.
 //! Follows `AuthorizedForAdmin` in `pkg/registry/resource/utils.go`.
 
 use super::{Context, Request};
@@ -25,7 +25,7 @@ pub(super) fn validate(
     let Some(object) = object else {
         return Ok(());
     };
-    // A spec never changes, and an allocation is only added or removed.
+    // The spec is immutable, and an allocation can only be added or removed, so only new ones need a check.
     let requested = match request.subresource {
         "" if request.old.is_none() => first_flagged(object, spec, &["exactly", "adminAccess"]),
         "status" => {
@@ -52,7 +52,7 @@ pub(super) fn validate(
     Err(ApiError::invalid(group, kind, request.name, &[error]))
 }
 
-/// The position of the first item in a list that has the flag.
+/// Returns the `adminAccess` path of the first item of `list` in which `flag` is true.
 fn first_flagged(object: &Value, list: &[&str], flag: &[&str]) -> Option<FieldPath> {
     let mut items = tree::list(object, list).iter();
     let index = items.position(|item| tree::flag(item, flag))?;

@@ -1,4 +1,4 @@
-//! The expressions of webhooks and policies: what they may use, and conditions made of them.
+//! CEL expressions of webhooks and admission policies: their variables, and the evaluation of `matchConditions`.
 //!
 //! Follows `admission/plugin/cel/{compile,activation}.go` and `admission/plugin/webhook/matchconditions` of
 //! `k8s.io/apiserver` 1.36.
@@ -9,11 +9,11 @@ use apiserver_cel::{Authorizer, Check, Decl, Env, EvalError, Program, Run, Type,
 use serde_json::Value;
 use std::sync::{Arc, OnceLock};
 
-/// The cost limit of a policy's expressions for one request, and of those that decide whether it applies.
+/// The CEL cost budget of a policy's expressions for one request. Match conditions get a quarter of it.
 pub(super) const BUDGET: u64 = 10_000_000;
 pub(super) const CONDITIONS_BUDGET: u64 = BUDGET / 4;
 
-/// The declared variables; `params` where a policy has parameters.
+/// Returns the CEL environment for admission. The variable `params` is declared only if `params` is true.
 pub(crate) fn env(params: bool) -> Env {
     static PLAIN: OnceLock<Env> = OnceLock::new();
     let plain = PLAIN.get_or_init(|| {
@@ -33,7 +33,7 @@ pub(crate) fn env(params: bool) -> Env {
     }
 }
 
-/// As [`env`], with the types that are known of the object and the parameters.
+/// Like [`env`], but declares the types of the object and the parameters instead of `dyn`.
 pub(super) fn typed_env(object: &Decl, params: Option<Decl>, has_params: bool) -> Env {
     let env = env(has_params)
         .variable("object", object.clone())
@@ -44,7 +44,7 @@ pub(super) fn typed_env(object: &Decl, params: Option<Decl>, has_params: bool) -
     }
 }
 
-/// For expressions that make patches.
+/// Extends `env` with the types `Object` and `JSONPatch`, which mutating policies construct.
 pub(crate) fn env_with_patches(env: Env) -> Env {
     env.mutations()
 }
@@ -123,17 +123,17 @@ fn namespace() -> Decl {
     )
 }
 
-/// The values of the variables for one request.
+/// The values of the CEL variables for one request.
 pub struct Inputs<'a> {
-    /// In the version that was matched.
+    /// The object, converted to the API version that the rule matched.
     pub object: Option<&'a Value>,
     pub old: Option<&'a Value>,
     pub params: Option<&'a Value>,
     pub namespace: Option<&'a Value>,
-    /// From [`Review::request`].
+    /// The `AdmissionRequest`, as built by [`Review::request`].
     pub request: &'a Value,
     pub authorizer: &'a dyn Authorizer,
-    /// The subject of the request, for `authorizer.requestResource`.
+    /// The requested resource, exposed as `authorizer.requestResource`.
     pub(super) resource: Check<'a>,
 }
 
@@ -188,7 +188,7 @@ impl std::fmt::Debug for Inputs<'_> {
     }
 }
 
-/// An expression with its text, which messages show.
+/// A compiled CEL expression and its source text, which error messages quote.
 #[derive(Debug, Clone)]
 pub(super) struct Expression {
     pub text: String,
@@ -208,7 +208,7 @@ impl Expression {
     }
 
     /// # Errors
-    /// In upstream's words.
+    /// Returns upstream's message if the expression failed to compile or to evaluate.
     pub(super) fn evaluate<'a>(&'a self, run: &mut Run<'a>) -> Result<CelValue<'a>, String> {
         let program = self.program.as_ref().map_err(String::clone)?;
         run.evaluate(program).map_err(|error| self.failed(&error))
@@ -224,7 +224,7 @@ impl Expression {
     }
 }
 
-/// `matchConditions`: all must be true.
+/// The `matchConditions` of a webhook or policy. It applies only if all of them are true.
 #[derive(Debug, Clone, Default)]
 pub(super) struct MatchConditions {
     expressions: Vec<Expression>,
@@ -246,12 +246,12 @@ impl MatchConditions {
         self.expressions.is_empty()
     }
 
-    /// One that is false decides, whatever becomes of the others.
+    /// Returns whether all conditions are true. A false condition takes precedence over errors in the others.
     ///
     /// # Errors
-    /// One has no value, and failures aren't ignored.
+    /// Fails if a condition can't be evaluated and the failure policy isn't `Ignore`.
     pub(super) fn evaluate(&self, run: Run<'_>) -> Result<bool, String> {
-        // It needs to live no longer than the expressions.
+        // Rebind `run` to shorten its lifetime to that of the expressions.
         let mut run = run;
         let mut failed = Vec::new();
         for expression in &self.expressions {

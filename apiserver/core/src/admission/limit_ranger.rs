@@ -1,4 +1,4 @@
-//! LimitRange: default requests and limits, and bounds on what may be asked for.
+//! The LimitRanger plugin: applies default requests and limits, and enforces the bounds of LimitRanges.
 //! Follows `plugin/pkg/admission/limitranger/admission.go`.
 
 use super::pod_resources::{Amounts, Side, amounts, specified};
@@ -7,7 +7,7 @@ use crate::status::ApiError;
 use crate::tree;
 use serde_json::Value;
 
-/// Says what was filled in.
+/// The pod annotation that records which defaults were applied.
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
 
 pub(super) fn mutate(
@@ -42,7 +42,7 @@ pub(super) fn mutate(
     Ok(())
 }
 
-/// Adds missing values to a container and returns their names. If there are several defaults, the last one counts.
+/// Applies default resources to a container and returns their names. If there are several defaults, the last one wins.
 fn fill(container: &mut Value, field: &str, range: &Value, defaults: &str) -> Vec<String> {
     let defaults: std::collections::BTreeMap<&String, &Value> = items(range, "Container")
         .filter_map(|limit| tree::map(limit, &[defaults]))
@@ -111,7 +111,7 @@ fn items<'a>(range: &'a Value, kind: &'a str) -> impl Iterator<Item = &'a Value>
         .filter(move |limit| tree::text(limit, &["type"]) == kind)
 }
 
-/// Bounds on what is asked for; of a claim there are no limits.
+/// Checks a PVC's requests against the minimum and maximum. Its limits are ignored.
 fn check_claim_bounds(limit: &Value, requests: &Amounts, errors: &mut Vec<String>) {
     const KIND: &str = "PersistentVolumeClaim";
     for (name, min) in amounts(limit, &["min"]) {
@@ -172,15 +172,15 @@ fn check_bounds(kind: &str, limit: &Value, requests: &Amounts, limits: &Amounts,
             }
             (Some(requested), Some(given)) => (requested, given),
         };
-        // Thousandths saturate at about 8Pi, which would make all larger amounts equal.
+        // Milli-values saturate at about 8Pi, so compare larger amounts in whole units.
         let (given, requested) = match (given.milli_value(), requested.milli_value()) {
             (i64::MAX, _) | (_, i64::MAX) => (given.value(), requested.value()),
             exact => exact,
         };
-        // given / asked > ratio, without division. A product of two 64-bit numbers fits.
+        // Tests limit / request > ratio by multiplying. The product of two 64-bit numbers fits in an i128.
         let (given, requested) = (i128::from(given), i128::from(requested));
         if given * 1000 > requested * i128::from(ratio.milli_value()) {
-            // Millionths, as upstream prints them.
+            // Print the ratio with six decimal places, as upstream does.
             let millionths = given * 1_000_000 / requested;
             errors.push(format!(
                 "{bound}, but provided ratio is {}.{:06}",

@@ -1,5 +1,6 @@
 //! A service account can limit its pods to the Secrets that it lists. Follows `limitSecretReferences` in
-//! `plugin/pkg/admission/serviceaccount/admission.go`, which doesn't limit projected volumes and the Secrets of drivers.
+//! `plugin/pkg/admission/serviceaccount/admission.go`, which exempts projected volumes and the Secrets of volume
+//! drivers.
 
 use super::Request;
 use crate::pod::{self, Kind, Location};

@@ -1,4 +1,4 @@
-//! Refuses objects in namespaces that don't exist or are being deleted, and the deletion of system namespaces.
+//! Rejects new objects in missing or terminating namespaces, and the deletion of system namespaces.
 
 use super::{Objects, Operation, Request};
 use crate::resource::GroupResource;
@@ -14,7 +14,7 @@ pub(super) fn check(request: &Request<'_>, objects: &dyn Objects) -> Result<(), 
         }
         return Ok(());
     }
-    // While a namespace is being emptied, existing objects can still be deleted and updated.
+    // Existing objects in a terminating namespace can still be updated and deleted.
     let is_access_review = request.concerns("authorization.k8s.io", "localsubjectaccessreviews");
     if request.namespace.is_empty() || request.operation != Operation::Create || is_access_review {
         return Ok(());

@@ -18,7 +18,7 @@ const NODE_SIGNERS: [&str; 2] = [
     "kubernetes.io/kubelet-serving",
     "kubernetes.io/kube-apiserver-client-kubelet",
 ];
-/// What changes in a claim when a node reports that it has expanded the volume.
+/// The fields of a PVC that a node may change when it reports a volume expansion.
 const EXPANSION_FIELDS: [[&str; 2]; 6] = [
     ["metadata", "resourceVersion"],
     ["metadata", "managedFields"],
@@ -28,7 +28,7 @@ const EXPANSION_FIELDS: [[&str; 2]; 6] = [
     ["status", "allocatedResourceStatuses"],
 ];
 
-/// A request of a node. `new` is null for a deletion, and `old` for a creation.
+/// A write request made by a node. `new` is null for a delete, and `old` is null for a create.
 struct Write<'a> {
     node: &'a str,
     request: &'a Request<'a>,
@@ -37,7 +37,7 @@ struct Write<'a> {
     objects: &'a dyn Objects,
 }
 
-/// The same check among the mutating plugins, so that a refusal comes before webhooks and validation.
+/// Runs [`validate`] among the mutating plugins, so that a request is denied before webhooks and validation see it.
 pub(super) fn validate_early(
     request: &Request<'_>,
     object: &mut Value,
@@ -84,7 +84,7 @@ pub(super) fn validate(
 }
 
 impl Write<'_> {
-    /// `why` continues a sentence that starts with the node.
+    /// Returns a 403 error with the message `node "NAME" {why}`.
     fn deny(&self, why: impl Display) -> Result<(), ApiError> {
         Err(self.request.forbidden(format!("node \"{}\" {why}", self.node)))
     }
@@ -97,7 +97,7 @@ impl Write<'_> {
         tree::text(object, &["spec", "nodeName"]) == self.node
     }
 
-    /// An object of the core group, or 404.
+    /// Looks up an object of the core group. Returns 404 if it doesn't exist.
     fn existing(&self, resource: &str, namespace: &str, name: &str) -> Result<Arc<Value>, ApiError> {
         let found = self.objects.get("", resource, namespace, name);
         found.ok_or_else(|| ApiError::not_found(&GroupResource::new("", resource), name))
@@ -121,7 +121,8 @@ fn volume_claim(write: &Write<'_>) -> Result<(), ApiError> {
     write.deny("is not allowed to update fields other than status.capacity and status.conditions")
 }
 
-/// The authorizer knows neither the content of a new slice nor each one of those that are deleted together.
+/// Checks that a node creates and deletes only its own ResourceSlices. The authorizer can't: it sees neither the body
+/// of a create nor the items of a collection delete.
 fn slice(write: &Write<'_>) -> Result<(), ApiError> {
     let (slice, verb) = match write.request.operation {
         Operation::Create => (write.new, "create"),
@@ -145,7 +146,8 @@ fn named(write: &Write<'_>, kind: &str) -> Result<(), ApiError> {
     )))
 }
 
-/// Signers differ in which of several common names they use, so there must be only one.
+/// Requires a node's CSR to have the node's user as its only common name, because signers differ in which of several
+/// they use.
 fn signing_request(write: &Write<'_>) -> Result<(), ApiError> {
     let request = write.request;
     let signer = tree::text(write.new, &["spec", "signerName"]);
@@ -156,6 +158,6 @@ fn signing_request(write: &Write<'_>) -> Result<(), ApiError> {
     match certificates::requested_subject(tree::text(write.new, &["spec", "request"])) {
         Some(subject) if subject.common_names == [user] => Ok(()),
         Some(_) => Err(request.forbidden(format!("can only create a node CSR with CN={user}"))),
-        None => Err(request.forbidden("unable to parse csr: it is no PKCS#10 request in PEM")),
+        None => Err(request.forbidden("unable to parse csr: not a PEM-encoded PKCS#10 request")),
     }
 }

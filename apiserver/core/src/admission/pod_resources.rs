@@ -22,22 +22,22 @@ impl Side {
     }
 }
 
-/// The quantities of a map. Invalid ones are left out.
+/// Parses the map of resource quantities at `path`, skipping invalid ones.
 pub(super) fn amounts(object: &Value, path: &[&str]) -> Amounts {
     let map = tree::map(object, path).into_iter().flatten();
     map.filter_map(|(name, amount)| Some((name.clone(), Quantity::from_value(amount).ok()?)))
         .collect()
 }
 
-/// The resources in the pod's specification, without its overhead.
+/// Returns the total requests or limits in the pod's spec, without its overhead.
 pub(super) fn specified(pod: &Value, side: Side) -> Amounts {
     total(pod, side, |_, container| {
         amounts(container, &["resources", side.field()])
     })
 }
 
-/// The resources that the pod occupies, with overhead. During a resize, the greater of the requested and the current
-/// ones count.
+/// Returns the pod's effective requests or limits, including overhead. During a resize, the greater of the desired and
+/// the actual amounts is used.
 pub(super) fn effective(pod: &Value, side: Side) -> Amounts {
     let infeasible = tree::list(pod, &["status", "conditions"])
         .iter()
@@ -70,8 +70,8 @@ pub(super) fn effective(pod: &Value, side: Side) -> Amounts {
     total
 }
 
-/// The sum over containers and sidecars, or the largest amount that an init container needs together with the
-/// sidecars started before it, if this is more. Resources of the pod as a whole replace both.
+/// Sums resources over containers and sidecars. If an init container plus the sidecars started before it needs more,
+/// that amount is used. Pod-level resources override both.
 fn total(pod: &Value, side: Side, of: impl Fn(&'static str, &Value) -> Amounts) -> Amounts {
     let mut total = Amounts::new();
     for container in tree::list(pod, &["spec", "containers"]) {
@@ -99,12 +99,12 @@ fn total(pod: &Value, side: Side, of: impl Fn(&'static str, &Value) -> Amounts) 
     total
 }
 
-/// Resources that a pod can ask for as a whole.
+/// Whether the resource can be set at pod level.
 fn is_pod_level(name: &str) -> bool {
     matches!(name, "cpu" | "memory") || name.starts_with("hugepages-")
 }
 
-/// Whether the pod has resources as a whole. Then its containers don't need any.
+/// Whether the pod sets pod-level resources, in which case its containers don't have to set any.
 pub(super) fn has_pod_level_resources(pod: &Value) -> bool {
     ["requests", "limits"].into_iter().any(|side| {
         let requested = tree::map(pod, &["spec", "resources", side]).into_iter().flatten();

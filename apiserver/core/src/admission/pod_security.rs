@@ -13,7 +13,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The number of pods that are checked when a namespace gets a stricter policy (`defaultNamespaceMaxPodsToCheck`).
+/// The most pods that are checked when a namespace gets a stricter policy (`defaultNamespaceMaxPodsToCheck`).
 const MAX_PODS: usize = 3000;
 
 pub(super) fn validate(
@@ -30,7 +30,7 @@ pub(super) fn validate(
     }
     let is_pod =
         request.concerns("", "pods") && matches!(request.subresource, "" | "ephemeralcontainers" | "resize");
-    // Templates are judged for warnings only.
+    // Violations in a pod template only cause warnings.
     let template = template_path(&request.resource.gvr.group, &request.resource.gvr.resource)
         .filter(|_| request.subresource.is_empty())
         .and_then(|path| tree::at(object, path));
@@ -43,7 +43,7 @@ pub(super) fn validate(
         return Ok(());
     }
     let Some(namespace) = context.objects.get("", "namespaces", "", request.namespace) else {
-        // An unknown policy may be the strictest one.
+        // Fail closed: without the namespace, its policy is unknown.
         if is_pod {
             let why = format!("failed to look up namespace \"{}\"", request.namespace);
             return Err(ApiError::internal(why));
@@ -63,8 +63,8 @@ pub(super) fn validate(
     Ok(())
 }
 
-/// Only new containers and other images are judged again: what runs already can be labelled and let go
-/// (`isSignificantPodUpdate`).
+/// Whether an update changes the pod's containers or images. Other updates, such as of labels or finalizers, aren't
+/// checked (`isSignificantPodUpdate`).
 fn is_significant(new: &Value, old: &Value) -> bool {
     let images = |pod: &Value, list: &str| -> BTreeMap<String, String> {
         let containers = tree::list(pod, &["spec", list]).iter();
@@ -82,7 +82,7 @@ fn is_significant(new: &Value, old: &Value) -> bool {
         .any(|list| images(new, list) != images(old, list))
 }
 
-/// Invalid labels are refused. A stricter level gets a warning that names the existing pods that it would refuse.
+/// Rejects invalid pod security labels. If the level gets stricter, warns about existing pods that violate it.
 fn namespace(request: &Request<'_>, new: &Value, context: &mut Context<'_>) -> Result<(), ApiError> {
     let (policies, errors) = policy::from_namespace(new);
     let before = request.old.map(policy::from_namespace);
@@ -102,8 +102,8 @@ fn namespace(request: &Request<'_>, new: &Value, context: &mut Context<'_>) -> R
     Ok(())
 }
 
-/// Warnings about existing pods (`EvaluatePodsInNamespace`): one for each kind of violation, with the first pod that
-/// has it and the number of others. One pod of each controller comes before the second one of any.
+/// Returns one warning for each set of violations among existing pods, with one pod's name and the number of others
+/// (`EvaluatePodsInNamespace`). One pod of each controller is checked before the remaining pods.
 fn existing(namespace: &str, pods: Vec<Arc<Value>>, policy: Policy) -> Vec<String> {
     let mut controllers = BTreeSet::new();
     let (first, rest): (Vec<_>, Vec<_>) = pods.iter().partition(|pod| {

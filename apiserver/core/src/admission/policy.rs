@@ -1,7 +1,7 @@
-//! Admission policies in CEL: policies, their bindings, and the objects that are their parameters.
+//! CEL admission policies, their bindings and their parameters.
 //!
-//! [`validating`] checks an object, [`mutating`] changes it. Pure: parameters come from [`Params`], which the server
-//! answers from its caches. Follows `admission/plugin/policy` of `k8s.io/apiserver` 1.36.
+//! [`validating`] checks an object, and [`mutating`] changes it. Neither does I/O: parameters come from [`Params`],
+//! which the server backs with its caches. Follows `admission/plugin/policy` of `k8s.io/apiserver` 1.36.
 
 pub mod mutating;
 pub mod type_checking;
@@ -18,11 +18,11 @@ use serde_json::Value;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// The fields that both kinds of policies have.
+/// The fields that validating and mutating admission policies share.
 #[derive(Debug, Clone)]
 pub struct Policy {
     pub name: String,
-    /// The kind of its parameters.
+    /// The policy's `paramKind`, if it takes parameters.
     pub params: Option<GroupVersionKind>,
     ignore_failure: bool,
     matcher: Matcher,
@@ -31,7 +31,7 @@ pub struct Policy {
     pub bindings: Vec<Binding>,
 }
 
-/// Puts a policy into effect.
+/// A policy binding, which applies a policy to matching resources.
 #[derive(Debug, Clone)]
 pub struct Binding {
     pub name: String,
@@ -44,16 +44,16 @@ pub struct Binding {
 #[derive(Debug, Clone)]
 pub struct ParamRef {
     pub name: String,
-    /// Empty: that of the request.
+    /// If empty, the request's namespace is used.
     pub namespace: String,
     pub selector: Option<LabelSelector>,
     required: bool,
 }
 
-/// Finds parameters.
+/// Looks up the parameter objects of a policy binding.
 pub trait Params {
     /// # Errors
-    /// The kind isn't served, or the reference doesn't fit it.
+    /// Fails if the kind isn't served, or the reference isn't valid for that kind.
     fn find(
         &self,
         kind: &GroupVersionKind,
@@ -62,12 +62,12 @@ pub trait Params {
     ) -> Result<Vec<Arc<Value>>, String>;
 }
 
-/// The input of policies in addition to the request.
+/// The dependencies that admission policies need besides the request.
 pub struct Surroundings<'a> {
     pub equivalents: Equivalents<'a>,
     pub params: &'a dyn Params,
     pub authorizer: &'a dyn Authorizer,
-    /// An object of the request in another version.
+    /// Converts an object of the request to another API version.
     pub convert: &'a dyn Fn(&Value, &GroupVersionKind) -> Result<Value, String>,
 }
 
@@ -78,7 +78,7 @@ impl std::fmt::Debug for Surroundings<'_> {
 }
 
 impl Policy {
-    /// Also the environment of its expressions, with its variables declared. `bindings`: all of its kind.
+    /// Parses a policy and picks its own bindings from `bindings`. Also returns the CEL environment with its variables.
     fn read(policy: &Value, bindings: &[Arc<Value>]) -> (Self, Env) {
         let spec = policy.get("spec").unwrap_or(&Value::Null);
         let params = tree::at(spec, &["paramKind"]).map(|kind| {
@@ -113,10 +113,10 @@ impl Policy {
         (read, env)
     }
 
-    /// The values for one parameter, and a run that knows the policy's variables.
+    /// Prepares a CEL evaluation with `inputs` and the policy's variables.
     ///
     /// # Errors
-    /// A variable can't be compiled.
+    /// Fails if one of the variables doesn't compile.
     fn run<'a>(&'a self, inputs: &Inputs<'a>) -> Result<Run<'a>, String> {
         let mut run = inputs.run(BUDGET);
         for (name, expression) in &self.variables {
@@ -134,7 +134,7 @@ impl Policy {
         self.matcher.matches(review, context.equivalents)
     }
 
-    /// The parameters of a binding; `None` stands for "without one".
+    /// Returns a binding's parameter objects, or a single `None` if the policy is evaluated without parameters.
     fn params_of(
         &self,
         binding: &Binding,
@@ -174,7 +174,7 @@ impl Binding {
     }
 }
 
-/// The objects of a request in the version that a policy matched.
+/// The objects of a request, converted to the API version that a policy matched.
 struct VersionedObjects<'a> {
     object: Option<Cow<'a, Value>>,
     old: Option<Cow<'a, Value>>,
@@ -183,7 +183,7 @@ struct VersionedObjects<'a> {
 
 impl<'a> VersionedObjects<'a> {
     /// # Errors
-    /// An object can't be converted.
+    /// Fails if an object can't be converted.
     fn new(review: &Review<'a>, matched: &Matched, context: &Surroundings<'_>) -> Result<Self, String> {
         let shown = |object: Option<&'a Value>| {
             let shown = object.map(|object| {

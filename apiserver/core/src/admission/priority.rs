@@ -90,7 +90,7 @@ pub(super) fn validate(
     }
 }
 
-/// The default class of lowest value: two may exist for a moment, when replicas raced.
+/// Returns the default PriorityClass. If a race between API servers created several, the lowest value wins.
 fn default_class(context: &Context<'_>) -> Option<std::sync::Arc<Value>> {
     let classes = context.objects.list(GROUP, CLASSES, "");
     classes

@@ -13,17 +13,17 @@ use quantity::Quantity;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Amounts by quota resource name: `pods`, `requests.cpu`, `count/deployments.apps`, `services.nodeports` …
+/// Quota usage by resource name, such as `pods`, `requests.cpu` or `count/deployments.apps`.
 pub type QuotaUsage = BTreeMap<String, Quantity>;
 
 const OF_CLASS: &str = ".storageclass.storage.k8s.io/";
-/// Devices by their class: `gpu.deviceclass.resource.k8s.io/devices`.
+/// The suffix of quota resources that count DRA devices by class: `gpu.deviceclass.resource.k8s.io/devices`.
 const OF_DEVICES: &str = ".deviceclass.resource.k8s.io/devices";
-/// The usage of a claim for all devices: the largest number that a claim can have.
+/// A request for all devices is charged as the most devices that a ResourceClaim can have.
 const ALL_DEVICES: i64 = 32;
 const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 
-/// The name under which the objects of a resource are counted.
+/// Returns the name of the object count quota for a resource, such as `count/deployments.apps`.
 fn count_name(resource: &Resource) -> String {
     if resource.gvr.group.is_empty() {
         format!("count/{}", resource.gvr.resource)
@@ -32,7 +32,7 @@ fn count_name(resource: &Resource) -> String {
     }
 }
 
-/// Resources that are counted under their plain names, too.
+/// Returns the legacy quota name, without `count/`, for the resources that have one.
 fn plain_name(resource: &Resource) -> Option<&str> {
     let name = resource.gvr.resource.as_str();
     let known = matches!(
@@ -60,13 +60,13 @@ pub fn quota_usage(resource: &Resource, object: &Value) -> QuotaUsage {
 }
 
 fn pod(pod: &Value, usage: &mut QuotaUsage) {
-    // A finished pod only counts as an object.
+    // A finished pod counts only towards `count/pods`.
     if matches!(tree::text(pod, &["status", "phase"]), "Succeeded" | "Failed") {
         return;
     }
     usage.insert("pods".to_owned(), Quantity::from_int(1));
     for (name, amount) in effective(pod, Side::Requests) {
-        // Extended resources are known by `requests.NAME` only.
+        // Extended resources are tracked only as `requests.NAME`.
         let native = matches!(name.as_str(), "cpu" | "memory" | "ephemeral-storage");
         if native || name.starts_with("hugepages-") {
             usage.insert(name.clone(), amount);
@@ -112,7 +112,7 @@ fn claim(claim: &Value, usage: &mut QuotaUsage) {
     if !class.is_empty() {
         usage.insert(of_class("persistentvolumeclaims"), Quantity::from_int(1));
     }
-    // A claim that shrinks after a failed expansion still holds what was allocated. Whole bytes count.
+    // A PVC that shrinks after a failed expansion is still charged for its allocated size, rounded up to whole bytes.
     let amounts = [
         tree::at(claim, &["spec", "resources", "requests", "storage"]),
         tree::at(claim, &["status", "allocatedResources", "storage"]),
@@ -133,7 +133,7 @@ fn claim(claim: &Value, usage: &mut QuotaUsage) {
     usage.insert("requests.storage".to_owned(), most);
 }
 
-/// If there are alternatives, the largest number for each class counts.
+/// Adds a ResourceClaim's devices to `usage`. Among alternatives, the largest count for each class is charged.
 fn devices(claim: &Value, usage: &mut QuotaUsage) {
     for request in tree::list(claim, &["spec", "devices", "requests"]) {
         let exactly = tree::at(request, &["exactly"]).into_iter();

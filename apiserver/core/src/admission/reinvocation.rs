@@ -10,16 +10,16 @@ use std::collections::BTreeSet;
 #[derive(Debug, Clone, Default)]
 pub struct Reinvocation {
     second_round: bool,
-    /// Asked since the last change, and interested in the next one.
+    /// Webhooks and policies with `reinvocationPolicy: IfNeeded` that were invoked since the object last changed.
     invoked: BTreeSet<String>,
     /// Webhooks and policies that are called in the second round.
     to_reinvoke: BTreeSet<String>,
-    /// The object as the last one left it.
+    /// The object as the last webhook or policy returned it.
     last_output: Option<Value>,
 }
 
 impl Reinvocation {
-    /// Begins the second round with what the plugins have made of the object.
+    /// Starts the second round. `object` is the result of running the built-in plugins again.
     pub fn second_round(&mut self, object: Option<&Value>) {
         self.second_round = true;
         if self.last_output.as_ref() != object {
@@ -27,12 +27,12 @@ impl Reinvocation {
         }
     }
 
-    /// 0, or 1 in the second round.
+    /// Returns 0 in the first round and 1 in the second.
     pub fn round(&self) -> u8 {
         self.second_round.into()
     }
 
-    /// Whether it is called in this round.
+    /// Whether the webhook or policy `key` should be invoked in this round.
     pub fn asks(&self, key: &str) -> bool {
         !self.second_round || self.to_reinvoke.contains(key)
     }
@@ -41,7 +41,7 @@ impl Reinvocation {
         self.to_reinvoke.append(&mut self.invoked);
     }
 
-    /// Records a call. `interested` means that it wants to see later changes.
+    /// Records an invocation. `interested` is true if its `reinvocationPolicy` is `IfNeeded`.
     pub fn asked(&mut self, key: &str, interested: bool) {
         if interested {
             self.invoked.insert(key.to_owned());

@@ -1,4 +1,4 @@
-//! A write as webhooks and policies see it.
+//! The attributes of a write request that webhooks and policies receive.
 
 use super::Operation;
 use crate::resource::{GroupVersionResource, Resource};
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl Operation {
-    /// The name in an `AdmissionReview`.
+    /// Returns the operation's name in an `AdmissionReview`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Create => "CREATE",
@@ -28,7 +28,7 @@ pub struct User<'a> {
     pub extra: &'a BTreeMap<String, Vec<String>>,
 }
 
-/// A request on its way through admission.
+/// The attributes of a request under admission.
 #[derive(Debug, Clone, Copy)]
 pub struct Review<'a> {
     pub operation: Operation,
@@ -37,27 +37,27 @@ pub struct Review<'a> {
     /// The kind of `object`. A subresource may have its own, such as `Scale`.
     pub kind: &'a GroupVersionKind,
     pub subresource: &'a str,
-    /// Empty for cluster-scoped objects. A namespace is within itself.
+    /// Empty for cluster-scoped objects. For a Namespace, this is its own name.
     pub namespace: &'a str,
     pub name: &'a str,
     pub user: User<'a>,
-    /// Absent for deletions.
+    /// The new object; `None` for a delete.
     pub object: Option<&'a Value>,
-    /// Absent for creations.
+    /// The stored object; `None` for a create.
     pub old: Option<&'a Value>,
-    /// `CreateOptions` and so on.
+    /// The request's options, such as `CreateOptions`.
     pub options: &'a Value,
     pub dry_run: bool,
-    /// The namespace that it is in, if any.
+    /// The Namespace that contains the object, if any.
     pub namespace_object: Option<&'a Value>,
 }
 
-/// Under which resource and kind a rule caught the request: its own, or another version of the same objects.
+/// The resource and kind that a rule matched: those of the request, or an equivalent API version.
 #[derive(Debug, Clone)]
 pub struct Matched {
     pub resource: GroupVersionResource,
     pub kind: GroupVersionKind,
-    /// The other version, if it is one.
+    /// The equivalent resource, if the rule matched another version than the requested one.
     pub other: Option<Arc<Resource>>,
 }
 
@@ -75,7 +75,7 @@ impl<'a> Review<'a> {
         gvr.group.is_empty() && gvr.resource == "namespaces"
     }
 
-    /// The labels by which a namespace selector judges the request; `None` when it has no namespace.
+    /// Returns the labels that a `namespaceSelector` is matched against, or `None` if the request has no namespace.
     pub(super) fn namespace_labels(&self) -> Option<Option<&'a Value>> {
         let changes = matches!(self.operation, Operation::Create | Operation::Update);
         let holder = match self.object {

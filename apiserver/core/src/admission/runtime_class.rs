@@ -1,4 +1,4 @@
-//! A pod's runtime class adds its overhead and where it can run.
+//! Applies the overhead and the scheduling constraints of a pod's RuntimeClass.
 //! Follows `plugin/pkg/admission/runtimeclass/admission.go`.
 
 use super::pod_resources::amounts;
@@ -48,7 +48,7 @@ pub(super) fn mutate(
     Ok(())
 }
 
-/// Only the class decides on the overhead.
+/// Rejects a pod whose overhead differs from that of its RuntimeClass.
 pub(super) fn validate(
     request: &Request<'_>,
     object: Option<&Value>,
@@ -69,7 +69,7 @@ pub(super) fn validate(
     }))
 }
 
-/// `None` if the pod names no class.
+/// Looks up the pod's RuntimeClass. Returns `None` if the pod names none.
 fn class_of(
     request: &Request<'_>,
     pod: &Value,

@@ -12,16 +12,17 @@ use crate::{GroupResource, GroupVersionKind, tree};
 use serde_json::Value;
 use std::sync::Arc;
 
-/// The other served versions of a request's objects. Asked for only when no rule matches the request as it is.
+/// Lists the other served versions of the requested resource. Called only if no rule matches the request exactly.
 pub type Equivalents<'a> = &'a dyn Fn() -> Vec<Arc<Resource>>;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Matcher {
     rules: Vec<Rule>,
     excluded: Vec<Rule>,
-    /// A policy without rules is about everything, a webhook about nothing.
+    /// Whether to match all requests because there are no rules. This holds for policies; a webhook without rules
+    /// matches nothing.
     match_all: bool,
-    /// Also requests by another version of the resource.
+    /// Whether to also match requests for other versions of a resource (`matchPolicy: Equivalent`).
     equivalent: bool,
     namespaces: LabelSelector,
     objects: LabelSelector,
@@ -32,15 +33,15 @@ struct Rule {
     operations: Vec<String>,
     groups: Vec<String>,
     versions: Vec<String>,
-    /// Resource and subresource.
+    /// Pairs of resource and subresource.
     resources: Vec<(String, String)>,
     namespaced: Option<bool>,
-    /// Of policies: empty means all.
+    /// The rule's `resourceNames`, which only policies have. Empty matches all names.
     names: Vec<String>,
 }
 
 impl Matcher {
-    /// `rules`: the field that holds them.
+    /// Parses the rules and selectors of `holder`. `rules` is the name of the field that contains the rules.
     pub(super) fn read(holder: &Value, rules: &str, match_all: bool) -> Self {
         let read = |field: &str| {
             tree::list(holder, &[field])
@@ -64,7 +65,7 @@ impl Matcher {
     }
 
     /// # Errors
-    /// The namespace that decides isn't there.
+    /// Returns 404 if a namespace selector needs the request's namespace and it doesn't exist.
     pub(super) fn matches(
         &self,
         review: &Review<'_>,
@@ -113,7 +114,7 @@ impl Matcher {
         if rules.iter().any(|rule| rule.matches(review, review.resource)) {
             return Some(review.own());
         }
-        // Most rules are out of question whatever the version.
+        // Skip the lookup of equivalent versions if no rule matches the operation.
         if !self.equivalent || !rules.iter().any(|rule| rule.may_match(review.operation)) {
             return None;
         }
@@ -186,7 +187,7 @@ fn any(items: &[String], wanted: &str) -> bool {
     items.iter().any(|item| item == "*" || item == wanted)
 }
 
-/// Configurations of admission itself are never judged by it: a wrong one could not be taken back.
+/// Webhook and policy configurations are exempt from webhooks and policies, so that a bad one can always be removed.
 pub(super) fn is_exempt(kind: &GroupVersionKind) -> bool {
     kind.group == "admissionregistration.k8s.io"
 }

@@ -1,4 +1,4 @@
-//! Every pod runs as a service account and gets its token, the cluster's root and its namespace mounted.
+//! Assigns each pod a service account, and mounts its token, the cluster's CA certificate and the namespace name.
 //! Follows `plugin/pkg/admission/serviceaccount/admission.go`.
 
 use super::{Context, Request, mountable_secrets};
@@ -77,7 +77,7 @@ fn account_of(request: &Request<'_>, pod: &Value, context: &Context<'_>) -> Resu
         })
 }
 
-/// A static pod has no credentials, whoever creates its mirror.
+/// Rejects mirror pods that reference credentials, whoever creates them.
 fn mirror(request: &Request<'_>, pod: &Value) -> Result<(), ApiError> {
     let violation = pod::references(pod)
         .iter()

@@ -1,4 +1,4 @@
-//! Claims get the default class and protection while in use; they grow only where their class lets them.
+//! Assigns the default StorageClass to PVCs, adds protection finalizers, and allows expansion only if the class does.
 //! Follows `plugin/pkg/admission/storage`.
 
 use super::service_account::push;
@@ -25,7 +25,7 @@ pub(super) fn default_class(
         return Ok(());
     }
     let classes = context.objects.list(GROUP, CLASSES, "");
-    // The newest default wins, the first name among equals.
+    // The newest default class wins; ties go to the first name.
     let newest = classes
         .iter()
         .filter(|class| tree::annotation(class, DEFAULT_CLASS) == Some("true"))

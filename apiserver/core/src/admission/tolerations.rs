@@ -1,4 +1,4 @@
-//! Pods stay for a while on a node that fails; a new node takes none before it is ready.
+//! Adds default tolerations for failing nodes to pods, and taints new nodes as not ready.
 //! Follows `plugin/pkg/admission/{defaulttolerationseconds,nodetaint}`.
 
 use super::service_account::push;
@@ -13,17 +13,17 @@ const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 /// Upstream's default for both tolerations.
 const UPSTREAM_SECONDS: i64 = 300;
 
-/// Default tolerations of failing nodes in seconds.
+/// The default `tolerationSeconds` for not-ready and unreachable nodes.
 ///
-/// The values of [`Default`] are for the pods of ReplicaSets; other pods then get upstream's 300 s. Any other value is an
-/// administrator's choice, and applies to all pods. The taint eviction controller knows the default values too.
+/// The [`Default`] values apply only to pods of ReplicaSets; other pods get upstream's 300 s. A value that an
+/// administrator has changed applies to all pods. The taint eviction controller also depends on the default values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DefaultTolerations {
-    /// `--default-not-ready-toleration-seconds`. Such a node still reports, but isn't ready. The restart of a
-    /// container runtime must not cost a node its pods.
+    /// `--default-not-ready-toleration-seconds`, for nodes that send heartbeats but aren't ready. It must be long
+    /// enough that a restart of the container runtime evicts no pods.
     pub not_ready_seconds: i64,
-    /// `--default-unreachable-toleration-seconds`. The node has been silent for the whole grace period of the node
-    /// life cycle controller before this even begins.
+    /// `--default-unreachable-toleration-seconds`. This starts only after the node has sent no heartbeat for the whole
+    /// grace period of the node lifecycle controller.
     pub unreachable_seconds: i64,
 }
 

@@ -1,6 +1,6 @@
-//! Admission webhooks: which are called for a request, what they are sent, and what their answers mean.
+//! Admission webhooks: matches them against requests, builds their `AdmissionReview`s, and interprets the responses.
 //!
-//! The calls themselves are the server's. Follows `admission/plugin/webhook` of `k8s.io/apiserver` 1.36.
+//! The server makes the HTTP calls. Follows `admission/plugin/webhook` of `k8s.io/apiserver` 1.36.
 
 use super::expressions::{CONDITIONS_BUDGET, Inputs, MatchConditions, env};
 use super::review::{Matched, Review};
@@ -13,22 +13,22 @@ use std::time::Duration;
 
 const DEFAULT_TIMEOUT_SECONDS: u64 = 10;
 
-/// One webhook of a configuration.
+/// One webhook of a mutating or validating webhook configuration.
 #[derive(Debug, Clone)]
 pub struct Webhook {
-    /// The name of the object that it stands in.
+    /// The name of the webhook configuration that contains it.
     pub configuration: String,
     pub name: String,
-    /// `clientConfig`: URL or Service, and the authority that certifies it.
+    /// The `clientConfig`: a URL or Service, and the CA bundle.
     pub client: Value,
     pub timeout: Duration,
-    /// A call that fails doesn't matter.
+    /// Whether failed calls are ignored (`failurePolicy: Ignore`).
     pub ignore_failure: bool,
-    /// Called again when others changed the object after it.
+    /// Whether it is called again if the object changes after its call (`reinvocationPolicy: IfNeeded`).
     pub reinvoked: bool,
-    /// May be called for a dry run.
+    /// Whether it may be called for dry-run requests.
     dry_run: bool,
-    /// The newest `AdmissionReview` that both sides know.
+    /// The first of its `admissionReviewVersions` that this server supports.
     version: Option<&'static str>,
     matcher: Matcher,
     conditions: MatchConditions,
@@ -68,7 +68,7 @@ impl Webhook {
     /// Whether its rules and selectors match the request.
     ///
     /// # Errors
-    /// The namespace of the request isn't there.
+    /// Returns 404 if a namespace selector needs the request's namespace and it doesn't exist.
     pub fn selects(
         &self,
         review: &Review<'_>,
@@ -84,20 +84,20 @@ impl Webhook {
         !self.conditions.is_empty()
     }
 
-    /// Whether its match conditions hold.
+    /// Evaluates the webhook's `matchConditions`.
     ///
     /// # Errors
-    /// 403 when that can't be said and failures count.
+    /// Returns 403 if a condition fails to evaluate and the failure policy isn't `Ignore`.
     pub fn applies(&self, review: &Review<'_>, inputs: &Inputs<'_>) -> Result<bool, ApiError> {
         self.conditions
             .evaluate(inputs.run(CONDITIONS_BUDGET))
             .map_err(|why| ApiError::forbidden(&review.resource.group_resource(), review.name, why))
     }
 
-    /// The body of the call. `review` has its objects in the matched version.
+    /// Builds the `AdmissionReview` to send. The objects in `review` must already be in the matched version.
     ///
     /// # Errors
-    /// The webhook can't be asked about this request.
+    /// Fails if the webhook doesn't support dry runs and this is one, or accepts no known `AdmissionReview` version.
     pub fn question(&self, review: &Review<'_>, matched: &Matched, uid: &str) -> Result<Value, Failure> {
         if review.dry_run && !self.dry_run {
             let why = format!("admission webhook {:?} does not support dry run", self.name);
@@ -119,10 +119,10 @@ impl Webhook {
         )
     }
 
-    /// The result in a webhook's response.
+    /// Parses the `AdmissionReview` that a webhook returned.
     ///
     /// # Errors
-    /// It isn't a valid answer to the review.
+    /// Fails if it isn't a valid response to the review with this `uid`.
     pub fn verdict(&self, body: &Value, uid: &str, mutating: bool) -> Result<Verdict, Failure> {
         let wrong = |why: String| Failure::Call(format!("received invalid webhook response: {why}"));
         let response =
@@ -194,7 +194,7 @@ impl Webhook {
         })
     }
 
-    /// The status of a refusal, for the client. Follows `webhook/errors/statuserror.go`.
+    /// Converts the status of a webhook's denial to the error for the client. Follows `webhook/errors/statuserror.go`.
     fn denial_error(&self, status: &Value) -> ApiError {
         let denied = format!("admission webhook {:?} denied the request", self.name);
         let (message, reason) = (tree::text(status, &["message"]), tree::text(status, &["reason"]));
@@ -230,17 +230,17 @@ fn details_of(details: &Value) -> Details {
     }
 }
 
-/// Why a call led to nothing.
+/// The reason why a webhook call produced no decision.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Failure {
-    /// The webhook couldn't be asked, or answered nonsense: the failure policy decides.
+    /// The call failed or the response was invalid. The failure policy applies.
     Call(String),
-    /// The request is refused in any case.
+    /// The request is rejected regardless of the failure policy.
     Refused(ApiError),
 }
 
 impl Failure {
-    /// The error for the client if a failure of the webhook counts.
+    /// Returns the error for the client, for a failure that isn't ignored.
     pub fn into_error(self, webhook: &str) -> ApiError {
         match self {
             Self::Call(why) => ApiError::internal(format!("failed calling webhook {webhook:?}: {why}")),
@@ -252,12 +252,12 @@ impl Failure {
 /// A webhook's decision.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Verdict {
-    /// `None`: allowed.
+    /// The error for the client if the webhook denied the request.
     pub refusal: Option<ApiError>,
     /// A JSON patch of the object that was sent.
     pub patch: Option<Vec<u8>>,
     pub warnings: Vec<String>,
-    /// For the audit log, under the webhook's name.
+    /// Audit annotations, with keys prefixed by the webhook's name.
     pub annotations: Vec<(String, String)>,
 }
 

@@ -1,4 +1,4 @@
-//! Which atomic values a configuration sets: those that replace a whole list, map or object.
+//! Finds the atomic lists, maps and structs in an apply configuration, which a merge would replace as a whole.
 //!
 //! Follows `findAtomics` in `apiserver/pkg/admission/plugin/policy/mutating/patch/smd.go`.
 

@@ -1,4 +1,4 @@
-//! What changed between two objects, as sets of paths.
+//! Compares two objects and returns the changed fields as sets of paths.
 //!
 //! Follows `structured-merge-diff/v6/typed/compare.go`.
 
@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::field_set::{FieldSet, PathElement};
 use super::typed::{Atom, ListRule, Node};
 
-/// The three kinds of change.
+/// The fields that were removed, modified and added between two objects.
 #[derive(Debug, Default, Clone, PartialEq)]
 pub(super) struct Comparison {
     pub removed: FieldSet,
@@ -18,7 +18,7 @@ pub(super) struct Comparison {
 }
 
 impl Comparison {
-    /// Without what the endpoint never changes.
+    /// Excludes `fields` and everything below them from the comparison.
     pub(super) fn without(self, fields: &FieldSet) -> Self {
         Self {
             removed: self.removed.recursive_difference(fields),

@@ -14,7 +14,7 @@ use serde_json::{Map, Value};
 
 use super::typed::Node;
 
-/// Nesting beyond this is refused when a set is read.
+/// A `FieldsV1` tree that is nested deeper than this is rejected.
 const MAX_DEPTH: usize = 100;
 
 /// One step of a path. Keys and values are kept as their JSON text, keys in the order of their names.
@@ -53,7 +53,7 @@ impl PathElement {
     }
 }
 
-/// The same object with its names in order, whatever map the JSON library is built with.
+/// Sorts an object's keys, regardless of whether `serde_json` preserves insertion order.
 fn sorted(value: Value) -> Value {
     match value {
         Value::Object(map) => map.into_iter().collect::<BTreeMap<_, _>>().into_iter().collect(),
@@ -112,7 +112,7 @@ impl FieldSet {
         Some(set)
     }
 
-    /// The `FieldsV1` tree.
+    /// Serializes the set as a `FieldsV1` tree.
     pub fn to_value(&self) -> Value {
         let mut map = Map::new();
         for (element, child) in &self.children {
@@ -129,7 +129,7 @@ impl FieldSet {
         Value::Object(map)
     }
 
-    /// A set with the given paths of plain fields.
+    /// Creates a set from paths that consist of field names only.
     pub fn from_fields(paths: &[&[&str]]) -> Self {
         let mut set = Self::default();
         for path in paths {
@@ -157,7 +157,7 @@ impl FieldSet {
         self.members.contains(element)
     }
 
-    /// The set below an element.
+    /// Returns the subset of paths below `element`, if there are any.
     pub fn below(&self, element: &PathElement) -> Option<&Self> {
         self.children.get(element).filter(|set| !set.is_empty())
     }
@@ -186,7 +186,7 @@ impl FieldSet {
         }
     }
 
-    /// Without the paths of `other`; what is below them stays.
+    /// Returns the set without the paths in `other`. Their descendants are kept.
     pub fn difference(&self, other: &Self) -> Self {
         Self {
             members: self.members.difference(&other.members).cloned().collect(),
@@ -204,7 +204,7 @@ impl FieldSet {
         }
     }
 
-    /// Without the paths of `other` and everything below them.
+    /// Returns the set without the paths in `other` and without their descendants.
     pub fn recursive_difference(&self, other: &Self) -> Self {
         Self {
             members: self.members.difference(&other.members).cloned().collect(),
@@ -223,7 +223,7 @@ impl FieldSet {
         }
     }
 
-    /// The set with every declared field on the way to a member made a member too.
+    /// Returns a copy in which every struct field on the path to a member is also a member.
     pub(super) fn with_named_fields(&self, node: Node<'_>) -> Self {
         let mut out = Self {
             members: self.members.clone(),
@@ -245,7 +245,7 @@ impl FieldSet {
         out
     }
 
-    /// Every path, in order.
+    /// Returns all paths in the set, in a stable order.
     pub fn paths(&self) -> Vec<Vec<PathElement>> {
         let mut out = Vec::new();
         self.walk(&mut Vec::new(), &mut out);
@@ -276,7 +276,7 @@ fn declared(node: Node<'_>, name: &str) -> bool {
     }
 }
 
-/// A path as conflicts show it: `.spec.containers[name="c"].image`.
+/// Formats a path for conflict messages: `.spec.containers[name="c"].image`.
 pub(super) fn format_path(path: &[PathElement]) -> String {
     path.iter().map(PathElement::to_string).collect()
 }

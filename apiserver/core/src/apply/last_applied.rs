@@ -1,5 +1,5 @@
-//! The way from client-side to server-side apply: `kubectl` may take fields that its own last-applied annotation
-//! still describes, and keeps that annotation fresh.
+//! Migration from client-side to server-side apply: `kubectl` may take over fields that still match its last-applied
+//! annotation, and the annotation is kept up to date.
 //!
 //! Follows `managedfields/internal/{lastappliedmanager,lastappliedupdater}.go`.
 
@@ -14,7 +14,7 @@ use crate::tree;
 
 const ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// The conflicts that the annotation of the live object does not excuse.
+/// Drops the conflicts on fields that still match the live object's last-applied annotation, and returns the rest.
 pub(super) fn without_allowed(
     schema: Option<Schema<'_>>,
     live: &Value,

@@ -1,4 +1,4 @@
-//! `metadata.managedFields`: reading, writing, and keeping the list short.
+//! Parses and serializes `metadata.managedFields`, and caps the number of entries.
 //!
 //! Follows `managedfields/internal/{managedfields,capmanagers}.go`.
 
@@ -10,17 +10,17 @@ use super::Writer;
 use super::field_set::FieldSet;
 use crate::tree;
 
-/// Update managers beyond this number are folded into one (`DefaultMaxUpdateManagers`).
+/// Update managers beyond this number are merged into one entry (`DefaultMaxUpdateManagers`).
 const MAX_UPDATE_MANAGERS: usize = 10;
 const OLD_MANAGERS: &str = "ancient-changes";
 
-/// Identifies an entry. An applier is the same whatever version it applies.
+/// Identifies a `managedFields` entry. For `Apply` operations, the API version isn't part of the identity.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ManagerKey {
     pub manager: String,
-    /// `Apply` or `Update`
+    /// Either `Apply` or `Update`.
     pub operation: String,
-    /// empty for `Apply`
+    /// Empty for `Apply` operations.
     pub api_version: String,
     pub subresource: String,
 }
@@ -61,7 +61,7 @@ pub(super) struct ManagerEntry {
     pub time: Option<String>,
 }
 
-/// The managers of an object.
+/// The parsed `managedFields` of an object.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct ManagedFields {
     pub entries: BTreeMap<ManagerKey, ManagerEntry>,
@@ -72,7 +72,7 @@ impl ManagedFields {
         self.entries.is_empty()
     }
 
-    /// Reads the entries of an object.
+    /// Parses the object's `metadata.managedFields`.
     pub(super) fn read(object: &Value) -> Result<Self, String> {
         let mut managed = Self::default();
         for (i, entry) in tree::list(object, &["metadata", "managedFields"])
@@ -127,7 +127,7 @@ impl ManagedFields {
         Ok(managed)
     }
 
-    /// Writes the entries into an object: appliers first, then by time and name.
+    /// Writes the entries to `metadata.managedFields`: `Apply` entries first, then sorted by time and name.
     pub(super) fn write(&self, object: &mut Value) {
         if self.entries.is_empty() {
             tree::remove(object, &["metadata", "managedFields"]);
@@ -149,7 +149,7 @@ impl ManagedFields {
         tree::set(object, &["metadata", "managedFields"], list);
     }
 
-    /// Sets the time of an entry when the object changed, and of a new entry.
+    /// Sets an entry's timestamp if the object changed or the entry is new.
     pub(super) fn set_time(&mut self, key: &ManagerKey, now: &str, changed: bool) {
         if let Some(owned) = self.entries.get_mut(key)
             && (changed || owned.time.is_none())
@@ -158,7 +158,7 @@ impl ManagedFields {
         }
     }
 
-    /// Folds the oldest update managers of each version into one entry.
+    /// Merges the oldest update managers of each API version into one entry until the limit is met.
     pub(super) fn cap_update_managers(&mut self) {
         let mut updaters: Vec<(Option<String>, ManagerKey)> = self
             .entries

@@ -1,7 +1,7 @@
 //! Merges a configuration into an object.
 //!
-//! Maps are merged by key, associative lists by item; the configuration wins elsewhere. The order of a list is
-//! the configuration's, with the items that only the object has staying beside their neighbours.
+//! Maps are merged by key and associative lists by item; otherwise the configuration wins. Merged lists follow the
+//! configuration's order, and items that only the object has stay next to their neighbours.
 //!
 //! Follows `structured-merge-diff/v6/typed/merge.go`.
 
@@ -45,7 +45,7 @@ pub(super) fn merge(old: Option<&Value>, new: Option<&Value>, node: Node<'_>) ->
     }
 }
 
-/// Items with their elements; items that have none are left out.
+/// Pairs each list item with its path element, skipping items that have no valid key.
 fn indexed<'v>(list: &'v [Value], rule: ListRule<'_>) -> Vec<(PathElement, &'v Value)> {
     list.iter()
         .filter_map(|item| Some((rule.element(item).ok()?, item)))
@@ -56,7 +56,7 @@ fn merge_lists(old: &[Value], new: &[Value], rule: ListRule<'_>) -> Vec<Value> {
     let (left, right) = (indexed(old, rule), indexed(new, rule));
     let mut in_old: BTreeMap<&PathElement, Option<&Value>> = BTreeMap::new();
     for (element, item) in &left {
-        // A repeated item has no single counterpart: the configuration's replaces them all.
+        // Duplicate items can't be merged, so the configuration's item replaces all of them.
         in_old
             .entry(element)
             .and_modify(|slot| *slot = None)
@@ -86,7 +86,7 @@ fn merge_lists(old: &[Value], new: &[Value], rule: ListRule<'_>) -> Vec<Value> {
                 continue;
             }
             if in_new.contains(old_element) && next_shared.is_some_and(|next| next != old_element) {
-                // It comes later, in the configuration's order.
+                // Skip this item for now: it is emitted later, in the configuration's order.
                 l += 1;
                 continue;
             }

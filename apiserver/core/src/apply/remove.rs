@@ -1,13 +1,13 @@
 //! Removes the paths of a set from an object.
 //!
-//! Follows `structured-merge-diff/v6/typed/remove.go`; a list or map that loses everything goes too.
+//! A list or map that becomes empty is removed too. Follows `structured-merge-diff/v6/typed/remove.go`.
 
 use serde_json::Value;
 
 use super::field_set::{FieldSet, PathElement};
 use super::typed::{Atom, Node};
 
-/// `None` when nothing is left.
+/// Returns `value` without the paths in `to_remove`, or `None` if nothing is left.
 pub(super) fn remove(value: &Value, to_remove: &FieldSet, node: Node<'_>) -> Option<Value> {
     match (node.atom(value), value) {
         (Atom::Map(node), Value::Object(map)) => {

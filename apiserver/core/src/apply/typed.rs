@@ -1,4 +1,4 @@
-//! Values with their schema: what merges, what is atomic, and which keys identify list items.
+//! Determines from a schema which values are merged, which are atomic, and which keys identify list items.
 //!
 //! Follows `structured-merge-diff/v6/typed/helpers.go`.
 
@@ -9,19 +9,19 @@ use serde_json::Value;
 
 use super::field_set::{FieldSet, PathElement};
 
-/// The type of a value: declared, or none.
+/// The type of a value for server-side apply.
 #[derive(Clone, Copy)]
 pub(super) enum Node<'s> {
     Typed(Schema<'s>),
-    /// maps merge, lists and scalars do not
+    /// There is no schema: maps are merged, and lists and scalars are atomic.
     Deduced,
-    /// one value, whatever it is
+    /// The value is replaced as a whole.
     Atomic,
-    /// a map of atomic values (`runtime.RawExtension`)
+    /// A map of atomic values (`runtime.RawExtension`).
     OpenMap,
 }
 
-/// How one value is treated.
+/// How a value is merged: as a leaf, by map key, or by list item.
 pub(super) enum Atom<'s> {
     Leaf,
     Map(Node<'s>),
@@ -32,7 +32,7 @@ pub(super) enum Atom<'s> {
 #[derive(Clone, Copy)]
 pub(super) struct ListRule<'s> {
     pub item: Node<'s>,
-    /// empty: a set of scalars
+    /// The fields that identify an item; empty for a set of scalars.
     pub keys: &'s [Name],
 }
 
@@ -41,7 +41,7 @@ impl<'s> Node<'s> {
         schema.map_or(Node::Deduced, Node::Typed)
     }
 
-    /// What `value` is here; a value of another type than declared is a leaf.
+    /// Determines how `value` is merged. A value that doesn't have the declared type is a leaf.
     pub(super) fn atom(self, value: &Value) -> Atom<'s> {
         match (self, value) {
             (Node::Deduced | Node::OpenMap, Value::Object(_)) => Atom::Map(self),
@@ -81,7 +81,7 @@ impl<'s> Node<'s> {
         }
     }
 
-    /// Whether a map here has declared fields. In other maps, every key is a member.
+    /// Whether the schema declares the struct field `name`, as opposed to an arbitrary map key.
     pub(super) fn declares(self, name: &str) -> bool {
         match self {
             Node::Typed(schema) => schema.object().is_some_and(|object| object.field(name).is_some()),
@@ -100,7 +100,7 @@ fn any(schema: Schema<'_>, kind: AnyKind) -> Node<'static> {
 }
 
 impl ListRule<'_> {
-    /// How an item is named in paths.
+    /// Returns the path element that identifies a list item.
     pub(super) fn element(&self, item: &Value) -> Result<PathElement, String> {
         if self.keys.is_empty() {
             return match item {
@@ -151,7 +151,7 @@ impl ListRule<'_> {
     }
 }
 
-/// Every path of a value (`TypedValue.ToFieldSet`).
+/// Returns the set of all field paths in a value (`TypedValue.ToFieldSet`).
 pub(super) fn to_field_set(value: &Value, node: Node<'_>) -> FieldSet {
     let mut set = FieldSet::default();
     collect(value, node, &mut Vec::new(), &mut set);
@@ -178,7 +178,7 @@ fn collect(value: &Value, node: Node<'_>, path: &mut Vec<PathElement>, set: &mut
             for (item, element) in list.iter().zip(&elements) {
                 let Some(element) = element else { continue };
                 path.push(element.clone());
-                // Only a repeated item itself is owned, because it isn't known which one a field below it belongs to.
+                // For duplicate items, record only the item itself, because the paths below it are ambiguous.
                 if elements.iter().filter(|e| e.as_ref() == Some(element)).count() == 1 {
                     collect(item, rule.item, path, set);
                 }
@@ -190,7 +190,7 @@ fn collect(value: &Value, node: Node<'_>, path: &mut Vec<PathElement>, set: &mut
     }
 }
 
-/// Checks a configuration against a schema, as `ObjectToTyped` does: unknown fields, wrong types, repeated items.
+/// Checks a configuration for unknown fields, wrong types and duplicate list items, as `ObjectToTyped` does.
 pub(super) fn check(value: &Value, schema: Schema<'_>, path: &mut String) -> Result<(), String> {
     let wrong =
         |path: &str, expected: &str| Err(format!("{path}: expected {expected}, got {}", go_value(value)));

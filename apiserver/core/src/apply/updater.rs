@@ -1,4 +1,4 @@
-//! Ownership: the fields that a write takes over, gives up and conflicts with.
+//! Tracks field ownership: which fields a write acquires, releases and conflicts on.
 //!
 //! Follows `structured-merge-diff/v6/merge/update.go` and `managedfields/internal/{managedfieldsupdater,stripmeta,
 //! conflict}.go`.
@@ -44,7 +44,7 @@ pub(super) struct Outcome {
     pub managed: ManagedFields,
 }
 
-/// An update: the writer owns what it changed, others lose it.
+/// Records an update: the writer becomes the owner of the fields that it changed, and other managers lose them.
 pub(super) fn update(
     schema: Option<Schema<'_>>,
     old: &Value,
@@ -90,7 +90,7 @@ fn take_over(managed: &mut ManagedFields, changes: &Comparison, except: Option<&
     });
 }
 
-/// An apply: merges, removes fields that are no longer applied, and refuses conflicts.
+/// Merges a configuration and removes fields that are no longer applied. Fails on conflicts unless `force` is set.
 pub(super) fn apply(
     schema: Option<Schema<'_>>,
     live: &Value,
@@ -154,7 +154,7 @@ fn prune(node: Node<'_>, merged: Value, managed: &ManagedFields, last: &FieldSet
     let pruned_set = to_field_set(&pruned, node).with_named_fields(node);
     let kept = pruned_set.union(&all.with_named_fields(node));
     let pruned = remove(&merged, &merged_set.difference(&kept), node).unwrap_or_else(empty);
-    // Add back what went only because of something above it, without ever having been applied.
+    // Add back fields that this manager never applied and that were removed only along with their parent.
     let pruned_set = to_field_set(&pruned, node).with_named_fields(node);
     let to_remove = merged_set.difference(&pruned_set).intersection(&last);
     remove(&merged, &to_remove, node).unwrap_or_else(empty)

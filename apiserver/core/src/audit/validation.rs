@@ -1,4 +1,4 @@
-//! Refuses audit policies whose rules can't match what they seem to.
+//! Validates audit policies, and rejects rules that could never match as written.
 //!
 //! Follows `apiserver/pkg/apis/audit/validation` (Kubernetes 1.36).
 
@@ -10,7 +10,7 @@ use crate::names::dns1123_subdomain;
 pub enum PolicyError {
     #[error(transparent)]
     Yaml(#[from] yaml::Error),
-    #[error("{api_version:?} {kind:?} is no Policy of audit.k8s.io/v1")]
+    #[error("expected a Policy of audit.k8s.io/v1, found apiVersion {api_version:?} and kind {kind:?}")]
     Kind { api_version: String, kind: String },
     #[error("{field}: {reason}")]
     Invalid { field: String, reason: String },

@@ -19,7 +19,7 @@ impl Subject<'_> {
 pub struct Attributes<'a> {
     pub user: Subject<'a>,
     pub verb: &'a str,
-    /// False for a plain path such as `/healthz`: then only `verb` and `path` matter.
+    /// False for a non-resource URL such as `/healthz`, for which only `verb` and `path` matter.
     pub resource_request: bool,
     pub path: &'a str,
     pub api_group: &'a str,
@@ -34,7 +34,7 @@ pub struct Attributes<'a> {
 }
 
 impl Attributes<'_> {
-    /// `resource` or `resource/subresource`.
+    /// Returns `resource`, or `resource/subresource` if there is a subresource.
     pub fn full_resource(&self) -> String {
         if self.subresource.is_empty() {
             self.resource.to_owned()

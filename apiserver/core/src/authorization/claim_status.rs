@@ -1,6 +1,6 @@
-//! The rights that a change of a ResourceClaim's status needs in addition to `resourceclaims/status`.
+//! The permissions that a change of a ResourceClaim's status needs in addition to `resourceclaims/status`.
 //!
-//! They keep a driver from allocating devices, and from reporting on those of other drivers and nodes. Follows
+//! They keep a DRA driver from allocating devices, and from reporting on devices of other drivers and nodes. Follows
 //! `AuthorizedForBinding` and `AuthorizedForDeviceStatus` in `pkg/registry/resource/utils.go` of Kubernetes 1.36.
 
 use crate::field_error::{FieldError, FieldPath};
@@ -12,21 +12,21 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct ClaimStatusChange<'a> {
     pub new: &'a Value,
     pub old: &'a Value,
-    /// `update` or `patch`.
+    /// The request's verb: `update` or `patch`.
     pub verb: &'a str,
-    /// The node in the writer's service account token.
+    /// The node name in the requester's service account token, if any.
     pub node: Option<&'a str>,
 }
 
-/// A right on a subresource of `resourceclaims` that exists only in rules.
+/// A required permission on a virtual subresource of `resourceclaims`, which exists only in RBAC rules.
 #[derive(Debug)]
 pub struct ClaimPermission<'a> {
-    /// One of them is enough.
+    /// The requester needs any one of these verbs.
     pub verbs: Vec<String>,
     pub subresource: &'static str,
     pub namespace: &'a str,
     pub name: &'a str,
-    /// The error for a writer without it.
+    /// The error to return if the requester lacks this permission.
     pub refusal: FieldError,
 }
 
@@ -39,7 +39,7 @@ impl<'a> ClaimStatusChange<'a> {
         if allocated(new) != allocated(old) || changes("allocation") || changes("reservedFor") {
             permissions.push(self.binding());
         }
-        // The drivers' reports end with the allocation.
+        // When the claim is deallocated, the drivers' device statuses can be removed without their permissions.
         if allocated(new) {
             permissions.extend(
                 changed_drivers(new, old)
@@ -85,7 +85,7 @@ impl<'a> ClaimStatusChange<'a> {
     }
 }
 
-/// The drivers with an entry that was added, changed or removed.
+/// Returns the drivers whose entries in `status.devices` were added, changed or removed.
 fn changed_drivers<'a>(new: &'a Value, old: &'a Value) -> BTreeSet<&'a str> {
     let key =
         |entry: &'a Value| ["driver", "pool", "device", "shareID"].map(|field| tree::text(entry, &[field]));
@@ -100,7 +100,7 @@ fn changed_drivers<'a>(new: &'a Value, old: &'a Value) -> BTreeSet<&'a str> {
         .collect()
 }
 
-/// The node of an allocation that selects exactly one, by its name.
+/// Returns the node name if the claim's allocation selects exactly one node by name.
 fn allocated_node(claim: &Value) -> Option<&str> {
     let [term] = tree::list(
         claim,

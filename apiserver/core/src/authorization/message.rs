@@ -1,8 +1,8 @@
-//! The words of a refusal. Follows `endpoints/handlers/responsewriters/errors.go`.
+//! The message of a 403 response. Follows `endpoints/handlers/responsewriters/errors.go`.
 
 use super::Attributes;
 
-/// The text after `pods "x" is forbidden: ` or `pods is forbidden: `, or the whole text for a plain path.
+/// Formats the text that follows `pods "x" is forbidden: `, or the whole message for a non-resource URL.
 pub fn forbidden_reason(attributes: &Attributes<'_>, reason: &str) -> String {
     let user = attributes.user.name;
     let verb = attributes.verb;

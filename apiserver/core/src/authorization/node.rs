@@ -1,4 +1,4 @@
-//! The objects that a node may access: itself, its pods, and the objects to which they refer.
+//! The node authorizer: a node may access itself, its pods, and the objects that those pods reference.
 //!
 //! Follows `plugin/pkg/auth/authorizer/node/node_authorizer.go` of Kubernetes 1.36. The admission plugin
 //! NodeRestriction is the second half of the protection: it restricts what a node may *write* to these objects.
@@ -13,16 +13,16 @@ const NODE_PREFIX: &str = "system:node:";
 const NODES_GROUP: &str = "system:nodes";
 pub(crate) const NODE_LEASE_NAMESPACE: &str = "kube-node-lease";
 
-/// The node whose agent is `user`, or `None`. The name is empty for the user `system:node:`.
+/// Returns the node name if `user` is a node identity. The name is empty for the user `system:node:`.
 pub fn node_name_of<'a>(user: Subject<'a>) -> Option<&'a str> {
     let name = user.name.strip_prefix(NODE_PREFIX)?;
     user.in_group(NODES_GROUP).then_some(name)
 }
 
-/// Decides for node identities; has no opinion on anyone else.
+/// Authorizes requests from nodes, and has no opinion on other users.
 #[derive(Debug, Clone, Default)]
 pub struct NodeAuthorizer {
-    /// The rights of every node, independent of its pods: the rules of the cluster role `system:node`.
+    /// The permissions of every node, regardless of its pods: the rules of the ClusterRole `system:node`.
     pub rules: Vec<Rule>,
 }
 
@@ -48,7 +48,7 @@ impl NodeAuthorizer {
     }
 }
 
-/// The verdict on resources that are guarded by the graph; `None` for all others.
+/// Authorizes access to resources that have node-specific rules. Returns `None` for all other resources.
 fn guarded(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Option<Result<(), String>> {
     let outcome = match (a.api_group, a.resource) {
         ("", "secrets") => readable(node, a, graph.pods_use_secret(node, a.namespace, a.name)),
@@ -157,7 +157,7 @@ fn slices(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Result<(), Strin
         .iter()
         .any(|(field, value)| field == "spec.nodeName" && value == node);
     match a.verb {
-        // Admission checks the body.
+        // NodeRestriction admission checks that the new slice belongs to this node.
         "create" => Ok(()),
         "get" | "update" | "patch" | "delete" => related(node, a, graph.has_slice(node, a.name)),
         "list" | "watch" | "deletecollection" if selects_own => Ok(()),
@@ -184,7 +184,7 @@ fn pod(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Result<(), String> 
         ("", "get") => related(node, a, graph.runs_pod(node, a.namespace, a.name)),
         ("", "list" | "watch") if selects_own => Ok(()),
         ("", "list" | "watch") => related(node, a, graph.runs_pod(node, a.namespace, a.name)),
-        // Mirror pods; the body is checked at admission, as is whose pod is deleted, patched or evicted.
+        // NodeRestriction admission checks that a new pod is a mirror pod, and that other pods belong to this node.
         ("", "create" | "delete") | ("status", "update" | "patch") | ("eviction", "create") => Ok(()),
         _ => Err(format!("node '{node}' cannot {} {}", a.verb, a.full_resource())),
     }

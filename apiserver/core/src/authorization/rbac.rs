@@ -31,7 +31,7 @@ enum BindingSubject {
     ServiceAccount { namespace: String, name: String },
 }
 
-/// All roles and bindings of a cluster. Keys are `(namespace, name)`, the namespace empty for cluster ones.
+/// All roles and bindings of a cluster, keyed by namespace and name. Cluster-scoped ones have an empty namespace.
 #[derive(Debug, Clone, Default)]
 pub struct RbacIndex {
     roles: BTreeMap<(String, String), Vec<Rule>>,
@@ -39,7 +39,7 @@ pub struct RbacIndex {
 }
 
 impl RbacIndex {
-    /// Takes in a Role, ClusterRole, RoleBinding or ClusterRoleBinding, by its resource name; others are ignored.
+    /// Adds or replaces a Role, ClusterRole, RoleBinding or ClusterRoleBinding. Other resources are ignored.
     pub fn upsert(&mut self, resource: &str, object: &Value) {
         let (namespace, name) = (tree::namespace(object).to_owned(), tree::name(object).to_owned());
         match resource {
@@ -56,7 +56,7 @@ impl RbacIndex {
         }
     }
 
-    /// Forgets an object; unknown ones are ignored.
+    /// Removes a role or binding, if it is in the index.
     pub fn remove(&mut self, resource: &str, namespace: &str, name: &str) {
         match resource {
             "roles" | "clusterroles" => {
@@ -71,7 +71,7 @@ impl RbacIndex {
         }
     }
 
-    /// Cluster-wide bindings first, then those of the request's namespace.
+    /// Authorizes a request against the ClusterRoleBindings, then against the RoleBindings of its namespace.
     pub fn authorize(&self, attributes: &Attributes<'_>) -> Decision {
         for (namespace, name, binding) in self.bindings_for(attributes.user, attributes.namespace) {
             if self
@@ -93,7 +93,7 @@ impl RbacIndex {
     /// All rules that `user` has in `namespace` (cluster-wide ones included), in binding order.
     pub fn rules_for(&self, user: Subject<'_>, namespace: &str) -> Vec<Rule> {
         let bindings = self.bindings_for(user, namespace);
-        // Many small bindings of one large role must not multiply it.
+        // Include each role once, so that many bindings of one large role don't multiply its rules.
         let mut seen = BTreeSet::new();
         bindings
             .filter(|&(within, _, binding)| seen.insert((within, &binding.role)))
@@ -101,7 +101,7 @@ impl RbacIndex {
             .collect()
     }
 
-    /// The rules that a role reference stands for, in the namespace of its binding; empty when it dangles.
+    /// Returns the rules of the role that a binding in `namespace` refers to, or none if the role doesn't exist.
     pub fn rules(&self, namespace: &str, role: &RoleRef) -> &[Rule] {
         let key = match role {
             RoleRef::Role(name) => (namespace.to_owned(), name.clone()),

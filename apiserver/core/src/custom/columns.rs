@@ -1,4 +1,4 @@
-//! Tables of custom resources: the columns of their definition (`pkg/registry/customresource/tableconvertor`, 1.36).
+//! Prints custom resources with their CRD's printer columns (`pkg/registry/customresource/tableconvertor`, 1.36).
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::json_path::JsonPath;
 use crate::table::{TableOptions, human_duration};
 
-/// A column as the definition has it.
+/// An entry of a CRD's `additionalPrinterColumns`.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct ColumnDefinition {
@@ -19,7 +19,7 @@ pub(super) struct ColumnDefinition {
     json_path: String,
 }
 
-/// The columns after the name.
+/// The table columns that follow `Name`, each with its parsed JSONPath.
 #[derive(Debug)]
 pub(super) struct Columns(Vec<(ColumnDefinition, Option<JsonPath>)>);
 

@@ -1,4 +1,4 @@
-//! Determines the accepted names of a definition, and when its resources are served
+//! Determines the accepted names of a CRD, and when its resources are served
 //! (`pkg/controller/{status,establish,apiapproval}`, 1.36).
 
 use std::collections::BTreeSet;
@@ -8,20 +8,20 @@ use serde_json::{Value, json};
 use crate::field_error::{aggregate, quote};
 use crate::tree;
 
-/// Holds a definition until its objects are gone.
+/// The finalizer that keeps a CRD until its custom resources are deleted.
 pub const CLEANUP_FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
 
 const APPROVAL: &str = "api-approved.kubernetes.io";
 
-/// The names that the definitions of one group have been given.
+/// The resource and kind names that CRDs of one API group already use.
 #[derive(Debug, Default)]
 pub struct Claimed {
     pub(super) resources: BTreeSet<String>,
     pub(super) kinds: BTreeSet<String>,
 }
 
-/// Brings the status of `crd` up to date: names that are free are accepted, and a definition whose names are all
-/// accepted is established. Does nothing to one that is up to date. `now` is RFC 3339.
+/// Updates a CRD's status: accepts the names that are free, and marks the CRD as established once all are accepted. The
+/// function is idempotent. `now` is in RFC 3339 format.
 pub fn settle(crd: &mut Value, claimed: &Claimed, now: &str) {
     let null = Value::Null;
     let requested = crd.pointer("/spec/names").unwrap_or(&null).clone();
@@ -83,7 +83,7 @@ fn in_use(name: &str) -> String {
     format!("{} is already in use", quote(name))
 }
 
-/// Groups of Kubernetes itself need an approval.
+/// Whether the group belongs to Kubernetes, so that its CRDs need an approval annotation.
 pub(super) fn is_protected(group: &str) -> bool {
     let domains = ["k8s.io", "kubernetes.io"];
     domains
@@ -119,7 +119,7 @@ fn condition<'a>(crd: &'a Value, kind: &str) -> Option<&'a str> {
         .map(|condition| tree::text(condition, &["status"]))
 }
 
-/// Sets a condition; its time moves only with its status.
+/// Sets a status condition. `lastTransitionTime` changes only if the status does.
 pub fn set_condition(crd: &mut Value, kind: &str, status: &str, reason: &str, message: &str, now: &str) {
     let mut conditions = tree::list(crd, &["status", "conditions"]).to_vec();
     let known = conditions
@@ -139,7 +139,7 @@ pub fn set_condition(crd: &mut Value, kind: &str, status: &str, reason: &str, me
     tree::set(crd, &["status", "conditions"], conditions);
 }
 
-/// Marks a definition whose deletion was asked for: its objects go first.
+/// Marks a CRD as terminating and adds the cleanup finalizer, so that its custom resources are deleted first.
 pub(super) fn begin_deletion(crd: &mut Value, now: &str) {
     let mut finalizers = tree::list(crd, &["metadata", "finalizers"]).to_vec();
     if !finalizers.iter().any(|name| name == CLEANUP_FINALIZER) {
@@ -157,7 +157,7 @@ pub(super) fn begin_deletion(crd: &mut Value, now: &str) {
     );
 }
 
-/// Lets go of a definition whose objects are gone.
+/// Removes the cleanup finalizer from a CRD whose custom resources have been deleted.
 pub fn finish_deletion(crd: &mut Value) {
     let finalizers: Vec<Value> = tree::list(crd, &["metadata", "finalizers"])
         .iter()
@@ -171,7 +171,7 @@ pub fn finish_deletion(crd: &mut Value) {
     }
 }
 
-/// The version in which objects are written counts among those that may be in the store.
+/// Adds the current storage version to `status.storedVersions`.
 pub(super) fn remember_storage_version(crd: &mut Value) {
     let versions = tree::list(crd, &["spec", "versions"]);
     let Some(storage) = versions.iter().find(|version| tree::flag(version, &["storage"])) else {

@@ -1,4 +1,4 @@
-//! A CustomResourceDefinition as the server keeps it: its small parts read, its schemas when they are needed.
+//! The in-memory form of a CRD. Names and versions are parsed eagerly, and schemas on first use.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -19,7 +19,7 @@ use crate::field_selector::FieldRule;
 use crate::resource::{GroupVersionResource, Resource, Subresource};
 use crate::table::{TableOptions, table_with};
 
-/// The shared text of a definition.
+/// The JSON of a CRD, shared without copying.
 pub type Source = Arc<dyn AsRef<[u8]> + Send + Sync>;
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -33,7 +33,7 @@ struct Header {
 impl Header {
     fn spec_id(&self) -> String {
         let metadata = &self.metadata;
-        // A deletion counts as a change of the generation, but changes no schema.
+        // Deletion increments the generation without changing the spec, so undo that.
         let generation = metadata.generation - i64::from(metadata.deletion_timestamp.is_some());
         format!("{}/{generation}", metadata.uid)
     }
@@ -117,7 +117,7 @@ struct Condition {
     status: String,
 }
 
-/// Only the schemas, of a definition that is parsed again for them.
+/// A CRD reduced to its schemas, which are parsed in a second pass.
 #[derive(Deserialize)]
 struct SchemasOnly {
     spec: SchemaSpec,
@@ -141,11 +141,11 @@ struct Compiled {
     columns: Columns,
 }
 
-/// A definition.
+/// A parsed CustomResourceDefinition.
 pub struct Definition {
     header: Header,
     source: Source,
-    /// One a version; shared by later states of the same definition with the same spec.
+    /// The lazily compiled schema of each version, shared with later revisions of the CRD that have the same spec.
     compiled: Arc<[OnceLock<Compiled>]>,
 }
 
@@ -158,8 +158,8 @@ impl fmt::Debug for Definition {
 }
 
 impl Definition {
-    /// Parses a definition. `before` is an earlier state of it, whose schemas are reused if they are the same.
-    /// Returns `None` if the text isn't a definition.
+    /// Parses a CRD, and reuses the compiled schemas of its previous revision `before` if the spec is unchanged.
+    /// Returns `None` if `source` isn't a CRD.
     pub fn read(source: Source, before: Option<&Definition>) -> Option<Self> {
         let header: Header = serde_json::from_slice((*source).as_ref()).ok()?;
         let compiled = match before.filter(|before| before.spec_id() == header.spec_id()) {
@@ -181,7 +181,7 @@ impl Definition {
         &self.header.spec.group
     }
 
-    /// Whether it is being deleted.
+    /// Whether the CRD has a deletion timestamp.
     pub fn is_deleted(&self) -> bool {
         self.header.metadata.deletion_timestamp.is_some()
     }
@@ -193,12 +193,12 @@ impl Definition {
             .any(|condition| condition.kind == kind && condition.status == "True")
     }
 
-    /// Whether its resources are served.
+    /// Whether the CRD is established, so that its resources are served.
     pub fn is_established(&self) -> bool {
         self.condition("Established")
     }
 
-    /// Whether its status is complete.
+    /// Whether the CRD's status is known to be up to date.
     pub fn is_settled(&self) -> bool {
         self.is_established()
             && self.condition("NamesAccepted")
@@ -206,7 +206,7 @@ impl Definition {
             && !is_protected(&self.header.spec.group)
     }
 
-    /// Adds the names that it was given.
+    /// Adds the CRD's accepted names to `claimed`.
     pub fn claim(&self, claimed: &mut Claimed) {
         let names = &self.header.status.accepted_names;
         claimed
@@ -218,7 +218,7 @@ impl Definition {
             .extend([names.kind.clone(), names.list_kind.clone()]);
     }
 
-    /// The resource of the version in which objects are stored, served or not; `None` before it was established.
+    /// Returns the resource of the storage version, even if it isn't served, or `None` until the CRD is established.
     pub fn storage_resource(self: &Arc<Self>) -> Option<Resource> {
         let version = CustomVersion {
             definition: Arc::clone(self),
@@ -227,12 +227,12 @@ impl Definition {
         self.is_established().then(|| version.resource())
     }
 
-    /// Changes whenever the spec does.
+    /// Returns an identifier that changes whenever the CRD's spec changes.
     pub fn spec_id(&self) -> String {
         self.header.spec_id()
     }
 
-    /// The webhook that converts between versions, if they differ in more than their name.
+    /// Returns the conversion webhook's configuration if the conversion strategy is `Webhook`.
     pub fn conversion_webhook(&self) -> Option<&Value> {
         let conversion = &self.header.spec.conversion;
         conversion
@@ -241,7 +241,7 @@ impl Definition {
             .filter(|_| conversion.strategy == "Webhook")
     }
 
-    /// The prefix of its objects in the store: `/registry/example.com/toys`.
+    /// Returns the key prefix of the CRD's objects in the store, such as `/registry/example.com/toys`.
     pub fn storage_prefix(&self) -> String {
         format!(
             "/registry/{}/{}",
@@ -262,7 +262,7 @@ impl Definition {
         versions.iter().position(|version| version.storage).unwrap_or(0)
     }
 
-    /// The resources that it adds: one for each served version, none before it is established.
+    /// Returns one resource for each served version, or none until the CRD is established.
     pub fn resources(self: &Arc<Self>) -> Vec<Resource> {
         if !self.is_established() {
             return Vec::new();
@@ -279,7 +279,7 @@ impl Definition {
             .collect()
     }
 
-    /// The JSON schemas of all versions, parsed again.
+    /// Parses the OpenAPI schemas of all versions from the CRD's JSON. The result isn't cached.
     fn json_schemas(&self) -> Vec<Option<Value>> {
         let parsed = serde_json::from_slice::<SchemasOnly>((*self.source).as_ref());
         let versions = parsed.map(|parsed| parsed.spec.versions).unwrap_or_default();
@@ -301,7 +301,7 @@ impl Definition {
         })
     }
 
-    /// The fields that can be selected in any version: cached objects keep them all.
+    /// Returns the selectable fields of all versions, which the watch cache must keep for each object.
     pub fn cached_fields(&self) -> FieldRule {
         let spec = &self.header.spec;
         let mut fields: Vec<String> = spec
@@ -315,8 +315,8 @@ impl Definition {
         FieldRule::custom(spec.scope == "Namespaced", fields)
     }
 
-    /// Brings an object out of the store to its present form: in the storage version, without fields that are no
-    /// longer known, with the defaults that came later. True when that changed it.
+    /// Prunes and defaults an object read from the store by the current schema, and sets the storage version unless a
+    /// webhook converts. Returns whether the object changed.
     pub fn complete(&self, object: &mut Value) -> bool {
         let stored = crate::tree::text(object, &["apiVersion"])
             .rsplit('/')
@@ -350,7 +350,7 @@ impl Definition {
     }
 }
 
-/// One version of a definition.
+/// One version of a CRD.
 #[derive(Clone, Debug)]
 pub struct CustomVersion {
     pub definition: Arc<Definition>,
@@ -375,26 +375,26 @@ impl CustomVersion {
         self.version().subresources.scale.as_ref()
     }
 
-    /// For pruning, strict field checks and server-side apply.
+    /// Returns the schema used for pruning, strict field validation and server-side apply.
     pub fn schema(&self) -> Option<Schema<'_>> {
         let kind = self.definition.kind(&self.version().name);
         let table = &self.definition.compiled(self.at).table;
         table.schema_for(&kind.group, &kind.version, &kind.kind)
     }
 
-    /// The JSON schema for OpenAPI, parsed again.
+    /// Parses this version's schema for the OpenAPI documents. The result isn't cached.
     pub fn json_schema(&self) -> Option<Value> {
         self.definition.json_schemas().into_iter().nth(self.at).flatten()
     }
 
-    /// Removes nulls that may not be and fills in defaults.
+    /// Removes nulls from non-nullable fields and applies defaults.
     pub(super) fn fill(&self, object: &mut Value) {
         let root = self.root();
         prune_nulls(object, Some(root));
         fill_defaults(object, root);
     }
 
-    /// The table of `objects` under a list's `metadata`.
+    /// Renders `objects` as a Table with the given list `metadata`.
     pub fn table(&self, objects: &[Value], metadata: Value, options: TableOptions) -> Value {
         let columns = &self.definition.compiled(self.at).columns;
         table_with(
@@ -435,7 +435,7 @@ impl CustomVersion {
         let version = &spec.versions[self.at];
         let kind = definition.kind(&version.name);
         let namespaced = spec.scope == "Namespaced";
-        // While the definition is being deleted, no objects can be created, but finalizers have to be removed.
+        // While the CRD is terminating, only `create` is disabled: clients must still be able to remove finalizers.
         let verbs = [
             "delete",
             "deletecollection",

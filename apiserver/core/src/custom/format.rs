@@ -1,4 +1,4 @@
-//! Formats of texts that schemas name (`kube-openapi/pkg/validation/strfmt`, 1.36).
+//! Validates the string formats of OpenAPI schemas (`kube-openapi/pkg/validation/strfmt`, 1.36).
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -73,7 +73,7 @@ fn is_uuid(text: &str, version: Option<char>) -> bool {
         && version.is_none_or(|version| digits.chars().nth(12) == Some(version))
 }
 
-/// `1h30m`, `-1.5s`, `22 ns`, `3 days`.
+/// Whether `text` is a duration such as `1h30m`, `-1.5s`, `22 ns` or `3 days`.
 fn is_duration(text: &str) -> bool {
     const UNITS: [&str; 24] = [
         "ns",

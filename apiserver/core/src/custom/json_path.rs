@@ -1,18 +1,18 @@
 //! The JSONPath of printer columns and selectable fields: `.spec.ports[0].name`, `.metadata.labels['a\.b/c']`,
 //! `.status.conditions[?(@.type=="Ready")].status`.
 //!
-//! Follows `client-go/util/jsonpath` (1.36) for simple paths; unions, slices and recursive descent find nothing.
+//! Follows `client-go/util/jsonpath` (1.36) for simple paths. Unions, slices and recursive descent aren't supported.
 
 use serde_json::Value;
 
-/// A parsed path.
+/// A parsed JSONPath.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct JsonPath(Vec<Step>);
 
 #[derive(Clone, Debug, PartialEq)]
 enum Step {
     Field(String),
-    /// Counted from the end when negative.
+    /// A list index. Negative values count from the end.
     Index(i64),
     All,
     Filter(Filter),
@@ -21,14 +21,14 @@ enum Step {
 #[derive(Clone, Debug, PartialEq)]
 struct Filter {
     path: JsonPath,
-    /// Operator and literal; none: the path leads somewhere.
+    /// The operator and literal to compare with. If `None`, the filter only tests that the path exists.
     compared: Option<(&'static str, Value)>,
 }
 
 const OPERATORS: [&str; 6] = ["==", "!=", "<=", ">=", "<", ">"];
 
 impl JsonPath {
-    /// `None` if the text isn't a path, or has an unsupported form.
+    /// Parses a JSONPath. Returns `None` if it is invalid or unsupported.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let text = text.trim();
         let text = text
@@ -58,7 +58,7 @@ impl JsonPath {
         Some(Self(steps))
     }
 
-    /// Everything that the path leads to.
+    /// Returns all values that the path selects.
     pub(super) fn find<'a>(&self, value: &'a Value) -> Vec<&'a Value> {
         let mut found = vec![value];
         for step in &self.0 {
@@ -118,7 +118,7 @@ impl Filter {
     }
 }
 
-/// A field name up to the next separator, and where it ends; a backslash keeps a separator in the name.
+/// Reads a field name up to the next unescaped `.` or `[`, and returns it with its end position.
 fn name(text: &str) -> (String, usize) {
     let mut name = String::new();
     let mut escaped = false;
@@ -191,7 +191,7 @@ fn filter(condition: &str) -> Option<Filter> {
     })
 }
 
-/// A quoted text, a number or a boolean.
+/// Parses a quoted string, a number or a boolean.
 fn literal(text: &str) -> Option<Value> {
     for quote in ['\'', '"'] {
         if let Some(inner) = text.strip_prefix(quote).and_then(|text| text.strip_suffix(quote)) {

@@ -1,5 +1,5 @@
-//! Rules that span a whole list or an embedded object: unique items of sets and maps, and the type of embedded
-//! resources (`pkg/apiserver/schema/{listtype,objectmeta}`, 1.36).
+//! Validates that items of set and map lists are unique, and that embedded
+//! resources have a valid type (`pkg/apiserver/schema/{listtype,objectmeta}`, 1.36).
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::schema::{ListType, Node};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::names;
 
-/// Items of sets and maps that are there more than once.
+/// Reports duplicate items in lists of type `set` and `map`.
 pub(super) fn repeated_items(node: &Node, value: &Value, path: &FieldPath, errors: &mut ErrorList) {
     if !node.below.keyed_lists {
         return;
@@ -55,7 +55,7 @@ fn identity(item: &Value, keys: &[String]) -> Value {
     Value::Object(fields.collect::<Map<_, _>>())
 }
 
-/// One error for each value that is there again, at its second place.
+/// Reports each duplicate value once, at its second occurrence.
 fn duplicates(values: impl Iterator<Item = Value>, path: &FieldPath, errors: &mut ErrorList) {
     let mut seen: BTreeMap<String, usize> = BTreeMap::new();
     for (index, value) in values.enumerate() {
@@ -67,7 +67,7 @@ fn duplicates(values: impl Iterator<Item = Value>, path: &FieldPath, errors: &mu
     }
 }
 
-/// Embedded resources say what they are.
+/// Checks that embedded resources have a valid `apiVersion` and `kind`.
 pub(super) fn embedded(node: &Node, value: &Value, path: &FieldPath, errors: &mut ErrorList) {
     if !node.below.embedded {
         return;

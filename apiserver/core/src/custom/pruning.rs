@@ -1,13 +1,13 @@
-//! Brings an object to the form that its schema asks for: unknown fields and forbidden nulls go, defaults come.
+//! Prunes unknown fields and disallowed nulls from custom resources, and applies their schema's defaults.
 //!
-//! Each function says whether it changed anything. Follows `pkg/apiserver/schema/{pruning,defaulting}` (1.36).
+//! Each function returns whether it changed anything. Follows `pkg/apiserver/schema/{pruning,defaulting}` (1.36).
 
 use kubeschema::{Schema, Shape, Type};
 use serde_json::Value;
 
 use super::schema::Node;
 
-/// Removes what the schema doesn't know; metadata is left as it is.
+/// Removes fields that aren't in the schema. Metadata is left unchanged.
 pub(super) fn prune(value: &mut Value, schema: Schema<'_>) -> bool {
     if matches!(schema.ty(), Type::Builtin { .. }) {
         return false;
@@ -35,7 +35,7 @@ pub(super) fn prune(value: &mut Value, schema: Schema<'_>) -> bool {
     }
 }
 
-/// Removes nulls where none may be and no default takes their place (`PruneNonNullableNullsWithoutDefaults`).
+/// Removes nulls from non-nullable fields that have no default (`PruneNonNullableNullsWithoutDefaults`).
 pub(super) fn prune_nulls(value: &mut Value, node: Option<&Node>) -> bool {
     match value {
         Value::Object(map) => {
@@ -62,7 +62,7 @@ pub(super) fn prune_nulls(value: &mut Value, node: Option<&Node>) -> bool {
     }
 }
 
-/// Fills in defaults, also for nulls that may not be.
+/// Applies defaults to missing fields, and to nulls in non-nullable fields.
 pub(super) fn fill_defaults(value: &mut Value, node: &Node) -> bool {
     if !node.below.defaults {
         return false;

@@ -1,4 +1,4 @@
-//! `x-kubernetes-validations`: rules in CEL over a value, and over what it was before
+//! Compiles and evaluates the CEL validation rules of CRDs, `x-kubernetes-validations`
 //! (`pkg/apiserver/schema/cel/validation.go`, 1.36).
 
 use apiserver_cel::{Decl, Env, Program, Run, Type, Value as CelValue};
@@ -14,33 +14,33 @@ const BUDGET: u64 = 10_000_000;
 const EXHAUSTED: &str =
     "validation failed due to running out of cost budget, no further validation rules will be run";
 
-/// The rules of one place in a schema.
+/// The compiled validation rules of one schema node.
 #[derive(Debug)]
 pub(super) struct Rules {
     decl: Decl,
-    /// Errors about objects and lists don't show the value.
+    /// Whether errors include the value. They don't for objects and lists.
     is_scalar: bool,
     rules: Vec<Rule>,
 }
 
 #[derive(Debug)]
 struct Rule {
-    /// The text in the definition.
+    /// The rule's CEL source.
     text: String,
     message: String,
     message_expression: Option<Program>,
     reason: String,
     field_path: String,
-    /// Or why it can't be compiled.
+    /// The compiled rule, or its compile error.
     program: Result<Program, String>,
-    /// It compares with the value before.
+    /// Whether this is a transition rule, which refers to `oldSelf`.
     is_transition: bool,
-    /// It is judged also where there was none.
+    /// Whether the rule is also evaluated when there is no old value (`optionalOldSelf`).
     optional_old: bool,
 }
 
 impl Rules {
-    /// The rules of `schema`; `resource`: it is a whole object.
+    /// Compiles the rules of `schema`. `resource` is true if the schema describes a whole API object.
     pub(super) fn compile(schema: &Value, resource: bool) -> Option<Self> {
         let rules = tree::list(schema, &["x-kubernetes-validations"]);
         if rules.is_empty() {
@@ -55,7 +55,7 @@ impl Rules {
     }
 }
 
-/// The variables of a rule.
+/// Returns the CEL environment of a rule, with `self` and optionally `oldSelf`.
 fn environment(decl: &Decl, with_old: bool, optional_old: bool) -> Env {
     let env = Env::new().variable("self", decl.clone());
     match (with_old, optional_old) {
@@ -112,7 +112,8 @@ pub(crate) fn check(schema: &Value, path: &FieldPath) -> ErrorList {
     check.errors
 }
 
-/// Largest estimated costs of one rule, and of all rules of a schema (`StaticEstimatedCostLimit` and its like).
+/// The estimated cost limits of one rule and of all rules in a schema (`StaticEstimatedCostLimit` and its CRD-wide
+/// total).
 const RULE_COST: u64 = 10_000_000;
 const TOTAL_COST: u64 = 100_000_000;
 
@@ -138,7 +139,7 @@ struct Check {
 }
 
 impl Check {
-    /// Checks a schema. `times` is how often this place can occur in an object according to the schema.
+    /// Checks the rules of a schema node. `times` is the most occurrences of this node that an object can have.
     fn schema(&mut self, schema: &Value, resource: bool, times: u64, path: &FieldPath) {
         let rules = tree::list(schema, &["x-kubernetes-validations"]);
         if !rules.is_empty()
@@ -219,7 +220,7 @@ impl Check {
     }
 }
 
-/// Judges an object by all rules of its schema.
+/// Evaluates all validation rules of the schema against an object.
 pub(super) fn evaluate(node: &Node, new: &Value, old: Option<&Value>) -> ErrorList {
     let mut evaluator = Evaluator {
         budget: BUDGET,
@@ -238,7 +239,7 @@ struct Evaluator {
 
 impl Evaluator {
     fn value(&mut self, node: &Node, new: &Value, old: Option<&Value>, path: &FieldPath) {
-        // Unchanged parts are accepted, whatever newer rules require.
+        // Ratcheting: unchanged values are accepted even if they violate newer rules.
         if !node.below.rules || self.exhausted || new.is_null() || old == Some(new) {
             return;
         }
@@ -337,7 +338,7 @@ impl Evaluator {
         self.errors.push(FieldError::invalid_without_value(path, why));
     }
 
-    /// A rule that doesn't hold.
+    /// Adds the error for a rule that evaluated to false.
     fn report_violation(
         &mut self,
         rules: &Rules,

@@ -6,7 +6,7 @@ use serde_json::Value;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::tree;
 
-/// `spec.versions[].subresources.scale`.
+/// The JSON paths in a CRD's `spec.versions[].subresources.scale`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ScalePaths {
@@ -28,7 +28,7 @@ impl ScalePaths {
         tree::int(object, &steps(&self.status_replicas_path)).unwrap_or(0)
     }
 
-    /// In its text form.
+    /// Returns the object's label selector as a string, or an empty string if there is none.
     pub fn selector<'a>(&self, object: &'a Value) -> &'a str {
         let path = self.label_selector_path.as_deref();
         path.map_or("", |path| tree::text(object, &steps(path)))
@@ -38,7 +38,7 @@ impl ScalePaths {
         tree::set(object, &steps(&self.spec_replicas_path), replicas);
     }
 
-    /// `ValidateScaleSpec` and `ValidateScaleStatus`.
+    /// Validates the replica counts (`ValidateScaleSpec` and `ValidateScaleStatus`).
     pub(super) fn validate(&self, object: &Value, status_only: bool) -> ErrorList {
         let mut errors = ErrorList::new();
         let paths = [

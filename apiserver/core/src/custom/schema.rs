@@ -1,4 +1,4 @@
-//! A structural schema, compiled: what defaulting and validation walk.
+//! The compiled form of a CRD's structural schema, used for defaulting and validation.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -12,16 +12,16 @@ use crate::tree;
 /// The schema of one value.
 #[derive(Debug, Default)]
 pub(super) struct Node {
-    /// JSON types that the value may have; none: any.
+    /// The allowed JSON types. Empty allows any type.
     pub types: &'static [&'static str],
     pub format: String,
     pub nullable: bool,
     /// An embedded object with its own `apiVersion`, `kind` and `metadata`.
     pub embedded: bool,
     pub default: Option<Value>,
-    /// By name.
+    /// The schemas of the declared properties, sorted by name.
     pub properties: Vec<(String, Node)>,
-    /// Of the fields that are not in `properties`.
+    /// The schema of fields that aren't in `properties` (`additionalProperties`).
     pub additional: Option<Box<Node>>,
     pub items: Option<Box<Node>>,
     pub list: ListType,
@@ -30,11 +30,11 @@ pub(super) struct Node {
     pub below: SubtreeFlags,
 }
 
-/// What a node contains at any depth, so that functions that search for it can skip the rest.
+/// Records which features occur in a node or its descendants, so that traversals can skip subtrees.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SubtreeFlags {
     pub defaults: bool,
-    /// Lists whose items are identified by keys.
+    /// Whether there is a list of type `set` or `map`.
     pub keyed_lists: bool,
     pub embedded: bool,
     pub rules: bool,
@@ -45,11 +45,11 @@ pub(super) enum ListType {
     #[default]
     Atomic,
     Set,
-    /// With the fields that identify an item.
+    /// A list whose items are identified by these key fields.
     Map(Vec<String>),
 }
 
-/// Restrictions of a value.
+/// The OpenAPI validation keywords of a schema node.
 #[derive(Debug, Default)]
 pub(super) struct Checks {
     pub one_of_values: Vec<Value>,
@@ -73,7 +73,7 @@ pub(super) struct Checks {
     pub not: Option<Box<Node>>,
 }
 
-/// A regular expression, compiled at its first use and once for all its places in a schema.
+/// A regular expression that is compiled on first use, and shared by all its occurrences in a schema.
 #[derive(Debug)]
 pub(super) struct Pattern {
     pub text: String,
@@ -81,17 +81,17 @@ pub(super) struct Pattern {
 }
 
 impl Pattern {
-    /// The expression; `None` when it isn't one.
+    /// Returns the compiled expression, or `None` if the pattern is invalid.
     pub(super) fn regex(&self) -> Option<&Regex> {
         self.regex.get_or_init(|| Regex::new(&self.text).ok()).as_ref()
     }
 }
 
 impl Node {
-    /// From `openAPIV3Schema`.
+    /// Compiles an `openAPIV3Schema`.
     pub(super) fn compile(schema: &Value) -> Self {
         let mut node = Compiler::default().node(schema);
-        // The rules of a whole object see its metadata.
+        // Rules at the root can also access `apiVersion`, `kind` and the object's name.
         node.rules = Rules::compile(schema, true).map(Box::new);
         node
     }

@@ -1,4 +1,4 @@
-//! The strategies of custom resources and of their definitions (`pkg/registry/{customresource,
+//! The strategies of custom resources and of CRDs (`pkg/registry/{customresource,
 //! customresourcedefinition}/strategy.go`, 1.36).
 
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::field_error::{ErrorList, FieldError, FieldErrorKind, FieldPath, quote
 use crate::strategy::{DefaultPropagation, DeleteStyle, Strategy};
 use crate::{metadata, names, tree};
 
-/// A custom resource in one version.
+/// The strategy for one version of a custom resource.
 pub(super) struct CustomStrategy {
     version: CustomVersion,
 }
@@ -22,7 +22,7 @@ impl CustomStrategy {
         Self { version }
     }
 
-    /// Adds what the rules of the schema have against an object that has the right shape.
+    /// Appends the errors of the CEL validation rules, unless `errors` shows that the object is malformed.
     fn rules(&self, new: &Value, old: Option<&Value>, mut errors: ErrorList) -> ErrorList {
         let root = self.version.root();
         if !root.below.rules {
@@ -38,7 +38,7 @@ impl CustomStrategy {
         errors
     }
 
-    /// Checks that concern more than a single value.
+    /// Validates embedded resources and the uniqueness of list items.
     fn whole_object(&self, new: &Value, old: Option<&Value>) -> ErrorList {
         let root = self.version.root();
         let mut errors = ErrorList::new();
@@ -48,7 +48,7 @@ impl CustomStrategy {
             lists::repeated_items(root, object, &FieldPath::default(), &mut errors);
             errors
         };
-        // An object that had repeated items before may keep them.
+        // An object that already had duplicate items may keep them.
         if old.is_none_or(|old| repeated(old).is_empty()) {
             errors.extend(repeated(new));
         }
@@ -56,7 +56,7 @@ impl CustomStrategy {
     }
 }
 
-/// An object of the wrong shape isn't what rules were written for.
+/// Whether an error means that CEL rules can't be evaluated safely, such as a wrong type or a missing field.
 fn has_blocking_error(errors: &[FieldError]) -> bool {
     use FieldErrorKind as Kind;
     errors.iter().any(|error| {
@@ -67,7 +67,7 @@ fn has_blocking_error(errors: &[FieldError]) -> bool {
     })
 }
 
-/// Everything but metadata.
+/// Returns a copy of the object without its metadata.
 fn without_metadata(object: &Value) -> Value {
     let mut object = object.clone();
     tree::remove(&mut object, &["metadata"]);
@@ -162,7 +162,7 @@ impl Strategy for CustomStrategy {
     }
 }
 
-/// `validateKubeFinalizerName`
+/// Warns about finalizer names that are invalid or not domain-qualified (`validateKubeFinalizerName`).
 fn finalizer_warnings(name: &str) -> Vec<String> {
     const STANDARD: [&str; 3] = ["orphan", "foregroundDeletion", "kubernetes"];
     let path = format!("metadata.finalizers: {}", quote(name));
@@ -184,7 +184,7 @@ fn finalizer_warnings(name: &str) -> Vec<String> {
     warnings
 }
 
-/// The strategy of definitions: `general`, and what only they have.
+/// Wraps the `general` strategy with the behaviour that is specific to CRDs.
 pub fn crd_strategy(general: Arc<dyn Strategy>) -> Arc<dyn Strategy> {
     Arc::new(CrdStrategy(general))
 }

@@ -52,12 +52,12 @@ fn toys_value() -> Value {
     })
 }
 
-/// An established definition of toys, in two versions.
+/// Returns an established CRD for toys, with two versions.
 pub(crate) fn toys() -> Arc<Definition> {
     toys_with(|_| {})
 }
 
-/// Toys whose definition was changed before it was established.
+/// Returns the CRD for toys, with `change` applied before it was established.
 pub(crate) fn toys_with(change: impl FnOnce(&mut Value)) -> Arc<Definition> {
     let mut value = toys_value();
     change(&mut value);

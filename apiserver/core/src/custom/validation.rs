@@ -1,7 +1,8 @@
-//! Objects against their schema, in upstream's words (`kube-openapi/pkg/validation/validate`, 1.36).
+//! Validates custom resources against their schema, with upstream's messages (`kube-openapi/pkg/validation/validate`,
+//! 1.36).
 //!
-//! Of an update only what changed is judged: a value that is the same as before may stay, even if the schema has
-//! become stricter (`CRDValidationRatcheting`).
+//! On update, only changed values are validated, so an unchanged value may stay even if the schema has become stricter
+//! (`CRDValidationRatcheting`).
 
 use serde_json::Value;
 
@@ -9,7 +10,7 @@ use super::format;
 use super::schema::{Checks, ListType, Node};
 use crate::field_error::{ErrorList, FieldError, FieldPath, quote};
 
-/// Judges `new`, which stands at `at` (empty for a whole object) of its object.
+/// Validates the value `new`. `at` is its field path, and is empty for a whole object.
 pub(super) fn validate(node: &Node, new: &Value, old: Option<&Value>, at: &str) -> ErrorList {
     let mut walk = Walk {
         at: FieldPath::new(at),
@@ -24,7 +25,7 @@ struct Walk {
     errors: ErrorList,
 }
 
-/// The JSON type as schemas name it.
+/// Returns the OpenAPI name of a value's JSON type.
 fn type_of(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",
@@ -37,7 +38,7 @@ fn type_of(value: &Value) -> &'static str {
     }
 }
 
-/// A number as Go's `%v` prints it.
+/// Formats a number as Go's `%v` does.
 fn number(value: f64) -> String {
     if value.fract() == 0.0 && value.abs() < 1e15 {
         format!("{value:.0}")
@@ -71,7 +72,8 @@ impl Walk {
             .push(FieldError::invalid(&path, value, format!("{name} in body {why}")));
     }
 
-    /// Errors about a choice between schemas have no path upstream, but name the value.
+    /// Reports an `anyOf`, `oneOf`, `allOf` or `not` error. As in upstream, the field is named in the message, not in
+    /// the path.
     fn about_choice(&mut self, name: &str, why: &str) {
         self.errors.push(FieldError::invalid(
             &self.at,
@@ -213,7 +215,7 @@ impl Walk {
         }
     }
 
-    /// The first problem of a text.
+    /// Checks a string's length and pattern, and reports only the first violation.
     fn text(&mut self, checks: &Checks, text: &str, name: &str) {
         let length = text.chars().count();
         if let Some(max) = checks.max_length.filter(|max| length > *max) {
@@ -285,7 +287,7 @@ impl Walk {
             .not
             .as_ref()
             .is_some_and(|not| validate_alternative(not).is_empty());
-        // The closest alternative explains best what is missing.
+        // Report the errors of the alternative that has the fewest.
         let closest =
             |outcomes: Vec<ErrorList>| outcomes.into_iter().min_by_key(Vec::len).unwrap_or_default();
         if !any_of.is_empty() && !any_of.iter().any(Vec::is_empty) {
@@ -323,7 +325,7 @@ impl Walk {
     }
 }
 
-/// The item of the old list that is the same thing as `item`; only items with keys have an identity.
+/// Finds the item of the old list with the same keys as `item`. Only lists of type `map` have keys.
 pub(super) fn same_item<'a>(list: &ListType, item: &Value, old: Option<&'a Value>) -> Option<&'a Value> {
     let ListType::Map(keys) = list else { return None };
     old?.as_array()?

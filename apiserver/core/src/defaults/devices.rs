@@ -1,10 +1,10 @@
-//! Defaults of claims on devices (`pkg/apis/resource/v1/defaults.go`, 1.36).
+//! Defaults of DRA ResourceClaims and ResourceSlices (`pkg/apis/resource/v1/defaults.go`, 1.36).
 
 use serde_json::Value;
 
 use crate::tree;
 
-/// `spec` of a claim, also inside templates.
+/// Defaults the ResourceClaim spec at `path`, which may be inside a template.
 pub(super) fn claim_spec(object: &mut Value, path: &[&str]) {
     let path = [path, &["devices", "requests"]].concat();
     for request in tree::list_mut(object, &path) {
@@ -17,7 +17,7 @@ pub(super) fn claim_spec(object: &mut Value, path: &[&str]) {
     }
 }
 
-/// One device.
+/// Defaults a device request to exactly one device.
 fn amount(request: &mut Value) {
     tree::set_default_text(request, "allocationMode", "ExactCount");
     let is_counted = tree::text(request, &["allocationMode"]) == "ExactCount";
@@ -26,7 +26,7 @@ fn amount(request: &mut Value) {
     }
 }
 
-/// Adds the time to new taints of published devices.
+/// Sets `timeAdded` on the device taints of a ResourceSlice that lack it.
 pub(crate) fn set_taint_times(slice: &mut Value, now: &str) {
     for device in tree::list_mut(slice, &["spec", "devices"]) {
         for taint in tree::list_mut(device, &["taints"]) {

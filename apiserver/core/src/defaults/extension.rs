@@ -1,4 +1,4 @@
-//! Defaults of what extends the API: webhooks, policies, definitions, aggregated services, flow control
+//! Defaults of webhook configurations, admission policies, CRDs, APIServices and flow control
 //! (`pkg/apis/admissionregistration/v1/defaults.go` and siblings, 1.36).
 
 use serde_json::{Value, json};

@@ -55,14 +55,14 @@ fn requests_from_limits(holder: &mut Value) {
     }
 }
 
-/// The pod template at a path.
+/// Defaults the pod template at `path`.
 pub(super) fn template(object: &mut Value, path: &[&str]) {
     if let Some(spec) = tree::at_mut(object, path).and_then(|template| template.get_mut("spec")) {
         pod_spec(spec);
     }
 }
 
-/// The part that pods and templates have in common.
+/// Applies the defaults that pods and pod templates share.
 pub fn pod_spec(spec: &mut Value) {
     if !spec.is_object() {
         return;
@@ -72,7 +72,7 @@ pub fn pod_spec(spec: &mut Value) {
     tree::set_default(spec, "securityContext", json!({}));
     tree::set_default(spec, "terminationGracePeriodSeconds", 30);
     tree::set_default_text(spec, "schedulerName", "default-scheduler");
-    // Two names of one field: both are shown.
+    // `serviceAccount` is a deprecated alias of `serviceAccountName`; set both.
     let account = [
         tree::text(spec, &["serviceAccountName"]),
         tree::text(spec, &["serviceAccount"]),
@@ -131,7 +131,7 @@ fn container(container: &mut Value) {
     }
 }
 
-/// `Always` for the tag `latest`, and for neither tag nor digest; else `IfNotPresent`.
+/// Returns the default pull policy: `Always` for the tag `latest` or without tag and digest, otherwise `IfNotPresent`.
 fn pull_policy(image: &str) -> &'static str {
     let (name, digest) = match image.split_once('@') {
         Some((name, digest)) => (name, Some(digest)),
@@ -177,7 +177,7 @@ fn divisor(field: &mut Value) {
 
 const FILE_MODE: i32 = 0o644;
 
-/// A volume of a pod. Without a source it is an `emptyDir`.
+/// Defaults a pod's volume. A volume without a source becomes an `emptyDir`.
 pub(super) fn volume(volume: &mut Value) {
     let Some(map) = volume.as_object_mut() else { return };
     if map
@@ -225,7 +225,7 @@ fn downward_items(holder: &mut Value, path: &[&str]) {
     }
 }
 
-/// Volume plugins of the older kind, in pods and in PersistentVolumes alike.
+/// Defaults the legacy in-tree volume sources of a pod's volume or a PersistentVolume.
 pub(super) fn legacy_volume(source: &mut Value) {
     if let Some(iscsi) = tree::at_mut(source, &["iscsi"]) {
         tree::set_default_text(iscsi, "iscsiInterface", "default");

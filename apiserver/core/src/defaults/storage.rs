@@ -1,4 +1,4 @@
-//! Defaults of volumes, claims and classes (`pkg/apis/{core,storage}/v1/defaults.go`, 1.36).
+//! Defaults of PersistentVolumes, PVCs, StorageClasses and CSIDrivers (`pkg/apis/{core,storage}/v1/defaults.go`, 1.36).
 
 use serde_json::{Value, json};
 
@@ -24,7 +24,7 @@ pub(super) fn claim(object: &mut Value) {
     canonical_quantities(object, &["status", "capacity"]);
 }
 
-/// `spec` of a claim, also inside templates.
+/// Defaults a PVC spec, which may be inside a template.
 pub(super) fn claim_spec(spec: &mut Value) {
     tree::set_default_text(spec, "volumeMode", "Filesystem");
     canonical_quantities(spec, &["resources", "requests"]);

@@ -76,7 +76,7 @@ pub(super) fn stateful_set(object: &mut Value) {
     }
     for claim in tree::list_mut(spec, &["volumeClaimTemplates"]) {
         super::storage::claim(claim);
-        // Templates show kind and version once stored, as typed claims do.
+        // As in upstream, stored claim templates have a `kind` and an `apiVersion`.
         tree::set_default_text(claim, "kind", "PersistentVolumeClaim");
         tree::set_default_text(claim, "apiVersion", "v1");
         tree::set_default(claim, "status", json!({"phase": "Pending"}));
@@ -102,7 +102,7 @@ pub(super) fn daemon_set(object: &mut Value) {
     }
 }
 
-/// Both versions; metrics are only in v2 (v1 has `targetCPUUtilizationPercentage`, filled by conversion).
+/// Defaults an HPA in v1 or v2. Only v2 has metrics; conversion fills in v1's `targetCPUUtilizationPercentage`.
 pub(super) fn autoscaler(object: &mut Value) {
     let v1 = tree::text(object, &["apiVersion"]) == "autoscaling/v1";
     let Some(spec) = tree::at_mut(object, &["spec"]) else {

@@ -4,7 +4,7 @@
 
 use std::cmp::{Ordering, Reverse};
 
-/// The most preferred first.
+/// Compares API version names so that the most preferred one sorts first.
 pub fn compare_versions(a: &str, b: &str) -> Ordering {
     match (rank(a), rank(b)) {
         (Some(x), Some(y)) => x.cmp(&y),

@@ -1,4 +1,4 @@
-//! Types of a tree against its schema, and the normal form.
+//! Checks the types of an object against its schema, and normalizes it.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -8,15 +8,15 @@ use serde_json::{Map, Number, Value};
 
 use crate::field_error::quote;
 
-/// A value that its field cannot hold; reads as upstream's JSON decoder has it.
+/// A value has the wrong type for its field. The message matches that of upstream's JSON decoder.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct TypeError(String);
 
-/// Brings a tree to normal form; see the module above.
+/// Converts an object to the normal form that [`crate::field_validation`] describes.
 ///
 /// # Errors
-/// The first value of a wrong type in a part that a built-in schema describes.
+/// Fails on the first value of a wrong type in a part that has a built-in schema.
 pub fn normalize(value: &mut Value, schema: Schema<'_>) -> Result<(), TypeError> {
     let mut normalizer = Normalizer {
         owner: String::new(),
@@ -25,9 +25,9 @@ pub fn normalize(value: &mut Value, schema: Schema<'_>) -> Result<(), TypeError>
     normalizer.value(value, schema)
 }
 
-/// The current position, for error messages.
+/// Normalizes an object, and tracks the current field for error messages.
 struct Normalizer {
-    /// the Go name of the innermost struct
+    /// The Go name of the innermost struct.
     owner: String,
     path: Vec<String>,
 }
@@ -84,7 +84,7 @@ impl Normalizer {
         }
     }
 
-    /// A list item or map value: there `null` is the zero value.
+    /// Normalizes a list item or map value. `null` becomes the type's zero value, as in Go.
     fn item(&mut self, value: &mut Value, schema: Schema<'_>) -> Result<(), TypeError> {
         if value.is_null() {
             *value = zero_of(schema);
@@ -113,7 +113,7 @@ impl Normalizer {
         failed.map_or(Ok(()), Err)
     }
 
-    /// Custom resources: unknown fields go, metadata is typed, the rest is left to schema validation.
+    /// Normalizes a custom resource: drops unknown fields and checks the metadata. Schema validation checks the rest.
     fn custom(&mut self, value: &mut Value, schema: Schema<'_>) -> Result<(), TypeError> {
         match (schema.shape(), value) {
             (Shape::List { item, .. }, Value::Array(list)) => {
@@ -239,7 +239,7 @@ fn base64_error(error: &base64::DecodeError, length: usize) -> String {
     format!("illegal base64 data at input byte {at}")
 }
 
-/// The value Go has for a `null` item.
+/// Returns the zero value to which Go decodes a `null` item.
 fn zero_of(schema: Schema<'_>) -> Value {
     match schema.shape() {
         Shape::Scalar(Scalar::Int32 | Scalar::Int64 | Scalar::Double | Scalar::IntOrString) => {

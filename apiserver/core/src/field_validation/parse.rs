@@ -1,4 +1,4 @@
-//! Text to trees in one pass that also finds repeated and unknown fields, in the order of the text.
+//! Parses JSON and YAML, and finds duplicate and unknown fields in the same pass, in document order.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,20 +10,20 @@ use serde_json::{Map, Number, Value};
 /// Problems beyond this number are not listed (`sigs.k8s.io/json`: `maxStrictErrors`).
 const MAX_PROBLEMS: usize = 100;
 
-/// A parsed text.
+/// A parsed document, and the unknown and duplicate fields that it had.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Parsed {
-    /// without the unknown fields; of a repeated field the last value
+    /// The document without unknown fields. For a duplicate field, the last value wins.
     pub value: Value,
-    /// `unknown field "spec.foo"`, `duplicate field "spec.bar"`; all repeated keys of a YAML text are one problem of
-    /// several lines, the first of which is [`YAML_ERRORS`]
+    /// Messages such as `unknown field "spec.foo"` and `duplicate field "spec.bar"`. All duplicate keys of a YAML
+    /// document form one multi-line message that starts with [`YAML_ERRORS`].
     pub problems: Vec<String>,
 }
 
-/// The prefix of upstream's YAML parser for its errors.
+/// The prefix of errors from upstream's YAML parser.
 pub(super) const YAML_ERRORS: &str = "yaml: unmarshal errors:\n";
 
-/// The text is no JSON or YAML.
+/// The input isn't valid JSON or YAML.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct SyntaxError(String);
@@ -34,7 +34,7 @@ impl From<yaml::Error> for SyntaxError {
     }
 }
 
-/// Parses JSON. Without a schema only repeated fields are found.
+/// Parses JSON. Without a schema, only duplicate fields are reported.
 pub fn parse_json(text: &[u8], schema: Option<Schema<'_>>) -> Result<Parsed, SyntaxError> {
     let mut problems = Problems::default();
     let mut deserializer = serde_json::Deserializer::from_slice(text);
@@ -83,7 +83,7 @@ pub fn parse_yaml(text: &[u8], schema: Option<Schema<'_>>) -> Result<Parsed, Syn
     })
 }
 
-/// The path walked so far, and what was found.
+/// The current field path, and the unknown and duplicate fields found so far.
 #[derive(Default)]
 struct Problems {
     path: String,
@@ -116,7 +116,7 @@ impl<'de> DeserializeSeed<'de> for Seed<'_, '_> {
     }
 }
 
-/// The schema of a field.
+/// The result of looking up a field in a schema.
 enum FieldSchema<'s> {
     Typed(Option<Schema<'s>>),
     Unknown,
@@ -206,7 +206,7 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
     fn visit_f64<E: de::Error>(self, v: f64) -> Result<Value, E> {
         Number::from_f64(v)
             .map(Value::Number)
-            .ok_or_else(|| E::custom("a number that is infinite or no number at all has no JSON form"))
+            .ok_or_else(|| E::custom("infinity and NaN cannot be represented in JSON"))
     }
 
     fn visit_str<E>(self, v: &str) -> Result<Value, E> {
@@ -230,7 +230,7 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
     }
 }
 
-/// Keys of YAML maps may be numbers and booleans: they become strings.
+/// Deserializes a map key as a string. YAML keys may also be numbers or booleans.
 struct KeySeed;
 
 impl<'de> DeserializeSeed<'de> for KeySeed {

@@ -1,55 +1,55 @@
-//! The places and queues of the levels, and the order in which requests are executed
+//! The seats and queues of the priority levels, and the order in which requests are dispatched
 //! (`flowcontrol/fairqueuing/queueset`).
 //!
-//! Each flow is assigned a few queues and waits in the shortest one. A flood fills only its own queues, which are
-//! hardly ever all queues of another flow. The queue that was served least comes first.
+//! Shuffle sharding assigns each flow a few queues, and a request waits in the shortest one. A heavy flow fills only
+//! its own queues, which rarely include all queues of another flow. The least served queue is dispatched first.
 
 use crate::tree;
 use serde_json::Value;
 use std::collections::{BTreeMap, VecDeque};
 
-/// The queues of a level, whatever its object says. The default levels have up to 128.
+/// The cap on a priority level's queues, regardless of its configuration. The default levels have up to 128.
 const MAX_QUEUES: usize = 4096;
-/// Validation allows no larger hand, but earlier versions stored objects without it.
+/// The cap on `handSize`. Validation enforces it too, but earlier releases stored objects without that check.
 const MAX_HAND: usize = 15;
 
-/// The decision about a new request.
+/// The flow control decision for a new request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Admission {
-    /// It needs no place, and releases none.
+    /// The request is exempt: it takes no seat and releases none.
     Exempt,
     Runs,
     Waits,
-    /// All that it may wait in is full.
+    /// The request is rejected, because no seat is free and its queues are full.
     Refused,
 }
 
 #[derive(Debug, Clone, Default)]
 struct Queue {
-    /// Tickets and the hashes of their flows.
+    /// The waiting requests, as ticket and flow hash.
     waiting: VecDeque<(u64, u64)>,
-    /// How much it was served, in requests; an idle one doesn't save up turns.
+    /// The queue's virtual time, counted in dispatched requests. An idle queue doesn't accumulate credit.
     served: u64,
 }
 
 #[derive(Debug, Clone, Default)]
 struct Level {
     exempt: bool,
-    /// The level's own places.
+    /// The priority level's nominal number of seats.
     nominal: usize,
-    /// The number of these that other levels may use while they are free.
+    /// How many of its seats other levels may borrow while they are free.
     lendable: usize,
-    /// Beyond its own, at most; `None`: all that is lent.
+    /// The most seats that it may borrow; `None` means no limit.
     borrows: Option<usize>,
     running: usize,
     queues: Vec<Queue>,
     hand: usize,
     queue_limit: usize,
-    /// The service that the last served queue had received.
+    /// The virtual time of the queue that was dispatched last.
     virtual_time: u64,
 }
 
-/// All levels of a server.
+/// The seats and queues of all priority levels of one API server.
 #[derive(Debug, Clone, Default)]
 pub struct FlowLevels {
     total: usize,
@@ -57,7 +57,7 @@ pub struct FlowLevels {
 }
 
 impl FlowLevels {
-    /// `total`: places of the server.
+    /// Creates the priority levels and divides the server's `total` seats among them.
     pub fn new(total: usize, configurations: &[Value]) -> Self {
         let mut levels = Self {
             total,
@@ -67,7 +67,7 @@ impl FlowLevels {
         levels
     }
 
-    /// Applies a new configuration. Running and waiting requests stay; those of a removed level are completed.
+    /// Applies a new configuration. Running and waiting requests are kept, and a removed level is drained.
     pub fn configure(&mut self, configurations: &[Value]) {
         let shares = |object: &Value, default: i64| {
             let side = if is_exempt(object) { "exempt" } else { "limited" };
@@ -92,7 +92,7 @@ impl FlowLevels {
         }
     }
 
-    /// Adds a request with its own number. A missing level counts as full.
+    /// Admits, queues or rejects the request `ticket`. A request for an unknown level is rejected.
     pub fn enter(&mut self, name: &str, flow: u64, ticket: u64) -> Admission {
         let has_seat = self.has_seat(name);
         let Some(level) = self.levels.get_mut(name) else {
@@ -128,7 +128,7 @@ impl FlowLevels {
             level.running = level.running.saturating_sub(1);
         }
         let mut next = self.start(name);
-        // Places that it lent may be free for other levels.
+        // Other levels may now be able to borrow the freed seat.
         let others: Vec<String> = self
             .levels
             .keys()
@@ -155,7 +155,7 @@ impl FlowLevels {
         false
     }
 
-    /// For each level: its name, how many run, how many wait, and its own places.
+    /// Returns each level's name, running requests, waiting requests and nominal seats.
     pub fn figures(&self) -> impl Iterator<Item = (&str, usize, usize, usize)> {
         self.levels
             .iter()
@@ -173,7 +173,7 @@ impl FlowLevels {
         next
     }
 
-    /// Whether the level has a free place, or can borrow one.
+    /// Whether the level has a free seat, or can borrow one.
     fn has_seat(&self, name: &str) -> bool {
         let Some(level) = self.levels.get(name) else {
             return false;
@@ -235,7 +235,7 @@ impl Level {
         if old.queues.len() == queues {
             (level.queues, level.virtual_time) = (old.queues, old.virtual_time);
         } else {
-            // Assigned to queues again in the order in which they arrived.
+            // The number of queues changed, so reassign the waiting requests in arrival order.
             let mut waiting: Vec<(u64, u64)> =
                 old.queues.into_iter().flat_map(|queue| queue.waiting).collect();
             waiting.sort_unstable();
@@ -245,7 +245,7 @@ impl Level {
                     .min_by_key(|index| level.queues[*index].waiting.len());
                 match shortest {
                     Some(index) => level.queues[index].waiting.push_back((ticket, flow)),
-                    // The level has no queues now; waiting requests are kept in one.
+                    // The level no longer has queues; keep the waiting requests in an extra one.
                     None => level.queues.push(Queue {
                         waiting: VecDeque::from([(ticket, flow)]),
                         served: 0,
@@ -260,7 +260,7 @@ impl Level {
         self.queues.iter().map(|queue| queue.waiting.len()).sum()
     }
 
-    /// The queues of a flow: `hand` different ones, dealt by its hash.
+    /// Deals the flow's hand of distinct queues from its hash (shuffle sharding).
     fn hand_of(&self, flow: u64) -> impl Iterator<Item = usize> + use<> {
         let mut deck: Vec<usize> = (0..self.queues.len()).collect();
         let mut rest = flow;
@@ -274,7 +274,7 @@ impl Level {
         hand.into_iter()
     }
 
-    /// The ticket whose turn it is, which runs from here on.
+    /// Dispatches the next waiting request and returns its ticket.
     fn next(&mut self) -> Option<u64> {
         let waiting = self.queues.iter_mut().filter(|queue| !queue.waiting.is_empty());
         let queue = waiting.min_by_key(|queue| queue.served)?;

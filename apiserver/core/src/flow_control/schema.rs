@@ -7,11 +7,11 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-/// Takes whatever no other schema takes.
+/// The FlowSchema and priority level for requests that match no other schema.
 const CATCH_ALL: &str = "catch-all";
 const ACCOUNT: &str = "system:serviceaccount:";
 
-/// A request as schemas see it.
+/// The attributes of a request that FlowSchemas match on.
 #[derive(Debug, Clone, Copy)]
 pub struct FlowRequest<'a> {
     pub user: Subject<'a>,
@@ -23,25 +23,25 @@ pub struct FlowRequest<'a> {
 pub struct Flow {
     pub schema: String,
     pub level: String,
-    /// Empty while the defaults hold that no object in the store stands for.
+    /// The FlowSchema's UID; empty while built-in defaults are used instead of stored objects.
     pub schema_uid: String,
     pub level_uid: String,
-    /// The same for requests that one client, or one namespace, makes: they wait in the same few queues.
+    /// The flow's hash. Requests of one user or namespace have the same hash, and so wait in the same few queues.
     pub hash: u64,
 }
 
 #[derive(Debug, Clone, Default)]
 pub struct FlowSchemas {
-    /// The first that matches first.
+    /// The FlowSchemas, sorted by matching precedence.
     schemas: Vec<Value>,
-    /// By name.
+    /// The UID of each priority level, by name.
     level_uids: BTreeMap<String, String>,
 }
 
 impl FlowSchemas {
-    /// `levels`: the PriorityLevelConfigurations.
+    /// Sorts the schemas by precedence. `levels` are the PriorityLevelConfigurations.
     pub fn new(mut schemas: Vec<Value>, levels: &[Value]) -> Self {
-        // A schema without its level is ignored. Otherwise all of its requests would be refused.
+        // Ignore a schema whose priority level doesn't exist. Otherwise all of its requests would be rejected.
         schemas.retain(|schema| {
             let wanted = tree::text(schema, &["spec", "priorityLevelConfiguration", "name"]);
             levels.iter().any(|level| tree::name(level) == wanted)
@@ -130,7 +130,7 @@ fn matches_subject(subject: &Value, user: Subject<'_>) -> bool {
     }
 }
 
-/// The list names the value, or everything.
+/// Whether the rule's `list` contains `value` or `*`.
 fn has(rule: &Value, list: &str, value: &str) -> bool {
     let mut items = tree::list(rule, &[list]).iter().filter_map(Value::as_str);
     items.any(|item| item == "*" || item == value)

@@ -119,7 +119,7 @@ fn a_flood_waits_in_line_and_others_go_before_it() {
     let queuing = json!({"queues": 64, "handSize": 2, "queueLengthLimit": 3});
     let mut levels = FlowLevels::new(1, &[level("a", 1, 0, Some(queuing))]);
     assert_eq!(levels.enter("a", 1, 0), Admission::Runs);
-    // A hand of two queues with three places each.
+    // The flow's hand has two queues, each with room for three requests.
     let flood: Vec<Admission> = (1..=8).map(|ticket| levels.enter("a", 1, ticket)).collect();
     assert_eq!(
         flood

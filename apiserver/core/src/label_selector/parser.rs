@@ -1,4 +1,4 @@
-//! The grammar of label selectors: a lexer and a parser of one token of lookahead.
+//! Parses label selector strings, with one token of lookahead.
 
 use super::{Operator, Requirement};
 use crate::field_error::{FieldError, FieldPath};
@@ -84,7 +84,7 @@ struct Parser {
 }
 
 impl Parser {
-    /// The next token where a value may stand: `in` and `notin` are plain words there.
+    /// Peeks at the next token, treating the keywords `in` and `notin` as identifiers.
     fn peek(&self) -> (Token, &str) {
         let (token, literal) = &self.tokens[self.position.min(self.tokens.len() - 1)];
         match token {
@@ -177,7 +177,7 @@ impl Parser {
         }
     }
 
-    /// The values in parentheses, up to and with the closing one. An empty place is the empty value.
+    /// Parses a list of values, including the closing parenthesis. An omitted value is the empty string.
     fn identifiers(&mut self) -> Result<Vec<String>, String> {
         let mut values = Vec::new();
         loop {
@@ -266,7 +266,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Requirement>, String> {
             (_, literal) => return Err(format!("found '{literal}', expected: ',' or 'end of string'")),
         }
     }
-    // As upstream: sorted by key, so that the same selector always reads the same.
+    // Sort by key, as upstream does, so that equal selectors have the same form.
     requirements.sort_by(|a, b| a.key.cmp(&b.key));
     Ok(requirements)
 }

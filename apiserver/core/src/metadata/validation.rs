@@ -1,4 +1,4 @@
-//! The checks of object metadata (`apimachinery/pkg/api/validation/objectmeta.go`, 1.36).
+//! Validates object metadata (`apimachinery/pkg/api/validation/objectmeta.go`, 1.36).
 
 use serde_json::Value;
 
@@ -6,7 +6,7 @@ use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::resource::Resource;
 use crate::{names, tree};
 
-/// All annotations together, keys and values, in bytes.
+/// The maximum total size of all annotation keys and values, in bytes.
 const ANNOTATIONS_MAX: usize = 256 * 1024;
 
 /// Checks the metadata of an object that is going to be created.

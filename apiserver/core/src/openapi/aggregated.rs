@@ -1,4 +1,4 @@
-//! The OpenAPI v2 documents of other API servers, as parts of the combined document.
+//! Merges the OpenAPI v2 documents of aggregated API servers into this server's document.
 //!
 //! Follows `kube-openapi/pkg/aggregator/aggregator.go`.
 
@@ -9,9 +9,9 @@ use serde_json::{Map, Value, json};
 const DEFINITIONS: &str = "#/definitions/";
 const PARAMETERS: &str = "#/parameters/";
 
-/// The paths of one group version in a server's document, with what they refer to.
+/// Extracts the paths of one group version from a server's document, with the definitions that they reference.
 ///
-/// `None` when it describes none of them.
+/// Returns `None` if the document has no such paths.
 pub fn part(document: &Value, group: &str, version: &str) -> Option<Value> {
     let below = format!("/apis/{group}/{version}/");
     let all = document.get("paths")?.as_object()?.iter();
@@ -41,7 +41,7 @@ pub fn part(document: &Value, group: &str, version: &str) -> Option<Value> {
     Some(json!({"paths": paths, "definitions": definitions}))
 }
 
-/// Shared parameters are written out where they are used.
+/// Replaces references to shared parameters with their definitions.
 fn inline_parameters(value: &mut Value, shared: &Value) {
     let meant = value.get("$ref").and_then(Value::as_str);
     if let Some(name) = meant.and_then(|reference| reference.strip_prefix(PARAMETERS)) {
@@ -69,8 +69,8 @@ fn references(value: &Value, found: &mut Vec<String>) {
     }
 }
 
-/// Adds a [`part`]. Paths that are there already stay as they are; a definition that differs from the known one of its name
-/// gets another.
+/// Merges a [`part`] into `document`. Existing paths are kept, and a definition that conflicts with an existing one is
+/// renamed.
 pub(super) fn merge(document: &mut Value, part: &Value) {
     let mut renamed: BTreeMap<String, String> = BTreeMap::new();
     let (Some(new), Some(known)) = (

@@ -1,6 +1,6 @@
-//! Definitions by name: shapes and descriptions from `k8s-openapi`, extensions from the schema table.
+//! OpenAPI schema definitions, with types and descriptions from `k8s-openapi` and extensions from `kubeschema`.
 //!
-//! Written in the v3 form; `v2` rewrites them.
+//! They are generated in v3 form; the `v2` module converts them.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ const INT_OR_STRING: &str = "io.k8s.apimachinery.pkg.util.intstr.IntOrString";
 
 type Definer = fn(&mut SchemaGenerator) -> Schema;
 
-/// Types that requests and responses name; what they refer to comes with them.
+/// Registers the top-level types of requests and responses. The types that they reference are included automatically.
 macro_rules! roots {
     ($($package:literal => $($path:ident)::+: $($name:ident),+;)+) => {
         fn roots() -> BTreeMap<String, Definer> {
@@ -46,13 +46,13 @@ fn define<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {
 
 include!("roots.rs");
 
-/// Definitions, collected.
+/// OpenAPI schema definitions by name.
 #[derive(Default)]
 pub(super) struct Definitions {
     pub map: Map<String, Value>,
 }
 
-/// The definitions behind resources: kinds, lists, sub-resources' kinds, and what every document needs.
+/// Collects the definitions for `resources`: their kinds, lists and subresources, and the common meta types.
 pub(super) fn for_resources(resources: &[&Resource]) -> Definitions {
     let roots = roots();
     let settings = SchemaSettings::draft2020_12().with(|settings| {
@@ -147,7 +147,7 @@ impl Definitions {
         self.add_list(&name, resource);
     }
 
-    /// A field that all objects have, as built-in ones describe it.
+    /// Returns the schema of `apiVersion` or `kind`, copied from a built-in type.
     fn common_field(&self, field: &str) -> Value {
         let built_in = self.map.get(DELETE_OPTIONS);
         built_in.map_or(Value::Null, |definition| definition["properties"][field].clone())
@@ -158,7 +158,7 @@ pub(super) fn gvk_value(gvk: &GroupVersionKind) -> Value {
     json!({"group": gvk.group, "version": gvk.version, "kind": gvk.kind})
 }
 
-/// `core.v1.Pod`, the name in the schema table.
+/// Returns the kind's name in the `kubeschema` table, such as `core.v1.Pod`.
 fn short_name(gvk: &GroupVersionKind) -> Option<String> {
     let schema = kubeschema::schema_for(&gvk.group, &gvk.version, &gvk.kind)?;
     Some(schema.object()?.def.name.to_string())
@@ -185,7 +185,7 @@ fn full_name(short: &str) -> String {
     }
 }
 
-/// Adds the extensions, and gives the special types the form that clients know.
+/// Adds the `x-kubernetes-*` extensions, and gives `Quantity` and `IntOrString` the schemas that clients expect.
 fn complete(name: &str, definition: &mut Value) {
     let description = definition.get("description").cloned().unwrap_or_default();
     match name {
@@ -240,7 +240,7 @@ fn add_kinds(definition: &mut Value, def: &TypeDef) {
 
 fn add_extensions(property: &mut Value, field: &Field) {
     match &field.ty {
-        // Lists of no kind are atomic for apply; upstream marks them all by now.
+        // Lists without a list type are atomic for server-side apply. Upstream marks them explicitly too.
         Type::List { kind, keys, .. } => {
             property["x-kubernetes-list-type"] = match kind {
                 ListKind::Atomic => "atomic",
@@ -276,8 +276,8 @@ fn add_extensions(property: &mut Value, field: &Field) {
     }
 }
 
-/// Calls `change` for a schema and every schema below it. Names of properties are no keywords: a property may be
-/// called `$ref`.
+/// Calls `change` for a schema and all nested schemas. Property names aren't treated as keywords, because a property
+/// may be called `$ref`.
 pub(super) fn each_schema(schema: &mut Value, change: &dyn Fn(&mut Map<String, Value>)) {
     let Value::Object(map) = schema else { return };
     change(map);
@@ -306,7 +306,7 @@ pub(super) fn each_schema(schema: &mut Value, change: &dyn Fn(&mut Map<String, V
     }
 }
 
-/// In v3 a reference stands alone: with a description it moves into `allOf`.
+/// In OpenAPI v3, `$ref` can't have siblings, so wrap it in `allOf` if it has any.
 fn wrap_reference(map: &mut Map<String, Value>) {
     if map.len() > 1
         && let Some(reference) = map.remove("$ref")

@@ -1,7 +1,7 @@
 //! An OpenAPI v2 document as protobuf: the `openapi.v2.Document` message of gnostic.
 //!
-//! Written from the JSON tree by small tables of field numbers; what the tables do not name is left out. Free-form
-//! values (`default`, extensions) are YAML texts, of which JSON is one.
+//! The JSON tree is encoded directly with gnostic's field numbers; fields that aren't listed here are omitted.
+//! Free-form values (`default`, extensions) must be YAML strings, and are written as JSON, which is valid YAML.
 
 use serde_json::{Map, Value};
 
@@ -89,7 +89,7 @@ fn float(out: &mut Vec<u8>, number: u32, value: Option<&Value>) {
     }
 }
 
-/// `{1: name, 2: value}`
+/// Writes a named entry: a message with the name as field 1 and the value as field 2.
 fn named(out: &mut Vec<u8>, number: u32, name: &str, value: impl FnOnce(&mut Vec<u8>)) {
     message(out, number, |out| {
         bytes(out, 1, name.as_bytes());
@@ -97,7 +97,7 @@ fn named(out: &mut Vec<u8>, number: u32, name: &str, value: impl FnOnce(&mut Vec
     });
 }
 
-/// An `Any`: `{2: yaml}`
+/// Writes gnostic's `Any` message, which has the value as YAML in field 2.
 fn any(out: &mut Vec<u8>, value: &Value) {
     bytes(out, 2, value.to_string().as_bytes());
 }
@@ -154,7 +154,7 @@ fn parameters(out: &mut Vec<u8>, number: u32, list: Option<&Value>) {
         let Some(map) = parameter.as_object() else {
             continue;
         };
-        // ParametersItem.parameter = 1
+        // `parameter` is field 1 of `ParametersItem`.
         message(out, number, |out| {
             message(out, 1, |out| match map.get("in").and_then(Value::as_str) {
                 Some("body") => message(out, 1, |out| {
@@ -174,7 +174,7 @@ fn parameters(out: &mut Vec<u8>, number: u32, list: Option<&Value>) {
     }
 }
 
-/// Path and query parameters differ in two numbers only.
+/// Writes a path or query parameter. Their messages differ only in the field numbers of `type` and `uniqueItems`.
 fn simple_parameter(out: &mut Vec<u8>, map: &Object, type_number: u32, unique_number: u32) {
     flag(out, 1, map.get("required"));
     text(out, 2, map.get("in"));

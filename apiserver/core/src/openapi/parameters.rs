@@ -1,9 +1,9 @@
 //! Query parameters of operations.
 
-/// One parameter.
+/// A query parameter of an API operation.
 pub(super) struct Parameter {
     pub name: &'static str,
-    /// `string`, `boolean`, `integer`
+    /// The OpenAPI type: `string`, `boolean` or `integer`.
     pub ty: &'static str,
     pub description: &'static str,
 }

@@ -1,4 +1,4 @@
-//! The operations of resources, in a neutral form that both versions of OpenAPI are written from.
+//! Describes the REST operations of resources in a form from which both OpenAPI v2 and v3 are generated.
 //!
 //! Follows `apiserver/pkg/endpoints/installer.go` (1.36); the deprecated `/watch/` paths are left out.
 
@@ -8,7 +8,7 @@ use crate::GroupVersionKind;
 use crate::patch::PatchType;
 use crate::resource::Resource;
 
-/// One path with its operations.
+/// A URL path with its operations.
 pub(super) struct Path {
     pub path: String,
     pub namespaced: bool,
@@ -16,22 +16,22 @@ pub(super) struct Path {
     pub operations: Vec<Operation>,
 }
 
-/// One operation.
+/// One HTTP method on a path.
 pub(super) struct Operation {
-    /// lower case
+    /// The HTTP method in lower case.
     pub method: &'static str,
-    /// `x-kubernetes-action`
+    /// The value of `x-kubernetes-action`.
     pub action: &'static str,
     pub id: String,
     pub description: String,
     pub tag: String,
     pub kind: GroupVersionKind,
     pub parameters: Vec<&'static Parameter>,
-    /// the definition of the body
+    /// The name of the request body's schema definition.
     pub body: Option<String>,
-    /// the media types of the body
+    /// The accepted media types of the request body.
     pub consumes: Vec<&'static str>,
-    /// the definition of the answer; a text when there is none
+    /// The name of the response's schema definition; `None` for a plain string.
     pub response: Option<String>,
 }
 
@@ -106,7 +106,7 @@ impl OperationBuilder<'_> {
         }
     }
 
-    /// `CoreV1`, `RbacAuthorizationV1`
+    /// Returns the group and version for operation IDs, such as `CoreV1` or `RbacAuthorizationV1`.
     fn group(&self) -> String {
         let group = &self.resource.gvr.group;
         let short = if group.is_empty() {

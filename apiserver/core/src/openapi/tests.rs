@@ -9,7 +9,7 @@ fn json_of(compressed: &Compressed) -> Value {
     serde_json::from_slice(&compressed.plain()).unwrap()
 }
 
-/// Every reference of a document leads somewhere.
+/// Asserts that every `$ref` in a document resolves.
 fn check_references(value: &Value, prefix: &str, definitions: &Value) {
     match value {
         Value::Object(map) => {

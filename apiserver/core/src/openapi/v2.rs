@@ -1,4 +1,4 @@
-//! OpenAPI v2 (Swagger): everything in one document.
+//! Builds the OpenAPI v2 (Swagger) document, which covers all groups.
 
 use serde_json::{Map, Value, json};
 
@@ -28,7 +28,7 @@ pub(super) fn document(catalog: &Catalog) -> Value {
     for resource in resources.iter().filter(|resource| resource.custom) {
         if let Some(definition) = definitions.get_mut(&definition_name(&resource.gvk())) {
             if definition[OPEN] == true {
-                // Any property makes kubectl refuse the unknown ones.
+                // Drop all properties: if any is declared, kubectl rejects unknown fields.
                 *definition = json!({"type": "object", KINDS: definition[KINDS]});
             }
             each_schema(definition, &simplify);
@@ -48,12 +48,12 @@ pub(super) fn document(catalog: &Catalog) -> Value {
     })
 }
 
-/// Takes out of the schema of a custom resource what kubectl can't read in v2: values that may be null, and fields
-/// beside unknown ones, have no type there (`pkg/controller/openapi/v2/conversion.go`).
+/// Removes the parts of a custom resource's schema that kubectl can't handle in v2. Nullable values, and objects that
+/// preserve unknown fields, lose their type (`pkg/controller/openapi/v2/conversion.go`).
 fn simplify(map: &mut Map<String, Value>) {
     let on = |map: &Map<String, Value>, name: &str| map.get(name).and_then(Value::as_bool).unwrap_or(false);
     for keyword in ["allOf", "anyOf", "oneOf", "not"] {
-        // The metadata of the object refers to a definition this way.
+        // Keep an `allOf` that only wraps a reference, as the one for `metadata` does.
         if map
             .get(keyword)
             .is_some_and(|value| value.pointer("/0/$ref").is_none())
@@ -84,7 +84,7 @@ fn simplify(map: &mut Map<String, Value>) {
     }
 }
 
-/// A v3 schema in the words of v2: references with siblings, no alternatives, no nullable values.
+/// Converts a v3 schema to v2, where `$ref` may have siblings, and `oneOf`, `anyOf` and `nullable` don't exist.
 fn rewrite(map: &mut Map<String, Value>) {
     if let Some(Value::Array(all)) = map.get("allOf")
         && let [only] = all.as_slice()

@@ -1,4 +1,4 @@
-//! OpenAPI v3: one document a group-version.
+//! Builds the OpenAPI v3 documents, one for each group version.
 
 use serde_json::{Map, Value, json};
 

@@ -1,6 +1,5 @@
-//! JSON patch (RFC 6902), with the limits and leniences of the library that upstream uses
-//! (`evanphx/json-patch` 4): negative indices, a `test` for `null` that a missing field passes, a `replace` that adds a
-//! missing field.
+//! JSON patch (RFC 6902), with the limits and quirks of upstream's library, `evanphx/json-patch` 4: indices may be
+//! negative, a missing field passes a `test` for `null`, and `replace` adds a missing field.
 
 use serde_json::Value;
 
@@ -8,19 +7,19 @@ use super::unprocessable;
 use crate::limits::{Extent, MAX_BYTES, MAX_DEPTH};
 use crate::status::ApiError;
 
-/// `maxJSONPatchOperations` upstream.
+/// The most operations in one patch (upstream's `maxJSONPatchOperations`).
 const MAX_OPERATIONS: usize = 10_000;
-/// Values that one patch may copy, or move to a deeper place. A value takes far more memory than its text.
+/// The most values that one patch may copy or move deeper. A parsed value takes far more memory than its JSON.
 const MAX_COPIED_VALUES: usize = 100_000;
 
-/// What a patch may still copy.
+/// The bytes and values that a patch may still copy.
 struct Budget {
     bytes: usize,
     values: usize,
 }
 
 impl Budget {
-    /// Accounts for `value` at its new `path`. Returns `None` beyond a limit.
+    /// Charges the budget for placing `value` at `path`. Returns `None` if a limit is exceeded.
     fn spend(&mut self, value: &Value, path: &[String]) -> Option<()> {
         let extent = fitting(value, path)?;
         self.bytes = self.bytes.checked_sub(extent.bytes)?;
@@ -29,7 +28,8 @@ impl Budget {
     }
 }
 
-/// Every operation checks the depth, because even dropping a very deep tree overflows the stack.
+/// Measures `value`, or returns `None` if it would be nested too deeply at `path`. Every operation checks this, because
+/// even dropping a very deep tree overflows the stack.
 fn fitting(value: &Value, path: &[String]) -> Option<Extent> {
     Some(Extent::measure(value)).filter(|extent| path.len() + extent.depth <= MAX_DEPTH)
 }
@@ -59,7 +59,7 @@ pub(super) fn apply(patch: &[u8], current: &Value) -> Result<Value, ApiError> {
     Ok(document)
 }
 
-/// One operation; `None` when it does not apply.
+/// Applies one operation. Returns `None` if it fails.
 fn step(document: &mut Value, operation: &Value, budget: &mut Budget) -> Option<()> {
     let path = pointer(operation.get("path")?.as_str()?)?;
     let value = || {
@@ -121,7 +121,7 @@ fn find<'d>(document: &'d mut Value, path: &[String]) -> Option<&'d mut Value> {
     })
 }
 
-/// An index into a list; negative ones count from the end.
+/// Parses a list index. Negative values count from the end.
 fn index(part: &str, length: usize) -> Option<usize> {
     match part.strip_prefix('-') {
         Some(back) => length.checked_sub(back.parse().ok()?),
@@ -145,7 +145,7 @@ fn add(document: &mut Value, path: &[String], value: Value) -> Option<()> {
             let at = if last == "-" {
                 list.len()
             } else {
-                // A negative index counts from the end of the list that has the new item.
+                // A negative index counts from the end of the list after the insertion.
                 index(last, list.len() + usize::from(last.starts_with('-')))?
             };
             if at > list.len() {
@@ -181,7 +181,7 @@ fn remove(document: &mut Value, path: &[String]) -> Option<Value> {
     }
 }
 
-/// Equality of JSON: `1` and `1.0` are the same number.
+/// Compares JSON values, treating `1` and `1.0` as equal.
 fn equal(a: &Value, b: &Value) -> bool {
     match (a, b) {
         (Value::Number(a), Value::Number(b)) => a == b || a.as_f64() == b.as_f64(),

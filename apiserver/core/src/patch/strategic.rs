@@ -30,7 +30,7 @@ fn bad(text: impl Into<String>) -> ApiError {
     ApiError::bad_request(text)
 }
 
-/// How one field is merged.
+/// The schema, patch strategy and merge key of one field.
 #[derive(Clone, Copy, Default)]
 struct Rule<'s> {
     schema: Option<Schema<'s>>,
@@ -101,7 +101,7 @@ fn shown(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-/// A value that is taken over whole: without nulls in maps, and without directives.
+/// Strips null fields and patch directives from a value that has nothing to be merged with.
 fn clean(value: Value) -> Value {
     match value {
         Value::Object(map) => map
@@ -157,7 +157,7 @@ fn delete_from_list(original: &mut Map<String, Value>, name: &str, to_delete: &V
     Ok(())
 }
 
-/// Lists with a `$setElementOrder` directive: merged, then put in the order it gives.
+/// Merges the lists that have a `$setElementOrder` directive, and sorts them as it specifies.
 fn merge_ordered_lists(
     original: &mut Map<String, Value>,
     patch: &mut Map<String, Value>,
@@ -271,7 +271,7 @@ fn no_merge_key(item: &Value, key: &str) -> ApiError {
     bad(format!("map: {item} does not contain declared merge key: {key}"))
 }
 
-/// Takes `$patch` items out of the patch: deletions are done, a replacement makes the rest of the patch the list.
+/// Applies and removes the `$patch` items of a list: `delete` removes an item, and `replace` replaces the whole list.
 fn special_items(mut original: Vec<Value>, patch: Vec<Value>, key: &str) -> Result<(Vec<Value>, Vec<Value>)> {
     let mut plain = Vec::new();
     let mut replace = false;

@@ -1,12 +1,12 @@
-//! The order of merged lists: items of the patch in the patch's order, items that only the server has in the
-//! server's, woven together by the server's order where both are known.
+//! Orders merged lists. Patched items keep the patch's order, and the other items keep the live object's order. The two
+//! sequences are interleaved by their positions in the live object.
 //!
 //! Follows `normalizeElementOrder` and `mergeSortedSlice` in
 //! `apimachinery/pkg/util/strategicpatch/patch.go` (1.36).
 
 use serde_json::Value;
 
-/// The same item: by merge key for maps, by value for scalars.
+/// Whether two list items are the same: maps are compared by merge key, and scalars by value.
 pub(super) fn same_item(a: &Value, b: &Value, key: Option<&str>) -> bool {
     match key {
         Some(key) => match (a.get(key), b.get(key)) {
@@ -21,7 +21,7 @@ fn position(list: &[Value], item: &Value, key: Option<&str>) -> Option<usize> {
     list.iter().position(|other| same_item(other, item, key))
 }
 
-/// Orders `merged`: `patch_order` for the items in it, `server_order` for the others and between the two.
+/// Sorts `merged` by `patch_order` for the items in it, and interleaves the other items by `server_order`.
 pub(super) fn order(
     merged: Vec<Value>,
     patch_order: &[Value],

@@ -1,7 +1,7 @@
-//! The one list of what a pod refers to.
+//! Lists the API objects that a pod references.
 //!
-//! The node authorizer grants rights by this list, and admission refuses mirror pods by it. So nothing that grants a
-//! right can be missing from the refusals. A volume source that isn't listed here counts as a reference.
+//! The node authorizer grants access by this list, and admission rejects mirror pods by the same list, so a mirror pod
+//! can't reference anything that would grant access. An unknown volume source counts as a reference.
 //! Follows `VisitPodSecretNames` and `HasAPIObjectReference` in `pkg/api/pod/util.go` of Kubernetes 1.36.
 
 use super::CONTAINER_LISTS;
@@ -13,12 +13,12 @@ use std::collections::BTreeSet;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Reference<'a> {
     pub kind: Kind,
-    /// In the pod's namespace, if the kind has namespaces. It can be empty.
+    /// The object's name, which may be empty. Namespaced objects are in the pod's namespace.
     pub name: Cow<'a, str>,
     pub location: Location<'a>,
 }
 
-/// What is referred to, in the order in which refusals report it.
+/// The kind of a referenced object. If a pod has several, error messages report the first in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     ServiceAccount,
@@ -33,30 +33,30 @@ pub(crate) enum Kind {
     Token,
     TrustBundle,
     CertificateSigner,
-    /// The name is that of the volume.
+    /// A volume with an unknown source. The reference's name is the volume's name.
     UnknownVolume,
 }
 
-/// Where the pod has the reference, as far as a check depends on it.
+/// Where in the pod a reference occurs, in as much detail as the checks need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Location<'a> {
     PullSecret {
         index: usize,
     },
-    /// `list` is one of [`CONTAINER_LISTS`]. `envFrom` has no variable.
+    /// In a container's environment. `list` is one of [`CONTAINER_LISTS`], and `variable` is `None` for `envFrom`.
     Environment {
         list: &'static str,
         container: &'a str,
         variable: Option<&'a str>,
     },
-    /// `source` is the field of the volume, such as `secret`.
+    /// In a volume. `source` is the name of the volume's source field, such as `secret`.
     Volume {
         source: &'a str,
     },
     Elsewhere,
 }
 
-/// Volume sources that need nothing from the API.
+/// Volume sources that reference no API objects.
 const SELF_CONTAINED: [&str; 15] = [
     "awsElasticBlockStore",
     "azureDisk",
@@ -184,7 +184,8 @@ impl<'a> Collector<'a> {
         }
     }
 
-    /// The status names the claims that were made for the pod. An entry counts only if the spec has a template for it.
+    /// Collects the pod's ResourceClaims. A generated claim in the status counts only if the spec has a template for
+    /// it.
     fn resource_claims(&mut self, pod: &'a Value) {
         let location = Location::Elsewhere;
         let mut generated = BTreeSet::new();
@@ -210,7 +211,7 @@ impl<'a> Collector<'a> {
     }
 }
 
-/// The fields of a volume or projection that are objects. A valid one has exactly one.
+/// Returns the source fields that are set in a volume or projection. A valid one has exactly one.
 fn sources(holder: &Value) -> impl Iterator<Item = (&str, &Value)> {
     let fields = holder.as_object().into_iter().flatten();
     fields
@@ -218,7 +219,7 @@ fn sources(holder: &Value) -> impl Iterator<Item = (&str, &Value)> {
         .map(|(field, value)| (field.as_str(), value))
 }
 
-/// Admission also reads pods that aren't validated yet, so the pod's name is cut to the longest valid one.
+/// Returns the PVC name of an ephemeral volume. The pod's name is truncated, because admission sees unvalidated pods.
 fn ephemeral_claim(pod: &Value, volume: &str) -> String {
     format!("{:.253}-{volume}", tree::name(pod))
 }

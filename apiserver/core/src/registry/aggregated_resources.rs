@@ -1,4 +1,4 @@
-//! Resources of aggregated API servers, as their own discovery lists them: known here for discovery only.
+//! Resources of aggregated API servers, read from their discovery documents. This server uses them only for discovery.
 
 use std::sync::Arc;
 
@@ -51,7 +51,7 @@ fn name(entry: &Value) -> &str {
     tree::text(entry, &["name"])
 }
 
-/// An entry names the group and version of its kind where they aren't those of the list.
+/// Returns an entry's kind. Its group and version default to those of the list.
 fn kind_of(entry: &Value, group: &str, version: &str) -> GroupVersionKind {
     let kind = tree::text(entry, &["kind"]);
     match tree::text(entry, &["version"]) {

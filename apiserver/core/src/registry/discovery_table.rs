@@ -67,7 +67,7 @@ fn strategy(group: &str, plural: &str) -> Arc<dyn Strategy> {
     }
 }
 
-/// The version in which objects are stored. Two pairs of resources share their objects.
+/// Returns the storage version of a kind. Events and HPAs are served in two versions but stored in one.
 fn storage_kind(group: &str, version: &str, kind: &str) -> GroupVersionKind {
     match (group, kind) {
         ("events.k8s.io", "Event") => GroupVersionKind::new("", "v1", "Event"),

@@ -1,4 +1,4 @@
-//! The allocations of a Service: addresses by family and policy, node ports by type.
+//! Allocates a Service's cluster IPs by IP family and policy, and its node ports by type.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -11,20 +11,20 @@ use super::{pick_ip, pick_port};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::tree;
 
-/// The addresses and ports of other Services.
+/// Reports which cluster IPs and node ports other Services use.
 pub trait Taken {
     fn ip(&self, ip: IpAddr) -> bool;
     fn port(&self, port: u16) -> bool;
 }
 
-/// New allocations of a Service, which are recorded together with it.
+/// The IPs and ports newly allocated to a Service, which are stored together with it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Allocated {
     pub ips: Vec<IpAddr>,
     pub ports: Vec<u16>,
 }
 
-/// The ranges of a cluster.
+/// Allocates cluster IPs and node ports from the cluster's configured ranges.
 #[derive(Clone, Debug)]
 pub struct ServiceAllocator {
     /// One range, or two of different families; the first one's family is the default.
@@ -87,11 +87,11 @@ pub fn released(new: Option<&Value>, old: &Value) -> Allocated {
 }
 
 impl ServiceAllocator {
-    /// Completes addresses, families and ports of a new or changed Service. Runs after defaulting and
-    /// `prepare_for_update`, before validation.
+    /// Fills in the cluster IPs, IP families and node ports of a new or updated Service. Runs after defaulting and
+    /// `prepare_for_update`, and before validation.
     ///
     /// # Errors
-    /// Addresses and ports that are taken or not in range, full ranges, families that the cluster has not.
+    /// Fails if an IP or port is taken or out of range, a range is full, or the cluster lacks a requested IP family.
     pub fn allocate(
         &self,
         service: &mut Value,
@@ -121,7 +121,7 @@ impl ServiceAllocator {
         }
     }
 
-    /// `defaultOnReadService`, `initIPFamilyFields`: policy and families.
+    /// Defaults and checks `ipFamilyPolicy` and `ipFamilies` (`defaultOnReadService`, `initIPFamilyFields`).
     fn families(&self, service: &mut Value, errors: &mut ErrorList) {
         let cluster: Vec<&str> = self.networks.iter().map(family).collect();
         let headless = tree::text(service, &["spec", "clusterIP"]) == "None"
@@ -236,7 +236,7 @@ impl ServiceAllocator {
                     let why = format!("failed to allocate IP {ip}: {why}");
                     errors.push(FieldError::invalid(&path, json!(ips), why));
                 }
-                // Validation reports the error.
+                // Validation reports the malformed IP later.
                 Some(Err(_)) => {}
                 None => match ranges
                     .find_map(|range| pick_ip(range, |ip| taken.ip(ip), random.wrapping_add(i as u64)))

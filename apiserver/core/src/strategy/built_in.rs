@@ -1,4 +1,4 @@
-//! The strategies of the built-in resources: a table of small rules and the hooks they name.
+//! The strategies of the built-in resources, defined by per-resource flags and hooks.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::{DefaultPropagation, DeleteStyle, Strategy};
 use crate::field_error::ErrorList;
 use crate::{defaults, metadata, names, tree, validation};
 
-/// The format of names.
+/// The format that a resource requires for object names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NameForm {
     Subdomain,
@@ -24,9 +24,9 @@ struct BuiltIn {
     group: String,
     plural: String,
     name_form: NameForm,
-    /// `status` belongs to the status subresource: cleared at creation, kept at update.
+    /// Whether only the status subresource may write `status`. It is then cleared on create and preserved on update.
     status: bool,
-    /// `metadata.generation` is counted.
+    /// Whether the server maintains `metadata.generation`.
     generation: bool,
     create_on_update: bool,
     unconditional_update: bool,
@@ -66,7 +66,7 @@ const RBAC: &str = "rbac.authorization.k8s.io";
 
 fn name_form(group: &str, plural: &str) -> NameForm {
     match (group, plural) {
-        // The names of its pods, which are host names, start with the name of a StatefulSet.
+        // A StatefulSet's name must be a DNS label, because it is the prefix of its pods' host names.
         ("", "namespaces" | "services") | ("apps", "statefulsets") => NameForm::Label,
         ("networking.k8s.io", "ipaddresses") => NameForm::Ip,
         ("apiregistration.k8s.io", "apiservices") | (RBAC, _) => NameForm::PathSegment,
@@ -74,7 +74,8 @@ fn name_form(group: &str, plural: &str) -> NameForm {
     }
 }
 
-/// Nodes are not here: their agents register them with a status (an update of the node keeps it all the same).
+/// Whether `status` is cleared on create. Nodes aren't listed, because agents register them with a status; updates of a
+/// Node still preserve it.
 fn has_status(group: &str, plural: &str) -> bool {
     matches!(
         (group, plural),
@@ -151,8 +152,8 @@ fn needs_version(group: &str, plural: &str) -> bool {
 }
 
 impl BuiltIn {
-    /// Something that a user asks for differs: all but metadata and status. Deployments count a change of
-    /// annotations too (`deployment/strategy.go`), slices one of labels.
+    /// Whether anything besides metadata and status changed. For Deployments, annotations count too
+    /// (`deployment/strategy.go`), and for EndpointSlices, labels.
     fn spec_changed(&self, new: &Value, old: &Value) -> bool {
         let intent = |object: &Value| {
             let mut object = object.clone();
@@ -202,7 +203,7 @@ impl Strategy for BuiltIn {
     fn prepare_for_subresource_update(&self, subresource: &str, new: &mut Value, old: &Value) {
         hooks::prepare_subresource((&self.group, &self.plural), subresource, new, old);
         if self.generation {
-            // The node that a pod is bound to is an answer, not a wish.
+            // Binding a pod sets `spec.nodeName`, but doesn't increment its generation.
             let changed = !matches!(subresource, "status" | "binding") && self.spec_changed(new, old);
             metadata::count_generation(new, old, changed);
         }

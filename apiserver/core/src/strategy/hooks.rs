@@ -1,16 +1,16 @@
-//! The hooks of single resources: what creation and updates set, keep and clear.
+//! Resource-specific hooks that set, preserve and clear fields on create and update.
 
 use quantity::Quantity;
 use serde_json::{Value, json};
 
 use crate::tree;
 
-/// Changes a new object.
+/// A hook that modifies an object before it is created.
 pub(super) type Prepare = fn(&mut Value);
-/// Changes an update by the old object.
+/// A hook that modifies an updated object, given the old one.
 pub(super) type PrepareUpdate = fn(&mut Value, &Value);
 
-/// The hooks of a resource.
+/// Returns the create and update hooks of a resource.
 pub(super) fn for_resource(group: &str, plural: &str) -> (Prepare, PrepareUpdate) {
     match (group, plural) {
         ("", "pods") => (create_pod, keep),
@@ -41,7 +41,7 @@ pub(super) fn set_phase_transition_time(new: &mut Value, old: Option<&Value>, no
     }
 }
 
-/// `pod/strategy.go`: pending, with its quality of service, and told apart if a gate holds it.
+/// Sets a new pod's phase, QoS class and scheduling gate condition, and applies `matchLabelKeys` (`pod/strategy.go`).
 fn create_pod(pod: &mut Value) {
     let class = qos_class(pod);
     tree::set(pod, &["status"], json!({"phase": "Pending", "qosClass": class}));
@@ -72,8 +72,8 @@ fn create_pod(pod: &mut Value) {
     }
 }
 
-/// Label keys of a constraint or a term become part of its selector, with the pod's own values
-/// (`applyMatchLabelKeysAndMismatchLabelKeys`). Without a selector it matches no pod, and stays so.
+/// Merges the label keys of an affinity term or spread constraint into its selector, with the pod's own label values
+/// (`applyMatchLabelKeysAndMismatchLabelKeys`). A missing selector stays missing, and matches no pod.
 fn label_keys(term: &mut Value, labels: &Value) {
     for (field, operator) in [("matchLabelKeys", "In"), ("mismatchLabelKeys", "NotIn")] {
         let added: Vec<Value> = tree::list(term, &[field])
@@ -94,7 +94,7 @@ fn label_keys(term: &mut Value, labels: &Value) {
     }
 }
 
-/// The quality of service of a pod (`ComputePodQOS`): by cpu and memory of its containers, or of the pod.
+/// Computes a pod's QoS class from its pod-level or container CPU and memory (`ComputePodQOS`).
 pub(crate) fn qos_class(pod: &Value) -> &'static str {
     let (mut any, mut guaranteed) = (false, true);
     let mut visit = |resources: Option<&Value>| {
@@ -127,7 +127,7 @@ pub(crate) fn qos_class(pod: &Value) -> &'static str {
     }
 }
 
-/// `namespace/strategy.go`: active, and held until its content is gone.
+/// Makes a new namespace active and adds the `kubernetes` finalizer (`namespace/strategy.go`).
 fn create_namespace(namespace: &mut Value) {
     set_phase(namespace, "Active");
     let spec = tree::ensure_map(namespace, &["spec"]);
@@ -147,7 +147,7 @@ fn create_service(service: &mut Value) {
     tree::set(service, &["status"], json!({"loadBalancer": {}}));
 }
 
-/// `job/strategy.go`, `generateSelector`: pods of a job are told apart by its uid.
+/// Generates a Job's selector and pod labels from its UID (`generateSelector` in `job/strategy.go`).
 fn create_job(job: &mut Value) {
     if tree::flag(job, &["spec", "manualSelector"]) {
         return;
@@ -166,8 +166,8 @@ fn create_job(job: &mut Value) {
     selector.insert("batch.kubernetes.io/controller-uid".to_owned(), json!(uid));
 }
 
-/// The user of a request cannot be chosen by the request: the shell fills `username`, `uid`, `groups` and `extra`
-/// in after this, from who is authenticated.
+/// Clears the requester's identity in a new CSR, so that it can't be forged. The server then fills in `username`,
+/// `uid`, `groups` and `extra` from the authenticated user.
 fn create_csr(csr: &mut Value) {
     for field in ["username", "uid", "groups", "extra"] {
         tree::remove(csr, &["spec", field]);
@@ -178,7 +178,8 @@ fn update_csr(new: &mut Value, old: &Value) {
     tree::restore(new, old, &["spec"]);
 }
 
-/// A signer can't reword the approver's conditions. Validation refuses to add or remove them.
+/// Restores the `Approved` and `Denied` conditions, so that a signer can't edit them. Validation rejects adding or
+/// removing them.
 fn keep_decisions(new: &mut Value, old: &Value) {
     let at = ["status", "conditions"];
     for kind in ["Approved", "Denied"] {
@@ -193,7 +194,7 @@ fn keep_decisions(new: &mut Value, old: &Value) {
     }
 }
 
-/// Takes everything that an update of a subresource may not change from the old object.
+/// Restores the fields that an update of a subresource may not change.
 pub(super) fn prepare_subresource(
     (group, plural): (&str, &str),
     subresource: &str,
@@ -213,7 +214,7 @@ pub(super) fn prepare_subresource(
             keep_only(new, old, &[&["status"]]);
             tree::set(new, &["status", "qosClass"], qos_class(old));
         }
-        // The node that it waited for is of no interest once it has one.
+        // A bound pod no longer needs its nominated node.
         ("pods", "binding") => drop(tree::remove(new, &["status", "nominatedNodeName"])),
         (_, "status") => keep_only(new, old, &[&["status"]]),
         _ => {}
@@ -223,8 +224,9 @@ pub(super) fn prepare_subresource(
     }
 }
 
-/// Metadata that an update of a subresource may not change: of most kinds none. Agents, CSI drivers and cloud
-/// controllers label nodes by their status. (`PrepareForUpdate` of the status strategies, `ResetObjectMetaForStatus`.)
+/// Returns the metadata fields that an update of a subresource may not change. Most kinds have none: agents, CSI
+/// drivers and cloud controllers label nodes through `status`. Follows `PrepareForUpdate` of the status strategies, and
+/// `ResetObjectMetaForStatus`.
 fn kept_metadata(group: &str, plural: &str, subresource: &str) -> &'static [&'static str] {
     const ALL: &[&str] = &["labels", "annotations", "finalizers", "ownerReferences"];
     match (group, plural, subresource) {
@@ -239,7 +241,7 @@ fn kept_metadata(group: &str, plural: &str, subresource: &str) -> &'static [&'st
     }
 }
 
-/// Keeps `paths` of the new object and takes all else but metadata from the old one.
+/// Keeps the metadata and `paths` of the new object, and restores everything else from the old one.
 fn keep_only(new: &mut Value, old: &Value, paths: &[&[&str]]) {
     let wanted = new.clone();
     let metadata = wanted.get("metadata").cloned();
@@ -252,7 +254,7 @@ fn keep_only(new: &mut Value, old: &Value, paths: &[&[&str]]) {
     }
 }
 
-/// Only the resources of containers, their resize policy and the pod's own resources.
+/// Keeps only the changes that a resize may make: container resources, resize policies and pod-level resources.
 fn resize_pod(new: &mut Value, old: &Value) {
     let wanted = new.clone();
     keep_only(new, old, &[]);
@@ -360,7 +362,7 @@ mod tests {
         assert_eq!(resized["metadata"]["generation"], 2);
     }
 
-    /// Found with CSI drivers, whose labels of a node were lost.
+    /// CSI drivers label a node through its status subresource, and these labels must be kept.
     #[test]
     fn a_status_carries_the_metadata_that_its_kind_lets_it_change() {
         let old = json!({"metadata": {"name": "o", "labels": {"a": "old"}, "annotations": {"a": "old"}}});

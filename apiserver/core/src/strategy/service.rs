@@ -16,7 +16,7 @@ fn has_cluster_ip(service: &Value) -> bool {
     kind(service) != "ExternalName"
 }
 
-/// `ExternallyAccessible`.
+/// Whether the Service can receive traffic from outside the cluster (`ExternallyAccessible`).
 fn is_externally_accessible(service: &Value) -> bool {
     has_node_port(service)
         || (kind(service) == "ClusterIP" && !tree::list(service, &["spec", "externalIPs"]).is_empty())
@@ -26,7 +26,7 @@ fn has_node_port(service: &Value) -> bool {
     matches!(kind(service), "NodePort" | "LoadBalancer")
 }
 
-/// Allocations are kept, unless the user requests others or the new type doesn't have them.
+/// Keeps the allocated IPs and ports, unless the user requests others or the new Service type doesn't use them.
 pub(super) fn prepare_update(new: &mut Value, old: &Value) {
     keep_addresses(new, old);
     keep_node_ports(new, old);
@@ -40,7 +40,7 @@ fn has_health_port(service: &Value) -> bool {
     kind(service) == "LoadBalancer" && tree::text(service, &["spec", "externalTrafficPolicy"]) == "Local"
 }
 
-/// Whether a Service with its type has a field.
+/// A predicate for whether a field applies to a Service of this type.
 type Has = fn(&Value) -> bool;
 
 /// Removes a field if the new type doesn't have it, the old one did, and the user didn't change it. The server has
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    /// Found with Helm: no chart can take away what the server filled in.
+    /// Tools such as Helm can't remove fields that the server filled in, so the server has to.
     #[test]
     fn a_service_changes_to_any_type_and_back() {
         let ports = json!([{"port": 80, "protocol": "TCP", "targetPort": 80}]);

@@ -59,7 +59,7 @@ pub fn size(object: &Value, pointer: &str) -> i64 {
     }
 }
 
-/// A scalar as text: strings without quotes, numbers unchanged.
+/// Formats a scalar for a table cell, without quotes around strings.
 pub fn plain(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
@@ -67,7 +67,7 @@ pub fn plain(value: &Value) -> String {
     }
 }
 
-/// `a,b`, or `<none>` when there is nothing.
+/// Joins items with commas, or returns `<none>` if there are none.
 pub fn joined<S: AsRef<str>>(items: impl IntoIterator<Item = S>) -> String {
     let mut out = String::new();
     for item in items {
@@ -79,7 +79,7 @@ pub fn joined<S: AsRef<str>>(items: impl IntoIterator<Item = S>) -> String {
     if out.is_empty() { NONE.to_owned() } else { out }
 }
 
-/// `k=v,k=v` of the map at `pointer`, or `<none>`.
+/// Formats the map at `pointer` as `k=v,k=v`, or as `<none>` if it is empty.
 pub fn labels(object: &Value, pointer: &str) -> String {
     joined(
         entries(object, pointer)
@@ -122,7 +122,7 @@ pub fn containers(object: &Value, pointer: &str) -> (String, String) {
     (column("/name"), column("/image"))
 }
 
-/// The status of a condition, when it is there.
+/// Returns the status of the condition of type `kind`, if the object has it.
 pub fn condition<'a>(object: &'a Value, kind: &str) -> Option<&'a str> {
     let found = list(object, "/status/conditions")
         .iter()

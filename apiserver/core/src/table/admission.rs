@@ -1,4 +1,4 @@
-//! Webhook configurations and admission policies.
+//! Table printers for webhook configurations and admission policies.
 
 use super::access::{UNSET, name, size, text};
 use super::age::age;

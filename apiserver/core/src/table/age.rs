@@ -1,10 +1,10 @@
-//! Readable durations. Follows apimachinery `pkg/util/duration/duration.go`.
+//! Formats ages and durations as kubectl does. Follows apimachinery `pkg/util/duration/duration.go`.
 
 use super::access::{UNKNOWN, text};
 use jiff::Timestamp;
 use serde_json::Value;
 
-/// `5s`, `3m20s`, `7h5m`, `2d3h`, `400d`, `3y10d`: at most two units, less exact as it grows.
+/// Formats a duration with at most two units, such as `5s`, `3m20s` or `2d3h`. Longer durations are less precise.
 pub fn human_duration(seconds: i64) -> String {
     let (minutes, hours) = (seconds / 60, seconds / 3600);
     let two = |big: i64, unit: char, small: i64, rest: char| {
@@ -37,7 +37,7 @@ pub fn since(object: &Value, pointer: &str, now: Timestamp) -> String {
     }
 }
 
-/// The age of the object itself, as a cell.
+/// Returns the cell for an object's `Age` column.
 pub fn age(object: &Value, now: Timestamp) -> Value {
     Value::from(since(object, "/metadata/creationTimestamp", now))
 }

@@ -1,4 +1,4 @@
-//! Jobs and cron jobs.
+//! Table printers for Jobs and CronJobs.
 
 use super::access::{NONE, condition, containers, flag, label_selector, name, number, size, text};
 use super::age::{age, human_duration, since};

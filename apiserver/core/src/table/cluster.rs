@@ -1,4 +1,4 @@
-//! Namespaces, events, leases, certificates and other cluster-level kinds.
+//! Table printers for Namespaces, Events, Leases, CSRs and other cluster-level kinds.
 
 use super::access::{NONE, UNKNOWN, flag, list, name, number, plain, text, text_or};
 use super::age::{age, human_duration, since};
@@ -142,7 +142,7 @@ pub const API_SERVICES: Printer = Printer {
 };
 
 fn event(event: &Value, now: Timestamp) -> Vec<Value> {
-    // The events.k8s.io form names these fields differently; both are one object in the store.
+    // Events of `events.k8s.io` use other names for the same fields, so try both.
     let about = |field: &str| {
         let core = text(event, &format!("/involvedObject/{field}"));
         if core.is_empty() {

@@ -1,4 +1,4 @@
-//! Config maps, secrets, service accounts, quotas.
+//! Table printers for ConfigMaps, Secrets, ServiceAccounts and ResourceQuotas.
 
 use super::access::{entries, name, plain, size, text};
 use super::age::age;

@@ -1,11 +1,11 @@
-//! Endpoints and endpoint slices.
+//! Table printers for Endpoints and EndpointSlices.
 
 use super::access::{NONE, UNSET, list, name, number, text};
 use super::age::age;
 use super::{AGE, Printer, name as name_column, text as column};
 use serde_json::Value;
 
-/// Longer lists end in `+ N more...`.
+/// The number of items that a cell shows. Longer lists end in `+ N more...`.
 const SHOWN: usize = 3;
 
 pub const ENDPOINTS: Printer = Printer {

@@ -1,4 +1,4 @@
-//! API priority and fairness.
+//! Table printers for FlowSchemas and PriorityLevelConfigurations.
 
 use super::access::{NONE, list, name, number, plain, text};
 use super::age::age;

@@ -1,4 +1,4 @@
-//! Ingresses, network policies, service addresses.
+//! Table printers for Ingresses, NetworkPolicies, IPAddresses and ServiceCIDRs.
 
 use super::access::{NONE, joined, label_selector, list, name, text, text_or};
 use super::age::age;
@@ -70,7 +70,7 @@ pub const IP_ADDRESSES: Printer = Printer {
             .into_iter()
             .filter(|p| !p.is_empty())
             .collect();
-        // resource[.group]/[namespace/]name
+        // The format is `resource[.group]/[namespace/]name`.
         let resource = match part("group") {
             "" => part("resource").to_owned(),
             group => format!("{}.{group}", part("resource")),

@@ -1,4 +1,4 @@
-//! Nodes.
+//! The table printer for Nodes.
 
 use super::access::{NONE, UNKNOWN, condition, entries, flag, list, name, text, text_or};
 use super::age::age;

@@ -1,4 +1,4 @@
-//! Pods and pod templates. Follows `printPod` of Kubernetes 1.36.
+//! Table printers for Pods and PodTemplates. Follows `printPod` of Kubernetes 1.36.
 
 use super::access::{NONE, condition, containers, flag, labels, list, name, number, text, text_or};
 use super::age::{age, human_duration};
@@ -117,7 +117,7 @@ fn summarize(pod: &Value) -> Summary {
     summary
 }
 
-/// Reads the init containers; true when the pod still waits for one.
+/// Adds the init containers' statuses to `summary`. Returns true if the pod is still initializing.
 fn initialization(pod: &Value, total: usize, sidecars: &[&str], summary: &mut Summary) -> bool {
     for (index, status) in list(pod, "/status/initContainerStatuses").iter().enumerate() {
         summary.count_restarts(status);

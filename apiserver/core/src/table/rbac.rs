@@ -1,4 +1,4 @@
-//! Role bindings; roles use the default printer.
+//! The table printer for role bindings. Roles use the default printer.
 
 use super::access::{list, name, text};
 use super::age::age;

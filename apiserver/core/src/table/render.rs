@@ -1,10 +1,10 @@
-//! Tables and partial objects out of objects.
+//! Renders objects as a `Table` or as `PartialObjectMetadata`.
 
 use super::{ColumnKind, Printer};
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-/// How much of each object a row carries along.
+/// How much of each object a table row includes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum IncludeObject {
     None,
@@ -14,7 +14,7 @@ pub enum IncludeObject {
 }
 
 impl IncludeObject {
-    /// The query parameter `includeObject`; `None` for a value that isn't one.
+    /// Parses the query parameter `includeObject`. Returns `None` for an invalid value.
     pub fn parse(text: &str) -> Option<Self> {
         match text {
             "" | "Metadata" => Some(Self::Metadata),
@@ -28,14 +28,14 @@ impl IncludeObject {
 #[derive(Debug, Clone, Copy)]
 pub struct TableOptions {
     pub include: IncludeObject,
-    /// Watch events after the first carry no column definitions.
+    /// Whether to include the column definitions. Watch events after the first omit them.
     pub headers: bool,
-    /// `v1` or `v1beta1`.
+    /// The version of `meta.k8s.io`: `v1` or `v1beta1`.
     pub version: &'static str,
     pub now: Timestamp,
 }
 
-/// The table of a whole list, whose `metadata` (resourceVersion, continue …) it takes over.
+/// Renders a list as a Table with the list's `metadata`, such as `resourceVersion` and `continue`.
 pub fn list_table<'a>(
     printer: Printer,
     items: impl IntoIterator<Item = &'a Value>,
@@ -75,7 +75,7 @@ pub fn list_table<'a>(
     })
 }
 
-/// As [`list_table`], with columns and cells that no [`Printer`] knows.
+/// Like [`list_table`], but takes the columns and cells from closures instead of a [`Printer`].
 pub(crate) fn table_with(
     headers: impl FnOnce() -> Vec<Value>,
     cells: impl Fn(&Value) -> Vec<Value>,
@@ -95,7 +95,7 @@ pub(crate) fn table_with(
     })
 }
 
-/// The table of one object.
+/// Renders a single object as a Table.
 pub fn table_of(printer: Printer, object: &Value, options: TableOptions) -> Value {
     let version = object
         .pointer("/metadata/resourceVersion")
@@ -109,7 +109,7 @@ pub fn table_of(printer: Printer, object: &Value, options: TableOptions) -> Valu
     list_table(printer, [object], metadata, options)
 }
 
-/// One row with its cells and as much of the object as was asked for.
+/// Renders one table row, with as much of the object as `includeObject` requests.
 pub fn row(printer: Printer, object: &Value, options: TableOptions) -> Value {
     row_of((printer.cells)(object, options.now), object, options)
 }

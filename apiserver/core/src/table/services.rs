@@ -1,4 +1,4 @@
-//! Services.
+//! The table printer for Services.
 
 use super::access::{NONE, labels, list, name, number, text, text_or};
 use super::age::age;

@@ -1,11 +1,11 @@
-//! Volumes, claims, classes, CSI, dynamic resource allocation.
+//! Table printers for PersistentVolumes, PVCs, StorageClasses, and the CSI and DRA kinds.
 
 use super::access::{NONE, UNSET, condition, entries, flag, list, name, plain, size, text, text_or};
 use super::age::age;
 use super::{AGE, Column, Printer, integer, name as name_column, text as column, wide};
 use serde_json::Value;
 
-/// `Name` and `Age` only.
+/// A printer with only the columns `Name` and `Age`.
 pub const NAME_AND_AGE: Printer = Printer {
     columns: &[name_column(), AGE],
     cells: |object, now| vec![name(object), age(object, now)],

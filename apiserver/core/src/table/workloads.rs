@@ -1,4 +1,4 @@
-//! Replica sets, deployments, stateful and daemon sets, autoscalers, disruption budgets.
+//! Table printers for ReplicaSets, Deployments, StatefulSets, DaemonSets, HPAs and PodDisruptionBudgets.
 
 use super::access::{
     NONE, UNKNOWN, UNSET, containers, entries, label_selector, list, name, number, plain, text, text_or,
@@ -10,7 +10,7 @@ use serde_json::Value;
 
 const TEMPLATE: &str = "/spec/template/spec/containers";
 
-/// Also replication controllers, whose selector is a plain map.
+/// The printer for ReplicaSets, and for ReplicationControllers, whose selector is a plain map.
 pub const REPLICA_SETS: Printer = Printer {
     columns: &[
         name_column(),
@@ -180,7 +180,7 @@ fn template(object: &Value) -> [Value; 3] {
     [names.into(), images.into(), selector.into()]
 }
 
-/// `deployment.apps/web`: kind, group and name of an owner.
+/// Formats an owner reference as `kind.group/name`, such as `deployment.apps/web`.
 fn controller_name(owner: &Value) -> String {
     let kind = text(owner, "/kind").to_lowercase();
     match text(owner, "/apiVersion").split_once('/') {
@@ -225,7 +225,7 @@ fn targets(object: &Value) -> String {
 
 fn target(metric: &Value, current: Option<&Value>) -> String {
     let kind = text(metric, "/type");
-    // The field is named as the type, with a small first letter: Resource → resource.
+    // The field is named after the metric type in lower camel case: `Resource` has the field `resource`.
     let field = entries(metric, "")
         .into_iter()
         .find(|(key, _)| key.eq_ignore_ascii_case(kind))

@@ -1,5 +1,5 @@
-//! Admission policies and their bindings (`pkg/apis/admissionregistration/validation`): their expressions are compiled, so
-//! that errors in a policy are reported when it is written.
+//! Validates admission policies and bindings (`pkg/apis/admissionregistration/validation`). Expressions are compiled,
+//! so that errors in a policy are reported when it is written.
 
 use std::collections::BTreeSet;
 
@@ -134,7 +134,7 @@ pub(super) fn mutating(policy: &Value) -> ErrorList {
     errors
 }
 
-/// Checks the fields that both kinds of policies have. Returns the environment of their expressions with the
+/// Validates the fields that validating and mutating policies share. Also returns the CEL environment with the policy's
 /// variables.
 fn common(spec: &Value, path: &FieldPath) -> (ErrorList, Env) {
     let mut errors = ErrorList::new();
@@ -174,11 +174,11 @@ fn is_identifier(name: &str) -> bool {
     let plain = name
         .bytes()
         .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-    // Words of the language are escaped as a whole.
+    // `escape` turns a reserved CEL word into `__word__`, and such words aren't valid identifiers.
     plain && escape(name).is_some_and(|escaped| escaped != format!("__{name}__"))
 }
 
-/// `matchConditions` of a webhook or policy.
+/// Validates the `matchConditions` of a webhook or policy.
 pub(super) fn conditions(holder: &Value, env: &Env, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let path = path.child("matchConditions");
@@ -316,7 +316,7 @@ fn match_resources(resources: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// Checks a binding. With `validating`, it must also contain actions for failures.
+/// Validates a policy binding. If `validating` is true, `validationActions` is required.
 pub(super) fn binding(binding: &Value, validating: bool) -> ErrorList {
     let path = FieldPath::new("spec");
     let spec = binding.get("spec").unwrap_or(&Value::Null);

@@ -1,4 +1,4 @@
-//! Horizontal pod autoscalers (`pkg/apis/autoscaling/validation/validation.go`).
+//! Validates HorizontalPodAutoscalers (`pkg/apis/autoscaling/validation/validation.go`).
 
 use quantity::Quantity;
 use serde_json::Value;
@@ -56,7 +56,7 @@ fn reference(target: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// Types of metrics and their fields.
+/// Each HPA metric type with the name of its source field.
 const METRICS: [(&str, &str); 5] = [
     ("ContainerResource", "containerResource"),
     ("External", "external"),
@@ -80,7 +80,7 @@ fn metric_spec(metric: &Value, path: &FieldPath) -> ErrorList {
         let path = path.child(field);
         match tree::at(metric, &[field]) {
             Some(_) if field != *wanted => {
-                let why = "must not be set, only the field of the given metric source type may be";
+                let why = "must not be set, because it does not match the metric source type";
                 errors.push(FieldError::forbidden(&path, why));
             }
             Some(source) => errors.extend(metric_source(source, field, &path)),

@@ -1,4 +1,4 @@
-//! Jobs and cron jobs (`pkg/apis/batch/validation/validation.go`).
+//! Validates Jobs and CronJobs (`pkg/apis/batch/validation/validation.go`).
 
 mod failure_policy;
 mod schedule;
@@ -15,7 +15,7 @@ use crate::{names, tree};
 
 const INDEXED: &str = "Indexed";
 const MAX_PARALLELISM_INDEXED: i64 = 100_000;
-/// Beyond this many indexes, failures by index are not kept in full.
+/// Above this many completions, a Job with `backoffLimitPerIndex` must limit `maxFailedIndexes` and `parallelism`.
 const MAX_COMPLETIONS_SOFT: i64 = 100_000;
 const MAX_PARALLELISM_MANY: i64 = 10_000;
 
@@ -155,7 +155,7 @@ fn job_spec(spec: &Value, path: &FieldPath) -> ErrorList {
             errors.push(FieldError::invalid(&path, policy, why));
         }
         "OnFailure" | "Never" => {}
-        // What a user leaves out becomes Always: name what there is to choose from.
+        // An unset policy defaults to `Always`, so report it as missing and list the valid values.
         "" | "Always" => errors.push(FieldError::required(
             &path,
             "valid values: \"OnFailure\", \"Never\"",
@@ -226,7 +226,7 @@ fn managed_by(spec: &Value, path: &FieldPath) -> ErrorList {
     }
 }
 
-/// Checks what an update of a job may change. A suspended job can still get other node selection rules.
+/// Validates an update of a Job. The scheduling constraints and resources of a suspended Job may still change.
 pub(super) fn job_update(new: &Value, old: &Value) -> ErrorList {
     let path = FieldPath::new("spec");
     let null = Value::Null;
@@ -297,7 +297,7 @@ fn is_idle(job: &Value) -> bool {
         && tree::int(job, &["status", "active"]).unwrap_or(0) == 0
 }
 
-/// The reported numbers and conditions of a job.
+/// Validates the counters and conditions in a Job's status.
 pub(super) fn job_status(new: &Value) -> ErrorList {
     let path = FieldPath::new("status");
     let status = new.get("status").unwrap_or(&Value::Null);
@@ -328,7 +328,7 @@ pub(super) fn job_status(new: &Value) -> ErrorList {
     errors
 }
 
-/// Names of jobs are the name of their cron job and eleven characters.
+/// A CronJob appends eleven characters to its name to name its Jobs, and the result must fit a DNS label.
 const MAX_CRON_JOB_NAME: usize = names::LABEL_MAX - 11;
 
 pub(super) fn cron_job_create(object: &Value) -> ErrorList {
@@ -398,7 +398,7 @@ fn cron_job(object: &Value) -> ErrorList {
     errors
 }
 
-/// The form of a zone name only: which zones there are is known where schedules are kept.
+/// Validates only the syntax of `timeZone`. The CronJob controller checks whether the zone exists.
 fn time_zone(object: &Value) -> Option<FieldError> {
     let zone = tree::at(object, &["spec", "timeZone"])?.as_str()?;
     let path = FieldPath::new("spec.timeZone");

@@ -1,6 +1,6 @@
-//! Certificate signing requests (`pkg/apis/certificates/validation/validation.go`).
+//! Validates CertificateSigningRequests (`pkg/apis/certificates/validation/validation.go`).
 //!
-//! The request itself is read as PEM only; what it asks for is judged by who signs it.
+//! Only the PEM header of the request is checked here; the signer checks its contents.
 
 use std::collections::BTreeSet;
 
@@ -115,7 +115,7 @@ fn count(request: &Value, kind: &str) -> usize {
     conditions.filter(|condition| condition["type"] == kind).count()
 }
 
-/// Any update but that of `approval`, which alone requires the right to approve.
+/// Validates an update outside the `approval` subresource, which must not approve or deny the CSR.
 pub(super) fn update(new: &Value, old: &Value) -> ErrorList {
     let mut errors = approval(new, old);
     for kind in ["Approved", "Denied"] {
@@ -127,7 +127,7 @@ pub(super) fn update(new: &Value, old: &Value) -> ErrorList {
     errors
 }
 
-/// Decisions and certificates can't be taken back.
+/// Validates an update of `approval`. Decisions can't be removed, and an issued certificate can't be changed.
 pub(super) fn approval(new: &Value, old: &Value) -> ErrorList {
     let mut errors = request(new);
     for kind in ["Approved", "Denied", "Failed"] {

@@ -1,4 +1,4 @@
-//! Checks of single values, in the words of Kubernetes, that all kinds share.
+//! Validation of single fields that all kinds share, with upstream's messages.
 
 use quantity::Quantity;
 use serde_json::Value;
@@ -9,7 +9,7 @@ use crate::{names, tree};
 pub(super) const IMMUTABLE: &str = "field is immutable";
 pub(super) const NEGATIVE: &str = "must be greater than or equal to 0";
 
-/// One error for each reason why `value` is wrong.
+/// Returns one `Invalid` error for each of `reasons`.
 pub(super) fn invalid(path: &FieldPath, value: &str, reasons: Vec<String>) -> ErrorList {
     reasons
         .into_iter()
@@ -33,7 +33,7 @@ pub(super) fn ip(value: &str, path: &FieldPath) -> ErrorList {
     invalid(path, value, names::ip(value))
 }
 
-/// An address range whose bits behind the prefix may be anything.
+/// Validates a CIDR; host bits may be set.
 pub(super) fn cidr(value: &str, path: &FieldPath) -> ErrorList {
     if value.parse::<ipnet::IpNet>().is_ok() {
         ErrorList::new()
@@ -51,7 +51,7 @@ pub(super) fn port_number(number: i64, path: &FieldPath) -> ErrorList {
         .collect()
 }
 
-/// A port of a pod: a number or a name.
+/// Validates a port that is given as a number or a name.
 pub(super) fn port(value: Option<&Value>, path: &FieldPath) -> ErrorList {
     match value {
         Some(Value::String(name)) => invalid(path, name, names::port_name(name)),
@@ -63,7 +63,7 @@ pub(super) fn protocol(holder: &Value, path: &FieldPath) -> Option<FieldError> {
     one_of(holder, "protocol", path, &["SCTP", "TCP", "UDP"])
 }
 
-/// The text of `field` is there and one of `supported`.
+/// Checks that `field` is set to one of the `supported` values.
 pub(super) fn one_of(
     holder: &Value,
     field: &str,
@@ -73,7 +73,7 @@ pub(super) fn one_of(
     required(holder, field, path).or_else(|| optional_one_of(holder, field, path, supported))
 }
 
-/// The text of `field`, if it is set, is one of `supported`.
+/// Checks that `field` is unset or one of the `supported` values.
 pub(super) fn optional_one_of(
     holder: &Value,
     field: &str,
@@ -84,14 +84,14 @@ pub(super) fn optional_one_of(
     (!supported.contains(&text)).then(|| FieldError::not_supported(&path.child(field), text, supported))
 }
 
-/// The text of `field` is not empty.
+/// Checks that `field` is a non-empty string.
 pub(super) fn required(holder: &Value, field: &str, path: &FieldPath) -> Option<FieldError> {
     tree::text(holder, &[field])
         .is_empty()
         .then(|| FieldError::required(&path.child(field), ""))
 }
 
-/// The numbers of `fields`, where set, are not below zero.
+/// Checks that none of `fields` is a negative number.
 pub(super) fn not_negative(holder: &Value, fields: &[&str], path: &FieldPath) -> ErrorList {
     let negative = |field: &&str| {
         let number = tree::int(holder, &[field]).filter(|number| *number < 0)?;
@@ -100,7 +100,7 @@ pub(super) fn not_negative(holder: &Value, fields: &[&str], path: &FieldPath) ->
     fields.iter().filter_map(negative).collect()
 }
 
-/// Every one of `fields` is as it was.
+/// Checks that none of `fields` has changed.
 pub(super) fn immutable(new: &Value, old: &Value, fields: &[&str], path: &FieldPath) -> ErrorList {
     let changed = fields
         .iter()
@@ -113,12 +113,12 @@ pub(super) fn immutable(new: &Value, old: &Value, fields: &[&str], path: &FieldP
         .collect()
 }
 
-/// The amount of a field.
+/// Parses a resource quantity, or returns the field error.
 pub(super) fn quantity(value: &Value, path: &FieldPath) -> Result<Quantity, FieldError> {
     Quantity::from_value(value).map_err(|error| FieldError::invalid(path, value.clone(), error.to_string()))
 }
 
-/// A user or group id.
+/// Validates a user or group ID.
 pub(super) fn user_id(holder: &Value, field: &str, path: &FieldPath) -> Option<FieldError> {
     let id = tree::int(holder, &[field])?;
     id_in_range(id, &path.child(field))
@@ -129,21 +129,21 @@ pub(super) fn id_in_range(id: i64, path: &FieldPath) -> Option<FieldError> {
     (!(0..=i64::from(i32::MAX)).contains(&id)).then(|| FieldError::invalid(path, id, why))
 }
 
-/// A file mode of a volume.
+/// Validates a file mode, which must be between 0 and 0777.
 pub(super) fn file_mode(holder: &Value, field: &str, path: &FieldPath) -> Option<FieldError> {
     let mode = tree::int(holder, &[field])?;
     let why = "must be a number between 0 and 0777 (octal), both inclusive";
     (!(0..=0o777).contains(&mode)).then(|| FieldError::invalid(&path.child(field), mode, why))
 }
 
-/// No part of the file path is `..`.
+/// Checks that a file path contains no `..` segment.
 pub(super) fn no_backsteps(file: &str, path: &FieldPath) -> Option<FieldError> {
     file.split('/')
         .any(|part| part == "..")
         .then(|| FieldError::invalid(path, file, "must not contain '..'"))
 }
 
-/// A relative file path that stays below where it starts.
+/// Checks that a file path is relative and contains no `..` segment.
 pub(super) fn descending_path(file: &str, path: &FieldPath) -> ErrorList {
     let absolute = file
         .starts_with('/')
@@ -151,7 +151,7 @@ pub(super) fn descending_path(file: &str, path: &FieldPath) -> ErrorList {
     absolute.into_iter().chain(no_backsteps(file, path)).collect()
 }
 
-/// As [`descending_path`], and does not start with `..` (names that volumes keep for themselves).
+/// Like [`descending_path`], but also rejects names that start with `..`, which volumes use internally.
 pub(super) fn unreserved_path(file: &str, path: &FieldPath) -> ErrorList {
     let mut errors = descending_path(file, path);
     if file.starts_with("..") && file != ".." && !file.starts_with("../") {
@@ -160,7 +160,7 @@ pub(super) fn unreserved_path(file: &str, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// An absolute number that is not negative, or a percentage.
+/// Checks that `field` is a non-negative integer or a percentage.
 pub(super) fn int_or_percent(holder: &Value, field: &str, path: &FieldPath) -> ErrorList {
     let Some(value) = tree::at(holder, &[field]) else {
         return ErrorList::new();
@@ -179,7 +179,7 @@ pub(super) fn int_or_percent(holder: &Value, field: &str, path: &FieldPath) -> E
     vec![FieldError::invalid(&path, value.clone(), why)]
 }
 
-/// A percentage is at most a hundred.
+/// Checks that `field`, if it is a percentage, is at most 100%.
 pub(super) fn at_most_100_percent(holder: &Value, field: &str, path: &FieldPath) -> Option<FieldError> {
     let value = tree::at(holder, &[field])?;
     let text = value.as_str().filter(|text| is_percent(text))?;
@@ -192,7 +192,7 @@ fn is_percent(text: &str) -> bool {
         .is_some_and(|digits| !digits.is_empty() && digits.bytes().all(|c| c.is_ascii_digit()))
 }
 
-/// The number or the percentage is zero (as is an absent one).
+/// Whether `field` is absent, 0 or 0%.
 pub(super) fn is_zero(holder: &Value, field: &str) -> bool {
     match tree::at(holder, &[field]) {
         Some(Value::String(text)) => text.trim_end_matches('%').parse().unwrap_or(0) == 0,
@@ -201,7 +201,7 @@ pub(super) fn is_zero(holder: &Value, field: &str) -> bool {
     }
 }
 
-/// The leaves in which two trees differ, a line each: `-` before, `+` after.
+/// Formats the differences between two values, one field per line, with `-` for the old and `+` for the new value.
 pub(super) fn differences(old: &Value, new: &Value, path: &FieldPath) -> String {
     let mut lines = String::new();
     collect_differences(Some(old), Some(new), path, &mut lines);

@@ -1,4 +1,4 @@
-//! Namespaces, nodes, events and leases (`pkg/apis/core/validation`, `pkg/apis/coordination/validation`).
+//! Validates Namespaces, Nodes, Events and Leases (`pkg/apis/core/validation`, `pkg/apis/coordination/validation`).
 
 use std::collections::BTreeSet;
 
@@ -59,7 +59,7 @@ pub(super) fn node(object: &Value) -> ErrorList {
     errors
 }
 
-/// Upstream names taints as if they were part of the metadata.
+/// Validates a node's taints. As in upstream, errors have the path `metadata.taints`.
 fn taints(node: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut seen = BTreeSet::new();
@@ -106,7 +106,8 @@ pub(super) fn node_update(new: &Value, old: &Value) -> ErrorList {
     errors
 }
 
-/// Events of both groups: the object that one is about, and the sizes of those with an `eventTime`.
+/// Validates an Event of either API group: its object's namespace and, if it has an `eventTime`, required fields and
+/// lengths.
 pub(super) fn event(object: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let subject = if tree::at(object, &["regarding"]).is_some() {

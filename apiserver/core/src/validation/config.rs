@@ -1,4 +1,4 @@
-//! ConfigMaps and Secrets.
+//! Validates ConfigMaps and Secrets.
 
 use base64::Engine;
 use serde_json::Value;
@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::{ErrorList, FieldError, FieldPath};
 use crate::{names, tree};
 
-/// Data of one object, keys not counted, in bytes.
+/// The maximum total size of an object's values in bytes. Keys don't count.
 const MAX_SIZE: usize = 1024 * 1024;
 
 pub(super) fn config_map(object: &Value) -> ErrorList {
@@ -44,7 +44,7 @@ fn decoded_len(base64: &str) -> usize {
     base64.trim_end_matches('=').len() * 3 / 4
 }
 
-/// A field of `data` that a type of secret needs.
+/// The `data` keys that each Secret type requires.
 const DATA_OF_TYPE: [(&str, &[&str]); 5] = [
     ("kubernetes.io/dockercfg", &[".dockercfg"]),
     ("kubernetes.io/dockerconfigjson", &[".dockerconfigjson"]),

@@ -1,4 +1,4 @@
-//! Definitions of custom resources, and aggregated APIs
+//! Validates CRDs and APIServices
 //! (`apiextensions-apiserver/pkg/apis/apiextensions/validation`, `kube-aggregator/pkg/apis/apiregistration/validation`).
 
 mod nested;
@@ -14,7 +14,7 @@ use crate::{names, tree};
 
 const APPROVAL: &str = "api-approved.kubernetes.io";
 
-/// A new definition.
+/// Validates a new CRD.
 pub(super) fn create(object: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let group = tree::text(object, &["spec", "group"]);
@@ -39,7 +39,7 @@ pub(super) fn create(object: &Value) -> ErrorList {
     errors
 }
 
-/// One error for all reasons, as upstream tells them of definitions.
+/// Joins all reasons into one error, as upstream does for CRDs.
 fn joined(path: &FieldPath, value: &str, reasons: &[String], before: &str) -> Option<FieldError> {
     (!reasons.is_empty()).then(|| FieldError::invalid(path, value, format!("{before}{}", reasons.join(","))))
 }
@@ -96,7 +96,7 @@ fn versions(spec: &Value, path: &FieldPath) -> ErrorList {
         fail("must have exactly one version marked as storage version");
     }
     let schema = |version: &Value| tree::at(version, &["schema", "openAPIV3Schema"]).cloned();
-    // One schema of all versions counts as the definition's own.
+    // If all versions have the same schema, upstream reports its errors once, under `spec.validation`.
     let shared = list
         .iter()
         .all(|version| schema(version) == list.first().and_then(schema));
@@ -240,7 +240,7 @@ fn conversion(spec: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// Names that are in use and stored versions can't be removed.
+/// Validates an update of a CRD: names that are in use can't change, and stored versions can't be removed.
 pub(super) fn update(new: &Value, old: &Value) -> ErrorList {
     let path = FieldPath::new("spec");
     let null = Value::Null;
@@ -275,7 +275,7 @@ pub(super) fn update(new: &Value, old: &Value) -> ErrorList {
     errors
 }
 
-/// No version is taken away while objects are stored in it.
+/// Checks that every version in `status.storedVersions` is still in `spec.versions`.
 fn stored_versions(object: &Value) -> ErrorList {
     let known: Vec<&str> = tree::list(object, &["spec", "versions"])
         .iter()
@@ -291,7 +291,7 @@ fn stored_versions(object: &Value) -> ErrorList {
         .collect()
 }
 
-/// An aggregated API, named `version.group`.
+/// Validates an APIService, whose name must be `version.group`.
 pub(super) fn api_service(object: &Value) -> ErrorList {
     let path = FieldPath::new("spec");
     let spec = object.get("spec").unwrap_or(&Value::Null);
@@ -304,7 +304,7 @@ pub(super) fn api_service(object: &Value) -> ErrorList {
         errors.push(FieldError::invalid(&path, tree::name(object), why));
     }
     if group.is_empty() {
-        // The core group is version v1 alone.
+        // The core group has only the version v1.
         if version != "v1" {
             let why = "only v1 may have an empty group and it better be legacy kube";
             errors.push(FieldError::required(&path.child("group"), why));

@@ -1,4 +1,4 @@
-//! Device classes, claims on devices, and the devices that drivers publish (`pkg/apis/resource/validation`).
+//! Validates the DRA kinds: DeviceClasses, ResourceClaims and ResourceSlices (`pkg/apis/resource/validation`).
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ const MAX_PARAMETERS: usize = 10 * 1024;
 const MAX_USERS: usize = 256;
 const MAX_RESULTS: usize = 32;
 const MAX_DEVICES: usize = 128;
-/// Of devices with taints or counters.
+/// The most devices in a ResourceSlice if any of them has taints or consumes counters.
 const MAX_ADVANCED_DEVICES: usize = 64;
 const MAX_PROPERTIES: usize = 32;
 const MAX_VALUE: usize = 64;
@@ -69,7 +69,7 @@ fn list(
         .collect()
 }
 
-/// Items with a key that an earlier one has.
+/// Reports each item whose key is the same as that of an earlier item.
 fn duplicates<'a>(
     items: &'a [Value],
     path: &FieldPath,
@@ -110,7 +110,7 @@ fn claim_spec(spec: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// `gpu`, and `gpu/large` for alternatives.
+/// Returns the names of all requests and subrequests, such as `gpu` and `gpu/large`.
 fn request_names(devices: &Value) -> BTreeSet<String> {
     let requests = tree::list(devices, &["requests"]).iter();
     requests
@@ -286,7 +286,7 @@ fn configuration(holder: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// `ID` or `DOMAIN/ID`.
+/// Validates an attribute or capacity name: `ID` or `DOMAIN/ID`.
 fn qualified_name(name: &str, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let id = match name.split_once('/') {
@@ -313,7 +313,8 @@ fn qualified_name(name: &str, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// An allocation is written once; only claims that have one are reserved, and none that is being deleted.
+/// Validates a ResourceClaim's status. An allocation can't be modified, and only an allocated claim that isn't being
+/// deleted can get new reservations.
 pub(super) fn claim_status(new: &Value, old: &Value) -> ErrorList {
     let (status, path) = (part(new, "status"), FieldPath::new("status"));
     let (users, users_path) = (tree::list(status, &["reservedFor"]), path.child("reservedFor"));
@@ -450,7 +451,7 @@ pub(super) fn slice(object: &Value) -> ErrorList {
     errors
 }
 
-/// Checks that exactly one of the fields specifies the nodes.
+/// Checks that exactly one of the node selection `fields` is set, and that it is valid.
 fn node_selection(holder: &Value, path: &FieldPath, fields: &[&str], why: &str) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut set = 0;

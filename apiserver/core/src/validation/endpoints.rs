@@ -1,4 +1,4 @@
-//! Endpoints and slices of them (`ValidateEndpoints`, `pkg/apis/discovery/validation`).
+//! Validates Endpoints and EndpointSlices (`ValidateEndpoints`, `pkg/apis/discovery/validation`).
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -14,7 +14,7 @@ const MAX_ADDRESSES: usize = 100;
 const MAX_PORTS: usize = 20_000;
 const MAX_ZONE_HINTS: usize = 8;
 
-/// Refuses addresses with a different meaning on each node, such as loopback (`ValidateNonSpecialIP`).
+/// Rejects addresses with a different meaning on each node, such as loopback (`ValidateNonSpecialIP`).
 pub(super) fn special_address(text: &str, path: &FieldPath) -> Option<FieldError> {
     let why = match text.parse::<IpAddr>().ok()? {
         address if address.is_unspecified() => format!("may not be unspecified ({text})"),
@@ -187,7 +187,7 @@ fn slice_ports(object: &Value, path: &FieldPath) -> ErrorList {
         if !names.insert(name) {
             errors.push(FieldError::duplicate(&path.child("name"), name));
         }
-        // A port without a number stands for all.
+        // A port without a number means all ports.
         if let Some(number) = tree::int(port, &["port"]) {
             errors.extend(check::port_number(number, &path.child("port")));
         }

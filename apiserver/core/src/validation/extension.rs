@@ -1,4 +1,5 @@
-//! Webhooks and runtime classes (`pkg/apis/admissionregistration/validation`, `pkg/apis/node/validation`).
+//! Validates webhook configurations and RuntimeClasses (`pkg/apis/admissionregistration/validation`,
+//! `pkg/apis/node/validation`).
 
 use std::collections::BTreeSet;
 
@@ -65,7 +66,7 @@ fn webhook(hook: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// A name with a domain of its own.
+/// Checks that a webhook's name is fully qualified, with at least three segments.
 fn full_name(name: &str, path: &FieldPath) -> ErrorList {
     if name.is_empty() {
         return vec![FieldError::required(path, "")];

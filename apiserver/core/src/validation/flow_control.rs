@@ -1,4 +1,4 @@
-//! FlowSchemas and PriorityLevelConfigurations. Follows `pkg/apis/flowcontrol/validation` (1.36).
+//! Validates FlowSchemas and PriorityLevelConfigurations. Follows `pkg/apis/flowcontrol/validation` (1.36).
 
 mod level;
 mod schema;
@@ -32,7 +32,8 @@ pub(super) fn status(object: &Value) -> ErrorList {
     errors
 }
 
-/// The mandatory objects can't be changed: they let administrators in, and give every request a level.
+/// Rejects changes to `exempt` and `catch-all`, which keep administrators' access and give every request a priority
+/// level.
 fn mandatory(plural: &str, object: &Value) -> Option<FieldError> {
     let name = tree::name(object);
     if ![EXEMPT, CATCH_ALL].contains(&name) {

@@ -1,4 +1,4 @@
-//! Ingresses and network policies (`pkg/apis/networking/validation/validation.go`).
+//! Validates Ingresses, IngressClasses and NetworkPolicies (`pkg/apis/networking/validation/validation.go`).
 
 use ipnet::IpNet;
 use serde_json::Value;
@@ -49,7 +49,7 @@ pub(super) fn ingress(object: &Value) -> ErrorList {
     errors
 }
 
-/// At creation, the class may be named in one way only.
+/// Validates a new Ingress, which may not have both the class annotation and `ingressClassName`.
 pub(super) fn ingress_create(object: &Value) -> ErrorList {
     let mut errors = ingress(object);
     if let (Some(annotation), Some(_)) = (
@@ -76,7 +76,7 @@ fn host(name: &str, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// A name, or `*.` and a name.
+/// Validates a host name, which may start with the wildcard `*.`.
 fn host_name(name: &str, path: &FieldPath) -> ErrorList {
     if !name.contains('*') {
         return check::subdomain(name, path);
@@ -95,7 +95,7 @@ fn host_name(name: &str, path: &FieldPath) -> ErrorList {
     }
 }
 
-/// Parts of a path that servers may resolve to another path.
+/// Sequences that are forbidden in Ingress paths, because servers may normalize them to another path.
 const BAD_SEQUENCES: [&str; 6] = ["//", "/./", "/../", "%2f", "%2F", "\\"];
 const BAD_SUFFIXES: [&str; 2] = ["/..", "/."];
 

@@ -1,6 +1,7 @@
-//! Pods and pod templates (`pkg/apis/core/validation/validation.go`, `ValidatePodSpec` and around).
+//! Validates pods and pod templates (`ValidatePodSpec` and related functions in
+//! `pkg/apis/core/validation/validation.go`).
 //!
-//! Not checked: options of Windows containers, and the annotations that seccomp had before its fields.
+//! Options of Windows containers and the deprecated seccomp annotations aren't validated.
 
 mod affinity;
 mod containers;
@@ -31,7 +32,7 @@ pub(super) use resources::{allows_overcommit, container_name, quantities, resour
 pub(super) use update::{ephemeral_containers, resize, status, update};
 pub(super) use volumes::plain_source;
 
-/// A new pod.
+/// Validates a new pod.
 pub(super) fn create(pod: &Value) -> ErrorList {
     let mut errors = any(pod);
     let spec = FieldPath::new("spec");
@@ -47,7 +48,7 @@ pub(super) fn create(pod: &Value) -> ErrorList {
     errors
 }
 
-/// Rules that always apply to a pod.
+/// Runs the validation that applies to both new and updated pods.
 fn any(pod: &Value) -> ErrorList {
     let path = FieldPath::new("spec");
     let spec = pod.get("spec").unwrap_or(&Value::Null);
@@ -73,7 +74,7 @@ fn any(pod: &Value) -> ErrorList {
     errors
 }
 
-/// The template at `path` of a workload.
+/// Validates a workload's pod template, which is at `path`.
 pub(super) fn template(template: &Value, path: &FieldPath) -> ErrorList {
     let spec = template.get("spec").unwrap_or(&Value::Null);
     let mut errors = template_metadata(template, path);
@@ -87,7 +88,7 @@ pub(super) fn template(template: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// Labels and annotations of a template. Upstream names them without `metadata`.
+/// Validates a template's labels and annotations. As in upstream, error paths omit `metadata`.
 fn template_metadata(template: &Value, path: &FieldPath) -> ErrorList {
     let (labels, annotations) = (["metadata", "labels"], ["metadata", "annotations"]);
     let mut errors = metadata::validate_labels(template, &labels, &path.child("labels"));
@@ -117,7 +118,7 @@ fn annotations(holder: &Value, spec: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// `pod`: the name of a real pod, which is not known of a template.
+/// Validates a pod spec. `pod` is the pod's name, or `None` for a template.
 fn pod_spec(spec: &Value, pod: Option<&str>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     if tree::int(spec, &["terminationGracePeriodSeconds"]).is_none() {
@@ -169,7 +170,7 @@ fn pod_spec(spec: &Value, pod: Option<&str>, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// Fields that are checked on their own.
+/// Validates the fields of a pod spec that don't depend on other fields.
 fn single_fields(spec: &Value, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     type Check = fn(&str, &FieldPath) -> ErrorList;
@@ -248,7 +249,7 @@ fn resource_claims(spec: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// On the network of the host, ports are the host's. Templates may leave them out: pods get them by default.
+/// With `hostNetwork`, `hostPort` must equal `containerPort`. Templates may omit it, because pods get it by defaulting.
 fn host_network_ports(spec: &Value, is_pod: bool, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     if !tree::flag(spec, &["hostNetwork"]) {
@@ -268,7 +269,7 @@ fn host_network_ports(spec: &Value, is_pod: bool, path: &FieldPath) -> ErrorList
     errors
 }
 
-/// The limit of libc's resolver.
+/// The most nameservers that libc's resolver supports.
 const MAX_NAMESERVERS: usize = 3;
 const MAX_SEARCHES: usize = 32;
 const MAX_SEARCH_CHARS: usize = 2048;
@@ -309,7 +310,7 @@ fn dns_config(spec: &Value, path: &FieldPath) -> ErrorList {
         errors.push(FieldError::invalid(&search_path, searches.to_vec(), why));
     }
     for (i, search) in texts.iter().enumerate().filter(|(_, search)| **search != ".") {
-        // Underscores are allowed here.
+        // Unlike other DNS names, search domains may contain underscores.
         let search = search.strip_suffix('.').unwrap_or(search);
         let reasons = crate::names::dns1123_subdomain(&search.replace('_', "a"), false);
         errors.extend(check::invalid(&search_path.index(i), search, reasons));

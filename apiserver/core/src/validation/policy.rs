@@ -1,5 +1,5 @@
-//! Budgets, priorities, quotas and limits (`pkg/apis/{policy,scheduling}/validation`, `ValidateResourceQuota`,
-//! `ValidateLimitRange`).
+//! Validates PodDisruptionBudgets, PriorityClasses, ResourceQuotas and LimitRanges
+//! (`pkg/apis/{policy,scheduling}/validation`, `ValidateResourceQuota`, `ValidateLimitRange`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -142,8 +142,8 @@ const SCOPES: [&str; 7] = [
     "VolumeAttributesClass",
 ];
 
-/// Resources that a scope can tell apart: those of pods, of best-effort pods their number alone, of classes of
-/// volumes the claims.
+/// Whether a quota with `scope` may limit `resource`. `BestEffort` allows only `pods`, `VolumeAttributesClass` allows
+/// PVC resources, and the other scopes allow pod resources.
 fn scope_fits(scope: &str, resource: &str) -> bool {
     let of_claims = matches!(
         resource,
@@ -169,7 +169,8 @@ fn scope_fits(scope: &str, resource: &str) -> bool {
     }
 }
 
-/// Names with a domain aren't checked, because their meaning is unknown.
+/// Returns the names in `spec.hard` to check against scopes. Names with a domain are skipped, because their meaning is
+/// unknown.
 fn hard_names(object: &Value) -> impl Iterator<Item = &str> {
     tree::map(object, &["spec", "hard"])
         .into_iter()
@@ -321,10 +322,11 @@ fn limit_amounts(limit: &Value, kind: &str, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// Minimum, default request, default and maximum of one resource come in this order.
+/// Checks that `min <= defaultRequest <= default <= max` for one resource, and validates its ratio.
 fn limit_order(name: &str, amounts: &BTreeMap<&str, Quantity>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    // The smaller and the larger amount, the reported field, the displayed amount, and the words for both.
+    // Each row has the smaller and the larger field, the field and the value to report, and both fields' names in the
+    // message.
     let orders = [
         ("min", "max", "min", "min", "min value", "max value"),
         (
@@ -389,7 +391,7 @@ fn limit_order(name: &str, amounts: &BTreeMap<&str, Quantity>, path: &FieldPath)
     errors
 }
 
-/// Only compared and printed: the precision of a float is what upstream has, too.
+/// Divides two quantities as floats, as upstream does. The result is only compared and printed.
 #[expect(
     clippy::cast_precision_loss,
     reason = "a ratio of amounts is an estimate, as upstream"

@@ -1,4 +1,4 @@
-//! Roles and who has them (`pkg/apis/rbac/validation/validation.go`).
+//! Validates RBAC roles and bindings (`pkg/apis/rbac/validation/validation.go`).
 
 use serde_json::Value;
 
@@ -127,7 +127,7 @@ fn role_subject(subject: &Value, namespaced: bool, path: &FieldPath) -> ErrorLis
     errors
 }
 
-/// The subjects may change, but not the role.
+/// Checks that an update of a binding doesn't change its `roleRef`.
 pub(super) fn binding_update(new: &Value, old: &Value) -> Option<FieldError> {
     let (now, before) = (tree::at(new, &["roleRef"]), tree::at(old, &["roleRef"]));
     (!tree::same(now, before)).then(|| {

@@ -1,4 +1,4 @@
-//! Services (`ValidateService`, `ValidateServiceUpdate`).
+//! Validates Services (`ValidateService`, `ValidateServiceUpdate`).
 
 use std::collections::BTreeSet;
 
@@ -133,7 +133,7 @@ fn ports(service: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// A day.
+/// The longest session affinity timeout: one day.
 const MAX_AFFINITY_SECONDS: i64 = 86_400;
 
 fn affinity(spec: &Value, path: &FieldPath) -> ErrorList {
@@ -168,7 +168,8 @@ fn affinity(spec: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// `clusterIP`, `clusterIPs`, `ipFamilies` and `ipFamilyPolicy` agree (`ValidateServiceClusterIPsRelatedFields`).
+/// Checks that `clusterIP`, `clusterIPs`, `ipFamilies` and `ipFamilyPolicy` agree
+/// (`ValidateServiceClusterIPsRelatedFields`).
 fn cluster_ips(service: &Value, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     if kind(service) == "ExternalName" {
@@ -325,7 +326,7 @@ fn traffic(service: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// The primary address stays. A second one may be added and removed.
+/// Validates an update of a Service. The primary cluster IP is immutable; a secondary one may be added or removed.
 pub(super) fn update(new: &Value, old: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let path = FieldPath::new("spec");
@@ -381,7 +382,7 @@ fn list_update(new: &Value, old: &Value, field: &str, one: &str, path: &FieldPat
     errors
 }
 
-/// The addresses of a load balancer.
+/// Validates the load balancer addresses in a Service's status.
 pub(super) fn status(service: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let list = tree::list(service, &["status", "loadBalancer", "ingress"]);

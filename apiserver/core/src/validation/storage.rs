@@ -1,4 +1,4 @@
-//! Volumes, claims and what provisions them (`pkg/apis/core/validation`, `pkg/apis/storage/validation`).
+//! Validates PersistentVolumes, PVCs and StorageClasses (`pkg/apis/core/validation`, `pkg/apis/storage/validation`).
 
 use std::collections::BTreeSet;
 
@@ -43,7 +43,7 @@ const SOURCES: [&str; 22] = [
     "csi",
 ];
 
-/// The name of a CSI driver. The case of letters does not matter.
+/// Validates the name of a CSI or DRA driver, ignoring case.
 pub(super) fn driver_name(name: &str, path: &FieldPath) -> ErrorList {
     const MAX: usize = 63;
     let mut errors = ErrorList::new();
@@ -80,7 +80,7 @@ fn access_modes(spec: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// The spec of a claim, also where it is part of something else.
+/// Validates a PVC spec, which may be inside a template.
 pub(super) fn claim_spec(spec: &Value, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     if tree::list(spec, &["accessModes"]).is_empty() {
@@ -148,7 +148,8 @@ pub(super) fn claim(object: &Value) -> ErrorList {
     claim_spec(spec, &FieldPath::new("spec"))
 }
 
-/// A claim keeps its spec, but may be bound once, classed once and, when bound, grow.
+/// Validates an update of a PVC. `volumeName` and `storageClassName` may be set once. A bound PVC may also change its
+/// size and its `volumeAttributesClassName`.
 pub(super) fn claim_update(new: &Value, old: &Value) -> ErrorList {
     let path = FieldPath::new("spec");
     let mut errors = ErrorList::new();
@@ -289,7 +290,7 @@ fn volume_source(spec: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// A volume keeps its source, its mode and, once set, its affinity.
+/// Validates an update of a PersistentVolume. Its source, volume mode and, once set, node affinity are immutable.
 pub(super) fn volume_update(new: &Value, old: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let sources = |object: &Value, keep_expand_secret: bool| {
@@ -401,7 +402,7 @@ fn parameters(object: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// A class keeps what volumes were made by.
+/// Validates an update of a StorageClass. Its provisioner, parameters, reclaim policy and binding mode are immutable.
 pub(super) fn class_update(new: &Value, old: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let root = FieldPath::default();

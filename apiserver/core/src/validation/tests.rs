@@ -1,4 +1,4 @@
-//! One warning of each kind, through the strategies, with upstream's texts.
+//! Tests the validation of each kind through its strategy, against upstream's messages.
 
 use serde_json::{Value, json};
 
@@ -20,7 +20,7 @@ fn update(group: &str, plural: &str, new: &Value, old: &Value) -> Vec<String> {
     texts(built_in(group, plural).validate_update(new, old))
 }
 
-/// The good object, with one field replaced in a bad one; a null removes.
+/// Returns the valid object with the field at `pointer` replaced by `bad`. A null removes the field.
 fn spoiled(good: &Value, pointer: &str, bad: &Value) -> Value {
     let mut object = good.clone();
     let (parent, field) = pointer.rsplit_once('/').unwrap();
@@ -35,7 +35,7 @@ fn spoiled(good: &Value, pointer: &str, bad: &Value) -> Value {
 struct Kind {
     resource: (&'static str, &'static str),
     good: Value,
-    /// Where, what, and the start of the one error.
+    /// Each case has a JSON pointer, an invalid value, and the start of the expected error.
     bad: Vec<(&'static str, Value, &'static str)>,
 }
 

@@ -9,8 +9,8 @@ use serde_json::Value;
 use crate::field_error::FieldPath;
 use crate::{names, tree};
 
-/// Warnings for an object that is created or changed. Upstream warns of changes only where the generation moves, and never
-/// of those of pods, which people rarely make.
+/// Returns the warnings for a created or updated object. As in upstream, workloads get warnings on update only if their
+/// template changes, and pods never do.
 pub(super) fn for_object(group: &str, plural: &str, new: &Value, old: Option<&Value>) -> Vec<String> {
     let mut warnings = Vec::new();
     if old.is_none() {
@@ -43,7 +43,7 @@ pub(super) fn for_object(group: &str, plural: &str, new: &Value, old: Option<&Va
     warnings
 }
 
-/// Kinds whose names become host names.
+/// Warns if a name that ends up in pod host names isn't a DNS label.
 fn name(group: &str, plural: &str, object: &Value) -> Option<String> {
     let used = match (group, plural) {
         ("", "pods") => "the Pod's hostname",
@@ -88,7 +88,7 @@ fn other(group: &str, plural: &str, new: &Value, is_update: bool) -> Vec<String>
     }
 }
 
-/// Why a label of nodes is better not used any more.
+/// Returns the deprecation message for a node label, if it is deprecated.
 fn deprecated_label(key: &str) -> Option<&'static str> {
     Some(match key {
         "beta.kubernetes.io/arch" => "deprecated since v1.14; use \"kubernetes.io/arch\" instead",
@@ -111,7 +111,7 @@ fn deprecated_label(key: &str) -> Option<&'static str> {
     })
 }
 
-/// A term of a node selector at `path`.
+/// Warns about deprecated labels in a node selector term.
 fn deprecated_labels_in_term(term: &Value, path: &FieldPath) -> Vec<String> {
     let expressions = tree::list(term, &["matchExpressions"]).iter().enumerate();
     expressions
@@ -123,7 +123,7 @@ fn deprecated_labels_in_term(term: &Value, path: &FieldPath) -> Vec<String> {
         .collect()
 }
 
-/// Bytes can't be split: `128m` is an eighth of one, where 128 MiB were meant.
+/// Warns about fractional byte values, such as `128m`, which means 0.128 bytes where `128Mi` was meant.
 fn fractional(holder: &Value, at: &[&str], name: &str, path: &FieldPath) -> Option<String> {
     let amounts = tree::map(holder, at)?;
     let amount = Quantity::from_value(amounts.get(name)?).ok()?;

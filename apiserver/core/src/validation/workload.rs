@@ -1,4 +1,4 @@
-//! Workloads that keep pods running (`pkg/apis/apps/validation/validation.go`, and replication controllers of
+//! Validates long-running workloads (`pkg/apis/apps/validation/validation.go`, and ReplicationControllers in
 //! `pkg/apis/core/validation`).
 
 use serde_json::{Value, json};
@@ -10,7 +10,7 @@ use crate::{metadata, tree};
 
 const MISMATCH: &str = "`selector` does not match template `labels`";
 
-/// The label selector of a workload: there, valid, not empty, and matching the template at `spec.template`.
+/// Checks that a workload's selector is present, valid, not empty, and matches the labels of its pod template.
 fn selector(spec: &Value, kind: &str, path: &FieldPath) -> ErrorList {
     let at = path.child("selector");
     let Some(selector) = tree::at(spec, &["selector"]) else {
@@ -41,7 +41,7 @@ fn template_matches(selector: &LabelSelector, spec: &Value, path: &FieldPath) ->
     (!selector.matches_map(labels)).then(|| FieldError::invalid(&at, shown, MISMATCH))
 }
 
-/// Pods that are kept running restart always and have no end.
+/// Checks that the pod template has `restartPolicy: Always` and no `activeDeadlineSeconds`.
 fn runs_forever(spec: &Value, kind: &str, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let path = path.child("template").child("spec");
@@ -233,7 +233,7 @@ pub(super) fn stateful_set(object: &Value) -> ErrorList {
     errors
 }
 
-/// Every claim template becomes a volume of its name, in place of one that the template has.
+/// Returns the pod template with one volume for each claim template, replacing any volume of the same name.
 fn with_claimed_volumes(template: &Value, spec: &Value) -> Value {
     let names: Vec<&str> = tree::list(spec, &["volumeClaimTemplates"])
         .iter()
@@ -343,7 +343,7 @@ pub(super) fn controller_revision(object: &Value) -> ErrorList {
     errors
 }
 
-/// The reported numbers of any workload: not negative, and none beyond all replicas.
+/// Validates a workload's status: no counter is negative or greater than `status.replicas`.
 pub(super) fn status(new: &Value, old: &Value) -> ErrorList {
     let path = FieldPath::new("status");
     let Some(status) = tree::map(new, &["status"]) else {

@@ -1,4 +1,4 @@
-//! A node writes its own Node, except for what steers pods to it.
+//! A node may write its own Node object, except for taints, owner references and protected labels.
 
 use super::Write;
 use crate::admission::Operation;
@@ -6,7 +6,7 @@ use crate::status::ApiError;
 use crate::tree;
 use serde_json::Value;
 
-/// Labels under this domain are for administrators only.
+/// Only administrators may set labels under this domain.
 const RESTRICTED_DOMAIN: &str = "node-restriction.kubernetes.io";
 const KUBERNETES_DOMAINS: [&str; 2] = ["kubernetes.io", "k8s.io"];
 const OWN_LABELS: [&str; 12] = [

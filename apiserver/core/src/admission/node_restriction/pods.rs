@@ -1,4 +1,5 @@
-//! A node creates mirror pods that refer to nothing. It reports on, evicts and deletes its own pods.
+//! A node may create mirror pods that reference no API objects, and may evict, delete and update the status of its own
+//! pods.
 
 use super::{Write, unexpected};
 use crate::admission::Operation;
@@ -7,7 +8,8 @@ use crate::status::ApiError;
 use crate::tree;
 use serde_json::Value;
 
-/// Labels put a pod behind Services and policies, and the node may read the claims that the status names.
+/// Fields that a node can't change in a pod status update. Labels would add the pod to Services and policies, and claim
+/// statuses would let the node read the named claims.
 const IMMUTABLE_IN_STATUS_UPDATE: [([&str; 2], &str); 3] = [
     (["metadata", "labels"], "labels through pod status"),
     (["status", "resourceClaimStatuses"], "resource claim statuses"),
@@ -76,7 +78,8 @@ fn mirror(write: &Write<'_>) -> Result<(), ApiError> {
     }
 }
 
-/// A pod without a controller could be adopted by a workload, and would take the place of one of its pods.
+/// Requires the Node to be the mirror pod's controller. Otherwise a workload could adopt it in place of one of its own
+/// pods.
 fn owner(write: &Write<'_>) -> Result<(), ApiError> {
     let node = write.node;
     let is_node =

@@ -1,4 +1,4 @@
-//! A node gets tokens that are bound to its own pods, for the audiences that their volumes need.
+//! A node may request only tokens that are bound to its own pods, for the audiences that their volumes need.
 
 use super::Write;
 use crate::authorization::Attributes;
@@ -7,9 +7,9 @@ use crate::status::ApiError;
 use crate::tree;
 use serde_json::Value;
 
-/// Allows more audiences. In a rule, the audience is the resource and the service account is the name.
+/// The RBAC verb that grants further audiences. A rule gives the audience as resource and the service account as name.
 const AUDIENCE_VERB: &str = "request-serviceaccounts-token-audience";
-/// The CSI drivers that serve the former built-in volume sources (`k8s.io/csi-translation-lib`).
+/// The CSI drivers to which in-tree volume sources have been migrated (`k8s.io/csi-translation-lib`).
 const MIGRATED: [(&str, &str); 7] = [
     ("awsElasticBlockStore", "ebs.csi.aws.com"),
     ("azureDisk", "disk.csi.azure.com"),
@@ -76,7 +76,7 @@ fn is_needed(write: &Write<'_>, pod: &Value, audience: &str) -> bool {
             .any(|driver| requests_audience(&driver))
 }
 
-/// `volume` is a volume of a pod, or the spec of a PersistentVolume.
+/// Returns the CSI driver of a pod's volume or of a PersistentVolume's spec.
 fn driver_of(volume: &Value) -> Option<&str> {
     let migrated = MIGRATED
         .into_iter()

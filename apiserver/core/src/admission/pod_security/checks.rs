@@ -15,7 +15,7 @@ pub(super) struct Violation {
     pub(super) detail: String,
 }
 
-/// A pod or a template, judged by the standard of one minor version.
+/// A pod or pod template, with the level and the minor version of the standard to check it against.
 #[derive(Clone, Copy)]
 struct Subject<'a> {
     pod: &'a Value,
@@ -64,7 +64,7 @@ const BASELINE_CAPABILITIES: [&str; 13] = [
     "SETUID",
     "SYS_CHROOT",
 ];
-/// Since which minor version, and which.
+/// The safe sysctls, each with the Kubernetes minor version that first allowed it.
 const SAFE_SYSCTLS: [(u32, &str); 12] = [
     (0, "kernel.shm_rmid_forced"),
     (0, "net.ipv4.ip_local_port_range"),
@@ -101,7 +101,7 @@ const APP_ARMOR_ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.
 const SECCOMP_ANNOTATION: &str = "seccomp.security.alpha.kubernetes.io/pod";
 const SECCOMP_CONTAINER_ANNOTATION: &str = "container.seccomp.security.alpha.kubernetes.io/";
 
-/// Everything about `pod` that `policy` forbids.
+/// Returns all violations of `policy` in `pod`.
 pub(super) fn violations(pod: &Value, policy: Policy) -> Vec<Violation> {
     let subject = Subject {
         pod,
@@ -130,7 +130,7 @@ impl<'a> Subject<'a> {
         self.pod.get("spec").unwrap_or(&Value::Null)
     }
 
-    /// Names of the containers that fail, as `container "a"` or `containers "a", "b"`.
+    /// Formats the names of the containers for which `fails` is true: `container "a"` or `containers "a", "b"`.
     fn failing(&self, mut fails: impl FnMut(&Value) -> bool) -> Option<String> {
         let failing = self.containers().filter(|container| fails(container));
         let names: Vec<&str> = failing
@@ -139,7 +139,7 @@ impl<'a> Subject<'a> {
         (!names.is_empty()).then(|| format!("{} {}", plural("container", names.len()), quoted(&names)))
     }
 
-    /// As [`Subject::failing`], the pod's own security context included: `pod and container "a"`.
+    /// Like [`Subject::failing`], but also checks the pod's own security context: `pod and container "a"`.
     fn setters(&self, mut sets: impl FnMut(&Value) -> bool) -> Option<String> {
         let pod = sets(self.spec()).then(|| "pod".to_owned());
         let containers = self.failing(sets);
@@ -151,7 +151,7 @@ impl<'a> Subject<'a> {
         self.minor >= 25 && tree::text(self.spec(), &["os", "name"]) == "windows"
     }
 
-    /// Root in a user namespace has no rights on the host.
+    /// Whether the pod runs in a user namespace, where root has no privileges on the host.
     fn uses_user_namespace(&self) -> bool {
         self.minor >= 35 && tree::at(self.spec(), &["hostUsers"]) == Some(&Value::Bool(false))
     }
@@ -222,7 +222,7 @@ fn added_capabilities(subject: &Subject<'_>) -> Option<Violation> {
     )
 }
 
-/// Containers that add capabilities that aren't `allowed`, and these capabilities.
+/// Returns the containers that add capabilities outside `allowed`, and those capabilities, formatted for a message.
 fn capabilities_beyond(subject: &Subject<'_>, allowed: &[&str]) -> Option<(String, String)> {
     let mut bad = BTreeSet::new();
     let who = subject.failing(|container| {
@@ -432,7 +432,7 @@ fn seccomp_annotations(subject: &Subject<'_>) -> Option<Violation> {
     )
 }
 
-/// Containers with a profile that neither level allows.
+/// Reports seccomp profile types that both the baseline and the restricted level forbid.
 fn seccomp_set(subject: &Subject<'_>) -> Option<Violation> {
     let mut bad = BTreeSet::new();
     let setters = subject.setters(|at| {

@@ -22,7 +22,7 @@ pub(super) struct Policy {
     pub(super) minor: Option<u32>,
 }
 
-/// The levels that a namespace enforces and about which it warns. (Its `audit` labels are checked too.)
+/// The `enforce` and `warn` policies of a namespace. Its `audit` labels are only validated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Policies {
     pub(super) enforce: Policy,
@@ -59,7 +59,7 @@ impl std::fmt::Display for Policy {
     }
 }
 
-/// `latest` or `v1.N`, without leading zeros.
+/// Parses `latest` or `v1.N`, where N has no leading zeros.
 fn version(text: &str) -> Option<Option<u32>> {
     if text == "latest" {
         return Some(None);
@@ -70,8 +70,8 @@ fn version(text: &str) -> Option<Option<u32>> {
     (digits == "0" || !digits.starts_with('0')).then_some(Some(number))
 }
 
-/// The policies of a namespace, and what is wrong with its labels. A level that can't be read is enforced at its
-/// strictest, and warns of nothing.
+/// Parses a namespace's pod security labels, and returns the policies and any errors. An invalid level means
+/// `restricted` for `enforce`, and `privileged` for `warn`.
 pub(super) fn from_namespace(namespace: &Value) -> (Policies, Vec<FieldError>) {
     let mut errors = Vec::new();
     let mut read = |mode: &str| {
@@ -104,7 +104,7 @@ pub(super) fn from_namespace(namespace: &Value) -> (Policies, Vec<FieldError>) {
     let (enforce, enforced, _) = read("enforce");
     read("audit");
     let (mut warn, warned, has_version) = read("warn");
-    // Warns at once about Deployments whose pods will be refused.
+    // `warn` defaults to the enforced level, so users hear at once about Deployments whose pods will be rejected.
     if warned.is_none() && enforced.and_then(Level::read).is_some() && enforce.level > warn.level {
         warn.level = enforce.level;
         if !has_version {

@@ -24,7 +24,7 @@ fn strict() -> Value {
             "allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}}}]}})
 }
 
-/// The strict pod with one more value at a JSON pointer's place; missing parents are made.
+/// Returns the strict pod with `value` set at `path`, creating missing parents.
 fn with(path: &[&str], value: Value) -> Value {
     let mut pod = strict();
     crate::tree::set(&mut pod, path, value);
@@ -141,7 +141,7 @@ fn the_standard_is_that_of_the_version_that_the_namespace_asks_for() {
     let probe = of_container("livenessProbe", json!({"httpGet": {"host": "h", "port": 80}}));
     assert_eq!(violations(&probe, at(Level::Baseline, Some(33))), None);
     assert!(violations(&probe, at(Level::Baseline, Some(34))).is_some());
-    // Root within a user namespace of its own, since 1.35.
+    // Since 1.35, root is allowed in a pod that has its own user namespace.
     let mut root = with(&["spec", "hostUsers"], json!(false));
     root["spec"]["securityContext"]["runAsUser"] = json!(0);
     root["spec"]["securityContext"]["runAsNonRoot"] = json!(false);

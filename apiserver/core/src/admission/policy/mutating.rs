@@ -1,4 +1,4 @@
-//! `MutatingAdmissionPolicy`: expressions that make patches.
+//! `MutatingAdmissionPolicy`: changes objects with patches that CEL expressions produce.
 
 use super::{Policy, Surroundings, VersionedObjects};
 use crate::admission::expressions::{Expression, Inputs, env_with_patches};
@@ -23,12 +23,12 @@ pub struct MutatingPolicy {
 #[derive(Debug, Clone)]
 struct Mutation {
     expression: Expression,
-    /// A list of JSON patch operations; else an object to be merged in, as server-side apply does.
+    /// True if the expression yields a JSON patch, false if it yields an apply configuration.
     json_patch: bool,
 }
 
 impl MutatingPolicy {
-    /// `bindings`: all `MutatingAdmissionPolicyBinding`s.
+    /// Parses a policy and picks its own from `bindings`, the list of all `MutatingAdmissionPolicyBinding`s.
     pub fn read(policy: &Value, bindings: &[Arc<Value>]) -> Self {
         let (common, env) = Policy::read(policy, bindings);
         let env = env_with_patches(env);
@@ -57,7 +57,7 @@ impl MutatingPolicy {
 }
 
 impl Mutation {
-    /// The object after the mutation.
+    /// Evaluates the mutation and returns the patched object.
     fn change<'a>(
         &'a self,
         policy: &'a Policy,
@@ -79,10 +79,10 @@ impl Mutation {
     }
 }
 
-/// Lets all policies change `object`; true when one did.
+/// Applies all matching policies to `object`. Returns whether any of them changed it.
 ///
 /// # Errors
-/// A policy has failed whose failures count.
+/// Fails if a policy fails and its failure policy isn't `Ignore`.
 pub fn mutate(
     policies: &[MutatingPolicy],
     review: &Review<'_>,
@@ -93,7 +93,7 @@ pub fn mutate(
 ) -> Result<bool, ApiError> {
     let mut changed = false;
     for policy in policies {
-        // Each sees what the one before has made.
+        // Each policy sees the changes of the previous ones.
         let selected = policy.policy.selects(
             &Review {
                 object: Some(&*object),
@@ -164,7 +164,7 @@ pub fn mutate(
     Ok(changed)
 }
 
-/// The object after all mutations of a policy; `None` when its conditions don't hold.
+/// Applies all mutations of a policy and returns the result, or `None` if its match conditions aren't met.
 fn invoke(
     policy: &MutatingPolicy,
     review: &Review<'_>,
@@ -178,7 +178,7 @@ fn invoke(
         object: Some(object),
         ..*review
     };
-    // Expressions see and change the version that the policy names.
+    // Expressions see and change the object in the API version that the policy matched.
     let view = VersionedObjects::new(&before, matched, context)?;
     let target = Target {
         kind: &matched.kind,

@@ -7,7 +7,7 @@ use apiserver_cel::{Check, Decision};
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// Knows one ConfigMap, and lets only `jane` use what is privileged.
+/// A fake cluster with one ConfigMap, whose authorizer allows only the verb `use` on `privileges`.
 struct World;
 
 impl Params for World {

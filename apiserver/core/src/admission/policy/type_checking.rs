@@ -1,5 +1,4 @@
-//! Checks whether the expressions of a policy fit the kinds to which it applies. The result is written to the
-//! policy's status.
+//! Type-checks a policy's expressions against the kinds that it matches. The warnings go into the policy's status.
 //!
 //! A policy also works without this, because the types of values are checked at run time. Follows
 //! `admission/plugin/policy/validating/typechecking.go` of `k8s.io/apiserver` 1.36.
@@ -14,7 +13,7 @@ use std::collections::BTreeMap;
 
 /// The maximum number of kinds that are checked.
 const MAX_KINDS: usize = 10;
-/// Levels of a schema; what lies deeper has no type.
+/// Fields nested deeper than this in a schema get the type `dyn`.
 const MAX_DEPTH: u32 = 24;
 
 /// The `expressionWarnings` of a `ValidatingAdmissionPolicy`.
@@ -64,7 +63,7 @@ pub fn warnings(policy: &Value, registry: &Registry) -> Vec<Value> {
     warnings
 }
 
-/// The kinds in the rules. A `*` says nothing about types.
+/// Returns the kinds that the policy's rules name. Wildcards are skipped, because they imply no type.
 fn kinds(spec: &Value, registry: &Registry) -> Vec<GroupVersionKind> {
     let mut found = Vec::new();
     for rule in tree::list(spec, &["matchConstraints", "resourceRules"]) {
@@ -95,7 +94,8 @@ fn decl_of(kind: &GroupVersionKind, registry: &Registry) -> Option<Decl> {
     Some(decl(schema, &mut Vec::new(), 0))
 }
 
-/// `within`: the objects around it. One that repeats is only named: its fields are declared above.
+/// Converts a schema to a CEL declaration. `within` lists the enclosing object types: a recursive type is declared with
+/// its fields once, and only by name below.
 fn decl(schema: Schema<'_>, within: &mut Vec<String>, depth: u32) -> Decl {
     if depth > MAX_DEPTH {
         return Type::Dyn.into();
@@ -108,7 +108,7 @@ fn decl(schema: Schema<'_>, within: &mut Vec<String>, depth: u32) -> Decl {
             Scalar::Double => Type::Double,
             Scalar::Bytes => Type::Bytes,
             Scalar::Time | Scalar::MicroTime => Type::Timestamp,
-            // Numbers as well as texts.
+            // These types may be a number or a string.
             Scalar::Quantity | Scalar::IntOrString | Scalar::Duration => Type::Dyn,
         }
         .into(),
@@ -161,7 +161,7 @@ mod tests {
             text.starts_with("apps/v1, Kind=Deployment: ") && text.contains("undefined field 'replica'"),
             "{text}"
         );
-        // A schema that holds itself.
+        // The schema of a CRD is recursive.
         let rule = json!({"operations": ["*"], "apiGroups": ["apiextensions.k8s.io"], "apiVersions": ["v1"],
             "resources": ["customresourcedefinitions"]});
         let spec = json!({"spec": {"matchConstraints": {"resourceRules": [rule]}, "validations": [

@@ -1,4 +1,4 @@
-//! `ValidatingAdmissionPolicy`: expressions that an object has to satisfy.
+//! `ValidatingAdmissionPolicy`: checks that an object satisfies CEL expressions.
 
 use super::{Binding, Policy, Surroundings, VersionedObjects};
 use crate::admission::expressions::{Expression, Inputs};
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Bytes of a message that an expression makes; longer ones are not shown.
+/// A `messageExpression` result longer than this is ignored.
 const MAX_MESSAGE_BYTES: usize = 5 << 10;
 const MAX_ANNOTATION_BYTES: usize = 10 << 10;
 const FAILURE_ANNOTATION: &str = "validation.policy.admission.k8s.io/validation_failure";
@@ -19,7 +19,7 @@ const FAILURE_ANNOTATION: &str = "validation.policy.admission.k8s.io/validation_
 pub struct ValidatingPolicy {
     pub policy: Policy,
     validations: Vec<Validation>,
-    /// Key and value of what it adds to the audit log.
+    /// The audit annotations: each key with the expression for its value.
     annotations: Vec<(String, Expression)>,
 }
 
@@ -37,11 +37,11 @@ pub struct Evaluation {
     pub refusal: Option<ApiError>,
     pub warnings: Vec<String>,
     pub annotations: Vec<(String, String)>,
-    /// Checks by policy, binding and what came of them, for the metrics.
+    /// The policy, binding and action of each failed check, for metrics.
     pub checks: Vec<(String, String, &'static str)>,
 }
 
-/// One expression that isn't satisfied, or that has no value.
+/// A validation that was false or failed to evaluate.
 struct Denial {
     index: usize,
     message: String,
@@ -52,12 +52,12 @@ struct Denial {
 #[derive(Default)]
 struct BindingResult {
     denials: Vec<Denial>,
-    /// Key and value.
+    /// The audit annotations, as key and value.
     annotations: Vec<(String, String)>,
 }
 
 impl ValidatingPolicy {
-    /// `bindings`: all `ValidatingAdmissionPolicyBinding`s.
+    /// Parses a policy and picks its own from `bindings`, the list of all `ValidatingAdmissionPolicyBinding`s.
     pub fn read(policy: &Value, bindings: &[Arc<Value>]) -> Self {
         let (common, env) = Policy::read(policy, bindings);
         let list = |field: &str| tree::list(policy, &["spec", field]).iter();
@@ -85,7 +85,7 @@ impl ValidatingPolicy {
         }
     }
 
-    /// The result of one binding with one parameter.
+    /// Evaluates the policy for one binding and one parameter object.
     fn check<'a>(&'a self, inputs: &Inputs<'a>) -> Result<BindingResult, String> {
         let policy = &self.policy;
         if !policy.conditions.evaluate(policy.run(inputs)?)? {
@@ -153,7 +153,7 @@ impl Validation {
     }
 }
 
-/// Holds a request against all policies.
+/// Evaluates all validating policies against a request.
 pub fn judge(policies: &[ValidatingPolicy], review: &Review<'_>, context: &Surroundings<'_>) -> Evaluation {
     let mut evaluation = Evaluation::default();
     for policy in policies {
@@ -286,7 +286,7 @@ impl Evaluation {
         self.reject(review, message, Reason::Invalid);
     }
 
-    /// The first refusal is the one that the client sees.
+    /// Rejects the request. Only the first rejection is reported to the client.
     fn reject(&mut self, review: &Review<'_>, message: String, reason: Reason) {
         if self.refusal.is_some() {
             return;

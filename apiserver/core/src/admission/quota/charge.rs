@@ -1,4 +1,4 @@
-//! One write against one quota: does the quota count it, does it allow it, and what is used afterwards.
+//! Checks one write against one ResourceQuota, and computes the quota's new usage.
 
 use super::{OF_CLASS, OF_DEVICES, QuotaUsage, count_name, plain_name, quota_usage};
 use crate::admission::pod_resources::{amounts, has_pod_level_resources};
@@ -10,7 +10,7 @@ use quantity::Quantity;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Resources that each container must ask for when a quota limits them (`validationSet`).
+/// Resources that every container must specify when a quota limits them (`validationSet`).
 const REQUIRED_RESOURCES: [&str; 6] = [
     "cpu",
     "limits.cpu",
@@ -20,7 +20,7 @@ const REQUIRED_RESOURCES: [&str; 6] = [
     "requests.memory",
 ];
 
-/// A write that quotas may count, without the object itself: writes wait in line for their quotas.
+/// The quota usage of one write. It doesn't hold the object, because writes are queued until their quotas are updated.
 #[derive(Debug, Clone)]
 pub struct QuotaCharge {
     resource: GroupResource,
@@ -29,16 +29,16 @@ pub struct QuotaCharge {
     plain: Option<String>,
     new: ObjectUsage,
     old: Option<ObjectUsage>,
-    /// Containers by the resource that they don't ask for.
+    /// For each required resource, the containers that don't specify it.
     unspecified: BTreeMap<&'static str, Vec<String>>,
 }
 
-/// An object's usage, and what scopes ask of it.
+/// An object's quota usage, and the properties that quota scopes match on.
 #[derive(Debug, Clone, Default)]
 struct ObjectUsage {
     usage: QuotaUsage,
     scopes: BTreeSet<&'static str>,
-    /// Values by scope, for selectors.
+    /// The object's class names for each scope, which `scopeSelector` matches against.
     classes: BTreeMap<&'static str, Vec<String>>,
 }
 
@@ -96,7 +96,7 @@ impl ObjectUsage {
         measured
     }
 
-    /// All scopes of the quota hold for the object.
+    /// Whether the object matches all scopes of the quota.
     fn is_in_scope(&self, quota: &Value) -> bool {
         let scopes = tree::list(quota, &["spec", "scopes"]);
         let selectors = tree::list(quota, &["spec", "scopeSelector", "matchExpressions"]);
@@ -116,7 +116,7 @@ impl ObjectUsage {
             "Exists" => self.scopes.contains(scope),
             "DoesNotExist" => classes.is_empty(),
             "In" => classes.iter().any(named),
-            // Pods without a class aren't in the list.
+            // A pod without a class matches `NotIn`.
             "NotIn" => classes.is_empty() || classes.iter().any(|class| !named(class)),
             _ => false,
         }
@@ -141,8 +141,8 @@ fn has_cross_namespace_affinity(pod: &Value) -> bool {
 }
 
 impl QuotaCharge {
-    /// `None` if no quota counts such a write: an update, as a rule, but for Services, claims and pods that are resized or
-    /// change their scope.
+    /// Computes the charge for a write, or `None` if quotas ignore it. Updates are charged only for Services, PVCs, and
+    /// pods that are resized or change their scope.
     pub fn of(resource: &Resource, subresource: &str, new: &Value, old: Option<&Value>) -> Option<Self> {
         let core = resource.gvr.group.is_empty();
         let counts = match (resource.gvr.resource.as_str(), subresource, old) {
@@ -175,7 +175,7 @@ impl QuotaCharge {
         })
     }
 
-    /// Quota resources that count objects of this kind (`MatchingResources`).
+    /// Whether the quota resource `name` applies to objects of this kind (`MatchingResources`).
     fn concerns(&self, name: &str) -> bool {
         if name == self.counted || Some(name) == self.plain.as_deref() {
             return true;
@@ -204,10 +204,11 @@ impl QuotaCharge {
         }
     }
 
-    /// The quota with this write added to what is used; `None` if it doesn't count the write.
+    /// Returns the quota with this write added to `status.used`, or `None` if the write doesn't affect it.
     ///
     /// # Errors
-    /// 403 when the quota doesn't allow it, needs amounts that the object doesn't tell, or hasn't been counted yet.
+    /// Returns 403 if the quota would be exceeded, limits resources that the object doesn't specify, or has no usage
+    /// yet.
     pub fn add_to(&self, quota: &Value) -> Result<Option<Value>, ApiError> {
         let forbidden = |why: String| Err(ApiError::forbidden(&self.resource, &self.name, why));
         let (hard, used) = (
@@ -245,7 +246,7 @@ impl QuotaCharge {
         for name in names {
             let before = counted_before.map_or(nothing, |old| of(&old.usage, name));
             let more = of(&self.new.usage, name) - before;
-            // The controller subtracts released amounts once they are really free.
+            // Decreases are left to the quota controller, which applies them once the resources are really free.
             if more.is_zero() || more.is_negative() {
                 continue;
             }

@@ -16,7 +16,7 @@ fn hook(change: &Value) -> Webhook {
     all.remove(0)
 }
 
-/// Asks `work` about the creation of an object of `resource`.
+/// Calls `work` with the review of a create request for `resource`.
 fn with<T>(
     resource: &Resource,
     object: &Value,
@@ -174,7 +174,7 @@ fn responses_are_held_to_the_protocol() {
         verdict.annotations,
         [("a.example.com/k".to_owned(), "v".to_owned())]
     );
-    // A code below 400 makes no sense in a refusal. A missing explanation is reported as such.
+    // A denial with a code below 400 becomes a 400. A missing message is reported as such.
     let silent = body(json!({"uid": "id1", "allowed": false, "status": {"code": 200}}));
     let error = hook
         .verdict(&silent, "id1", true)

@@ -9,11 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Clone, Default)]
 struct PodRefs {
     node: String,
-    /// Sorted.
+    /// The referenced objects, sorted for binary search.
     objects: Vec<(Kind, String)>,
 }
 
-/// Pods by `(namespace, name)` and by node, volumes by the claim they serve, and the nodes of attachments and slices.
+/// An index from nodes to their pods, PersistentVolumes, VolumeAttachments and ResourceSlices.
 #[derive(Debug, Clone, Default)]
 pub struct NodeGraph {
     pods: BTreeMap<(String, String), PodRefs>,
@@ -171,7 +171,7 @@ impl NodeGraph {
 
 impl PodRefs {
     fn read(pod: &Value) -> Self {
-        // A node writes its mirror pods itself, so they must not give it rights.
+        // A node creates its own mirror pods, so their references must not grant it any access.
         let references = if pod::is_mirror(pod) {
             Vec::new()
         } else {

@@ -1,16 +1,16 @@
-//! Users can't grant rights that they don't have. Follows `rbac/validation/policy_comparator.go`.
+//! Prevents users from granting permissions that they don't have. Follows `rbac/validation/policy_comparator.go`.
 //!
-//! A rule grants the product of its lists. That product is walked and never stored: each level keeps the owned rules
-//! that cover the values chosen so far. Time and the size of the result have limits.
+//! A rule grants the cross product of its lists. The check iterates over that product without storing it: each level
+//! keeps the user's rules that cover the values chosen so far. Both the work and the size of the result are limited.
 
 use super::Rule;
 use super::rule::{has, url_matches};
 
-/// Combinations of verb, group, resource and name in one role. The default role `admin` has fewer than 1,000.
+/// The most combinations of verb, group, resource and name in one role. The default role `admin` has fewer than 1,000.
 const MAX_PERMISSIONS: usize = 1_000_000;
-/// Comparisons of up to 64 bytes in one check. The writer can also make the owned rules large.
+/// The most string comparisons, of 64 bytes each, in one check. This bounds the work if the user's own rules are large.
 const MAX_COMPARISONS: usize = 50_000_000;
-/// The search ends when the missing permissions take about this many bytes in a message.
+/// The search stops once the list of missing permissions reaches about this many bytes.
 const MAX_REPORT_BYTES: usize = 32 * 1024;
 
 /// Compares the rules of a user with those of a role they want to write or bind.
@@ -21,7 +21,7 @@ pub struct EscalationCheck<'a> {
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Escalation {
-    /// Permissions that no owned rule covers. Of very many, these are the first.
+    /// The permissions that the user lacks. A long list is truncated.
     #[error("attempting to grant RBAC permissions not currently held:{}", lines(.0))]
     NotHeld(Vec<Rule>),
     #[error("the rules have more than {MAX_PERMISSIONS} combinations of verb, group, resource and name")]
@@ -36,7 +36,7 @@ impl<'a> EscalationCheck<'a> {
     }
 
     /// # Errors
-    /// Unless the owned rules are known to cover all of `wanted`.
+    /// Fails if the user's rules don't cover all of `wanted`, or if the check exceeds a limit.
     pub fn confirm(&self, wanted: &[Rule]) -> Result<(), Escalation> {
         if wanted.iter().map(permissions).fold(0, usize::saturating_add) > MAX_PERMISSIONS {
             return Err(Escalation::TooManyPermissions);
@@ -67,7 +67,7 @@ fn lines(rules: &[Rule]) -> String {
         .collect()
 }
 
-/// One of the lists of a rule.
+/// Selects one of the list fields of an RBAC rule.
 #[derive(Clone, Copy)]
 enum List {
     Groups,
@@ -88,7 +88,7 @@ impl List {
         }
     }
 
-    /// `None` stands for all names.
+    /// Whether the list `owned` covers the value `wanted`. `None` means all resource names.
     fn covers(self, owned: &[String], wanted: Option<&str>) -> bool {
         let Some(wanted) = wanted else {
             return owned.is_empty();
@@ -151,7 +151,7 @@ impl Search {
         Ok(())
     }
 
-    /// Notes the verbs that are missing on one object or path.
+    /// Records the verbs that the user lacks on one resource or URL.
     fn verbs(
         &mut self,
         owned: &[&Rule],

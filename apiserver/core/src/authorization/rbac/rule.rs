@@ -1,4 +1,4 @@
-//! One policy rule and what it covers.
+//! An RBAC `PolicyRule`, and the requests that it allows.
 
 use crate::authorization::Attributes;
 use crate::tree;
@@ -6,13 +6,13 @@ use serde_json::{Value, json};
 
 const ALL: &str = "*";
 
-/// A `PolicyRule`: either over resources or over plain paths.
+/// A `PolicyRule`, for either resources or non-resource URLs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Rule {
     pub verbs: Vec<String>,
     pub api_groups: Vec<String>,
     pub resources: Vec<String>,
-    /// Empty: every name.
+    /// If empty, the rule applies to all names.
     pub resource_names: Vec<String>,
     pub non_resource_urls: Vec<String>,
 }
@@ -87,7 +87,7 @@ impl Rule {
     }
 }
 
-/// The form in upstream's messages: `{APIGroups:[""], Resources:["pods"], Verbs:["get" "list"]}`.
+/// Formats the rule as upstream's messages do: `{APIGroups:[""], Resources:["pods"], Verbs:["get" "list"]}`.
 impl std::fmt::Display for Rule {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let mut parts = Vec::new();
@@ -111,7 +111,7 @@ pub(super) fn has(list: &[String], wanted: &str) -> bool {
     list.iter().any(|item| item == ALL || item == wanted)
 }
 
-/// `pods`, `pods/log`, `*`, `*/scale`.
+/// Matches a resource against a pattern such as `pods`, `pods/log`, `*` or `*/scale`.
 fn resource_matches(rule: &str, resource: &str, subresource: &str) -> bool {
     if rule == ALL {
         return true;
@@ -124,7 +124,7 @@ fn resource_matches(rule: &str, resource: &str, subresource: &str) -> bool {
         .is_some_and(|(parent, child)| child == subresource && (parent == ALL || parent == resource))
 }
 
-/// Exact, or a prefix when the rule ends in `*`.
+/// Matches a path exactly, or by prefix if the rule ends in `*`.
 pub(super) fn url_matches(rule: &str, path: &str) -> bool {
     rule == ALL
         || rule == path

@@ -1,4 +1,4 @@
-//! When failed pods fail a job, and which indexes make it succeed (`validatePodFailurePolicy`,
+//! Validates a Job's `podFailurePolicy` and `successPolicy` (`validatePodFailurePolicy`,
 //! `validateSuccessPolicy`).
 
 use serde_json::Value;
@@ -12,7 +12,7 @@ const MAX_EXIT_CODES: usize = 255;
 const MAX_PATTERNS: usize = 20;
 const MAX_INDEXES: usize = 64 * 1024;
 
-/// An upper bound of a list.
+/// Returns an error if `list` has more than `max` items.
 fn limited(list: &[Value], max: usize, path: &FieldPath) -> Option<FieldError> {
     (list.len() > max).then(|| FieldError::too_many(path, list.len(), max))
 }
@@ -166,7 +166,7 @@ fn success_rule(rule: &Value, completions: i64, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// How many indexes a text such as `1,3-5` names: rising, below `completions`.
+/// Counts the indexes in a list such as `1,3-5`. They must be ascending and below `completions`.
 fn count_indexes(text: &str, completions: i64) -> Result<i64, String> {
     let number = |part: &str| {
         let value = part

@@ -48,7 +48,7 @@ const DESCRIPTORS: [&str; 7] = [
     "@hourly",
 ];
 
-/// Why the text isn't a valid schedule.
+/// Checks the syntax of a cron schedule, and returns upstream's message if it is invalid.
 pub(super) fn parse(text: &str) -> Result<(), String> {
     let mut rest = text;
     if rest.starts_with("TZ=") || rest.starts_with("CRON_TZ=") {
@@ -89,7 +89,7 @@ fn descriptor(text: &str) -> Result<(), String> {
     }
 }
 
-/// A duration as Go writes it: `1h30m`, `1.5s`.
+/// Whether `text` is a Go duration, such as `1h30m` or `1.5s`.
 fn is_duration(text: &str) -> bool {
     let mut rest = text.strip_prefix(['-', '+']).unwrap_or(text);
     if rest == "0" {
@@ -113,7 +113,7 @@ fn is_duration(text: &str) -> bool {
     any
 }
 
-/// `number | number "-" number [ "/" number ]`, `*` and `?` for the first part.
+/// Checks one range of a cron field: `N`, `N-M`, `*` or `?`, optionally followed by `/STEP`.
 fn range(text: &str, bounds: &Bounds) -> Result<(), String> {
     let parts: Vec<&str> = text.split('/').collect();
     let span: Vec<&str> = parts[0].split('-').collect();
@@ -126,7 +126,7 @@ fn range(text: &str, bounds: &Bounds) -> Result<(), String> {
     let step = match parts.as_slice() {
         [_] => 1,
         [_, step] => {
-            // A step without an end runs to the last.
+            // `N/STEP` means from N to the field's maximum.
             if span.len() == 1 {
                 end = bounds.max;
             }
@@ -157,7 +157,8 @@ fn range(text: &str, bounds: &Bounds) -> Result<(), String> {
 fn value(text: &str, bounds: &Bounds) -> Result<u32, String> {
     let lower = text.to_lowercase();
     match bounds.names.iter().position(|name| *name == lower) {
-        // Names count from the lowest number of their field; there are twelve at most.
+        // Month and day names are numbered from the field's minimum. There are at most twelve, so the conversion
+        // succeeds.
         Some(position) => Ok(bounds.min + u32::try_from(position).unwrap_or(0)),
         None => number(text),
     }

@@ -142,7 +142,7 @@ fn problems_of_cron_jobs_read_as_upstream() {
     );
 }
 
-/// Batch queues change both before they resume a job.
+/// Queueing systems change a Job's resources and node selection before they resume it.
 #[test]
 fn a_suspended_job_that_ran_before_may_move_and_change_its_size() {
     let mut old = new_job(json!({"suspend": true}));

@@ -1,5 +1,5 @@
-//! Schemas below `allOf`, `anyOf`, `oneOf` and `not`: they may only restrict fields that the structural schema itself
-//! describes (`pkg/apiserver/schema/{validation,complete}.go`).
+//! Validates schemas below `allOf`, `anyOf`, `oneOf` and `not`. They may only restrict fields that the structural
+//! schema describes (`pkg/apiserver/schema/{validation,complete}.go`).
 
 use serde_json::{Value, json};
 
@@ -7,7 +7,7 @@ use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::tree;
 
 const LISTS: [&str; 3] = ["anyOf", "allOf", "oneOf"];
-/// Fields that describe instead of restrict, with what they must be.
+/// The keywords that are forbidden in nested schemas, each with its error message.
 const DESCRIBING: [(&str, &str); 13] = [
     ("type", "must be empty to be structural"),
     ("additionalProperties", "must be undefined to be structural"),
@@ -27,7 +27,7 @@ const DESCRIBING: [(&str, &str); 13] = [
     ("x-kubernetes-validations", "must be empty to be structural"),
 ];
 
-/// The restrictions of one place of a schema.
+/// Validates the `allOf`, `anyOf`, `oneOf` and `not` schemas of one schema node.
 pub(super) fn restrictions(schema: &Value, path: &FieldPath, errors: &mut ErrorList) {
     let first = tree::list(schema, &["allOf"]).first();
     let skip = Skip {
@@ -37,7 +37,8 @@ pub(super) fn restrictions(schema: &Value, path: &FieldPath, errors: &mut ErrorL
     alternatives(schema, skip, path, errors);
 }
 
-/// Where the two types of `x-kubernetes-int-or-string` are spelled out, which is allowed.
+/// Marks the `anyOf` lists that only spell out `x-kubernetes-int-or-string`. They may specify types, so they are
+/// skipped.
 #[derive(Clone, Copy, Default)]
 struct Skip {
     any_of: bool,
@@ -93,12 +94,12 @@ fn nested(schema: &Value, skip: Skip, path: &FieldPath, errors: &mut ErrorList) 
     }
 }
 
-/// Every field that a restriction of the whole object names is described by the schema.
+/// Checks that every field in the root's `allOf`, `anyOf`, `oneOf` and `not` is also in the structural schema.
 pub(super) fn complete(schema: &Value, path: &FieldPath, errors: &mut ErrorList) {
     described(schema, Some(schema), path, path, errors);
 }
 
-/// `restriction` stands at `from`, and is about what `schema` describes at `path`.
+/// Checks the nested schemas of `restriction`, which is at the path `from`, against `schema`, which is at `path`.
 fn described(
     restriction: &Value,
     schema: Option<&Value>,
@@ -150,7 +151,7 @@ mod tests {
         errors.iter().map(ToString::to_string).collect()
     }
 
-    /// As the snapshots of storage drivers are defined.
+    /// The CRDs of CSI volume snapshots use this pattern.
     #[test]
     fn a_number_or_text_may_have_a_type_as_well() {
         let size = json!({"type": "string", "pattern": "^[0-9]+$", "x-kubernetes-int-or-string": true});

@@ -1,4 +1,4 @@
-//! Structural schemas: every field has a type, and combinations only restrict (`pkg/apiserver/schema/validation.go`).
+//! Checks that a CRD's schema is structural: every field has a type (`pkg/apiserver/schema/validation.go`).
 
 use serde_json::Value;
 
@@ -6,7 +6,7 @@ use super::nested;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::tree;
 
-/// The position of a schema within another one.
+/// Whether a schema describes the root object, a list item or a field.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Level {
     Root,
@@ -28,7 +28,7 @@ pub(super) fn structural(schema: &Value, path: &FieldPath) -> ErrorList {
         let path = path.child("properties").key("metadata");
         errors.push(FieldError::forbidden(&path, why));
     }
-    // Rules can only be understood where the rest can.
+    // CEL rules can only be compiled against a valid structural schema.
     if errors.is_empty() {
         errors = crate::custom::check_rules(schema, path);
     }
@@ -99,7 +99,7 @@ fn validate_node(schema: &Value, level: Level, path: &FieldPath, errors: &mut Er
     }
 }
 
-/// How the items of a list are identified.
+/// Validates `x-kubernetes-list-type` and `x-kubernetes-list-map-keys`.
 fn lists(schema: &Value, kind: &str, path: &FieldPath, errors: &mut ErrorList) {
     let keys = tree::list(schema, &["x-kubernetes-list-map-keys"]);
     let keys_path = path.child("x-kubernetes-list-map-keys");

@@ -1,4 +1,4 @@
-//! PriorityLevelConfigurations.
+//! Validates PriorityLevelConfigurations.
 
 use super::{EXEMPT, mandatory};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
@@ -6,7 +6,7 @@ use crate::tree;
 use serde_json::Value;
 
 const MAX_QUEUES: i64 = 10_000_000;
-/// The bits of a flow's hash that can select its queues.
+/// The number of bits of a flow's hash that shuffle sharding can use.
 const HASH_BITS: f64 = 60.0;
 
 pub(in crate::validation) fn level(object: &Value) -> ErrorList {

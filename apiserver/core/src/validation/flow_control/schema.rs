@@ -1,4 +1,4 @@
-//! FlowSchemas.
+//! Validates FlowSchemas.
 
 use super::{EXEMPT, check, mandatory};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
@@ -208,7 +208,7 @@ fn not_empty(rule: &Value, field: &str, path: &FieldPath, why: &str) -> Option<F
         .then(|| FieldError::required(&path.child(field), why))
 }
 
-/// The errors of a list that contains `*`, or `None` for any other list.
+/// Checks that `*` is the only item of a list. Returns `None` if the list doesn't contain `*`.
 fn wildcard(rule: &Value, field: &str, path: &FieldPath, noun: &str) -> Option<ErrorList> {
     let items = tree::list(rule, &[field]);
     items.iter().find(|item| *item == "*")?;

@@ -1,4 +1,4 @@
-//! Rules for where a pod runs: affinity to nodes and pods, tolerations, spreading (`validateAffinity`,
+//! Validates node and pod affinity, tolerations and topology spread constraints (`validateAffinity`,
 //! `ValidateTolerations`, `validateTopologySpreadConstraints`).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,7 @@ pub(super) fn affinity(spec: &Value, path: &FieldPath) -> ErrorList {
             let path = path.child(PREFERRED).index(i);
             errors.extend(weight(term, &path));
             if let Some(preference) = tree::at(term, &["preference"]) {
-                // Values that are no label values are let through: they only never match.
+                // Invalid label values are allowed in preferred terms; they just never match.
                 errors.extend(node_term(preference, false, &path.child("preference")));
             }
         }
@@ -53,7 +53,7 @@ fn weight(term: &Value, path: &FieldPath) -> Option<FieldError> {
     (!(1..=100).contains(&weight)).then(|| FieldError::invalid(&path.child("weight"), weight, why))
 }
 
-/// A selector of nodes; also of volumes.
+/// Validates a `NodeSelector`, as used by pods, volumes and devices.
 pub(in super::super) fn node_selector(selector: &Value, path: &FieldPath) -> ErrorList {
     let path = path.child("nodeSelectorTerms");
     let terms = tree::list(selector, &["nodeSelectorTerms"]);
@@ -223,7 +223,7 @@ pub(super) fn tolerations(spec: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// The effect of a taint or toleration.
+/// Validates the effect of a taint or toleration.
 pub(in super::super) fn taint_effect(holder: &Value, path: &FieldPath) -> Option<FieldError> {
     let effects = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
     check::one_of(holder, "effect", path, &effects)
@@ -298,7 +298,7 @@ fn spread_keys(constraint: &Value, path: &FieldPath) -> ErrorList {
         let why = "must not be specified when labelSelector is not set";
         return vec![FieldError::forbidden(&path, why)];
     };
-    // Preparation has put each of the keys into an expression once.
+    // The create hook has added each key to the selector once, so a second occurrence comes from the user.
     let mut selected: BTreeSet<&str> = tree::strings(selector, &["matchLabels"])
         .map(|(key, _)| key)
         .collect();
@@ -319,7 +319,8 @@ fn spread_keys(constraint: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// Required terms of a gated pod may get more requirements, and nothing else (`validateNodeAffinityMutation`).
+/// Checks that an update of a gated pod only adds requirements to its required node affinity
+/// (`validateNodeAffinityMutation`).
 pub(super) fn narrowed(new: Option<&Value>, old: Option<&Value>, path: &FieldPath) -> ErrorList {
     let terms = |affinity: Option<&Value>| {
         let affinity = affinity.unwrap_or(&Value::Null);
@@ -337,7 +338,7 @@ pub(super) fn narrowed(new: Option<&Value>, old: Option<&Value>, path: &FieldPat
             let (before, now) = (tree::list(before, &[field]), tree::list(now, &[field]));
             now.starts_with(before)
         };
-        // A term without requirements selects nothing; one with some would select more.
+        // An empty term matches no node, so adding requirements to it would widen the selection.
         let widened = tree::is_empty(before) && !tree::is_empty(now);
         if widened || !kept("matchExpressions") || !kept("matchFields") {
             let why = "only additions are allowed (no mutations or deletions)";

@@ -1,4 +1,4 @@
-//! The three lists of containers of a pod (`validateContainers`, `validateInitContainers`,
+//! Validates the regular, init and ephemeral containers of a pod (`validateContainers`, `validateInitContainers`,
 //! `validateEphemeralContainers`).
 
 use std::collections::BTreeSet;
@@ -15,7 +15,7 @@ use crate::tree;
 pub(super) struct PodContext<'a> {
     pub spec: &'a Value,
     pub volumes: Volumes<'a>,
-    /// Names of `resourceClaims`.
+    /// The names of the pod's `resourceClaims`.
     pub claims: BTreeSet<&'a str>,
 }
 
@@ -73,7 +73,7 @@ fn init(context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
         if !name.is_empty() && !names.insert(name) {
             errors.push(FieldError::duplicate(&path.child("name"), name));
         }
-        // Init containers run one by one: each may have the ports of another.
+        // Init containers run one at a time, so they may use the same host ports.
         errors.extend(host_ports(container, &mut BTreeSet::new(), &path));
         if tree::text(container, &["restartPolicy"]) == "Always" {
             errors.extend(handlers::all(container, context.grace(), &path));
@@ -140,7 +140,7 @@ fn ephemeral(context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// Templates may keep an image such as `" "`, which something fills in later; pods may not.
+/// Rejects whitespace around a pod's image. Templates aren't checked, because they may use `" "` as a placeholder.
 pub(super) fn image_padding(container: &Value, path: &FieldPath) -> Option<FieldError> {
     let image = tree::text(container, &["image"]);
     let why = "must not have leading or trailing whitespace";
@@ -218,7 +218,7 @@ fn host_port(port: &Value) -> Option<i64> {
     tree::int(port, &["hostPort"]).filter(|number| *number != 0)
 }
 
-/// Two containers cannot have one port of the host.
+/// Reports host ports that are already in `taken`, and adds the container's to it.
 fn host_ports(container: &Value, taken: &mut BTreeSet<String>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     for (i, port) in tree::list(container, &["ports"]).iter().enumerate() {
@@ -262,12 +262,12 @@ fn resize_policy(container: &Value, spec: &Value, path: &FieldPath) -> ErrorList
     errors
 }
 
-/// Most rules of one container.
+/// The most `restartPolicyRules` that a container may have.
 const MAX_RESTART_RULES: usize = 20;
-/// Most exit codes of one rule.
+/// The most exit codes that a restart rule may list.
 const MAX_EXIT_CODES: usize = 255;
 
-/// A container's own policy, and its rules by exit code (`ContainerRestartRules`).
+/// Validates a container's `restartPolicy` and `restartPolicyRules` (`ContainerRestartRules`).
 fn restart_policy(container: &Value, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let policies = ["Always", "Never", "OnFailure"];

@@ -1,4 +1,4 @@
-//! Environment variables and the references they are filled from (`ValidateEnv`, `ValidateEnvFrom`).
+//! Validates environment variables and their sources (`ValidateEnv`, `ValidateEnvFrom`).
 
 use quantity::Quantity;
 use serde_json::Value;
@@ -29,7 +29,7 @@ pub(super) fn variables(container: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// The fields of a pod that variables of its containers can contain.
+/// The pod fields that the downward API can expose as environment variables.
 const FIELDS: [&str; 9] = [
     "metadata.name",
     "metadata.namespace",
@@ -128,13 +128,13 @@ pub(super) fn bulk_sources(container: &Value, path: &FieldPath) -> ErrorList {
             1 => continue,
             _ => "may not have more than one field specified at a time",
         };
-        // Upstream names the list, not its item.
+        // As in upstream, the error has the path of the list, not of the item.
         errors.push(FieldError::invalid(&list_path, "", why));
     }
     errors
 }
 
-/// A field of the pod; `allowed` are those without a subscript (`validateObjectFieldSelector`).
+/// Validates a `fieldRef`. `allowed` lists the supported paths without a subscript (`validateObjectFieldSelector`).
 pub(super) fn field_reference(reference: &Value, allowed: &[&str], path: &FieldPath) -> ErrorList {
     for field in ["apiVersion", "fieldPath"] {
         if let Some(error) = check::required(reference, field, path) {
@@ -218,7 +218,7 @@ fn divisor(reference: &Value, name: &str, path: &FieldPath) -> Option<FieldError
         name if name.starts_with("hugepages-") => ("hugepages", &UNITS),
         _ => return None,
     };
-    // A binary unit prints as a plain number below 1024: compare amounts.
+    // Compare amounts instead of strings, because a quantity can be written in several ways.
     let fits = divisor.is_zero() || units.iter().any(|unit| unit.parse::<Quantity>() == Ok(divisor));
     let list = if kind == "cpu" {
         "1m and 1".to_owned()

@@ -1,4 +1,4 @@
-//! Probes and lifecycle hooks: what asks a container something (`validateProbe`, `validateHandler`).
+//! Validates probes and lifecycle hooks (`validateProbe`, `validateHandler`).
 
 use serde_json::Value;
 
@@ -6,7 +6,7 @@ use super::super::check;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::tree;
 
-/// The three probes and two hooks of a container. `grace` is how long its pod may take to stop.
+/// Validates a container's probes and lifecycle hooks. `grace` is the pod's termination grace period in seconds.
 pub(super) fn all(container: &Value, grace: Option<i64>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     for hook in ["postStart", "preStop"] {

@@ -1,4 +1,4 @@
-//! Mounts and devices of containers (`ValidateVolumeMounts`, `ValidateVolumeDevices`).
+//! Validates the volume mounts and block devices of containers (`ValidateVolumeMounts`, `ValidateVolumeDevices`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,7 +49,7 @@ pub(super) fn mounts(container: &Value, volumes: &Volumes<'_>, path: &FieldPath)
     errors
 }
 
-/// Upstream reports some problems of an item at the list (`list_path`).
+/// Validates `subPath` and `subPathExpr`. As in upstream, some errors have the path of the list, `list_path`.
 fn sub_path(mount: &Value, of_image: bool, path: &FieldPath, list_path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let (plain, expanded) = (
@@ -61,7 +61,7 @@ fn sub_path(mount: &Value, of_image: bool, path: &FieldPath, list_path: &FieldPa
         errors.push(FieldError::invalid(&path.child("subPathExpr"), expanded, why));
     }
     for (field, text) in [("subPath", plain), ("subPathExpr", expanded)] {
-        // An image may be mounted in part since 1.33, but not by an expression.
+        // Image volumes support `subPath` since 1.33, but not `subPathExpr`.
         if of_image && field == "subPathExpr" && !text.is_empty() {
             let why = "not allowed in image volume sources";
             errors.push(FieldError::invalid(&path.child(field), text, why));

@@ -1,7 +1,7 @@
-//! Settings that depend on the operating system (`validateWindows`, `validateLinux`, `ValidateAppArmorPodAnnotations`).
+//! Validates OS-specific pod settings (`validateWindows`, `validateLinux`, `ValidateAppArmorPodAnnotations`).
 //!
 //! PodSecurity skips checks of Linux settings in Windows pods. That is safe only because they can't have any.
-//! Stored objects may break these rules, so an update is refused only for the errors that it adds.
+//! Stored objects may violate these rules, so an update is rejected only for the errors that it adds.
 
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::pod::{CONTAINER_LISTS, template_path};
@@ -9,12 +9,12 @@ use crate::tree;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// The start of the annotation with a container's AppArmor profile.
+/// The prefix of the annotation that sets a container's AppArmor profile.
 pub(super) const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
 
-/// What the pods of one operating system can't have.
+/// The fields that pods of one operating system may not set.
 struct ForbiddenFields {
-    /// Fields of the spec that can't be true.
+    /// The boolean fields of the pod spec that may not be true.
     switches: &'static [&'static str],
     spec: &'static [&'static str],
     pod_context: &'static [&'static str],

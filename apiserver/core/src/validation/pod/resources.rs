@@ -1,4 +1,4 @@
-//! Resource requests and limits, and the names of resources
+//! Validates resource requests, limits and names
 //! (`validateResourceRequirements` and `pkg/apis/core/helper/helpers.go`).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,7 @@ use super::super::check;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::{names, tree};
 
-/// Requests and limits of a container, or the overhead of a pod.
+/// Validates a container's requests, limits and claims.
 pub(super) fn container(resources: &Value, claims: &BTreeSet<&str>, path: &FieldPath) -> ErrorList {
     requirements(resources, path, container_name)
         .into_iter()
@@ -18,12 +18,12 @@ pub(super) fn container(resources: &Value, claims: &BTreeSet<&str>, path: &Field
         .collect()
 }
 
-/// Checks the resources that a pod needs in addition to its containers.
+/// Validates a pod's `overhead`.
 pub(super) fn overhead(amounts: &Value, path: &FieldPath) -> ErrorList {
     requirements(&serde_json::json!({"limits": amounts}), path, container_name)
 }
 
-/// Requests and limits of a pod as a whole.
+/// Validates pod-level requests and limits.
 pub(super) fn pod(spec: &Value, path: &FieldPath) -> ErrorList {
     let Some(resources) = tree::at(spec, &["resources"]).filter(|value| !tree::is_empty(value)) else {
         return ErrorList::new();
@@ -67,7 +67,7 @@ fn amount(resources: &Value, side: &str, name: &str) -> Option<Quantity> {
     tree::at(resources, &[side, name]).and_then(|value| Quantity::from_value(value).ok())
 }
 
-/// The largest amount that all containers request together: running concurrently, or while an init container runs
+/// Returns the peak total requests of the pod's containers, either while they run or while an init container runs
 /// (`AggregateContainerRequests`).
 fn container_requests(spec: &Value) -> BTreeMap<String, Quantity> {
     let requests = |container: &Value| -> BTreeMap<String, Quantity> {
@@ -163,7 +163,7 @@ fn within_limit(resources: &Value, name: &str, request: Quantity, path: &FieldPa
     ))
 }
 
-/// Not negative, and whole where only whole ones can be counted.
+/// Checks that a quantity isn't negative, and is an integer if the resource is counted in whole units.
 fn quantity_value(name: &str, quantity: Quantity, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     if quantity.is_negative() {
@@ -179,7 +179,7 @@ fn quantity_value(name: &str, quantity: Quantity, path: &FieldPath) -> ErrorList
     errors
 }
 
-/// Every amount of a map, by [`quantity_value`].
+/// Validates every quantity in a map with [`quantity_value`].
 pub(in super::super) fn quantities(holder: &Value, at: &[&str], path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     for (name, value) in tree::map(holder, at).into_iter().flatten() {
@@ -228,7 +228,7 @@ fn claim_names(resources: &Value, known: &BTreeSet<&str>, path: &FieldPath) -> E
     errors
 }
 
-/// Names without a domain that are resources.
+/// The standard resource names, which need no domain prefix.
 const STANDARD: [&str; 20] = [
     "cpu",
     "memory",
@@ -252,7 +252,7 @@ const STANDARD: [&str; 20] = [
     "services.loadbalancers",
 ];
 
-/// A name that some list of resources may have.
+/// Checks that a resource name is a standard one or fully qualified.
 pub(in super::super) fn resource_name(name: &str, path: &FieldPath) -> ErrorList {
     let errors = check::qualified_name(name, path);
     if !errors.is_empty() || name.contains('/') || is_standard(name) {
@@ -269,7 +269,7 @@ fn is_standard(name: &str) -> bool {
     STANDARD.contains(&name) || is_huge_page(name) || name.starts_with("requests.hugepages-")
 }
 
-/// A name that containers may request.
+/// Checks that containers may request the resource `name`.
 pub(in super::super) fn container_name(name: &str, path: &FieldPath) -> ErrorList {
     let mut errors = resource_name(name, path);
     let of_containers = matches!(name, "cpu" | "memory" | "ephemeral-storage") || is_huge_page(name);
@@ -306,12 +306,12 @@ fn is_extended(name: &str) -> bool {
         && names::qualified_name(&format!("requests.{name}")).is_empty()
 }
 
-/// More may be promised than there is.
+/// Whether the resource can be overcommitted, so that its request may be below its limit.
 pub(in super::super) fn allows_overcommit(name: &str) -> bool {
     is_native(name) && !is_huge_page(name)
 }
 
-/// Only whole ones exist.
+/// Whether the resource is counted in whole units.
 fn is_counted(name: &str) -> bool {
     matches!(
         name,

@@ -1,4 +1,5 @@
-//! Security settings of pods and containers (`validatePodSpecSecurityContext`, `ValidateSecurityContext`).
+//! Validates the security contexts of pods and containers (`validatePodSpecSecurityContext`,
+//! `ValidateSecurityContext`).
 
 use std::collections::BTreeSet;
 
@@ -8,7 +9,7 @@ use super::super::check;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::tree;
 
-/// By default, the users in a pod are users of the host.
+/// Whether the pod uses the host's user namespace, which is the default.
 fn host_users(spec: &Value) -> bool {
     tree::at(spec, &["hostUsers"]).and_then(Value::as_bool) != Some(false)
 }
@@ -135,7 +136,7 @@ pub(super) fn container(container: &Value, spec: &Value, path: &FieldPath) -> Er
     errors
 }
 
-/// Profiles of seccomp and AppArmor.
+/// Validates the seccomp and AppArmor profiles of a security context.
 fn profiles(context: &Value, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     for (field, kind) in [("seccompProfile", "seccomp"), ("appArmorProfile", "AppArmor")] {

@@ -17,7 +17,7 @@ const MAY_CHANGE: &str = "pod updates may not change fields other than `spec.con
                           `spec.tolerations` (only additions to existing tolerations),\
                           `spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
 
-/// An update of the pod itself.
+/// Validates an update of the main pod resource.
 pub(in super::super) fn update(new: &Value, old: &Value) -> ErrorList {
     let path = FieldPath::new("spec");
     let mut errors = any(new);
@@ -72,7 +72,7 @@ pub(in super::super) fn update(new: &Value, old: &Value) -> ErrorList {
     errors
 }
 
-/// Admission judges these annotations only when the pod is created.
+/// Rejects changes to the mirror pod and AppArmor annotations, which admission checks only when the pod is created.
 fn fixed_annotations(new: &Value, old: &Value) -> ErrorList {
     let at = ["metadata", "annotations"];
     let changed = tree::strings(old, &at)
@@ -93,7 +93,8 @@ fn fixed_annotations(new: &Value, old: &Value) -> ErrorList {
     changed.chain(added).filter_map(rejection).collect()
 }
 
-/// A deadline may be set and shortened. The flag means that nothing else needs to be checked.
+/// Checks that `activeDeadlineSeconds` is only set or reduced. The returned flag is true if validation should stop
+/// there.
 fn deadline(new: &Value, old: &Value, path: &FieldPath) -> Option<(FieldError, bool)> {
     let field = ["activeDeadlineSeconds"];
     let path = path.child(field[0]);
@@ -174,7 +175,7 @@ fn gated_changes(munged: &mut Value, old: &Value, path: &FieldPath) -> ErrorList
     errors
 }
 
-/// An update of `status`.
+/// Validates an update of a pod's `status` subresource.
 pub(in super::super) fn status(new: &Value, old: &Value) -> ErrorList {
     let mut errors = fixed_annotations(new, old);
     let path = FieldPath::new("status");
@@ -199,7 +200,7 @@ pub(in super::super) fn status(new: &Value, old: &Value) -> ErrorList {
     errors
 }
 
-/// A container that ended and is not to be restarted stays ended.
+/// Checks that a terminated container stays terminated unless its restart policy allows a restart.
 fn state_transitions(new: &Value, old: &Value, list: &str, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let now = tree::list(new, &["status", list]);
@@ -229,7 +230,7 @@ fn may_restart(pod: &Value, list: &str, name: &str, code: i64) -> bool {
     let all = ["containers", "initContainers"]
         .iter()
         .flat_map(|list| tree::list(pod, &["spec", list]));
-    // A rule of any container may restart all of them.
+    // A `RestartAllContainers` rule of any container can restart this one too.
     let restarts_all = all.clone().any(|container| {
         tree::list(container, &["restartPolicyRules"])
             .iter()
@@ -271,7 +272,7 @@ fn addresses(pod: &Value, list: &str, single: &str, path: &FieldPath) -> ErrorLi
     errors
 }
 
-/// An update of `ephemeralcontainers`: they may only be added.
+/// Validates an update of the `ephemeralcontainers` subresource, which may only add containers.
 pub(in super::super) fn ephemeral_containers(new: &Value, old: &Value) -> ErrorList {
     if tree::annotation(old, MIRROR).is_some() {
         let why = "static pods do not support ephemeral containers";
@@ -298,7 +299,7 @@ pub(in super::super) fn ephemeral_containers(new: &Value, old: &Value) -> ErrorL
     errors
 }
 
-/// An update of `resize`: cpu and memory of containers, and of the pod as a whole.
+/// Validates an update of the `resize` subresource, which may only change CPU and memory.
 pub(in super::super) fn resize(new: &Value, old: &Value) -> ErrorList {
     let path = FieldPath::new("spec");
     let rejection = if tree::annotation(old, MIRROR).is_some() {
@@ -364,7 +365,7 @@ pub(in super::super) fn resize(new: &Value, old: &Value) -> ErrorList {
     errors
 }
 
-/// Requests and limits that were there and aren't any more. `what` has them.
+/// Reports requests and limits that a resize removed. `what` names their owner in the message.
 fn removed(now: &Value, before: &Value, path: &FieldPath, what: &str) -> ErrorList {
     let mut errors = ErrorList::new();
     for side in ["requests", "limits"] {

@@ -1,4 +1,4 @@
-//! The volumes of a pod (`ValidateVolumes`, `validateVolumeSource`).
+//! Validates the volumes of a pod (`ValidateVolumes`, `validateVolumeSource`).
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use super::mounts::Volumes;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::{label_selector, names, tree};
 
-/// The kinds of sources, in the order in which upstream checks them.
+/// The volume sources, in the order in which upstream checks them.
 const SOURCES: [&str; 30] = [
     "emptyDir",
     "hostPath",
@@ -46,7 +46,7 @@ const SOURCES: [&str; 30] = [
     "image",
 ];
 
-/// The valid volumes and what is wrong with the others. `pod`: the name of a real pod; empty in a template.
+/// Returns the valid volumes, and the errors of the others. `pod` is the pod's name, or `None` for a template.
 pub(super) fn all<'a>(spec: &'a Value, pod: Option<&str>, path: &FieldPath) -> (Volumes<'a>, ErrorList) {
     let path = path.child("volumes");
     let (mut volumes, mut errors) = (Volumes::new(), ErrorList::new());
@@ -134,7 +134,7 @@ fn source(volume: &Value, pod: Option<&str>, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// Sources that pods and PersistentVolumes have in common, and those that are checked alone.
+/// Validates a volume source that needs no other part of the pod. PersistentVolumes use this too.
 pub(in super::super) fn plain_source(kind: &str, source: &Value, path: &FieldPath) -> ErrorList {
     let fields: &[&str] = match kind {
         "hostPath" => return host_path(source, path),
@@ -220,7 +220,7 @@ fn host_path(source: &Value, path: &FieldPath) -> ErrorList {
         .collect()
 }
 
-/// Secrets and config maps: the keys that become files.
+/// Validates a `secret` or `configMap` volume and its key-to-path items.
 fn items(kind: &str, source: &Value, path: &FieldPath) -> ErrorList {
     let name = if kind == "secret" { "secretName" } else { "name" };
     let mut errors: ErrorList = check::required(source, name, path).into_iter().collect();
@@ -252,7 +252,7 @@ fn downward(source: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// The fields of a pod that files can contain.
+/// The pod fields that the downward API can expose as files.
 const FIELDS: [&str; 5] = [
     "metadata.annotations",
     "metadata.labels",
@@ -302,7 +302,7 @@ fn projected(source: &Value, path: &FieldPath) -> ErrorList {
     for (i, source) in tree::list(source, &["sources"]).iter().enumerate() {
         let source_path = path.child("sources").index(i);
         let mut sources = 0;
-        // Files and what to name when one of them repeats another.
+        // Each projected file's path, with the value to report if the path is a duplicate.
         let mut written: Vec<(String, String)> = Vec::new();
         for kind in ["secret", "configMap"] {
             let Some(holder) = tree::at(source, &[kind]) else {
@@ -352,7 +352,7 @@ fn projected(source: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// Upstream reports the file of a token at the volume.
+/// Validates a `serviceAccountToken` projection. As in upstream, errors in its `path` are reported at the volume.
 fn token_source(token: &Value, volume_path: &FieldPath, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let seconds = tree::int(token, &["expirationSeconds"]).unwrap_or(0);

@@ -8,9 +8,9 @@ use super::{deprecated_label, deprecated_labels_in_term, fractional};
 use crate::field_error::FieldPath;
 use crate::tree;
 
-/// Files of a volume and ports of a pod are compared in pairs, so each is compared with only this many others.
+/// Volume paths and ports are compared pairwise. To bound the work, each is compared with at most this many others.
 const MAX_COMPARED: usize = 100;
-/// Warnings about such pairs, for one volume or for all ports.
+/// The most warnings about overlapping paths in one volume, or about overlapping ports in one pod.
 const MAX_PAIRS: usize = 16;
 
 const DEPRECATED_ANNOTATIONS: [(&str, &str); 3] = [
@@ -31,7 +31,7 @@ const SECCOMP: &str = "seccomp.security.alpha.kubernetes.io/pod";
 const CONTAINER_SECCOMP: &str = "container.seccomp.security.alpha.kubernetes.io/";
 const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
 
-/// Volume plugins of the older kind: since when deprecated, and since when without effect.
+/// Deprecated in-tree volume plugins, with the versions in which they were deprecated and stopped working.
 pub(super) const DEPRECATED_VOLUMES: [(&str, &str, &str); 8] = [
     ("photonPersistentDisk", "v1.11", "v1.16"),
     ("scaleIO", "v1.16", "v1.22"),
@@ -45,7 +45,7 @@ pub(super) const DEPRECATED_VOLUMES: [(&str, &str, &str); 8] = [
 
 const SELECTOR: &str = "a null labelSelector results in matching no pod";
 
-/// `pod`: a pod, or the template at `at`.
+/// Returns the warnings for a pod, or for the pod template at the path `at`.
 pub(super) fn for_pod(pod: &Value, at: &FieldPath) -> Vec<String> {
     let Some(spec) = pod.get("spec") else {
         return Vec::new();
@@ -98,7 +98,7 @@ fn containers<'a>(spec: &'a Value, path: &FieldPath) -> Vec<(&'a Value, FieldPat
         .collect()
 }
 
-/// Node selectors, affinities and spread constraints.
+/// Warns about deprecated labels and null selectors in node selectors, affinities and spread constraints.
 fn placement(spec: &Value, path: &FieldPath) -> Vec<String> {
     let mut warnings = Vec::new();
     for (key, _) in tree::map(spec, &["nodeSelector"]).into_iter().flatten() {
@@ -216,7 +216,7 @@ fn volumes(spec: &Value, path: &FieldPath) -> Vec<String> {
     warnings
 }
 
-/// Two files of a volume at one path, or one below the other: the later hides the earlier, or the volume can't be made.
+/// Warns about files of a volume with equal or nested paths, which hide each other or make the mount fail.
 fn overlapping_paths(volume: &Value) -> Vec<String> {
     let name = tree::text(volume, &["name"]);
     let mut warnings = Vec::new();
@@ -263,7 +263,7 @@ fn overlapping_paths(volume: &Value) -> Vec<String> {
     for source in tree::list(volume, &["projected", "sources"]) {
         for (kind, word) in [("configMap", "ConfigMap"), ("secret", "Secret")] {
             if let Some(source) = tree::at(source, &[kind]) {
-                // Each file gets a copy, and validation doesn't limit the length of this name.
+                // Truncate the name: it is copied for each file, and validation doesn't limit its length.
                 let from = format!(" ({word} \"{:.253}\")", tree::text(source, &["name"]));
                 projected.extend(files(source, &from));
             }
@@ -280,7 +280,7 @@ fn overlapping_paths(volume: &Value) -> Vec<String> {
     warnings
 }
 
-/// A variable that is given twice hides its first value, unless the second is made of it.
+/// Warns about duplicate environment variables, unless the later value references the earlier one.
 fn hidden_variables(container: &Value, path: &FieldPath) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut seen = BTreeSet::new();
@@ -299,7 +299,7 @@ fn hidden_variables(container: &Value, path: &FieldPath) -> Vec<String> {
     warnings
 }
 
-/// Ports of all containers together: they share the pod's address.
+/// Warns about conflicting ports across all containers, which share the pod's IP address.
 fn ports(spec: &Value, path: &FieldPath) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut seen: Vec<(&Value, FieldPath)> = Vec::new();

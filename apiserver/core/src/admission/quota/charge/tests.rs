@@ -2,7 +2,7 @@ use super::QuotaCharge;
 use crate::Registry;
 use serde_json::{Value, json};
 
-/// The message of a refusal, or what is used afterwards; `None` if the quota doesn't count the write.
+/// Returns the new usage or the rejection message, or `None` if the quota ignores the write.
 fn charged(
     (group, resource): (&str, &str),
     quota: &Value,
@@ -50,7 +50,7 @@ fn a_quota_counts_what_is_used_and_rejects_the_rest() {
         charged(PODS, &quota, &pod(json!({})), None),
         Err("pods \"p\" is forbidden: failed quota: q: must specify requests.cpu for: c".to_owned())
     );
-    // Asked for by the pod as a whole.
+    // Pod-level resources are charged too.
     let mut whole = pod(json!({}));
     whole["spec"]["resources"] = json!({"requests": {"cpu": "100m"}});
     let used = charged(PODS, &quota, &whole, None)
@@ -67,7 +67,7 @@ fn a_quota_without_a_count_rejects_requests() {
         error,
         "pods \"p\" is forbidden: status unknown for quota: q, resources: pods"
     );
-    // Of other kinds it says nothing.
+    // The quota ignores other kinds.
     assert_eq!(charged(("", "configmaps"), &fresh, &json!({}), None), Ok(None));
 }
 
@@ -91,7 +91,7 @@ fn objects_of_every_kind_can_be_counted() {
             error.contains(&format!("requested: {name}=1, used: {name}=1")),
             "{error}"
         );
-        // An update adds nothing.
+        // An update isn't charged.
         let object = json!({"metadata": {"name": "o"}});
         assert_eq!(
             charged((group, resource), &full, &object, Some(&object)),
