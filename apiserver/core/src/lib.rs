@@ -18,6 +18,7 @@ pub mod field_error;
 pub mod field_selector;
 pub mod field_validation;
 pub mod flow_control;
+mod group_resource;
 pub mod label_selector;
 pub mod limits;
 pub mod metadata;
@@ -40,8 +41,9 @@ pub mod usage;
 pub mod validation;
 
 pub use field_error::{ErrorList, FieldError, FieldErrorKind, FieldPath};
+pub use group_resource::{GroupResource, GroupVersionResource};
 pub use kubeschema::GroupVersionKind;
 pub use registry::Registry;
 pub use request_info::RequestInfo;
-pub use resource::{GroupResource, GroupVersionResource, Resource};
+pub use resource::Resource;
 pub use status::{ApiError, Reason};

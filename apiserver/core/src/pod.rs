@@ -1,7 +1,9 @@
 //! Facts about pods that validation, admission and authorization share.
 
+mod qos;
 mod references;
 
+pub(crate) use qos::qos_class;
 pub(crate) use references::{Kind, Location, Reference, references};
 
 use crate::tree;

@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::GroupVersionKind;
-use crate::resource::{GroupResource, GroupVersionResource, Resource};
+use crate::group_resource::{GroupResource, GroupVersionResource};
+use crate::resource::Resource;
 
 pub use aggregated_resources::aggregated_resources;
 pub use discovery_table::built_in_resources;

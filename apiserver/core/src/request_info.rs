@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use crate::field_selector;
-use crate::resource::{GroupResource, GroupVersionResource};
+use crate::group_resource::{GroupResource, GroupVersionResource};
 
 /// The verb and the target of an HTTP request, parsed from its method and URL.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]

@@ -1,4 +1,4 @@
-//! API group, version and resource names, and the description of a served resource.
+//! The description of a served API resource: its names, verbs, schema, storage keys and strategy.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,55 +7,8 @@ use kubeschema::{GroupVersionKind, Schema};
 
 use crate::custom::CustomVersion;
 use crate::field_selector::FieldRule;
+use crate::group_resource::{GroupResource, GroupVersionResource};
 use crate::strategy::Strategy;
-
-/// An API group and a resource. It prints as `deployments.apps`, or as `pods` for the core group.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct GroupResource {
-    pub group: String,
-    pub resource: String,
-}
-
-impl GroupResource {
-    pub fn new(group: &str, resource: &str) -> Self {
-        Self {
-            group: group.to_owned(),
-            resource: resource.to_owned(),
-        }
-    }
-}
-
-impl fmt::Display for GroupResource {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.group.is_empty() {
-            f.write_str(&self.resource)
-        } else {
-            write!(f, "{}.{}", self.resource, self.group)
-        }
-    }
-}
-
-/// A resource in one version of its group.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct GroupVersionResource {
-    pub group: String,
-    pub version: String,
-    pub resource: String,
-}
-
-impl GroupVersionResource {
-    pub fn new(group: &str, version: &str, resource: &str) -> Self {
-        Self {
-            group: group.to_owned(),
-            version: version.to_owned(),
-            resource: resource.to_owned(),
-        }
-    }
-
-    pub fn group_resource(&self) -> GroupResource {
-        GroupResource::new(&self.group, &self.resource)
-    }
-}
 
 /// A subresource endpoint of a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]

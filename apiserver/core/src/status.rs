@@ -8,7 +8,7 @@ use std::fmt;
 use serde_json::{Map, Value, json};
 
 use crate::field_error::{FieldError, aggregate, quote};
-use crate::resource::GroupResource;
+use crate::group_resource::GroupResource;
 
 /// The machine-readable reason of a failure (`metav1.StatusReason`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,7 +13,6 @@ use serde_json::Value;
 use crate::field_error::ErrorList;
 
 pub use built_in::built_in;
-pub(crate) use hooks::qos_class;
 
 /// How the objects of a resource are deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Rejects new objects in missing or terminating namespaces, and the deletion of system namespaces.
 
 use super::{Objects, Operation, Request};
-use crate::resource::GroupResource;
+use crate::group_resource::GroupResource;
 use crate::status::{ApiError, Cause};
 use crate::tree;
 

@@ -7,7 +7,7 @@ mod tokens;
 
 use super::{Context, Objects, Operation, Request, certificates};
 use crate::authorization::{NODE_LEASE_NAMESPACE, node_name_of};
-use crate::resource::GroupResource;
+use crate::group_resource::GroupResource;
 use crate::status::ApiError;
 use crate::tree;
 use serde_json::Value;

@@ -1,7 +1,8 @@
 //! The attributes of a write request that webhooks and policies receive.
 
 use super::Operation;
-use crate::resource::{GroupVersionResource, Resource};
+use crate::group_resource::GroupVersionResource;
+use crate::resource::Resource;
 use crate::{GroupVersionKind, tree};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;

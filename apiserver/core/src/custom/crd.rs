@@ -16,7 +16,8 @@ use super::strategy::CustomStrategy;
 use crate::GroupVersionKind;
 use crate::discovery::compare_versions;
 use crate::field_selector::FieldRule;
-use crate::resource::{GroupVersionResource, Resource, Subresource};
+use crate::group_resource::GroupVersionResource;
+use crate::resource::{Resource, Subresource};
 use crate::table::{TableOptions, table_with};
 
 /// The JSON of a CRD, shared without copying.

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use crate::field_selector::FieldRule;
-use crate::resource::{GroupVersionResource, Resource, Subresource};
+use crate::group_resource::GroupVersionResource;
+use crate::resource::{Resource, Subresource};
 use crate::strategy::Plain;
 use crate::{GroupVersionKind, tree};
 

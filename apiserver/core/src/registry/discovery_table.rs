@@ -7,7 +7,8 @@ use kubeschema::{DiscoveryResource, discovery};
 use crate::GroupVersionKind;
 use crate::custom::crd_strategy;
 use crate::field_selector::FieldRule;
-use crate::resource::{GroupVersionResource, Resource, Subresource};
+use crate::group_resource::GroupVersionResource;
+use crate::resource::{Resource, Subresource};
 use crate::strategy::{Strategy, built_in};
 
 /// Every resource that is served by default.

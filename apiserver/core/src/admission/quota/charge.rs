@@ -2,9 +2,10 @@
 
 use super::{OF_CLASS, OF_DEVICES, QuotaUsage, count_name, plain_name, quota_usage};
 use crate::admission::pod_resources::{amounts, has_pod_level_resources};
-use crate::resource::{GroupResource, Resource};
+use crate::group_resource::GroupResource;
+use crate::pod::qos_class;
+use crate::resource::Resource;
 use crate::status::ApiError;
-use crate::strategy::qos_class;
 use crate::tree;
 use quantity::Quantity;
 use serde_json::Value;

@@ -9,7 +9,7 @@ use super::super::check;
 use super::platform::APP_ARMOR;
 use super::{MIRROR, affinity, any};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::strategy::qos_class;
+use crate::pod::qos_class;
 use crate::tree;
 
 const MAY_CHANGE: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
