@@ -1,7 +1,7 @@
-//! Defaulting: what the server fills in where the user said nothing.
+//! Defaulting: sets the fields that the user left unset.
 //!
-//! Follows `pkg/apis/*/*/defaults.go` (1.36). Each function is idempotent: objects read from the store pass
-//! through again, so that a default added by a newer release appears on old objects.
+//! Follows `pkg/apis/*/*/defaults.go` (1.36). Each function is idempotent. Objects read from the store are defaulted
+//! again, so that a default added by a newer release appears on old objects.
 
 mod batch;
 mod devices;
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use crate::tree;
 
-pub(crate) use devices::note_taint_times;
+pub(crate) use devices::set_taint_times;
 pub use pod::pod_spec;
 
 /// Fills in the defaults of a built-in resource.
@@ -58,7 +58,7 @@ pub fn apply(group: &str, plural: &str, object: &mut Value) {
         ("storage.k8s.io", "storageclasses") => storage::class(object),
         ("storage.k8s.io", "csidrivers") => storage::csi_driver(object),
         ("admissionregistration.k8s.io", _) => extension::admission(plural, object),
-        ("apiextensions.k8s.io", "customresourcedefinitions") => extension::definition(object),
+        ("apiextensions.k8s.io", "customresourcedefinitions") => extension::crd(object),
         ("apiregistration.k8s.io", "apiservices") => extension::api_service(object),
         ("flowcontrol.apiserver.k8s.io", "flowschemas") => extension::flow_schema(object),
         ("flowcontrol.apiserver.k8s.io", "prioritylevelconfigurations") => extension::priority_level(object),
@@ -82,7 +82,7 @@ fn canonical_quantity(value: &mut Value) {
     }
 }
 
-/// `stringData` is write-only: it goes into `data`, encoded.
+/// Defaults a Secret, and moves the write-only `stringData` into `data` as base64.
 fn secret(object: &mut Value) {
     use base64::Engine;
     tree::set_default_text(object, "type", "Opaque");
@@ -118,8 +118,8 @@ fn node(object: &mut Value) {
     }
 }
 
-/// `SetDefaults_LimitRangeItem`: a container's default limit is its maximum, its default request its default limit
-/// and else its minimum.
+/// For containers, `default` defaults to `max`, and `defaultRequest` to `default` or else `min`
+/// (`SetDefaults_LimitRangeItem`).
 fn limit_range(object: &mut Value) {
     for item in tree::list_mut(object, &["spec", "limits"]) {
         for field in ["max", "min", "default", "defaultRequest", "maxLimitRequestRatio"] {

@@ -1,7 +1,7 @@
-//! Refuses objects in namespaces that don't exist or are being deleted, and the deletion of system namespaces.
+//! Rejects new objects in missing or terminating namespaces, and the deletion of system namespaces.
 
 use super::{Objects, Operation, Request};
-use crate::resource::GroupResource;
+use crate::group_resource::GroupResource;
 use crate::status::{ApiError, Cause};
 use crate::tree;
 
@@ -14,9 +14,9 @@ pub(super) fn check(request: &Request<'_>, objects: &dyn Objects) -> Result<(), 
         }
         return Ok(());
     }
-    // While a namespace is being emptied, existing objects can still be deleted and updated.
-    let asks_only = request.concerns("authorization.k8s.io", "localsubjectaccessreviews");
-    if request.namespace.is_empty() || request.operation != Operation::Create || asks_only {
+    // Existing objects in a terminating namespace can still be updated and deleted.
+    let is_access_review = request.concerns("authorization.k8s.io", "localsubjectaccessreviews");
+    if request.namespace.is_empty() || request.operation != Operation::Create || is_access_review {
         return Ok(());
     }
     let Some(namespace) = objects.get("", "namespaces", "", request.namespace) else {

@@ -1,4 +1,4 @@
-//! Every pod runs as a service account and gets its token, the cluster's root and its namespace mounted.
+//! Assigns each pod a service account, and mounts its token, the cluster's CA certificate and the namespace name.
 //! Follows `plugin/pkg/admission/serviceaccount/admission.go`.
 
 use super::{Context, Request, mountable_secrets};
@@ -77,9 +77,9 @@ fn account_of(request: &Request<'_>, pod: &Value, context: &Context<'_>) -> Resu
         })
 }
 
-/// A static pod has no credentials, whoever creates its mirror.
+/// Rejects mirror pods that reference credentials, whoever creates them.
 fn mirror(request: &Request<'_>, pod: &Value) -> Result<(), ApiError> {
-    let refused = pod::references(pod)
+    let violation = pod::references(pod)
         .iter()
         .find_map(|reference| match reference.kind {
             Kind::ServiceAccount => Some("reference service accounts"),
@@ -87,7 +87,7 @@ fn mirror(request: &Request<'_>, pod: &Value) -> Result<(), ApiError> {
             Kind::Token => Some("use ServiceAccountToken volume projections"),
             _ => None,
         });
-    refused.map_or(Ok(()), |what| {
+    violation.map_or(Ok(()), |what| {
         Err(request.forbidden(format!("a mirror pod may not {what}")))
     })
 }

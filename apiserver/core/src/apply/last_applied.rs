@@ -1,5 +1,5 @@
-//! The way from client-side to server-side apply: `kubectl` may take fields that its own last-applied annotation
-//! still describes, and keeps that annotation fresh.
+//! Migration from client-side to server-side apply: `kubectl` may take over fields that still match its last-applied
+//! annotation, and the annotation is kept up to date.
 //!
 //! Follows `managedfields/internal/{lastappliedmanager,lastappliedupdater}.go`.
 
@@ -9,25 +9,25 @@ use serde_json::Value;
 use super::compare::compare;
 use super::typed::{Node, to_field_set};
 use super::updater::Conflicts;
-use super::{filled, settle};
+use super::{canonicalize, filled};
 use crate::tree;
 
 const ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// The conflicts that the annotation of the live object does not excuse.
+/// Drops the conflicts on fields that still match the live object's last-applied annotation, and returns the rest.
 pub(super) fn without_allowed(
     schema: Option<Schema<'_>>,
     live: &Value,
     conflicts: Conflicts,
     api_version: &str,
 ) -> Conflicts {
-    let node = Node::of(schema);
+    let node = Node::new(schema);
     let text = tree::annotation(live, ANNOTATION).unwrap_or_default();
     let Ok(mut applied) = kubeschema::json::parse(text.as_bytes()) else {
         return conflicts;
     };
     if let Some(schema) = schema {
-        settle(&mut applied, schema);
+        canonicalize(&mut applied, schema);
     }
     if tree::text(&applied, &["apiVersion"]) != api_version {
         return conflicts;

@@ -1,4 +1,4 @@
-//! The objects that a node may access: itself, its pods, and the objects to which they refer.
+//! The node authorizer: a node may access itself, its pods, and the objects that those pods reference.
 //!
 //! Follows `plugin/pkg/auth/authorizer/node/node_authorizer.go` of Kubernetes 1.36. The admission plugin
 //! NodeRestriction is the second half of the protection: it restricts what a node may *write* to these objects.
@@ -13,16 +13,16 @@ const NODE_PREFIX: &str = "system:node:";
 const NODES_GROUP: &str = "system:nodes";
 pub(crate) const NODE_LEASE_NAMESPACE: &str = "kube-node-lease";
 
-/// The node whose agent is `user`, or `None`. The name is empty for the user `system:node:`.
+/// Returns the node name if `user` is a node identity. The name is empty for the user `system:node:`.
 pub fn node_name_of<'a>(user: Subject<'a>) -> Option<&'a str> {
     let name = user.name.strip_prefix(NODE_PREFIX)?;
     user.in_group(NODES_GROUP).then_some(name)
 }
 
-/// Decides for node identities; has no opinion on anyone else.
+/// Authorizes requests from nodes, and has no opinion on other users.
 #[derive(Debug, Clone, Default)]
 pub struct NodeAuthorizer {
-    /// The rights of every node, independent of its pods: the rules of the cluster role `system:node`.
+    /// The permissions of every node, regardless of its pods: the rules of the ClusterRole `system:node`.
     pub rules: Vec<Rule>,
 }
 
@@ -34,12 +34,12 @@ impl NodeAuthorizer {
         if node.is_empty() {
             return Decision::NoOpinion(format!("unknown node for user \"{}\"", attributes.user.name));
         }
-        let verdict = if attributes.resource_request {
+        let outcome = if attributes.resource_request {
             guarded(node, attributes, graph)
         } else {
             None
         };
-        match verdict {
+        match outcome {
             Some(Ok(())) => Decision::Allow(String::new()),
             Some(Err(reason)) => Decision::NoOpinion(reason),
             None if self.rules.iter().any(|rule| rule.allows(attributes)) => Decision::Allow(String::new()),
@@ -48,9 +48,9 @@ impl NodeAuthorizer {
     }
 }
 
-/// The verdict on resources that are guarded by the graph; `None` for all others.
+/// Authorizes access to resources that have node-specific rules. Returns `None` for all other resources.
 fn guarded(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Option<Result<(), String>> {
-    let verdict = match (a.api_group, a.resource) {
+    let outcome = match (a.api_group, a.resource) {
         ("", "secrets") => readable(node, a, graph.pods_use_secret(node, a.namespace, a.name)),
         ("", "configmaps") => readable(node, a, graph.pods_use_config_map(node, a.namespace, a.name)),
         ("", "persistentvolumeclaims") if a.subresource == "status" => match a.verb {
@@ -71,7 +71,7 @@ fn guarded(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Option<Result<(
         ("", "pods") => pod(node, a, graph),
         _ => return None,
     };
-    Some(verdict)
+    Some(outcome)
 }
 
 fn related(node: &str, a: &Attributes<'_>, found: bool) -> Result<(), String> {
@@ -157,7 +157,7 @@ fn slices(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Result<(), Strin
         .iter()
         .any(|(field, value)| field == "spec.nodeName" && value == node);
     match a.verb {
-        // Admission checks the body.
+        // NodeRestriction admission checks that the new slice belongs to this node.
         "create" => Ok(()),
         "get" | "update" | "patch" | "delete" => related(node, a, graph.has_slice(node, a.name)),
         "list" | "watch" | "deletecollection" if selects_own => Ok(()),
@@ -184,7 +184,7 @@ fn pod(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Result<(), String> 
         ("", "get") => related(node, a, graph.runs_pod(node, a.namespace, a.name)),
         ("", "list" | "watch") if selects_own => Ok(()),
         ("", "list" | "watch") => related(node, a, graph.runs_pod(node, a.namespace, a.name)),
-        // Mirror pods; the body is checked at admission, as is whose pod is deleted, patched or evicted.
+        // NodeRestriction admission checks that a new pod is a mirror pod, and that other pods belong to this node.
         ("", "create" | "delete") | ("status", "update" | "patch") | ("eviction", "create") => Ok(()),
         _ => Err(format!("node '{node}' cannot {} {}", a.verb, a.full_resource())),
     }
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_mirror_pod_gives_no_rights_on_what_it_names() {
+    fn a_stored_mirror_pod_gives_no_permissions_on_what_it_names() {
         let mut graph = NodeGraph::default();
         graph.upsert_pod(&json!({
             "metadata": {"namespace": "ns", "name": "p", "annotations": {"kubernetes.io/config.mirror": ""}},
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_left_gives_no_more_rights() {
+    fn a_pod_that_left_gives_no_more_permissions() {
         let mut graph = graph();
         graph.remove_pod("ns", "p");
         assert!(!graph.pods_use_secret("n1", "ns", "mounted"));

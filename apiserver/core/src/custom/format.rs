@@ -1,4 +1,4 @@
-//! Formats of texts that schemas name (`kube-openapi/pkg/validation/strfmt`, 1.36).
+//! Validates the string formats of OpenAPI schemas (`kube-openapi/pkg/validation/strfmt`, 1.36).
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -9,7 +9,7 @@ use ipnet::IpNet;
 use crate::names;
 
 /// Whether `text` has the format. Unknown formats accept everything.
-pub(super) fn fits(format: &str, text: &str) -> bool {
+pub(super) fn is_valid(format: &str, text: &str) -> bool {
     match format.replace('-', "").as_str() {
         "byte" => STANDARD.decode(text).is_ok(),
         "cidr" => text.parse::<IpNet>().is_ok(),
@@ -73,7 +73,7 @@ fn is_uuid(text: &str, version: Option<char>) -> bool {
         && version.is_none_or(|version| digits.chars().nth(12) == Some(version))
 }
 
-/// `1h30m`, `-1.5s`, `22 ns`, `3 days`.
+/// Whether `text` is a duration such as `1h30m`, `-1.5s`, `22 ns` or `3 days`.
 fn is_duration(text: &str) -> bool {
     const UNITS: [&str; 24] = [
         "ns",

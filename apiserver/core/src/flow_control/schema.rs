@@ -7,11 +7,11 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-/// Takes whatever no other schema takes.
+/// The FlowSchema and priority level for requests that match no other schema.
 const CATCH_ALL: &str = "catch-all";
 const ACCOUNT: &str = "system:serviceaccount:";
 
-/// A request as schemas see it.
+/// The attributes of a request that FlowSchemas match on.
 #[derive(Debug, Clone, Copy)]
 pub struct FlowRequest<'a> {
     pub user: Subject<'a>,
@@ -23,25 +23,25 @@ pub struct FlowRequest<'a> {
 pub struct Flow {
     pub schema: String,
     pub level: String,
-    /// Empty while the defaults hold that no object in the store stands for.
+    /// The FlowSchema's UID; empty while built-in defaults are used instead of stored objects.
     pub schema_uid: String,
     pub level_uid: String,
-    /// The same for requests that one client, or one namespace, makes: they wait in the same few queues.
+    /// The flow's hash. Requests of one user or namespace have the same hash, and so wait in the same few queues.
     pub hash: u64,
 }
 
 #[derive(Debug, Clone, Default)]
 pub struct FlowSchemas {
-    /// The first that matches first.
+    /// The FlowSchemas, sorted by matching precedence.
     schemas: Vec<Value>,
-    /// By name.
+    /// The UID of each priority level, by name.
     level_uids: BTreeMap<String, String>,
 }
 
 impl FlowSchemas {
-    /// `levels`: the PriorityLevelConfigurations.
+    /// Sorts the schemas by precedence. `levels` are the PriorityLevelConfigurations.
     pub fn new(mut schemas: Vec<Value>, levels: &[Value]) -> Self {
-        // A schema without its level is ignored. Otherwise all of its requests would be refused.
+        // Ignore a schema whose priority level doesn't exist. Otherwise all of its requests would be rejected.
         schemas.retain(|schema| {
             let wanted = tree::text(schema, &["spec", "priorityLevelConfiguration", "name"]);
             levels.iter().any(|level| tree::name(level) == wanted)
@@ -88,7 +88,10 @@ impl FlowSchemas {
 
 fn matches(rule: &Value, request: &FlowRequest<'_>) -> bool {
     let subjects = tree::list(rule, &["subjects"]);
-    if !subjects.iter().any(|subject| is_meant(subject, request.user)) {
+    if !subjects
+        .iter()
+        .any(|subject| matches_subject(subject, request.user))
+    {
         return false;
     }
     if request.info.is_resource_request {
@@ -106,7 +109,7 @@ fn matches(rule: &Value, request: &FlowRequest<'_>) -> bool {
     }
 }
 
-fn is_meant(subject: &Value, user: Subject<'_>) -> bool {
+fn matches_subject(subject: &Value, user: Subject<'_>) -> bool {
     let is = |wanted: &str, name: &str| wanted == "*" || wanted == name;
     match tree::text(subject, &["kind"]) {
         "User" => is(tree::text(subject, &["user", "name"]), user.name),
@@ -127,7 +130,7 @@ fn is_meant(subject: &Value, user: Subject<'_>) -> bool {
     }
 }
 
-/// The list names the value, or everything.
+/// Whether the rule's `list` contains `value` or `*`.
 fn has(rule: &Value, list: &str, value: &str) -> bool {
     let mut items = tree::list(rule, &[list]).iter().filter_map(Value::as_str);
     items.any(|item| item == "*" || item == value)
@@ -138,12 +141,12 @@ fn matches_resource(rule: &Value, info: &RequestInfo) -> bool {
         "" => info.resource.clone(),
         subresource => format!("{}/{subresource}", info.resource),
     };
-    let place = if info.namespace.is_empty() {
+    let in_scope = if info.namespace.is_empty() {
         tree::flag(rule, &["clusterScope"])
     } else {
         has(rule, "namespaces", &info.namespace)
     };
-    place
+    in_scope
         && has(rule, "verbs", &info.verb)
         && has(rule, "apiGroups", &info.api_group)
         && has(rule, "resources", &resource)

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use kubeschema::{DiscoveryResource, discovery};
 
 use crate::GroupVersionKind;
-use crate::custom::definition_strategy;
+use crate::custom::crd_strategy;
 use crate::field_selector::FieldRule;
-use crate::resource::{GroupVersionResource, Resource, Subresource};
+use crate::group_resource::GroupVersionResource;
+use crate::resource::{Resource, Subresource};
 use crate::strategy::{Strategy, built_in};
 
 /// Every resource that is served by default.
@@ -62,12 +63,12 @@ fn resource(group: &str, version: &str, found: &DiscoveryResource) -> Resource {
 fn strategy(group: &str, plural: &str) -> Arc<dyn Strategy> {
     let general = built_in(group, plural);
     match (group, plural) {
-        ("apiextensions.k8s.io", "customresourcedefinitions") => definition_strategy(general),
+        ("apiextensions.k8s.io", "customresourcedefinitions") => crd_strategy(general),
         _ => general,
     }
 }
 
-/// The version in which objects are stored. Two pairs of resources share their objects.
+/// Returns the storage version of a kind. Events and HPAs are served in two versions but stored in one.
 fn storage_kind(group: &str, version: &str, kind: &str) -> GroupVersionKind {
     match (group, kind) {
         ("events.k8s.io", "Event") => GroupVersionKind::new("", "v1", "Event"),

@@ -1,4 +1,4 @@
-//! Services (`ValidateService`, `ValidateServiceUpdate`).
+//! Validates Services (`ValidateService`, `ValidateServiceUpdate`).
 
 use std::collections::BTreeSet;
 
@@ -23,7 +23,7 @@ fn is_headless(service: &Value) -> bool {
     texts(service, "clusterIPs") == ["None"]
 }
 
-fn reachable_from_outside(service: &Value) -> bool {
+fn is_externally_accessible(service: &Value) -> bool {
     matches!(kind(service), "LoadBalancer" | "NodePort")
         || (kind(service) == "ClusterIP" && !texts(service, "externalIPs").is_empty())
 }
@@ -133,7 +133,7 @@ fn ports(service: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// A day.
+/// The longest session affinity timeout: one day.
 const MAX_AFFINITY_SECONDS: i64 = 86_400;
 
 fn affinity(spec: &Value, path: &FieldPath) -> ErrorList {
@@ -168,7 +168,8 @@ fn affinity(spec: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// `clusterIP`, `clusterIPs`, `ipFamilies` and `ipFamilyPolicy` agree (`ValidateServiceClusterIPsRelatedFields`).
+/// Checks that `clusterIP`, `clusterIPs`, `ipFamilies` and `ipFamilyPolicy` agree
+/// (`ValidateServiceClusterIPsRelatedFields`).
 fn cluster_ips(service: &Value, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     if kind(service) == "ExternalName" {
@@ -284,7 +285,7 @@ fn traffic(service: &Value, path: &FieldPath) -> ErrorList {
     let spec = service.get("spec").unwrap_or(&Value::Null);
     let policies = ["Cluster", "Local"];
     let external = tree::text(spec, &["externalTrafficPolicy"]);
-    if reachable_from_outside(service) {
+    if is_externally_accessible(service) {
         errors.extend(check::one_of(spec, "externalTrafficPolicy", path, &policies));
     } else if !external.is_empty() {
         let why = "may only be set for externally-accessible services";
@@ -325,7 +326,7 @@ fn traffic(service: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// The primary address stays. A second one may be added and removed.
+/// Validates an update of a Service. The primary cluster IP is immutable; a secondary one may be added or removed.
 pub(super) fn update(new: &Value, old: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let path = FieldPath::new("spec");
@@ -381,7 +382,7 @@ fn list_update(new: &Value, old: &Value, field: &str, one: &str, path: &FieldPat
     errors
 }
 
-/// The addresses of a load balancer.
+/// Validates the load balancer addresses in a Service's status.
 pub(super) fn status(service: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let list = tree::list(service, &["status", "loadBalancer", "ingress"]);

@@ -1,4 +1,4 @@
-//! A node writes its own Node, except for what steers pods to it.
+//! A node may write its own Node object, except for taints, owner references and protected labels.
 
 use super::Write;
 use crate::admission::Operation;
@@ -6,7 +6,7 @@ use crate::status::ApiError;
 use crate::tree;
 use serde_json::Value;
 
-/// Labels under this domain are for administrators only.
+/// Only administrators may set labels under this domain.
 const RESTRICTED_DOMAIN: &str = "node-restriction.kubernetes.io";
 const KUBERNETES_DOMAINS: [&str; 2] = ["kubernetes.io", "k8s.io"];
 const OWN_LABELS: [&str; 12] = [
@@ -28,7 +28,7 @@ const OWN_PREFIXES: [&str; 2] = ["kubelet.kubernetes.io", "node.kubernetes.io"];
 pub(super) fn check(write: &Write<'_>) -> Result<(), ApiError> {
     let name = write.request.name;
     if name != write.node {
-        return write.refuse(format!("is not allowed to modify node \"{name}\""));
+        return write.deny(format!("is not allowed to modify node \"{name}\""));
     }
     let action = match write.request.operation {
         Operation::Create => "set the following labels",
@@ -37,11 +37,11 @@ pub(super) fn check(write: &Write<'_>) -> Result<(), ApiError> {
     };
     let source = ["spec", "configSource"];
     if tree::at(write.new, &source).is_some() && write.changes(&source) {
-        return write.refuse("is not allowed to set a new non-nil configSource");
+        return write.deny("is not allowed to set a new non-nil configSource");
     }
     for path @ [_, field] in [["spec", "taints"], ["metadata", "ownerReferences"]] {
         if write.request.operation == Operation::Update && write.changes(&path) {
-            return write.refuse(format!("is not allowed to modify {field}"));
+            return write.deny(format!("is not allowed to modify {field}"));
         }
     }
     let mut labels = changed_labels(write.new, write.old);
@@ -49,7 +49,7 @@ pub(super) fn check(write: &Write<'_>) -> Result<(), ApiError> {
     if labels.is_empty() {
         return Ok(());
     }
-    write.refuse(format!("is not allowed to {action}: {}", labels.join(", ")))
+    write.deny(format!("is not allowed to {action}: {}", labels.join(", ")))
 }
 
 fn changed_labels<'a>(new: &'a Value, old: &'a Value) -> Vec<&'a str> {

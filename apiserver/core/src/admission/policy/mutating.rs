@@ -1,6 +1,6 @@
-//! `MutatingAdmissionPolicy`: expressions that make patches.
+//! `MutatingAdmissionPolicy`: changes objects with patches that CEL expressions produce.
 
-use super::{Policy, Surroundings, View};
+use super::{Policy, Surroundings, VersionedObjects};
 use crate::admission::expressions::{Expression, Inputs, env_with_patches};
 use crate::admission::reinvocation::Reinvocation;
 use crate::admission::review::{Matched, Review};
@@ -23,12 +23,12 @@ pub struct MutatingPolicy {
 #[derive(Debug, Clone)]
 struct Mutation {
     expression: Expression,
-    /// A list of JSON patch operations; else an object to be merged in, as server-side apply does.
+    /// True if the expression yields a JSON patch, false if it yields an apply configuration.
     json_patch: bool,
 }
 
 impl MutatingPolicy {
-    /// `bindings`: all `MutatingAdmissionPolicyBinding`s.
+    /// Parses a policy and picks its own from `bindings`, the list of all `MutatingAdmissionPolicyBinding`s.
     pub fn read(policy: &Value, bindings: &[Arc<Value>]) -> Self {
         let (common, env) = Policy::read(policy, bindings);
         let env = env_with_patches(env);
@@ -52,12 +52,12 @@ impl MutatingPolicy {
     }
 
     fn applies<'a>(&'a self, inputs: &Inputs<'a>) -> Result<bool, String> {
-        self.policy.conditions.hold(self.policy.run(inputs)?)
+        self.policy.conditions.evaluate(self.policy.run(inputs)?)
     }
 }
 
 impl Mutation {
-    /// The object after the mutation.
+    /// Evaluates the mutation and returns the patched object.
     fn change<'a>(
         &'a self,
         policy: &'a Policy,
@@ -79,33 +79,33 @@ impl Mutation {
     }
 }
 
-/// Lets all policies change `object`; true when one did.
+/// Applies all matching policies to `object`. Returns whether any of them changed it.
 ///
 /// # Errors
-/// A policy has failed whose failures count.
+/// Fails if a policy fails and its failure policy isn't `Ignore`.
 pub fn mutate(
     policies: &[MutatingPolicy],
     review: &Review<'_>,
-    around: &Surroundings<'_>,
+    context: &Surroundings<'_>,
     schema: Option<Schema<'_>>,
     object: &mut Value,
     order: &mut Reinvocation,
 ) -> Result<bool, ApiError> {
     let mut changed = false;
     for policy in policies {
-        // Each sees what the one before has made.
+        // Each policy sees the changes of the previous ones.
         let selected = policy.policy.selects(
             &Review {
                 object: Some(&*object),
                 ..*review
             },
-            around,
+            context,
         );
         let matched = match selected {
             Ok(Some(matched)) => matched,
             Ok(None) => continue,
             Err(error) => {
-                refuse(
+                apply_failure_policy(
                     policy,
                     "",
                     review,
@@ -119,15 +119,15 @@ pub fn mutate(
                 object: Some(&*object),
                 ..*review
             };
-            let params = match binding.selection.matches(&now, around.equivalents) {
+            let params = match binding.matcher.matches(&now, context.equivalents) {
                 Ok(None) => continue,
-                Ok(Some(_)) => policy.policy.params_of(binding, &now, around),
+                Ok(Some(_)) => policy.policy.params_of(binding, &now, context),
                 Err(error) => Err(error.message),
             };
             let params = match params {
                 Ok(params) => params,
                 Err(why) => {
-                    refuse(
+                    apply_failure_policy(
                         policy,
                         &binding.name,
                         review,
@@ -147,7 +147,7 @@ pub fn mutate(
                 if !order.asks(&key) {
                     continue;
                 }
-                match invoke(policy, review, &matched, around, schema, object, param) {
+                match invoke(policy, review, &matched, context, schema, object, param) {
                     Ok(None) => continue,
                     Ok(Some(new)) if new != *object => {
                         *object = new;
@@ -155,7 +155,7 @@ pub fn mutate(
                         order.changed();
                     }
                     Ok(Some(_)) => {}
-                    Err(why) => refuse(policy, &binding.name, review, &why)?,
+                    Err(why) => apply_failure_policy(policy, &binding.name, review, &why)?,
                 }
                 order.asked(&key, policy.reinvoked);
             }
@@ -164,12 +164,12 @@ pub fn mutate(
     Ok(changed)
 }
 
-/// The object after all mutations of a policy; `None` when its conditions don't hold.
+/// Applies all mutations of a policy and returns the result, or `None` if its match conditions aren't met.
 fn invoke(
     policy: &MutatingPolicy,
     review: &Review<'_>,
     matched: &Matched,
-    around: &Surroundings<'_>,
+    context: &Surroundings<'_>,
     schema: Option<Schema<'_>>,
     object: &Value,
     param: Option<&Value>,
@@ -178,8 +178,8 @@ fn invoke(
         object: Some(object),
         ..*review
     };
-    // Expressions see and change the version that the policy names.
-    let view = View::new(&before, matched, around)?;
+    // Expressions see and change the object in the API version that the policy matched.
+    let view = VersionedObjects::new(&before, matched, context)?;
     let target = Target {
         kind: &matched.kind,
         schema: match &matched.other {
@@ -194,7 +194,7 @@ fn invoke(
             let now = changed.as_ref().or(view.object.as_deref()).unwrap_or(object);
             let inputs = Inputs {
                 object: Some(now),
-                ..view.inputs(&before, matched, param, around.authorizer)
+                ..view.inputs(&before, matched, param, context.authorizer)
             };
             if index == 0 && !policy.applies(&inputs)? {
                 return Ok(None);
@@ -205,14 +205,19 @@ fn invoke(
     }
     match changed {
         Some(new) if matched.kind != *review.kind && Some(&new) != view.object.as_deref() => {
-            (around.convert)(&new, review.kind).map(Some)
+            (context.convert)(&new, review.kind).map(Some)
         }
         Some(new) if matched.kind == *review.kind => Ok(Some(new)),
         _ => Ok(Some(object.clone())),
     }
 }
 
-fn refuse(policy: &MutatingPolicy, binding: &str, review: &Review<'_>, why: &str) -> Result<(), ApiError> {
+fn apply_failure_policy(
+    policy: &MutatingPolicy,
+    binding: &str,
+    review: &Review<'_>,
+    why: &str,
+) -> Result<(), ApiError> {
     if policy.policy.ignore_failure {
         return Ok(());
     }

@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::{fractional, old_label, old_labels_in_term};
+use super::{deprecated_label, deprecated_labels_in_term, fractional};
 use crate::field_error::FieldPath;
 use crate::tree;
 
-/// Files of a volume and ports of a pod are compared in pairs, so each is compared with only this many others.
+/// Volume paths and ports are compared pairwise. To bound the work, each is compared with at most this many others.
 const MAX_COMPARED: usize = 100;
-/// Warnings about such pairs, for one volume or for all ports.
+/// The most warnings about overlapping paths in one volume, or about overlapping ports in one pod.
 const MAX_PAIRS: usize = 16;
 
-const OLD_ANNOTATIONS: [(&str, &str); 3] = [
+const DEPRECATED_ANNOTATIONS: [(&str, &str); 3] = [
     (
         "scheduler.alpha.kubernetes.io/critical-pod",
         "non-functional in v1.16+; use the \"priorityClassName\" field instead",
@@ -31,8 +31,8 @@ const SECCOMP: &str = "seccomp.security.alpha.kubernetes.io/pod";
 const CONTAINER_SECCOMP: &str = "container.seccomp.security.alpha.kubernetes.io/";
 const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
 
-/// Volume plugins of the older kind: since when deprecated, and since when without effect.
-pub(super) const OLD_VOLUMES: [(&str, &str, &str); 8] = [
+/// Deprecated in-tree volume plugins, with the versions in which they were deprecated and stopped working.
+pub(super) const DEPRECATED_VOLUMES: [(&str, &str, &str); 8] = [
     ("photonPersistentDisk", "v1.11", "v1.16"),
     ("scaleIO", "v1.16", "v1.22"),
     ("flocker", "v1.22", "v1.25"),
@@ -45,8 +45,8 @@ pub(super) const OLD_VOLUMES: [(&str, &str, &str); 8] = [
 
 const SELECTOR: &str = "a null labelSelector results in matching no pod";
 
-/// `pod`: a pod, or the template at `at`.
-pub(super) fn of(pod: &Value, at: &FieldPath) -> Vec<String> {
+/// Returns the warnings for a pod, or for the pod template at the path `at`.
+pub(super) fn for_pod(pod: &Value, at: &FieldPath) -> Vec<String> {
     let Some(spec) = pod.get("spec") else {
         return Vec::new();
     };
@@ -98,11 +98,11 @@ fn containers<'a>(spec: &'a Value, path: &FieldPath) -> Vec<(&'a Value, FieldPat
         .collect()
 }
 
-/// Node selectors, affinities and spread constraints.
+/// Warns about deprecated labels and null selectors in node selectors, affinities and spread constraints.
 fn placement(spec: &Value, path: &FieldPath) -> Vec<String> {
     let mut warnings = Vec::new();
     for (key, _) in tree::map(spec, &["nodeSelector"]).into_iter().flatten() {
-        if let Some(why) = old_label(key) {
+        if let Some(why) = deprecated_label(key) {
             warnings.push(format!("{}: {why}", path.child("nodeSelector").key(key)));
         }
     }
@@ -115,12 +115,15 @@ fn placement(spec: &Value, path: &FieldPath) -> Vec<String> {
         .iter()
         .enumerate()
     {
-        warnings.extend(old_labels_in_term(term, &at.index(i)));
+        warnings.extend(deprecated_labels_in_term(term, &at.index(i)));
     }
     let at = path_of("nodeAffinity", PREFERRED);
     for (i, term) in tree::list(nodes, &[PREFERRED]).iter().enumerate() {
         let preference = term.get("preference").unwrap_or(&Value::Null);
-        warnings.extend(old_labels_in_term(preference, &at.index(i).child("preference")));
+        warnings.extend(deprecated_labels_in_term(
+            preference,
+            &at.index(i).child("preference"),
+        ));
     }
     for (i, constraint) in tree::list(spec, &["topologySpreadConstraints"])
         .iter()
@@ -128,7 +131,7 @@ fn placement(spec: &Value, path: &FieldPath) -> Vec<String> {
     {
         let path = path.child("topologySpreadConstraints").index(i);
         let key = tree::text(constraint, &["topologyKey"]);
-        if let Some(why) = old_label(key) {
+        if let Some(why) = deprecated_label(key) {
             warnings.push(format!("{}: {key} is {why}", path.child("topologyKey")));
         }
         if tree::at(constraint, &["labelSelector"]).is_none() {
@@ -157,7 +160,7 @@ fn annotations(pod: &Value, spec: &Value, path: &FieldPath) -> Vec<String> {
     let has = |key: &str| tree::annotation(pod, key).is_some();
     let mut warnings = Vec::new();
     let mut warn = |key: &str, why: &str| warnings.push(format!("{}: {why}", path.key(key)));
-    for (key, why) in OLD_ANNOTATIONS {
+    for (key, why) in DEPRECATED_ANNOTATIONS {
         if has(key) {
             warn(key, why);
         }
@@ -188,7 +191,7 @@ fn volumes(spec: &Value, path: &FieldPath) -> Vec<String> {
     let mut warnings = Vec::new();
     for (i, volume) in tree::list(spec, &["volumes"]).iter().enumerate() {
         let path = path.child("volumes").index(i);
-        for (kind, since, until) in OLD_VOLUMES {
+        for (kind, since, until) in DEPRECATED_VOLUMES {
             if tree::at(volume, &[kind]).is_some() {
                 let path = path.child(kind);
                 warnings.push(format!(
@@ -213,11 +216,11 @@ fn volumes(spec: &Value, path: &FieldPath) -> Vec<String> {
     warnings
 }
 
-/// Two files of a volume at one path, or one below the other: the later hides the earlier, or the volume can't be made.
+/// Warns about files of a volume with equal or nested paths, which hide each other or make the mount fail.
 fn overlapping_paths(volume: &Value) -> Vec<String> {
     let name = tree::text(volume, &["name"]);
     let mut warnings = Vec::new();
-    let mut judge = |shown: &str, files: Vec<(String, String)>| {
+    let mut check_overlaps = |shown: &str, files: Vec<(String, String)>| {
         for (i, (path, source)) in files.iter().enumerate() {
             for (other, other_source) in &files[..i.min(MAX_COMPARED)] {
                 if warnings.len() >= MAX_PAIRS {
@@ -250,17 +253,17 @@ fn overlapping_paths(volume: &Value) -> Vec<String> {
     ] {
         if let Some(source) = tree::at(volume, &[kind]) {
             let shown = format!("{word} {:?}", tree::text(source, &[field]));
-            judge(&shown, files(source, ""));
+            check_overlaps(&shown, files(source, ""));
         }
     }
     if let Some(source) = tree::at(volume, &["downwardAPI"]) {
-        judge("DownwardAPI", files(source, ""));
+        check_overlaps("DownwardAPI", files(source, ""));
     }
     let mut projected = Vec::new();
     for source in tree::list(volume, &["projected", "sources"]) {
         for (kind, word) in [("configMap", "ConfigMap"), ("secret", "Secret")] {
             if let Some(source) = tree::at(source, &[kind]) {
-                // Each file gets a copy, and validation doesn't limit the length of this name.
+                // Truncate the name: it is copied for each file, and validation doesn't limit its length.
                 let from = format!(" ({word} \"{:.253}\")", tree::text(source, &["name"]));
                 projected.extend(files(source, &from));
             }
@@ -273,11 +276,11 @@ fn overlapping_paths(volume: &Value) -> Vec<String> {
             projected.push((path, " (ServiceAccountToken)".to_owned()));
         }
     }
-    judge("Projected", projected);
+    check_overlaps("Projected", projected);
     warnings
 }
 
-/// A variable that is given twice hides its first value, unless the second is made of it.
+/// Warns about duplicate environment variables, unless the later value references the earlier one.
 fn hidden_variables(container: &Value, path: &FieldPath) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut seen = BTreeSet::new();
@@ -296,7 +299,7 @@ fn hidden_variables(container: &Value, path: &FieldPath) -> Vec<String> {
     warnings
 }
 
-/// Ports of all containers together: they share the pod's address.
+/// Warns about conflicting ports across all containers, which share the pod's IP address.
 fn ports(spec: &Value, path: &FieldPath) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut seen: Vec<(&Value, FieldPath)> = Vec::new();

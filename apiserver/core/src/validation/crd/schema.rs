@@ -1,4 +1,4 @@
-//! Structural schemas: every field has a type, and combinations only restrict (`pkg/apiserver/schema/validation.go`).
+//! Checks that a CRD's schema is structural: every field has a type (`pkg/apiserver/schema/validation.go`).
 
 use serde_json::Value;
 
@@ -6,7 +6,7 @@ use super::nested;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::tree;
 
-/// The position of a schema within another one.
+/// Whether a schema describes the root object, a list item or a field.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Level {
     Root,
@@ -16,7 +16,7 @@ enum Level {
 
 pub(super) fn structural(schema: &Value, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    judge(schema, Level::Root, path, &mut errors);
+    validate_node(schema, Level::Root, path, &mut errors);
     nested::complete(schema, path, &mut errors);
     let metadata = tree::map(schema, &["properties", "metadata", "properties"]);
     let more = metadata
@@ -28,14 +28,14 @@ pub(super) fn structural(schema: &Value, path: &FieldPath) -> ErrorList {
         let path = path.child("properties").key("metadata");
         errors.push(FieldError::forbidden(&path, why));
     }
-    // Rules can only be understood where the rest can.
+    // CEL rules can only be compiled against a valid structural schema.
     if errors.is_empty() {
         errors = crate::custom::check_rules(schema, path);
     }
     errors
 }
 
-fn judge(schema: &Value, level: Level, path: &FieldPath, errors: &mut ErrorList) {
+fn validate_node(schema: &Value, level: Level, path: &FieldPath, errors: &mut ErrorList) {
     let kind = tree::text(schema, &["type"]);
     let int_or_string = tree::flag(schema, &["x-kubernetes-int-or-string"]);
     let preserves = tree::flag(schema, &["x-kubernetes-preserve-unknown-fields"]);
@@ -76,10 +76,10 @@ fn judge(schema: &Value, level: Level, path: &FieldPath, errors: &mut ErrorList)
         errors.push(FieldError::forbidden(&path.child("additionalProperties"), why));
     }
     for (name, field) in properties.into_iter().flatten() {
-        judge(field, Level::Field, &path.child("properties").key(name), errors);
+        validate_node(field, Level::Field, &path.child("properties").key(name), errors);
     }
     if let Some(additional) = additional.filter(|value| value.is_object()) {
-        judge(
+        validate_node(
             additional,
             Level::Field,
             &path.child("additionalProperties"),
@@ -87,7 +87,7 @@ fn judge(schema: &Value, level: Level, path: &FieldPath, errors: &mut ErrorList)
         );
     }
     match tree::at(schema, &["items"]) {
-        Some(items) if items.is_object() => judge(items, Level::Item, &path.child("items"), errors),
+        Some(items) if items.is_object() => validate_node(items, Level::Item, &path.child("items"), errors),
         Some(_) => {
             let why = "items must be a schema object and not an array";
             errors.push(FieldError::forbidden(&path.child("items"), why));
@@ -99,7 +99,7 @@ fn judge(schema: &Value, level: Level, path: &FieldPath, errors: &mut ErrorList)
     }
 }
 
-/// How the items of a list are identified.
+/// Validates `x-kubernetes-list-type` and `x-kubernetes-list-map-keys`.
 fn lists(schema: &Value, kind: &str, path: &FieldPath, errors: &mut ErrorList) {
     let keys = tree::list(schema, &["x-kubernetes-list-map-keys"]);
     let keys_path = path.child("x-kubernetes-list-map-keys");

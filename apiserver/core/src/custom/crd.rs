@@ -1,4 +1,4 @@
-//! A CustomResourceDefinition as the server keeps it: its small parts read, its schemas when they are needed.
+//! The in-memory form of a CRD. Names and versions are parsed eagerly, and schemas on first use.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -16,24 +16,25 @@ use super::strategy::CustomStrategy;
 use crate::GroupVersionKind;
 use crate::discovery::compare_versions;
 use crate::field_selector::FieldRule;
-use crate::resource::{GroupVersionResource, Resource, Subresource};
+use crate::group_resource::GroupVersionResource;
+use crate::resource::{Resource, Subresource};
 use crate::table::{TableOptions, table_with};
 
-/// The shared text of a definition.
+/// The JSON of a CRD, shared without copying.
 pub type Source = Arc<dyn AsRef<[u8]> + Send + Sync>;
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Head {
+struct Header {
     metadata: Metadata,
     spec: Spec,
     status: Status,
 }
 
-impl Head {
+impl Header {
     fn spec_id(&self) -> String {
         let metadata = &self.metadata;
-        // A deletion counts as a change of the generation, but changes no schema.
+        // Deletion increments the generation without changing the spec, so undo that.
         let generation = metadata.generation - i64::from(metadata.deletion_timestamp.is_some());
         format!("{}/{generation}", metadata.uid)
     }
@@ -117,7 +118,7 @@ struct Condition {
     status: String,
 }
 
-/// Only the schemas, of a definition that is parsed again for them.
+/// A CRD reduced to its schemas, which are parsed in a second pass.
 #[derive(Deserialize)]
 struct SchemasOnly {
     spec: SchemaSpec,
@@ -141,74 +142,74 @@ struct Compiled {
     columns: Columns,
 }
 
-/// A definition.
+/// A parsed CustomResourceDefinition.
 pub struct Definition {
-    head: Head,
+    header: Header,
     source: Source,
-    /// One a version; shared by later states of the same definition with the same spec.
+    /// The lazily compiled schema of each version, shared with later revisions of the CRD that have the same spec.
     compiled: Arc<[OnceLock<Compiled>]>,
 }
 
 impl fmt::Debug for Definition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Definition")
-            .field(&self.head.metadata.name)
+            .field(&self.header.metadata.name)
             .finish()
     }
 }
 
 impl Definition {
-    /// Parses a definition. `before` is an earlier state of it, whose schemas are reused if they are the same.
-    /// Returns `None` if the text isn't a definition.
+    /// Parses a CRD, and reuses the compiled schemas of its previous revision `before` if the spec is unchanged.
+    /// Returns `None` if `source` isn't a CRD.
     pub fn read(source: Source, before: Option<&Definition>) -> Option<Self> {
-        let head: Head = serde_json::from_slice((*source).as_ref()).ok()?;
-        let compiled = match before.filter(|before| before.spec_id() == head.spec_id()) {
+        let header: Header = serde_json::from_slice((*source).as_ref()).ok()?;
+        let compiled = match before.filter(|before| before.spec_id() == header.spec_id()) {
             Some(before) => Arc::clone(&before.compiled),
-            None => head.spec.versions.iter().map(|_| OnceLock::new()).collect(),
+            None => header.spec.versions.iter().map(|_| OnceLock::new()).collect(),
         };
         Some(Self {
-            head,
+            header,
             source,
             compiled,
         })
     }
 
     pub fn name(&self) -> &str {
-        &self.head.metadata.name
+        &self.header.metadata.name
     }
 
     pub fn group(&self) -> &str {
-        &self.head.spec.group
+        &self.header.spec.group
     }
 
-    /// Whether it is being deleted.
+    /// Whether the CRD has a deletion timestamp.
     pub fn is_deleted(&self) -> bool {
-        self.head.metadata.deletion_timestamp.is_some()
+        self.header.metadata.deletion_timestamp.is_some()
     }
 
     fn condition(&self, kind: &str) -> bool {
-        let conditions = &self.head.status.conditions;
+        let conditions = &self.header.status.conditions;
         conditions
             .iter()
             .any(|condition| condition.kind == kind && condition.status == "True")
     }
 
-    /// Whether its resources are served.
+    /// Whether the CRD is established, so that its resources are served.
     pub fn is_established(&self) -> bool {
         self.condition("Established")
     }
 
-    /// Whether its status is complete.
+    /// Whether the CRD's status is known to be up to date.
     pub fn is_settled(&self) -> bool {
         self.is_established()
             && self.condition("NamesAccepted")
-            && self.head.spec.names == self.head.status.accepted_names
-            && !is_protected(&self.head.spec.group)
+            && self.header.spec.names == self.header.status.accepted_names
+            && !is_protected(&self.header.spec.group)
     }
 
-    /// Adds the names that it was given.
+    /// Adds the CRD's accepted names to `claimed`.
     pub fn claim(&self, claimed: &mut Claimed) {
-        let names = &self.head.status.accepted_names;
+        let names = &self.header.status.accepted_names;
         claimed
             .resources
             .extend([names.plural.clone(), names.singular.clone()]);
@@ -218,7 +219,7 @@ impl Definition {
             .extend([names.kind.clone(), names.list_kind.clone()]);
     }
 
-    /// The resource of the version in which objects are stored, served or not; `None` before it was established.
+    /// Returns the resource of the storage version, even if it isn't served, or `None` until the CRD is established.
     pub fn storage_resource(self: &Arc<Self>) -> Option<Resource> {
         let version = CustomVersion {
             definition: Arc::clone(self),
@@ -227,48 +228,48 @@ impl Definition {
         self.is_established().then(|| version.resource())
     }
 
-    /// Changes whenever the spec does.
+    /// Returns an identifier that changes whenever the CRD's spec changes.
     pub fn spec_id(&self) -> String {
-        self.head.spec_id()
+        self.header.spec_id()
     }
 
-    /// The webhook that converts between versions, if they differ in more than their name.
+    /// Returns the conversion webhook's configuration if the conversion strategy is `Webhook`.
     pub fn conversion_webhook(&self) -> Option<&Value> {
-        let conversion = &self.head.spec.conversion;
+        let conversion = &self.header.spec.conversion;
         conversion
             .webhook
             .as_ref()
             .filter(|_| conversion.strategy == "Webhook")
     }
 
-    /// The prefix of its objects in the store: `/registry/example.com/toys`.
+    /// Returns the key prefix of the CRD's objects in the store, such as `/registry/example.com/toys`.
     pub fn storage_prefix(&self) -> String {
         format!(
             "/registry/{}/{}",
-            self.head.spec.group, self.head.status.accepted_names.plural
+            self.header.spec.group, self.header.status.accepted_names.plural
         )
     }
 
     fn kind(&self, version: &str) -> GroupVersionKind {
         GroupVersionKind::new(
-            &*self.head.spec.group,
+            &*self.header.spec.group,
             version,
-            &*self.head.status.accepted_names.kind,
+            &*self.header.status.accepted_names.kind,
         )
     }
 
     fn storage_version(&self) -> usize {
-        let versions = &self.head.spec.versions;
+        let versions = &self.header.spec.versions;
         versions.iter().position(|version| version.storage).unwrap_or(0)
     }
 
-    /// The resources that it adds: one for each served version, none before it is established.
+    /// Returns one resource for each served version, or none until the CRD is established.
     pub fn resources(self: &Arc<Self>) -> Vec<Resource> {
         if !self.is_established() {
             return Vec::new();
         }
-        (0..self.head.spec.versions.len())
-            .filter(|at| self.head.spec.versions[*at].served)
+        (0..self.header.spec.versions.len())
+            .filter(|at| self.header.spec.versions[*at].served)
             .map(|at| {
                 CustomVersion {
                     definition: Arc::clone(self),
@@ -279,7 +280,7 @@ impl Definition {
             .collect()
     }
 
-    /// The JSON schemas of all versions, parsed again.
+    /// Parses the OpenAPI schemas of all versions from the CRD's JSON. The result isn't cached.
     fn json_schemas(&self) -> Vec<Option<Value>> {
         let parsed = serde_json::from_slice::<SchemasOnly>((*self.source).as_ref());
         let versions = parsed.map(|parsed| parsed.spec.versions).unwrap_or_default();
@@ -291,7 +292,7 @@ impl Definition {
 
     fn compiled(&self, at: usize) -> &Compiled {
         self.compiled[at].get_or_init(|| {
-            let version = &self.head.spec.versions[at];
+            let version = &self.header.spec.versions[at];
             let schema = self.json_schemas().into_iter().nth(at).flatten();
             Compiled {
                 table: kubeschema::custom::table(self.kind(&version.name), schema.as_ref()),
@@ -301,9 +302,9 @@ impl Definition {
         })
     }
 
-    /// The fields that can be selected in any version: cached objects keep them all.
+    /// Returns the selectable fields of all versions, which the watch cache must keep for each object.
     pub fn cached_fields(&self) -> FieldRule {
-        let spec = &self.head.spec;
+        let spec = &self.header.spec;
         let mut fields: Vec<String> = spec
             .versions
             .iter()
@@ -315,14 +316,14 @@ impl Definition {
         FieldRule::custom(spec.scope == "Namespaced", fields)
     }
 
-    /// Brings an object out of the store to its present form: in the storage version, without fields that are no
-    /// longer known, with the defaults that came later. True when that changed it.
+    /// Prunes and defaults an object read from the store by the current schema, and sets the storage version unless a
+    /// webhook converts. Returns whether the object changed.
     pub fn complete(&self, object: &mut Value) -> bool {
         let stored = crate::tree::text(object, &["apiVersion"])
             .rsplit('/')
             .next()
             .unwrap_or_default();
-        let versions = &self.head.spec.versions;
+        let versions = &self.header.spec.versions;
         let storage = self.storage_version();
         let at = versions
             .iter()
@@ -342,7 +343,7 @@ impl Definition {
 
     fn conform(&self, at: usize, object: &mut Value) -> bool {
         let compiled = self.compiled(at);
-        let kind = self.kind(&self.head.spec.versions[at].name);
+        let kind = self.kind(&self.header.spec.versions[at].name);
         let schema = compiled.table.schema_for(&kind.group, &kind.version, &kind.kind);
         let pruned = schema.is_some_and(|schema| prune(object, schema));
         let nulls = prune_nulls(object, Some(&compiled.root));
@@ -350,7 +351,7 @@ impl Definition {
     }
 }
 
-/// One version of a definition.
+/// One version of a CRD.
 #[derive(Clone, Debug)]
 pub struct CustomVersion {
     pub definition: Arc<Definition>,
@@ -359,7 +360,7 @@ pub struct CustomVersion {
 
 impl CustomVersion {
     fn version(&self) -> &Version {
-        &self.definition.head.spec.versions[self.at]
+        &self.definition.header.spec.versions[self.at]
     }
 
     pub(super) fn root(&self) -> &Node {
@@ -375,26 +376,26 @@ impl CustomVersion {
         self.version().subresources.scale.as_ref()
     }
 
-    /// For pruning, strict field checks and server-side apply.
+    /// Returns the schema used for pruning, strict field validation and server-side apply.
     pub fn schema(&self) -> Option<Schema<'_>> {
         let kind = self.definition.kind(&self.version().name);
         let table = &self.definition.compiled(self.at).table;
         table.schema_for(&kind.group, &kind.version, &kind.kind)
     }
 
-    /// The JSON schema for OpenAPI, parsed again.
+    /// Parses this version's schema for the OpenAPI documents. The result isn't cached.
     pub fn json_schema(&self) -> Option<Value> {
         self.definition.json_schemas().into_iter().nth(self.at).flatten()
     }
 
-    /// Removes nulls that may not be and fills in defaults.
+    /// Removes nulls from non-nullable fields and applies defaults.
     pub(super) fn fill(&self, object: &mut Value) {
         let root = self.root();
         prune_nulls(object, Some(root));
         fill_defaults(object, root);
     }
 
-    /// The table of `objects` under a list's `metadata`.
+    /// Renders `objects` as a Table with the given list `metadata`.
     pub fn table(&self, objects: &[Value], metadata: Value, options: TableOptions) -> Value {
         let columns = &self.definition.compiled(self.at).columns;
         table_with(
@@ -416,10 +417,10 @@ impl CustomVersion {
             return Some(text.clone());
         }
         let (group, kind) = (
-            &self.definition.head.spec.group,
-            &self.definition.head.status.accepted_names.kind,
+            &self.definition.header.spec.group,
+            &self.definition.header.status.accepted_names.kind,
         );
-        let newer = self.definition.head.spec.versions.iter().filter(|other| {
+        let newer = self.definition.header.spec.versions.iter().filter(|other| {
             other.served && !other.deprecated && compare_versions(&other.name, &version.name).is_lt()
         });
         let newest = newer.min_by(|a, b| compare_versions(&a.name, &b.name));
@@ -431,11 +432,11 @@ impl CustomVersion {
 
     fn resource(self) -> Resource {
         let definition = Arc::clone(&self.definition);
-        let (spec, names) = (&definition.head.spec, &definition.head.status.accepted_names);
+        let (spec, names) = (&definition.header.spec, &definition.header.status.accepted_names);
         let version = &spec.versions[self.at];
         let kind = definition.kind(&version.name);
         let namespaced = spec.scope == "Namespaced";
-        // While the definition is being deleted, no objects can be created, but finalizers have to be removed.
+        // While the CRD is terminating, only `create` is disabled: clients must still be able to remove finalizers.
         let verbs = [
             "delete",
             "deletecollection",
