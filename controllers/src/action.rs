@@ -1,10 +1,10 @@
 //! The actions that a plan can contain. Plans are data: the runner executes them, and tests compare them.
 //!
 //! Invariants:
-//! - Every write of an existing object carries the resourceVersion or uid that the plan saw. So an outdated plan
-//!   fails with a conflict and is made again, instead of doing harm.
-//! - Actions are executed in order, and the first failure ends the plan. [`Action::Batch`] is the exception: its
-//!   members are independent, run concurrently in growing batches, and the first failing batch ends it.
+//! - Every write of an existing object carries the resourceVersion or uid that the plan saw. So an outdated
+//!   plan fails with a conflict and is recomputed, instead of doing harm.
+//! - Actions are executed in order, and the first failure ends the plan. [`Action::Batch`] is the exception:
+//!   its members are independent, run concurrently in growing batches, and the first failing batch ends it.
 //! - No plan exceeds the limits of [`Actions`].
 
 mod bounded;
@@ -18,12 +18,12 @@ use serde_json::{Value, json};
 use std::borrow::Cow;
 use std::time::Duration;
 
-/// The actions for one key, and when to plan again without a change.
+/// The result of one reconciliation: the actions for a key, and when to requeue it if nothing changes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Plan {
     pub actions: Actions,
     pub again_after: Option<Duration>,
-    /// The owner of the created and deleted pods, claims and Jobs. It gets an event for each of them.
+    /// The owner of the pods, claims and Jobs that the plan creates or deletes. It gets an event for each.
     pub owner: Option<ObjectReference>,
 }
 
@@ -42,7 +42,7 @@ impl Plan {
         self
     }
 
-    /// Plans again after `delay` at the latest. The earliest request counts.
+    /// Requeues the key after `delay` at the latest. If this is called several times, the shortest delay wins.
     pub fn look_again(&mut self, delay: Duration) {
         self.again_after = Some(self.again_after.map_or(delay, |earlier| earlier.min(delay)));
     }
@@ -116,7 +116,7 @@ pub struct Deletion {
     pub target: Target,
     pub propagation: Option<Propagation>,
     pub grace_seconds: Option<u32>,
-    /// Delete only this version of the object.
+    /// If set, the deletion succeeds only if the object still has this resourceVersion.
     pub resource_version: Option<String>,
 }
 
@@ -131,8 +131,8 @@ pub struct Note {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
-    /// Reads the object from the server, not from the cache. The plan continues only if the object still has this uid
-    /// and isn't being deleted. Comes before adoptions, as upstream's `RecheckDeletionTimestamp`.
+    /// Reads the object from the server, not from the cache. The plan continues only if the object still has
+    /// this uid and isn't being deleted. It precedes adoptions, like upstream's `RecheckDeletionTimestamp`.
     Verify(Target),
     Create(Body),
     /// Replaces the object at the resourceVersion that it carries.
@@ -147,7 +147,7 @@ pub enum Action {
         subresource: Option<&'static str>,
     },
     Delete(Deletion),
-    /// Deletes something below an object that isn't an object itself, such as a folder on a node.
+    /// Sends a DELETE request to an API path that isn't an object, such as a volume's directory on a node.
     DeletePath(String),
     /// Deletes all objects of a resource in a namespace.
     DeleteCollection {
@@ -155,10 +155,10 @@ pub enum Action {
         namespace: String,
     },
     Record(Note),
-    /// Independent actions in slow-start batches of 1, 2, 4, ...
+    /// Independent actions that run in slow-start batches of 1, 2, 4, ...
     Batch(Vec<Action>),
-    /// A batch for unrelated objects. If the server refuses a member, the others are still executed, and the plan keeps
-    /// its period.
+    /// A batch for unrelated objects. If the API server rejects one action, the others still run, and the key
+    /// is requeued at its usual interval.
     Sweep(Vec<Action>),
 }
 
@@ -205,8 +205,8 @@ impl Action {
         }
     }
 
-    /// A merge patch of this object's status, whatever its version is. For a write that follows another one in the
-    /// same plan.
+    /// A merge patch of the object's status without a resourceVersion precondition. Use it after an earlier
+    /// write to the object in the same plan.
     pub fn patch_status_after<K: Object>(object: &K, mut patch: Value) -> Self {
         patch["metadata"]["uid"] = json!(object.meta().uid());
         Self::Patch {
@@ -227,7 +227,7 @@ impl Action {
         }
     }
 
-    /// Deletes exactly this object (by uid) with the resource's default propagation and grace.
+    /// Deletes exactly this object (by uid) with the resource's default propagation policy and grace period.
     pub fn delete<K: Object>(object: &K) -> Self {
         Self::Delete(Deletion {
             target: Target::of(object),
@@ -247,7 +247,7 @@ impl Action {
         })
     }
 
-    /// As [`Action::delete_seen`], with a propagation policy for the dependents.
+    /// Like [`Action::delete_seen`], with a propagation policy for the dependents.
     pub fn delete_seen_with<K: Object>(object: &K, propagation: Propagation) -> Self {
         Self::Delete(Deletion {
             target: Target::of(object),
@@ -271,7 +271,7 @@ impl Action {
         })
     }
 
-    /// One line for logs and for tests.
+    /// Describes the action in one line, for logs and tests.
     pub fn summary(&self) -> String {
         let named =
             |verb: &str, resource: &ResourceType, key: &Key| format!("{verb} {} {key}", resource.kind);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 /// The children that belong to the owner, and the writes that adopt or release others.
 pub struct Claimed<C> {
     pub owned: Vec<Arc<C>>,
-    /// Begins with a live check of the owner if anything is adopted.
+    /// The adoptions and releases. Adoptions are preceded by a live read of the owner.
     pub actions: Vec<Action>,
 }
 

@@ -1,4 +1,4 @@
-//! HorizontalPodAutoscaler: adapts the number of replicas to their load.
+//! HorizontalPodAutoscaler: scales a workload according to its metrics.
 //!
 //! The plan is pure. Its input is the target's scale, its pods, the measurements and recent recommendations.
 
@@ -32,15 +32,16 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Interval between two plans. Source: `--horizontal-pod-autoscaler-sync-period` (1.36).
+/// How often each HPA is reconciled. Source: `--horizontal-pod-autoscaler-sync-period` (1.36).
 const PERIOD: Duration = Duration::from_secs(15);
-/// Each metric costs a request and a sample of each pod. Further ones count as failed, which prevents scaling down.
+/// The maximum number of metrics read per HPA; each costs a request and a sample per pod. Further metrics
+/// count as failed, which prevents scaling down.
 const MAX_METRICS: usize = 100;
 
 pub struct AutoscalingController {
     autoscalers: Cache<HorizontalPodAutoscaler>,
     pods: Cache<Pod>,
-    /// Knows the resources of all kinds that can be scaled.
+    /// Provides discovery data, to map the target's kind to its resource.
     monitor: Arc<Monitor>,
     metrics: Metrics,
     memory: Mutex<BTreeMap<Key, Memory>>,
@@ -49,7 +50,7 @@ pub struct AutoscalingController {
 #[derive(Default)]
 struct Memory {
     history: History,
-    /// The pods that the autoscaler scales.
+    /// The selector of the pods that the HPA scales.
     selector: Option<LabelSelector>,
 }
 
@@ -68,7 +69,7 @@ impl AutoscalingController {
         self.memory.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The scale of the target, or the reason why it can't be read.
+    /// Reads the `scale` subresource of the HPA's target.
     async fn target(
         &self,
         reference: &CrossVersionObjectReference,
@@ -97,8 +98,7 @@ impl AutoscalingController {
         }
     }
 
-    /// The pods that `target` selects. `Err` contains the reason and message of a condition if they can't be
-    /// determined.
+    /// The pods that `target` selects. If they can't be determined, returns the reason and message for a condition.
     fn pods(&self, key: &Key, target: &Target) -> Result<Vec<Arc<Pod>>, (&'static str, String)> {
         let text = target
             .scale
@@ -138,7 +138,7 @@ impl AutoscalingController {
     }
 }
 
-/// The resources of common kinds are built in; others are looked up by discovery.
+/// Maps a kind to its resource. Common kinds are built in; others are looked up in the discovery data.
 fn resource_of(monitor: &Monitor, group: &str, kind: &str) -> Option<ResourceType> {
     let known = match (group, kind) {
         ("apps", "Deployment") => "deployments",

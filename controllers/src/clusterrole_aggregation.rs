@@ -1,4 +1,4 @@
-//! ClusterRole aggregation: roles that are the sum of others.
+//! ClusterRole aggregation: fills a role with the rules of the roles that its `aggregationRule` selects.
 //! Source: `pkg/controller/clusterroleaggregation/clusterroleaggregation_controller.go` (1.36).
 
 use crate::action::{Action, Plan};

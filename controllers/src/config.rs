@@ -1,4 +1,4 @@
-//! What the controllers need to know, with upstream's flag names in mind.
+//! The configuration of the controllers. Fields correspond to the flags of kube-controller-manager.
 
 use jiff::SignedDuration;
 use kubeclient::{ClientConfig, LeaderElectionConfig};
@@ -7,31 +7,32 @@ use std::time::Duration;
 #[derive(Debug, Clone)]
 pub struct Config {
     pub client: ClientConfig,
-    /// `--controllers`: names, `-name` to leave one out, `*` for all that are on by default.
+    /// `--controllers`: `name` enables a controller, `-name` disables it, and `*` enables all that are on by default.
     pub controllers: Vec<String>,
-    /// `None` runs without an election (one instance only).
+    /// `None` disables leader election, which is safe only with a single instance.
     pub leader_election: Option<LeaderElectionConfig>,
     /// `--cluster-cidr`, such as `10.244.0.0/16` or `10.244.0.0/16,fd00:244::/48`; `None` if another controller assigns pod ranges.
     pub cluster_cidr: Option<String>,
-    /// `--node-cidr-mask-size`.
+    /// `--node-cidr-mask-size`: the prefix length of each node's IPv4 pod CIDR.
     pub node_cidr_mask_size: u8,
-    /// `--root-ca-file`, its content: published in every namespace.
+    /// The content of `--root-ca-file`, which is published in every namespace.
     pub root_ca_pem: Option<String>,
-    /// `--cluster-signing-*`.
+    /// `--cluster-signing-*`: the CA for CSRs. `None` disables the signing controller.
     pub signing: Option<SigningConfig>,
-    /// The names and addresses in the API servers' certificates. Nodes on other machines get no certificate for them.
+    /// The names and addresses in the API servers' certificates. CSRs for them from nodes on other machines
+    /// aren't approved automatically.
     pub api_server_names: Vec<String>,
     pub node: NodeConfig,
-    /// `--terminated-pod-gc-threshold`.
+    /// `--terminated-pod-gc-threshold`: how many terminated pods may exist before the oldest are deleted.
     pub terminated_pod_gc_threshold: usize,
 }
 
-/// The authority that signs certificate requests.
+/// The CA that signs certificate signing requests (CSRs).
 #[derive(Clone)]
 pub struct SigningConfig {
     pub cert_pem: String,
     pub key_pem: String,
-    /// `--cluster-signing-duration`.
+    /// `--cluster-signing-duration`: the longest validity of a signed certificate.
     pub duration: Duration,
 }
 
@@ -43,25 +44,27 @@ impl std::fmt::Debug for SigningConfig {
     }
 }
 
-/// When a silent node counts as lost. Upstream waits 50 s, then 300 s more for pods that don't say otherwise. Here
-/// agents renew their leases every 3 s, so that 12 s of silence are four renewals missed; with a look every second and
-/// the API server's default toleration of 4 s for unreachable nodes, a lost node's pods have replacements after 17 s at
-/// the latest, if nothing else is slow. A longer lease duration of the agents needs a longer grace period, too.
+/// Timing and rate limits of the node lifecycle controller.
+///
+/// Upstream marks a silent node unreachable after 50 s, and by default evicts its pods 300 s later. Here agents renew
+/// their leases every 3 s, so the grace period of 12 s equals four missed renewals. With a check every second and the
+/// API server's default toleration of 4 s for unreachable nodes, a lost node's pods are replaced within 17 s, if
+/// nothing else is slow. If agents use a longer lease duration, the grace period must be longer too.
 #[derive(Debug, Clone, Copy)]
 pub struct NodeConfig {
-    /// `--node-monitor-period`.
+    /// `--node-monitor-period`: how often the nodes' health is checked.
     pub monitor_period: Duration,
-    /// `--node-monitor-grace-period`: the longest silence of a healthy node.
+    /// `--node-monitor-grace-period`: how long a node may go without a heartbeat before it is marked unreachable.
     pub monitor_grace_period: SignedDuration,
-    /// `--node-startup-grace-period`.
+    /// `--node-startup-grace-period`: the grace period of a node that hasn't reported its status yet.
     pub startup_grace_period: SignedDuration,
-    /// `--node-eviction-rate`: nodes a second whose pods may be evicted in a healthy zone.
+    /// `--node-eviction-rate`: how many nodes per second may have their pods evicted in a healthy zone.
     pub eviction_rate: f64,
-    /// `--secondary-node-eviction-rate`: the same in an unhealthy zone.
+    /// `--secondary-node-eviction-rate`: the eviction rate in an unhealthy zone.
     pub secondary_eviction_rate: f64,
-    /// `--large-cluster-size-threshold`: smaller unhealthy zones evict nothing.
+    /// `--large-cluster-size-threshold`: evictions stop in an unhealthy zone with at most this many nodes.
     pub large_cluster_size_threshold: usize,
-    /// `--unhealthy-zone-threshold`: the share of lost nodes that makes a zone unhealthy.
+    /// `--unhealthy-zone-threshold`: the fraction of not-ready nodes that makes a zone unhealthy.
     pub unhealthy_zone_threshold: f64,
 }
 
@@ -80,7 +83,7 @@ impl Default for NodeConfig {
 }
 
 impl Config {
-    /// All default controllers, elected under upstream's lease name.
+    /// Enables all default controllers, with leader election on the lease `kube-controller-manager`.
     pub fn new(client: ClientConfig, identity: &str) -> Self {
         Self {
             client,

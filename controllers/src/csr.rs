@@ -1,4 +1,4 @@
-//! Certificate signing requests: approves those of nodes automatically, and signs approved ones.
+//! Certificate signing requests (CSRs): approves those of nodes automatically, and signs approved ones.
 
 mod approval;
 mod approver;

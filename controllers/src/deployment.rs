@@ -62,7 +62,7 @@ impl Controller for DeploymentController {
                 .map(|deployment| Key::of(&deployment.metadata))
                 .collect()
         });
-        // The strategy Recreate waits until the last old pod is gone.
+        // The Recreate strategy waits for the last old pod to go, so a pod's deletion requeues its Deployment.
         let sets = self.sets.clone();
         watches.on(&self.pods, move |change| {
             let Some(pod) = change.old.as_ref().filter(|_| change.new.is_none()) else {
@@ -103,7 +103,7 @@ impl Controller for DeploymentController {
     }
 }
 
-/// The known bug of a roll-out that ignores `maxUnavailable`.
+/// An injected bug: makes the rollout ignore `maxUnavailable`.
 fn take_all(deployment: &mut Deployment) {
     let strategy = deployment.spec.as_mut().and_then(|spec| spec.strategy.as_mut());
     if let Some(update) = strategy.and_then(|strategy| strategy.rolling_update.as_mut()) {

@@ -1,4 +1,4 @@
-//! Device taint eviction: pods lose devices whose `NoExecute` taints their claims don't tolerate (any longer).
+//! Device taint eviction: evicts pods whose allocated devices have a `NoExecute` taint that the claim doesn't tolerate.
 //! Source: `pkg/controller/devicetainteviction/device_taint_eviction.go` (1.36).
 
 use crate::action::Plan;
@@ -25,7 +25,7 @@ const EVICTS: &str = "NoExecute";
 pub struct Observed {
     pub claim: Arc<ResourceClaim>,
     pub slices: Vec<Arc<ResourceSlice>>,
-    /// Those that the claim is reserved for.
+    /// The pods in the claim's `reservedFor`.
     pub pods: Vec<Arc<Pod>>,
     pub now: Timestamp,
 }
@@ -64,13 +64,13 @@ fn results(claim: &ResourceClaim) -> &[DeviceRequestAllocationResult] {
         .unwrap_or_default()
 }
 
-/// When pods must stop using the device; `None` if they may go on.
+/// When the pods that use this device must be evicted, or `None` if they may keep running.
 fn deadline(allocated: &DeviceRequestAllocationResult, observed: &Observed) -> Option<Timestamp> {
     let of_pool = |slice: &&Arc<ResourceSlice>| {
         slice.spec.driver == allocated.driver && slice.spec.pool.name == allocated.pool
     };
     let pool = observed.slices.iter().filter(of_pool);
-    // Slices of earlier generations are about to go.
+    // Ignore slices of older pool generations, which are about to be deleted.
     let newest = pool.clone().map(|slice| slice.spec.pool.generation).max()?;
     let devices = pool
         .filter(|slice| slice.spec.pool.generation == newest)
@@ -126,7 +126,7 @@ impl DeviceTaintEvictionController {
     }
 }
 
-/// The taints of a slice that may evict pods.
+/// The `NoExecute` taints in a slice, with the names of their devices.
 fn executing(slice: &ResourceSlice) -> Vec<(&str, &DeviceTaint)> {
     let devices = slice.spec.devices.iter().flatten();
     let taints = devices.flat_map(|device| {
@@ -136,7 +136,7 @@ fn executing(slice: &ResourceSlice) -> Vec<(&str, &DeviceTaint)> {
     taints.filter(|(_, taint)| taint.effect == EVICTS).collect()
 }
 
-/// Keys are those of claims.
+/// The work queue holds the keys of ResourceClaims.
 impl Controller for DeviceTaintEvictionController {
     fn name(&self) -> &'static str {
         "device-taint-eviction-controller"

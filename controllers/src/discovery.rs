@@ -1,4 +1,4 @@
-//! Determines which resources the server has. They change with custom resources and aggregated API servers.
+//! API discovery: finds the resources that the API server serves. They change with CRDs and aggregated API servers.
 
 use crate::object::ResourceType;
 use crate::runner::SyncError;
@@ -42,10 +42,10 @@ impl Resources {
     }
 }
 
-/// Asks the server. With aggregated discovery, two requests are enough.
+/// Lists all served resources. With aggregated discovery, this takes two requests.
 ///
 /// # Errors
-/// When the server doesn't answer.
+/// Fails if the API server can't be reached or its response is invalid.
 pub async fn discover(client: &Client) -> Result<Resources, kube::Error> {
     let mut resources = Resources::default();
     for root in ["/api", "/apis"] {
@@ -72,11 +72,11 @@ pub async fn discover(client: &Client) -> Result<Resources, kube::Error> {
     Ok(resources)
 }
 
-/// The metadata of all objects of a resource, in one namespace or (with an empty one) everywhere, as the server has them
-/// now. None when the resource is gone since it was discovered, or can't be listed.
+/// Lists the metadata of a resource's objects from the API server, in `namespace` or, if that is empty, in
+/// all. The list is empty if the resource no longer exists or can't be listed.
 ///
 /// # Errors
-/// When the server doesn't answer.
+/// Fails if the request fails for another reason.
 pub async fn list_metadata(
     client: &Client,
     found: &Discovered,
@@ -153,7 +153,7 @@ struct Kind {
 fn aggregated(list: GroupList, resources: &mut Resources) {
     for group in list.items {
         let name = group.metadata.name.unwrap_or_default();
-        // The versions are in order of preference, so the first one that has a resource counts.
+        // Versions are listed in order of preference, so the first one that has a resource wins.
         for version in group.versions {
             if version.freshness.as_deref() == Some("Stale") {
                 resources.failed.push(format!("{name}/{}", version.version));

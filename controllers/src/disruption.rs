@@ -18,14 +18,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// An eviction that was allowed but isn't visible after this time didn't happen. Source: `DeletionTimeout`.
+/// An approved eviction whose pod isn't terminating after this long is assumed to have failed.
+/// Source: `DeletionTimeout`.
 const DELETION_TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
 
 pub struct Observed {
     pub budget: Arc<PodDisruptionBudget>,
     /// All pods of the namespace.
     pub pods: Vec<Arc<Pod>>,
-    /// The desired sizes of the pods' controllers, by the uids of these controllers.
+    /// The desired replica count of each pod's controller, by the controller's uid.
     pub scales: BTreeMap<String, i32>,
     pub now: Timestamp,
 }
@@ -93,7 +94,7 @@ fn expectation(observed: &Observed, selected: &[&Arc<Pod>]) -> (i32, i32) {
     };
     let mut scales: BTreeMap<&str, i32> = BTreeMap::new();
     for pod in selected {
-        // Pods without a controller that can be scaled count only against an absolute minimum.
+        // Pods without a scalable controller are only counted if `minAvailable` is an absolute number.
         if let Some(owner) = pod.metadata.controller()
             && let Some(scale) = observed.scales.get(&owner.uid)
         {
@@ -166,7 +167,7 @@ impl DisruptionController {
         }
     }
 
-    /// The desired size of a pod's controller, or of the Deployment that owns it.
+    /// The desired replica count of a pod's controller, or of the Deployment that owns it.
     fn scale(&self, namespace: &str, owner: &OwnerReference) -> Option<i32> {
         let key = Key::new(namespace, &owner.name);
         match owner.kind.as_str() {

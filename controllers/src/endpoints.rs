@@ -17,7 +17,7 @@ use crate::runner::{Cache, Watches};
 use crate::selector;
 use k8s_openapi::api::core::v1::{Pod, Service};
 
-/// A change of a pod affects the Services that selected it before and those that select it now.
+/// Requeues the Services that selected a pod before its change, and those that select it now.
 fn watch_pods(watches: &mut Watches<'_>, pods: &Cache<Pod>, services: &Cache<Service>) {
     let services = services.clone();
     watches.on(pods, move |change| {

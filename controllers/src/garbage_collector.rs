@@ -1,7 +1,7 @@
-//! Garbage collector: deletes what its owners left behind.
+//! Garbage collector: deletes objects whose owners no longer exist.
 //!
-//! Watches the metadata of every deletable resource, keeps the graph of owner references, and plans for one object at
-//! a time. Keys are uids.
+//! Watches the metadata of every deletable resource, keeps the graph of owner references, and plans for one
+//! object at a time. Keys are uids.
 
 mod counts;
 mod graph;
@@ -28,10 +28,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use support::{Env, Sabotage};
 
-/// Interval between checks of an object whose owner is known to the server but not to the graph. Upstream also queues
-/// it again (`processAttemptToDeleteWorker`, 1.36).
+/// How often to recheck an object whose owner exists but isn't in the graph yet. Upstream also requeues it
+/// (`processAttemptToDeleteWorker`, 1.36).
 const UNSEEN: Duration = Duration::from_secs(10);
-/// Number of concurrent lists for an owner that is deleted without its dependents.
+/// How many resources are listed concurrently to find the dependents to orphan.
 const LISTS: usize = 16;
 
 pub struct GarbageCollector {
@@ -47,8 +47,8 @@ impl GarbageCollector {
         }
     }
 
-    /// Whether each owner exists. The graph knows most of them. Others are requested from the server, because a watch
-    /// may be behind, and nothing may be deleted on a guess.
+    /// Determines the state of each owner. Owners that aren't in the graph are read from the API server,
+    /// because a watch may lag, and nothing may be deleted on a guess.
     async fn owners(
         &self,
         owner_refs: &[OwnerReference],
@@ -108,11 +108,11 @@ impl GarbageCollector {
 }
 
 impl GarbageCollector {
-    /// The dependents of an owner that is to be deleted without them, from the server. If a watch doesn't show one
-    /// yet, it would be collected as soon as its owner is gone. Upstream trusts its watches here.
+    /// Lists the dependents to orphan from the API server. A dependent that a watch hasn't delivered yet
+    /// would otherwise be collected once its owner is gone. Upstream trusts its watches here.
     async fn dependents(&self, owner: &Item, context: &Context) -> Result<Vec<Item>, SyncError> {
         let (uid, namespace) = (owner.meta.uid(), owner.meta.namespace());
-        // An owner in a namespace has no dependents outside of it.
+        // A namespaced owner has no dependents outside its namespace.
         let resources = self.monitor.collected().into_iter();
         let resources = resources.filter(|found| found.namespaced || namespace.is_empty());
         let listed: Vec<Vec<Item>> = stream::iter(resources)
@@ -167,13 +167,15 @@ impl Controller for GarbageCollector {
                 dependents,
                 owners,
             };
-            // Everything else goes on, so that one resource that can't be listed doesn't stop all collection.
+            // Only plans that need all dependents wait, so that one resource that can't be listed doesn't
+            // stop all collection.
             if !is_complete && plan::needs_all_dependents(&observed) {
                 return Err(SyncError::Other("metadata is still being listed".into()));
             }
             let mut plan = plan::plan(&observed);
             if unseen {
-                // The object may be created and deleted before the watch shows it, and then there is no event.
+                // The owner may be created and deleted before the watch shows it, and then no event would
+                // requeue this object.
                 plan.look_again(UNSEEN);
             }
             Ok(plan)
@@ -181,7 +183,7 @@ impl Controller for GarbageCollector {
     }
 
     fn workers(&self) -> usize {
-        // Upstream: 20.
+        // Upstream also uses 20 workers.
         20
     }
 }

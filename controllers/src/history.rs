@@ -1,4 +1,4 @@
-//! ControllerRevisions: previous templates of a StatefulSet or DaemonSet, for roll-outs and roll-backs. Source:
+//! ControllerRevisions: previous templates of a StatefulSet or DaemonSet, for rollouts and rollbacks. Source:
 //! `pkg/controller/history/controller_history.go` (1.36).
 
 use crate::action::Action;
@@ -17,11 +17,11 @@ pub const REVISION_HASH: &str = "controller-revision-hash";
 
 /// The revisions of one owner.
 pub struct History {
-    /// Oldest first.
+    /// All existing revisions, oldest first.
     pub all: Vec<Arc<ControllerRevision>>,
     /// The revision of the current template.
     pub update: ControllerRevision,
-    /// Creates or renumbers `update`.
+    /// The write that creates or renumbers the `update` revision, if one is needed.
     pub action: Option<Action>,
 }
 
@@ -74,7 +74,7 @@ fn make(
     collisions: Option<i32>,
     revision: i64,
 ) -> ControllerRevision {
-    // The form that `kubectl rollout undo` sends as a strategic merge patch.
+    // Store the template as the strategic merge patch that `kubectl rollout undo` sends.
     let mut patch = json!({"spec": {"template": template}});
     patch["spec"]["template"]["$patch"] = json!("replace");
     let mut bytes = canonical(template).to_string().into_bytes();
@@ -118,7 +118,7 @@ pub fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
     serde_json::from_value(template).ok()
 }
 
-/// Deletes the oldest revisions beyond `limit` to which no pod and no status refers.
+/// Deletes the oldest revisions beyond `limit` that aren't in use.
 pub fn truncate(history: &History, limit: i32, in_use: impl Fn(&ControllerRevision) -> bool) -> Vec<Action> {
     let unused: Vec<_> = history
         .all

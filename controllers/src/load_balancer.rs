@@ -53,7 +53,7 @@ impl Controller for LoadBalancerController {
             let balanced = all.iter().filter(|service| is_balanced(service));
             balanced.map(|service| Key::of(&service.metadata)).collect()
         };
-        // Other Services may be waiting for its ports.
+        // A change to one Service may free ports that others are waiting for, so all are requeued.
         let all = balanced.clone();
         watches.on(&self.services, move |change| {
             let concerns = |service: &Service| is_balanced(service) || plan::is_marked(service);

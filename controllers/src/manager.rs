@@ -1,4 +1,4 @@
-//! All controllers of one process, behind one election.
+//! Runs all controllers of a process under one leader election.
 
 use crate::config::Config;
 use crate::runner::{Controller, Executor, Fence, Informers, QueueMetrics, Runner};
@@ -12,7 +12,7 @@ use support::panics::supervise;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// The component: `ControllerManager::new(config, env)?.run(cancel)`.
+/// Runs the controllers, like kube-controller-manager: `ControllerManager::new(config, env)?.run(cancel)`.
 pub struct ControllerManager {
     config: Config,
     env: Env,
@@ -22,7 +22,7 @@ pub struct ControllerManager {
 
 impl ControllerManager {
     /// # Errors
-    /// When the client configuration can't be used.
+    /// Fails if the client configuration is invalid.
     pub fn new(config: Config, env: Env) -> Result<Self, ClientError> {
         let client = kubeclient::client(&env, &config.client)?;
         Ok(Self::with_client(config, env, client))
@@ -41,7 +41,7 @@ impl ControllerManager {
     /// Registers the metrics of the controllers' queues.
     ///
     /// # Errors
-    /// When `registry` has those of other controllers.
+    /// Fails if `registry` already contains them.
     pub fn with_metrics(self, registry: &Registry) -> prometheus::Result<Self> {
         Ok(Self {
             metrics: Some(QueueMetrics::new(registry)?),
@@ -49,9 +49,9 @@ impl ControllerManager {
         })
     }
 
-    /// Maintains the caches, takes part in the election, and runs the controllers while it leads. After `cancel`, it
-    /// releases the lease and returns. Boxed, so that its code is compiled once in this crate, and not again in every
-    /// program and test that runs it.
+    /// Maintains the caches, takes part in the election, and runs the controllers while it leads. After
+    /// `cancel`, it releases the lease and returns. The future is boxed so that it is compiled once, not in
+    /// every crate that runs it.
     pub fn run(self, cancel: CancellationToken) -> BoxFuture<'static, ()> {
         Box::pin(self.stand_by(cancel))
     }
@@ -98,8 +98,8 @@ impl ControllerManager {
                 async move {
                     informers.synced().await;
                     if !trusting {
-                        // The caches may lag behind the previous leader, each by a different amount. A plan could see
-                        // an owner after a write of that leader, but its pods before it.
+                        // Each cache may lag behind the previous leader's writes by a different amount.
+                        // Without a refresh, a plan could combine a current owner with outdated pods.
                         informers.refreshed().await;
                     }
                     supervise("controller", || async { informers.replay() }).await;

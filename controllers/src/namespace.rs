@@ -14,7 +14,7 @@ use k8s_openapi::api::core::v1::Namespace;
 use kube::Api;
 use std::sync::Arc;
 
-/// Number of concurrent lists for a namespace.
+/// How many resources are listed concurrently for one namespace.
 const LISTS: usize = 16;
 
 pub struct NamespaceController {
@@ -88,8 +88,8 @@ impl Controller for NamespaceController {
             {
                 return Ok(Plan::nothing());
             }
-            // Requests only contain the namespace's name. The namespace in the cache may be gone, and another one may
-            // have its name. Source: `Delete` of `namespaced_resources_deleter.go` (1.36).
+            // Read the namespace live: deletions address it only by name, and the cached one may have been replaced by
+            // a new namespace with that name. Source: `Delete` of `namespaced_resources_deleter.go` (1.36).
             let api = Api::<Namespace>::all(context.client.clone());
             match api.get_opt(&key.name).await? {
                 Some(namespace) if dying(&namespace) => {

@@ -1,10 +1,10 @@
-//! Whether a pod's own rules allow it to run on a node. Source: `component-helpers/scheduling/corev1/nodeaffinity`
-//! (1.36).
+//! Matches a pod's node selector and node affinity against a node. Source:
+//! `component-helpers/scheduling/corev1/nodeaffinity` (1.36).
 
 use crate::object::MetaView;
 use k8s_openapi::api::core::v1::{Node, NodeSelector, NodeSelectorRequirement, PodSpec};
 
-/// Node selector and required node affinity.
+/// Whether the node satisfies the pod's node selector and required node affinity.
 pub fn matches(spec: &PodSpec, node: &Node) -> bool {
     let labels = node.metadata.labels.as_ref();
     let selected = spec

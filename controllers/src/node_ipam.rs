@@ -1,5 +1,5 @@
-//! Node IPAM: assigns a range of pod addresses to every node. Source:
-//! `pkg/controller/nodeipam/ipam/range_allocator.go`, `cidrset` (1.36).
+//! Node IPAM: assigns a pod CIDR to every node. Source: `pkg/controller/nodeipam/ipam/range_allocator.go`,
+//! `cidrset` (1.36).
 
 use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView};
@@ -13,13 +13,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// The prefix length of a node's IPv6 range, as upstream (`--node-cidr-mask-size-ipv6`).
 const V6_PREFIX: u8 = 64;
 
-/// The cluster's IPv4 range, divided into equal parts. With IPv6, each part has a corresponding /64.
+/// The cluster CIDR, divided into equal IPv4 subnets for nodes. With dual stack, each has a corresponding /64.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterRange {
     base: u32,
-    /// Prefix length of the whole.
+    /// The prefix length of the cluster CIDR.
     prefix: u8,
-    /// Prefix length of one node's part.
+    /// The prefix length of a node's subnet.
     node_prefix: u8,
     base_v6: Option<u128>,
 }
@@ -35,7 +35,8 @@ pub struct BadRange {
 
 impl ClusterRange {
     /// # Errors
-    /// When `text` isn't `a.b.c.d/n`, alone or with an IPv6 range behind a comma, or has too little room.
+    /// Fails if `text` isn't an IPv4 CIDR, optionally followed by a comma and an IPv6 CIDR, or if a range
+    /// can't be divided into the nodes' subnets.
     pub fn parse(text: &str, node_prefix: u8) -> Result<Self, BadRange> {
         let bad = || BadRange {
             text: text.to_owned(),
@@ -62,7 +63,7 @@ impl ClusterRange {
         })
     }
 
-    /// The IPv6 range that belongs to an IPv4 one.
+    /// The IPv6 subnet that corresponds to a node's IPv4 subnet.
     fn counterpart(self, range: &str) -> Option<String> {
         let index = self.indices(range).next()?;
         let address = self.base_v6? + (u128::from(index) << (128 - u32::from(V6_PREFIX)));
@@ -79,7 +80,7 @@ impl ClusterRange {
         format!("{}/{}", Ipv4Addr::from(base), self.node_prefix)
     }
 
-    /// The parts that a range overlaps.
+    /// The indices of the node subnets that `range` overlaps.
     fn indices(self, range: &str) -> std::ops::Range<u32> {
         let Some((base, prefix)) = parse(range) else {
             return 0..0;
@@ -97,7 +98,7 @@ impl ClusterRange {
     }
 }
 
-/// Address and prefix length, host bits cleared.
+/// Parses an IPv4 CIDR into its network address and prefix length.
 fn parse(text: &str) -> Option<(u32, u8)> {
     let (address, prefix) = text.split_once('/')?;
     let (address, prefix): (Ipv4Addr, u8) = (address.parse().ok()?, prefix.parse().ok()?);
@@ -117,12 +118,12 @@ fn parse_v6(text: &str) -> Option<(u128, u8)> {
     Some((u128::from(address) & mask, prefix))
 }
 
-/// Ranges that were assigned but aren't visible on a node yet, by uid of the node. The write may have succeeded
-/// although its response was lost.
+/// Pod CIDRs that were assigned but aren't visible in the cache yet, by node uid. They stay reserved because
+/// a write may have succeeded although its response was lost.
 pub type Given = BTreeMap<String, String>;
 
-/// Assigns a range to every node without one: the one that it was assigned before, or else the lowest free one, in
-/// the order of names. Upstream's `cidrset` also remembers its assignments (`range_allocator.go`, 1.36).
+/// Assigns a pod CIDR to every node that has none, in name order. A node gets its pending assignment again, or else the
+/// lowest free subnet. Upstream's `cidrset` also remembers its assignments (`range_allocator.go`, 1.36).
 pub fn plan(nodes: &[Arc<Node>], range: ClusterRange, given: &mut Given) -> Plan {
     let mut used = BTreeSet::new();
     let has_range = |node: &Node| {

@@ -1,4 +1,4 @@
-//! Node life cycle: detects nodes that have stopped reporting, and sets their conditions and taints.
+//! Node lifecycle: detects nodes that have stopped reporting, and sets their conditions and taints.
 
 mod plan;
 mod signs_of_life;
@@ -30,19 +30,18 @@ pub struct NodeLifecycleController {
     pods: Cache<Pod>,
     config: NodeConfig,
     started: Instant,
-    /// Standbys record this too, so that a new leader knows since when a node has been silent, unless it was cut off
-    /// itself.
+    /// Standbys track heartbeats too, so that a new leader knows how long a node has been silent.
     signs: Arc<Mutex<SignsOfLife>>,
     memory: Mutex<Memory>,
 }
 
-/// The state that one plan leaves for the next.
+/// The state that is carried over from one plan to the next.
 #[derive(Default)]
 struct Memory {
     /// The last eviction of each zone.
     evicted: BTreeMap<String, Eviction>,
     was_dark: bool,
-    /// The nodes for which an event was recorded.
+    /// The nodes for which a `RegisteredNode` event has been recorded.
     known: BTreeMap<String, ObjectReference>,
 }
 
@@ -89,7 +88,7 @@ impl Memory {
 impl NodeLifecycleController {
     pub fn new(informers: &Informers, config: NodeConfig) -> Self {
         let grace = Duration::try_from(config.monitor_grace_period).unwrap_or_default();
-        // Two of the four renewals that fit into the grace period.
+        // Half the grace period equals two missed lease renewals by default.
         let gap = grace / 2;
         Self {
             nodes: informers.of(),
@@ -130,7 +129,8 @@ impl Controller for NodeLifecycleController {
         watches.on(&self.nodes, move |change| {
             match (&change.old, &change.new) {
                 (Some(old), None) => lock(&signs).forget(old.metadata.name()),
-                // Our own writes change conditions to Unknown without a heartbeat.
+                // This controller's own status writes don't change the heartbeat time, so they don't count as
+                // heartbeats.
                 (_, Some(new)) => {
                     let sign = Sign::Status(plan::heartbeat(new));
                     lock(&signs).hear(new.metadata.name(), sign, started.elapsed());
@@ -164,14 +164,14 @@ impl Controller for NodeLifecycleController {
         memory.was_dark = decision.dark;
         memory.evicted.extend(decision.evicting);
         let mut plan = decision.plan;
-        // Comes first, so that a later failure doesn't repeat these events.
+        // Record these events first, because they aren't generated again if a later action fails.
         let news = memory.news(&nodes);
         plan.actions.prepend(news);
         plan
     }
 }
 
-/// The time within which the holder promises to renew the lease.
+/// The lease's `leaseDurationSeconds`, or zero if it has none.
 fn duration(lease: &Lease) -> Duration {
     let seconds = lease.spec.as_ref().and_then(|spec| spec.lease_duration_seconds);
     Duration::from_secs(seconds.and_then(|seconds| seconds.try_into().ok()).unwrap_or(0))

@@ -34,7 +34,7 @@ impl<T> Object for T where
 {
 }
 
-/// A resource with the names in its URLs and bodies.
+/// The group, version, kind and plural name of an API resource.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ResourceType {
     pub group: String,
@@ -98,7 +98,7 @@ impl std::fmt::Display for Key {
     }
 }
 
-/// Convenient access to metadata.
+/// Accessors for `ObjectMeta` that return empty values instead of `Option`s where possible.
 pub trait MetaView {
     fn name(&self) -> &str;
     fn namespace(&self) -> &str;
@@ -112,7 +112,7 @@ pub trait MetaView {
     fn is_controlled_by(&self, uid: &str) -> bool;
     fn is_terminating(&self) -> bool;
     fn has_finalizer(&self, finalizer: &str) -> bool;
-    /// When the object was created. Unwritten objects sort last, because upstream considers the zero time the newest.
+    /// The creation time. An object without one sorts as the newest, as in upstream.
     fn created_at(&self) -> jiff::Timestamp;
 }
 

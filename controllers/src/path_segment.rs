@@ -1,4 +1,4 @@
-//! Names from users' references as parts of URLs.
+//! Escapes user-supplied object names for use in URL paths.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -12,11 +12,11 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
 #[error("invalid resource name: may not be '.' or '..', or contain '/' or '%'")]
 pub struct InvalidName;
 
-/// Escapes a name. Otherwise, it could turn a request into a watch, which holds its worker, or lead to another object.
-/// Source: `IsValidPathSegmentName` (1.36).
+/// Percent-encodes an object name. An unescaped name could address another object, or turn the request into a
+/// watch that blocks its worker. Source: `IsValidPathSegmentName` (1.36).
 ///
 /// # Errors
-/// When no object can have this name.
+/// Fails if the name is `.` or `..`, or contains `/` or `%`.
 pub fn path_segment(name: &str) -> Result<String, InvalidName> {
     if matches!(name, "." | "..") || name.contains(['/', '%']) {
         return Err(InvalidName);

@@ -1,5 +1,5 @@
-//! Pod garbage collection: deletes pods that nobody else will ever remove. Source:
-//! `pkg/controller/podgc/gc_controller.go` (1.36).
+//! Pod garbage collection: deletes excess finished pods, and pods that no node agent will ever remove.
+//! Source: `pkg/controller/podgc/gc_controller.go` (1.36).
 
 use crate::action::{Action, Deletion, Plan, Target};
 use crate::object::{Key, MetaView};
@@ -16,14 +16,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 const PERIOD: Duration = Duration::from_secs(20);
-/// How long a node must be unknown before its pods count as lost, because it may still be registering.
+/// How long a node must be missing before its pods are deleted. The delay gives a new node time to register.
 const QUARANTINE: SignedDuration = SignedDuration::from_secs(40);
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
 pub struct Observed {
     pub pods: Vec<Arc<Pod>>,
     pub nodes: Vec<Arc<Node>>,
-    /// Since when each node that is unknown but has pods has been missing.
+    /// For each node that has pods but no Node object, when it was first found missing.
     pub missing_since: BTreeMap<String, Timestamp>,
     /// Finished pods beyond this number are deleted, oldest first; zero keeps all.
     pub threshold: usize,
@@ -61,7 +61,7 @@ fn is_lost(missing_since: Timestamp, now: Timestamp) -> bool {
     now.duration_since(missing_since) >= QUARANTINE
 }
 
-/// Marks the pod as failed if it hasn't ended, and removes it without waiting for a node agent.
+/// Force-deletes the pod. With a `disruption` message, an unfinished pod is first marked as failed.
 fn force(pod: &Arc<Pod>, disruption: Option<&str>, now: Timestamp) -> Vec<Action> {
     let mut actions = Vec::new();
     if !pod_state::is_finished(pod) && disruption.is_some() {
@@ -95,7 +95,7 @@ fn force(pod: &Arc<Pod>, disruption: Option<&str>, now: Timestamp) -> Vec<Action
         && pod.metadata.is_terminating()
         && pod.metadata.deletion_grace_period_seconds == Some(0)
     {
-        // Another deletion would have no effect, and take the place of one that has.
+        // The pod only waits for finalizers. Deleting it again would waste one of the plan's limited writes.
         return actions;
     }
     actions.push(Action::Delete(Deletion {
@@ -177,7 +177,7 @@ impl Controller for PodGcController {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.once(Key::cluster("all"));
-        // A deleted pod without a node is removed at once.
+        // Trigger a plan at once for a terminating pod that was never scheduled.
         watches.on(&self.pods, |change| {
             let unassigned = change
                 .new
@@ -195,7 +195,7 @@ impl Controller for PodGcController {
                 .iter()
                 .filter(|(_, since)| is_lost(**since, context.now))
             {
-                // The watch may be behind. Source: `checkIfNodeExists` (1.36).
+                // The cache may be stale, so confirm that the node is gone. Source: `checkIfNodeExists` (1.36).
                 let api = Api::<Node>::all(context.client.clone());
                 nodes.extend(api.get_opt(name).await?.map(Arc::new));
             }

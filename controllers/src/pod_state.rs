@@ -34,7 +34,7 @@ pub fn is_ready(pod: &Pod) -> bool {
     condition(pod, "Ready").is_some_and(|ready| ready.status == "True")
 }
 
-/// `Succeeded` or `Failed`.
+/// Whether the pod's phase is `Succeeded` or `Failed`.
 pub fn is_finished(pod: &Pod) -> bool {
     matches!(phase(pod), "Succeeded" | "Failed")
 }
@@ -44,7 +44,7 @@ pub fn is_active(pod: &Pod) -> bool {
     !is_finished(pod) && !pod.metadata.is_terminating()
 }
 
-/// When the pod became ready, if it is.
+/// When the pod became ready, or `None` if it isn't ready.
 pub fn ready_since(pod: &Pod) -> Option<Timestamp> {
     let ready = condition(pod, "Ready").filter(|ready| ready.status == "True")?;
     Some(
@@ -55,7 +55,7 @@ pub fn ready_since(pod: &Pod) -> Option<Timestamp> {
     )
 }
 
-/// Ready for at least `min_ready_seconds`.
+/// Whether the pod has been ready for at least `min_ready_seconds`.
 pub fn is_available(pod: &Pod, min_ready_seconds: i32, now: Timestamp) -> bool {
     ready_since(pod).is_some_and(|since| {
         min_ready_seconds <= 0
@@ -70,13 +70,13 @@ pub fn available_in(pod: &Pod, min_ready_seconds: i32, now: Timestamp) -> Option
     Duration::try_from(left).ok().filter(|left| !left.is_zero())
 }
 
-/// Restarts over all containers.
+/// The total restart count of the pod's regular containers.
 pub fn restarts(pod: &Pod) -> i64 {
     let containers = status(pod).and_then(|status| status.container_statuses.as_ref());
     count_restarts(containers)
 }
 
-/// Restarts over all containers and init containers.
+/// The total restart count of the pod's regular and init containers.
 pub fn all_restarts(pod: &Pod) -> i64 {
     restarts(pod) + count_restarts(status(pod).and_then(|status| status.init_container_statuses.as_ref()))
 }

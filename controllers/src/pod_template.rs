@@ -5,10 +5,10 @@ use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde_json::Value;
 
-/// Labels that only controllers set. They are ignored when templates are compared.
+/// The label that the Deployment controller adds to a template. It is ignored when templates are compared.
 pub const POD_TEMPLATE_HASH: &str = "pod-template-hash";
 
-/// A pod of `template` in the owner's namespace; the server completes `<owner>-` to a name.
+/// Builds a pod from `template` in the owner's namespace, with `<owner>-` as its `generateName`.
 /// Source: `controller.GetPodFromTemplate` (1.36).
 pub fn pod_from_template(template: &PodTemplateSpec, owner: &ObjectMeta, reference: OwnerReference) -> Pod {
     let from = template.metadata.clone().unwrap_or_default();
@@ -27,7 +27,7 @@ pub fn pod_from_template(template: &PodTemplateSpec, owner: &ObjectMeta, referen
     }
 }
 
-/// `<owner>-`, or the bare name where the dash would make it too long for a pod name.
+/// The `generateName` for an owner's pods: `<owner>-`, or the bare name if the dash would make it too long.
 fn pods_prefix(owner: &str) -> String {
     if owner.len() < 253 {
         format!("{owner}-")
@@ -36,7 +36,7 @@ fn pods_prefix(owner: &str) -> String {
     }
 }
 
-/// The template as comparable data: without the hash label, without fields that hold nothing. Source:
+/// Converts a template to JSON for comparison, without the hash label and without empty fields. Source:
 /// `deployment/util.EqualIgnoreHash` (1.36).
 pub fn canonical(template: &PodTemplateSpec) -> Value {
     let mut template = template.clone();
@@ -48,8 +48,8 @@ pub fn canonical(template: &PodTemplateSpec) -> Value {
     value
 }
 
-/// A short, stable name for a template. `collisions` results in another one if the first is taken. The text uses
-/// upstream's alphabet without vowels (`rand.SafeEncodeString`), but the hash function is our own.
+/// A short, stable hash of a template. The collision count is mixed in, to get another hash if a name is taken. The
+/// text uses upstream's alphabet without vowels (`rand.SafeEncodeString`), but the hash function is our own.
 pub fn template_hash(template: &PodTemplateSpec, collisions: Option<i32>) -> String {
     let mut bytes = canonical(template).to_string().into_bytes();
     if let Some(count) = collisions {
@@ -65,7 +65,7 @@ pub fn fnv1a(bytes: &[u8]) -> u32 {
     })
 }
 
-/// Uses letters that can't form words, as upstream's `rand.SafeEncodeString`.
+/// Encodes text in an alphabet without vowels, so that it can't spell words (upstream's `rand.SafeEncodeString`).
 pub fn safe_encode(text: &str) -> String {
     const ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
     text.bytes()

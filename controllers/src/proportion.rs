@@ -1,4 +1,5 @@
-//! Numbers given as a count or a percentage. Source: apimachinery `intstr.GetScaledValueFromIntOrPercent` (1.36).
+//! Resolves values that are a count or a percentage. Source: apimachinery
+//! `intstr.GetScaledValueFromIntOrPercent` (1.36).
 
 use crate::count::saturated;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -9,7 +10,7 @@ pub enum Round {
     Down,
 }
 
-/// `value` as a count, percentages taken of `total`. `None` for text that isn't a percentage.
+/// Resolves `value` to a count, taking a percentage of `total`. Returns `None` for a string that isn't a percentage.
 pub fn scaled(value: &IntOrString, total: i32, round: Round) -> Option<i32> {
     match value {
         IntOrString::Int(count) => Some(*count),

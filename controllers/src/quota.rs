@@ -1,8 +1,7 @@
-//! ResourceQuota: the limits of a namespace and its usage.
+//! ResourceQuota: keeps each quota's `status.hard` and `status.used` up to date.
 //!
-//! Admission adds to `status.used` before it accepts an object. This controller sets the limits and counts again when
-//! something has changed. It only counts objects that it sees, and an object that was just admitted may not be
-//! visible yet. So it waits until the quota hasn't changed for a moment.
+//! Admission adds to `status.used` before it accepts an object. This controller recounts usage from its caches, which
+//! may not show a newly admitted object yet. So it waits until the quota hasn't changed for a moment.
 
 mod plan;
 #[cfg(test)]
@@ -24,9 +23,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Much longer than it takes until a new object is stored and visible.
+/// How long a quota must stay unchanged before it is recounted. A new object reaches the caches much sooner.
 const SETTLED: Duration = Duration::from_millis(300);
-/// In a namespace that is never idle, usage is counted this often anyway. Upstream: every 5 minutes.
+/// A quota that keeps changing is recounted this often anyway. Upstream recounts every 5 minutes.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 pub struct QuotaController {
@@ -39,7 +38,7 @@ pub struct QuotaController {
     memory: Arc<Mutex<BTreeMap<Key, Restless>>>,
 }
 
-/// A quota whose usage has changed recently.
+/// When a quota that awaits a recount first changed, and when it last did.
 struct Restless {
     since: Instant,
     changed: Instant,
@@ -58,7 +57,7 @@ impl QuotaController {
         }
     }
 
-    /// The time until usage can be counted.
+    /// How long to wait before recounting the quota, or `None` if it can be recounted now.
     fn unrest(&self, key: &Key) -> Option<Duration> {
         let mut memory = lock(&self.memory);
         let restless = memory.get(key)?;
@@ -75,7 +74,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Whether the limits in the spec don't apply yet.
+/// Whether `spec.hard` differs from `status.hard`.
 fn is_new(quota: &ResourceQuota) -> bool {
     let wanted = quota.spec.as_ref().and_then(|spec| spec.hard.as_ref());
     let have = quota.status.as_ref().and_then(|status| status.hard.as_ref());
@@ -110,7 +109,7 @@ impl Controller for QuotaController {
             }
             vec![key]
         });
-        // Changes that reduce usage. Admission has already counted those that increase it.
+        // Only changes that may reduce usage trigger a recount. Admission has already counted increases.
         let quotas = self.quotas.clone();
         watches.on(&self.pods, move |change| {
             let Some(old) = &change.old else {
@@ -146,7 +145,7 @@ impl Controller for QuotaController {
         });
         let quotas = self.quotas.clone();
         watches.on(&self.device_claims, move |change| {
-            // Their specs never change.
+            // A ResourceClaim's spec is immutable, so only its deletion reduces usage.
             let gone = change.old.as_ref().filter(|_| change.new.is_none());
             gone.map(|claim| of_namespace(&quotas, claim.metadata.namespace()))
                 .unwrap_or_default()

@@ -1,4 +1,4 @@
-//! All controllers by name. Each one is created if it is enabled.
+//! Creates the controllers that the configuration enables.
 
 use crate::autoscaling::AutoscalingController;
 use crate::clusterrole_aggregation::ClusterRoleAggregation;
@@ -196,7 +196,7 @@ struct Chosen<'a> {
 }
 
 impl Chosen<'_> {
-    /// Adds a controller that is on by default. One that is disabled doesn't start informers either.
+    /// Creates the controller unless it is disabled. A disabled controller starts no informers.
     fn add(&mut self, name: &'static str, make: impl FnOnce() -> Arc<dyn Controller>) {
         if self.config.enables(name, true) {
             let controller = make();

@@ -40,13 +40,12 @@ pub fn plan(observed: &Observed) -> Plan {
         return Plan::nothing();
     }
     let reference = controller_reference::<ReplicaSet>(&set.metadata);
-    // Finished pods aren't adopted, but can be released if they are already owned.
     let candidates = observed.pods.iter().cloned();
     let claimed = adoption::claim(set, &reference, candidates, |meta| {
         selector::selects(&spec.selector, meta.labels.as_ref())
     });
     if !claimed.actions.is_empty() {
-        // Adoptions change the counts, and the watch triggers the next plan.
+        // Adopt or release first. The resulting pod changes trigger the next plan, with the right counts.
         return claimed.actions.into();
     }
     let empty = PodTemplateSpec::default();
@@ -72,7 +71,7 @@ pub fn plan(observed: &Observed) -> Plan {
     plan
 }
 
-/// Active pods of all ReplicaSets with the same controller (the revisions of one Deployment).
+/// The pods of all ReplicaSets with the same controller (the revisions of one Deployment).
 fn siblings(observed: &Observed) -> Vec<Arc<Pod>> {
     let owner = observed.set.metadata.controller().map(|owner| owner.uid.as_str());
     let related: Vec<&str> = observed

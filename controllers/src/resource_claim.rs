@@ -1,5 +1,4 @@
-//! Device claims: created from templates for pods, reserved only for running pods, and released when nobody uses
-//! them.
+//! ResourceClaims (DRA): creates them from templates, removes stale reservations, and deallocates unused claims.
 //!
 //! The scheduler allocates devices and reserves claims. Source: `pkg/controller/resourceclaim/controller.go` (1.36).
 
@@ -21,18 +20,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// Keys are those of pods and of claims. No name has a colon.
+/// Prefixes that distinguish pod keys from claim keys in the work queue. Object names can't contain a colon.
 const OF_POD: &str = "pod:";
 const OF_CLAIM: &str = "claim:";
-/// The scheduler adds the finalizer shortly before it allocates devices. If it is older than this, it was left
-/// behind.
+/// The delay before rechecking a claim that has the finalizer but no allocation. The scheduler adds the
+/// finalizer just before it allocates, so a claim that is unchanged by then was abandoned.
 const SETTLED: Duration = Duration::from_secs(2);
 
 pub struct ResourceClaimController {
     pods: Cache<Pod>,
     claims: Cache<ResourceClaim>,
     templates: Cache<ResourceClaimTemplate>,
-    /// Versions of claims that have a finalizer and no devices.
+    /// The last seen resourceVersion of each claim that has the finalizer but no allocation.
     marked: Mutex<BTreeMap<Key, String>>,
 }
 
@@ -80,8 +79,8 @@ impl ResourceClaimController {
         Ok(plan)
     }
 
-    /// Whether a pod for which a claim is reserved may still use it. If the cache doesn't know, the server is asked:
-    /// the pod may be newer than the cache, and another one may have had its name.
+    /// Whether a pod in the claim's `reservedFor` may still use it. A pod that isn't cached with this uid is
+    /// read from the API server, because the cache may be stale.
     async fn is_live(
         &self,
         user: &ResourceClaimConsumerReference,
@@ -136,7 +135,7 @@ impl Controller for ResourceClaimController {
             if change.new.as_ref().is_some_and(|pod| pod_state::is_active(pod)) {
                 keys.push(of_pod(pod));
             }
-            // Its claims may be unused now.
+            // When a pod ends or is replaced, its claims may have become unused.
             let replaced = change.old.as_ref().map(|pod| pod.metadata.uid())
                 != change.new.as_ref().map(|pod| pod.metadata.uid());
             let ended = change.new.as_ref().is_none_or(|pod| plan::is_done(pod));
@@ -158,7 +157,7 @@ impl Controller for ResourceClaimController {
             let mut keys: Vec<Key> = owner.into_iter().collect();
             keys.push(key(OF_CLAIM, namespace, name));
             if plan::has_free_devices(claim) {
-                // For pods that weren't bound by the scheduler.
+                // Pods that were bound without the scheduler need this controller to reserve the claim for them.
                 let pods = pods.list_namespace(namespace);
                 let users = pods.iter().filter(|pod| {
                     !pod_state::node(pod).is_empty() && plan::claim_names(pod).any(|claim| claim == name)
@@ -190,5 +189,5 @@ impl Controller for ResourceClaimController {
     }
 }
 
-/// What the plans look up.
+/// The ResourceClaims of a namespace.
 type Claims = [Arc<ResourceClaim>];

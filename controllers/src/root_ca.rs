@@ -1,4 +1,4 @@
-//! Root CA publisher: the ConfigMap `kube-root-ca.crt` in every namespace.
+//! Root CA publisher: maintains the ConfigMap `kube-root-ca.crt` in every namespace.
 //! Source: `pkg/controller/certificates/rootcacertpublisher/publisher.go` (1.36).
 
 use crate::action::{Action, Plan};
@@ -42,7 +42,7 @@ pub fn plan(namespace: &Namespace, map: Option<&ConfigMap>, root_ca_pem: &str) -
 
 pub struct RootCaPublisher {
     namespaces: Cache<Namespace>,
-    /// Only the published ones: other ConfigMaps may be many and large.
+    /// Caches only the `kube-root-ca.crt` ConfigMaps, because others may be many and large.
     maps: Cache<ConfigMap>,
     root_ca_pem: String,
 }

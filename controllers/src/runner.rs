@@ -1,14 +1,14 @@
-//! The shell of all controllers: caches, queues, execution of plans, leadership.
+//! The runtime that all controllers share: caches, work queues, execution of plans and fencing.
 //!
 //! Invariants:
-//! - A key of a controller is only processed by one worker at a time, and only when the caches show everything that
-//!   its last plan wrote. So a plan never repeats a creation because a cache was behind.
-//! - Caches and queues run before leadership (warm standby). Plans are made and executed only while leading, and
-//!   every write is fenced.
-//! - A new leader makes its first plan from caches that show everything that previous leaders wrote: each kind is
-//!   listed again after the lease was acquired.
-//! - A conflict isn't an error. It means that the plan was outdated, and it is made again.
-//! - A panic ends one plan, or the mapping of one change to keys. The plan is retried with back-off.
+//! - A controller's key is processed by one worker at a time, and only once the caches show everything that
+//!   its last plan wrote. So a plan never repeats a creation because a cache was stale.
+//! - Caches and queues also run in a standby. Plans are made and executed only by the leader, and every write
+//!   is fenced.
+//! - A new leader makes its first plan from caches that show everything that previous leaders wrote: each
+//!   kind is listed again after the lease was acquired.
+//! - A conflict isn't an error. It means that the plan was outdated, and the key is requeued.
+//! - A panic aborts only one plan, or the mapping of one change to keys. The plan is retried with backoff.
 
 mod cache;
 mod executor;
@@ -45,8 +45,8 @@ pub struct Context {
 }
 
 impl Context {
-    /// Orders the objects of a sweep. After a failure, it begins at a varying place, so that objects whose writes are
-    /// always refused can't fill every plan.
+    /// After a failed plan, rotates `objects` by a pseudo-random offset, so that objects whose writes are
+    /// always rejected can't use up the write limit of every plan.
     pub fn in_turns<T>(&self, mut objects: Vec<T>) -> Vec<T> {
         if self.failure.is_some() && !objects.is_empty() {
             let first = fnv1a(&self.now.as_nanosecond().to_le_bytes()) as usize % objects.len();
@@ -67,7 +67,7 @@ pub enum SyncError {
 
 /// One controller: what it watches, and its plan for a key.
 pub trait Controller: Send + Sync + 'static {
-    /// Upstream's name, as in `--controllers`.
+    /// The name that `--controllers` uses. It is upstream's name where upstream has this controller.
     fn name(&self) -> &'static str;
 
     /// Maps changes of objects to keys of this controller.
@@ -78,7 +78,7 @@ pub trait Controller: Send + Sync + 'static {
         Plan::nothing()
     }
 
-    /// Like [`Controller::plan`], for controllers that also have to ask the server.
+    /// Like [`Controller::plan`], for controllers that also read from the API server.
     fn sync<'a>(&'a self, key: &'a Key, context: &'a Context) -> BoxFuture<'a, Result<Plan, SyncError>> {
         futures::future::ready(Ok(self.plan(key, context))).boxed()
     }
@@ -89,5 +89,5 @@ pub trait Controller: Send + Sync + 'static {
     }
 }
 
-/// Upstream mostly has 5; a worker here also waits for the caches to catch up with its writes.
+/// Upstream mostly uses 5 workers. We use more, because a worker also waits for the caches to show its writes.
 const DEFAULT_WORKERS: usize = 16;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 type Labels = BTreeMap<String, String>;
 
 /// Whether `selector` selects an object with these labels. An empty selector selects everything; an unknown
-/// operator (the API server refuses it) selects nothing.
+/// operator (the API server rejects it) selects nothing.
 pub fn selects(selector: &LabelSelector, labels: Option<&Labels>) -> bool {
     let value_of = |key: &str| labels.and_then(|all| all.get(key));
     let equal = selector
@@ -26,7 +26,7 @@ pub fn selects(selector: &LabelSelector, labels: Option<&Labels>) -> bool {
         })
 }
 
-/// Whether the selector selects everything, which workload controllers refuse to act on.
+/// Whether the selector is empty and so selects everything. Workload controllers don't act on such a selector.
 pub fn is_empty(selector: &LabelSelector) -> bool {
     selector.match_labels.as_ref().is_none_or(BTreeMap::is_empty)
         && selector.match_expressions.as_ref().is_none_or(Vec::is_empty)

@@ -1,4 +1,4 @@
-//! ServiceAccount: every namespace has the account `default`.
+//! ServiceAccount: creates the `default` service account in every namespace.
 //! Source: `pkg/controller/serviceaccount/serviceaccounts_controller.go` (1.36).
 
 use crate::action::{Action, Plan};
@@ -24,7 +24,7 @@ pub fn plan(namespace: &Namespace, account: Option<&ServiceAccount>) -> Plan {
     vec![Action::create(&account)].into()
 }
 
-/// Whether things may still be created in it.
+/// Whether the namespace isn't terminating, so that objects may be created in it.
 pub fn is_active(namespace: &Namespace) -> bool {
     let phase = namespace
         .status

@@ -54,7 +54,7 @@ impl Controller for StatefulSetController {
                 .collect()
         });
         watches.children(&self.revisions, "StatefulSet", |_| Vec::new());
-        // A pod may wait for the deletion of a claim, and a missing claim is created again.
+        // Requeue the set when one of its PVCs is deleted: a pod may be waiting for that, or the PVC must be recreated.
         let sets = self.sets.clone();
         watches.on(&self.claims, move |change| {
             let Some(claim) = change.old.as_ref().filter(|_| change.new.is_none()) else {

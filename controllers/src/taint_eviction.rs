@@ -1,8 +1,8 @@
-//! Taint eviction: deletes pods on nodes with `NoExecute` taints that they don't tolerate, or not any longer. Source:
-//! `pkg/controller/tainteviction/taint_eviction.go` (1.36).
+//! Taint eviction: deletes pods on nodes with `NoExecute` taints that they don't tolerate, or whose
+//! toleration has expired. Source: `pkg/controller/tainteviction/taint_eviction.go` (1.36).
 //!
-//! Unlike upstream's, the default tolerations are short. They only count for a pod that can be replaced on another node.
-//! Any other pod gains nothing from its deletion, and stays for upstream's time.
+//! The default tolerations are shorter than upstream's, but apply only to pods that can be replaced on
+//! another node. Other pods gain nothing from being deleted, and stay for upstream's 300 s.
 
 mod defaults;
 mod replacement;
@@ -26,7 +26,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How often a pod that stays for lack of a replacement is judged again.
+/// How often to recheck a pod whose eviction is delayed because no other node could run its replacement.
 const RECHECK: Duration = Duration::from_secs(5);
 
 pub struct Observed {
@@ -35,7 +35,7 @@ pub struct Observed {
     pub taints: Vec<Taint>,
     /// Since when the pod has been seen on a tainted node. Used for taints without a timestamp.
     pub tainted_since: Timestamp,
-    /// The short default tolerations that last for upstream's time, because the pod can't be replaced.
+    /// The pod's short default tolerations that are extended to upstream's 300 s, because it can't be replaced.
     pub extended: Vec<Toleration>,
     pub now: Timestamp,
 }
@@ -81,7 +81,7 @@ fn deadline(observed: &Observed) -> Option<Timestamp> {
             .time_added
             .as_ref()
             .map_or(observed.tainted_since, |time| time.0);
-        // A pod that was bound after the taint was set has its whole toleration time.
+        // For a pod that was bound after the taint was added, the toleration period starts at the binding.
         let since = since.max(scheduled_at(&observed.pod).unwrap_or(since));
         let seconds = |toleration: &&Toleration| match observed.extended.contains(toleration) {
             true => Some(defaults::UPSTREAM_SECONDS),
@@ -104,7 +104,7 @@ fn scheduled_at(pod: &Pod) -> Option<Timestamp> {
         .map(|time| time.0)
 }
 
-/// Source: `v1.Toleration.ToleratesTaint` (1.36).
+/// Whether the toleration matches the taint. Source: `v1.Toleration.ToleratesTaint` (1.36).
 pub fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
     let text = |value: &Option<String>| value.clone().unwrap_or_default();
     let (effect, key) = (text(&toleration.effect), text(&toleration.key));
@@ -118,11 +118,11 @@ pub fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
     }
 }
 
-/// What is said about an eviction.
+/// The texts of the event and the `DisruptionTarget` condition that an eviction records.
 pub(crate) struct Eviction {
     /// The reason of the event.
     pub event: &'static str,
-    /// Of the pod's condition.
+    /// The reason of the pod's `DisruptionTarget` condition.
     pub reason: &'static str,
     pub message: &'static str,
 }
@@ -175,9 +175,9 @@ pub struct TaintEvictionController {
     replica_sets: Cache<ReplicaSet>,
     claims: Cache<PersistentVolumeClaim>,
     volumes: Cache<PersistentVolume>,
-    /// Summing up all pods is expensive, so the pods of a lost node share one result.
+    /// The cached resource usage of all nodes. It is expensive to compute, so the pods of a lost node share it.
     loads: Mutex<Option<(Instant, Arc<Loads>)>>,
-    /// By uid of the pod.
+    /// When each pod was first seen on a tainted node, by pod uid.
     tainted_since: Mutex<BTreeMap<String, Timestamp>>,
 }
 
@@ -194,7 +194,7 @@ impl TaintEvictionController {
         }
     }
 
-    /// See [`Observed::extended`].
+    /// Computes [`Observed::extended`]: the pod's short default tolerations, unless it can be replaced.
     fn extended(&self, pod: &Pod) -> Vec<Toleration> {
         let key = |name: &str| Key::new(pod.metadata.namespace(), name);
         let owner = pod.metadata.controller();

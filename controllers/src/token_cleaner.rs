@@ -18,7 +18,7 @@ pub fn plan(secret: &Secret, now: Timestamp) -> Plan {
     let expiry = std::str::from_utf8(&text.0)
         .ok()
         .and_then(|text| text.parse::<Timestamp>().ok());
-    // A token whose expiry can't be read is refused by the API server; it counts as expired here, too.
+    // The API server rejects a token with a malformed expiration, so it is treated as expired here too.
     let left = expiry.and_then(|expiry| Duration::try_from(expiry.duration_since(now)).ok());
     match left.filter(|left| !left.is_zero()) {
         Some(left) => Plan {

@@ -1,4 +1,4 @@
-//! Claims and volumes: binding, provisioning and reclaiming.
+//! Controllers for PersistentVolumes (PVs) and their claims (PVCs): binding, provisioning, attaching, reclaiming.
 
 mod attachment;
 mod binder;
@@ -30,13 +30,13 @@ use kubeclient::Change;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// An annotation of claims that were completely bound once. From then on, a missing volume means lost data.
+/// The annotation of a PVC whose binding has completed. From then on, a missing PV means that the data is lost.
 const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
-/// An annotation of claims and volumes that a controller bound, and may release again.
+/// The annotation of a PVC or PV that a controller bound, not a user. The controller may undo such a binding.
 const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
-/// Which provisioner is to make a volume for the claim.
+/// The annotation that names the provisioner that should create a PV for the PVC.
 const PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
 const PROVISIONER_BETA: &str = "volume.beta.kubernetes.io/storage-provisioner";
 const CLASS_BETA: &str = "volume.beta.kubernetes.io/storage-class";
@@ -44,12 +44,12 @@ const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
 
 type Amounts = BTreeMap<String, Quantity>;
 
-/// The new object of a change. The change may contain an earlier object with the same name.
+/// The object that a change created, possibly in place of an earlier one with the same name.
 fn came<K: Object>(change: &Change<K>) -> Option<&Arc<K>> {
     change.new.as_ref().filter(|_| is_other(change))
 }
 
-/// The deleted object of a change.
+/// The object that a change deleted or replaced.
 fn went<K: Object>(change: &Change<K>) -> Option<&Arc<K>> {
     change.old.as_ref().filter(|_| is_other(change))
 }
@@ -59,7 +59,7 @@ fn is_other<K: Object>(change: &Change<K>) -> bool {
     uid(&change.old) != uid(&change.new)
 }
 
-/// The class of an object. The annotation takes precedence over the field.
+/// The storage class of a PV or PVC. The beta annotation takes precedence over the field.
 fn class_of<'a>(meta: &'a ObjectMeta, field: Option<&'a String>) -> &'a str {
     let field = || field.map(String::as_str).unwrap_or_default();
     meta.annotation(CLASS_BETA).unwrap_or_else(field)
@@ -95,7 +95,7 @@ fn volume_phase(volume: &PersistentVolume) -> &str {
         .unwrap_or_default()
 }
 
-/// The volume that a claim names, or nothing.
+/// The PVC's `spec.volumeName`, or an empty string.
 fn named_volume(claim: &PersistentVolumeClaim) -> &str {
     let spec = claim.spec.as_ref();
     spec.and_then(|spec| spec.volume_name.as_deref())
@@ -124,7 +124,7 @@ fn reclaim_policy(volume: &PersistentVolume) -> &str {
         .unwrap_or("Retain")
 }
 
-/// The names of the claims that a pod uses, and whether each is made for the pod.
+/// The names of the PVCs that a pod uses, each with whether it is for a generic ephemeral volume.
 fn claims_of(pod: &Pod) -> impl Iterator<Item = (String, bool)> {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     volumes.filter_map(move |volume| {

@@ -1,23 +1,23 @@
 //! The list of a plan's actions, which can't grow beyond fixed limits.
 //!
 //! Invariants:
-//! - The list holds a prefix of the writes that were offered. That is as safe as a crash between two writes.
-//! - A list that was cut says so, and the runner plans again. So a plan must not repeat writes that had their effect.
-//! - Iterators are read only up to the first write that doesn't fit. Actions that multiply a template, or whose number
-//!   comes from a spec, must be offered lazily.
-//! - Events never take the place of writes, because the next plan may have the same events.
+//! - The list holds a prefix of the writes that were pushed. That is as safe as a crash between two writes.
+//! - If the list was truncated, the runner plans again. So a plan must not repeat writes that have taken effect.
+//! - Iterators are read only up to the first write that doesn't fit. Actions that copy a template, or whose
+//!   number comes from a spec, must be produced lazily.
+//! - Events don't count towards the limit on writes, because the next plan may have the same events.
 
 use super::Action;
 use serde_json::Value;
 use std::ops::Deref;
 
-/// The number of writes in one plan. Source: `BurstReplicas`, `MaxPodCreateDeletePerSync` (1.36).
+/// The maximum number of writes in one plan. Source: `BurstReplicas`, `MaxPodCreateDeletePerSync` (1.36).
 const MAX_WRITES: usize = 500;
-/// A plan whose bodies take this much memory gets no further write. It holds several hundred ordinary pods.
+/// A plan accepts no more writes once its bodies use this much memory. Several hundred ordinary pods fit.
 const MAX_BYTES: usize = 8 << 20;
-/// A status and one other write fit whatever their size is, so that a large object makes progress too.
+/// This many writes (a status and one other) fit regardless of size, so that large objects make progress too.
 const MIN_WRITES: usize = 2;
-/// Further events of a plan are dropped.
+/// The maximum number of events in one plan. Further events are dropped.
 const MAX_EVENTS: usize = 1000;
 /// The smallest allocation of a map. It makes a tree of small objects thirty times as large as its JSON.
 const MAP_BYTES: usize = 640;
@@ -44,25 +44,25 @@ impl Actions {
         self.list.extend(batch);
     }
 
-    /// As [`Actions::batch`], for an [`Action::Sweep`].
+    /// Like [`Actions::batch`], for an [`Action::Sweep`].
     pub fn sweep(&mut self, members: impl IntoIterator<Item = Action>) {
         let sweep = self.group(members).map(Action::Sweep);
         self.list.extend(sweep);
     }
 
-    /// Appends as much of `later` as fits. If `later` was cut, so is this list.
+    /// Appends as much of `later` as fits. If `later` was truncated, this list is marked as truncated too.
     pub fn append(&mut self, later: Self) {
         self.extend(later.list);
         self.cut |= later.cut;
     }
 
-    /// Puts `earlier` in front. The last actions may lose their place.
+    /// Inserts `earlier` at the front. Actions at the end are dropped if they no longer fit.
     pub fn prepend(&mut self, earlier: impl IntoIterator<Item = Action>) {
         let later = std::mem::replace(self, earlier.into_iter().collect());
         self.append(later);
     }
 
-    /// Whether a write didn't fit. Nothing is accepted after that.
+    /// Whether a write was dropped because the list was full. No action is accepted after that.
     pub fn is_cut(&self) -> bool {
         self.cut
     }

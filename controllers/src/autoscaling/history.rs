@@ -1,23 +1,24 @@
-//! Recent recommendations and changes. A new leader begins with the current size.
+//! An HPA's recent recommendations and scale events. They are kept in memory, so a new leader starts from the
+//! current replica count.
 
 use crate::count::{saturated, sum};
 use jiff::{SignedDuration, Timestamp};
 
-/// No stabilization window and no policy's period is longer (the API server's limits are an hour and half an hour).
+/// How long history is kept. The API server limits stabilization windows to an hour and policy periods to 30 minutes.
 const KEPT: SignedDuration = SignedDuration::from_hours(1);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
-    /// The recommendations of the metrics.
+    /// The replica counts that the metrics recommended, and when.
     recommended: Vec<(Timestamp, i32)>,
-    /// By how many replicas the target grew, or shrank if negative.
+    /// Scale events: when the target was scaled, and by how many replicas (negative when scaled down).
     changes: Vec<(Timestamp, i32)>,
-    /// The last written size, and the one before. It counts as a change when it is visible.
+    /// The replica counts before and after the last scale write. It becomes a scale event once it is observed.
     pub written: Option<(i32, i32)>,
 }
 
 impl History {
-    /// The first plan: the current size counts as recommended.
+    /// Seeds an empty history with the current replica count as its first recommendation.
     pub fn begin(&mut self, current: i32, now: Timestamp) {
         if self.recommended.is_empty() {
             self.recommended.push((now, current));
@@ -34,7 +35,7 @@ impl History {
         recent.map(|(_, replicas)| *replicas)
     }
 
-    /// Checks whether the last written size is visible.
+    /// Records a scale event if the target now has the replica count that was last written.
     pub fn see(&mut self, current: i32, now: Timestamp) {
         if let Some((before, after)) = self.written.take()
             && after == current
@@ -44,7 +45,7 @@ impl History {
         }
     }
 
-    /// The number of replicas at the beginning of a period that ends now.
+    /// The replica count `period_seconds` ago.
     pub fn size_before(&self, period_seconds: i32, current: i32, now: Timestamp) -> i32 {
         let since = now - SignedDuration::from_secs(period_seconds.into());
         let recent = self.changes.iter().filter(|(at, _)| *at > since);

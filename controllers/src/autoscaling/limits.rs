@@ -1,14 +1,14 @@
-//! Limits the size that the metrics recommend: by stabilization, policies, and the smallest and largest size. Source:
-//! `horizontal.go` `normalizeDesiredReplicas`, `normalizeDesiredReplicasWithBehaviors` (1.36).
+//! Limits the recommended replica count by stabilization windows, scaling policies, `minReplicas` and `maxReplicas`.
+//! Source: `horizontal.go` `normalizeDesiredReplicas`, `normalizeDesiredReplicasWithBehaviors` (1.36).
 
 use super::history::History;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::autoscaling::v2::{HPAScalingRules, HorizontalPodAutoscalerBehavior};
 
-/// Without rules of its own, a target only shrinks to the largest size recommended during this time.
+/// The default stabilization window for scaling down, in seconds.
 const STABLE: i32 = 300;
 
-/// A reason and its message.
+/// The reason and message of a condition.
 pub type Told = (&'static str, &'static str);
 
 pub struct Bounds<'a> {
@@ -22,9 +22,9 @@ pub struct Bounds<'a> {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Limited {
     pub replicas: i32,
-    /// For the condition `AbleToScale`.
+    /// The reason and message of the `AbleToScale` condition.
     pub able: Told,
-    /// For the condition `ScalingLimited`, and whether it's true.
+    /// The status, reason and message of the `ScalingLimited` condition.
     pub limited: (bool, Told),
 }
 
@@ -59,7 +59,7 @@ const TOO_FAST_DOWN: Told = (
 );
 
 impl Bounds<'_> {
-    /// Limits the recommendation `wanted` and remembers it.
+    /// Applies the limits to the recommendation `wanted`, and records it in `history`.
     pub fn apply(&self, wanted: i32, history: &mut History) -> Limited {
         let (stable, able) = self.stabilized(wanted, history);
         history.recommend(wanted, self.now);
@@ -102,7 +102,8 @@ impl Bounds<'_> {
         (stable, told)
     }
 
-    /// At most twice as many, or four.
+    /// The limits for an HPA without `behavior`: one step scales up to at most twice the replicas, or four if
+    /// that is more.
     fn by_default(&self, wanted: i32) -> (i32, Told) {
         let fastest = self.current.saturating_mul(2).max(4);
         let (most, why) = if self.max > fastest {
@@ -153,7 +154,7 @@ impl Bounds<'_> {
         (wanted, WITHIN)
     }
 
-    /// The size to which the policies allow the target to grow or shrink now.
+    /// The furthest replica count that the scaling policies allow now, upwards or downwards.
     fn reach(&self, rules: Option<&HPAScalingRules>, history: &History, grows: bool) -> i32 {
         let select = rules.and_then(|rules| rules.select_policy.as_deref());
         if select == Some("Disabled") {
@@ -173,7 +174,7 @@ impl Bounds<'_> {
                 return from.saturating_add(change);
             }
             let to = f64::from(from) * (1.0 + f64::from(change) / 100.0);
-            // Rounded so that the size changes.
+            // Round away from the starting count, so that a small percentage still changes it.
             (if grows { to.ceil() } else { to.floor() }) as i32
         });
         // `Min` means the smallest change: the lowest size when growing, the highest when shrinking.

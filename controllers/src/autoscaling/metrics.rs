@@ -13,7 +13,7 @@ use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The value of one pod in thousandths.
+/// One pod's metric value, in milli-units.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sample {
     pub value: i64,
@@ -22,13 +22,13 @@ pub struct Sample {
     pub window: SignedDuration,
 }
 
-/// By the names of pods.
+/// Samples by pod name.
 pub type Samples = BTreeMap<String, Sample>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reading {
     Pods(Samples),
-    /// A value that doesn't belong to pods, in thousandths.
+    /// The value of an object metric or external metric, in milli-units.
     Value(i64),
 }
 
@@ -60,7 +60,7 @@ struct ContainerMetrics {
     usage: BTreeMap<String, String>,
 }
 
-/// Of `custom.metrics.k8s.io` and `external.metrics.k8s.io`.
+/// A metric value as `custom.metrics.k8s.io` and `external.metrics.k8s.io` return it.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Value {
@@ -71,8 +71,10 @@ struct Value {
 }
 
 impl Metrics {
+    /// Reads the current value of one metric.
+    ///
     /// # Errors
-    /// Why there is no value, for messages.
+    /// Returns a message for the HPA's events and conditions if the metric can't be read.
     pub async fn read(
         &self,
         metric: &MetricSpec,
@@ -149,7 +151,7 @@ fn names(pods: &[Arc<Pod>]) -> BTreeSet<&str> {
     pods.iter().map(|pod| pod.metadata.name()).collect()
 }
 
-/// A pod only counts if there are values for all its containers.
+/// Sums the usage of a pod's containers. Returns `None` if a selected container has no value for the resource.
 fn sample(
     item: &PodMetrics,
     resource: &str,
@@ -256,7 +258,7 @@ fn selected(parameter: &str, metric: &MetricIdentifier) -> String {
         .unwrap_or_default()
 }
 
-/// In the newest version that is served.
+/// Reads from `custom.metrics.k8s.io`, trying v1beta2 and then v1beta1.
 async fn custom(context: &Context, path: &str) -> Result<List<Value>, Failure> {
     match get(context, &format!("/apis/custom.metrics.k8s.io/v1beta2/{path}")).await {
         Err(Failure::NotServed(_)) => {

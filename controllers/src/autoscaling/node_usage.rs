@@ -11,11 +11,11 @@ use k8s_openapi::api::core::v1::Pod;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Values that are younger than this are used for other autoscalers too.
+/// A node's scrape is cached for this long and shared between HPAs.
 const FRESH: SignedDuration = SignedDuration::from_secs(10);
-/// Nodes that nobody asked about for this time are forgotten.
+/// A node's cached scrapes are dropped if no HPA has used them for this long.
 const FORGET: SignedDuration = SignedDuration::from_mins(5);
-/// Number of nodes that are asked at the same time.
+/// How many nodes are scraped concurrently.
 const AT_ONCE: usize = 16;
 
 #[derive(Default)]
@@ -24,7 +24,7 @@ pub struct NodeUsage {
     used: Mutex<BTreeMap<String, Timestamp>>,
 }
 
-/// The last two samples of a node.
+/// The last two scrapes of a node.
 #[derive(Default)]
 struct Looks {
     last: Option<Look>,
@@ -34,7 +34,7 @@ struct Looks {
 #[derive(Clone, Debug, PartialEq)]
 struct Look {
     at: Timestamp,
-    /// By metric, namespace, pod and container.
+    /// Values by metric name, namespace, pod and container.
     values: BTreeMap<[String; 4], f64>,
 }
 
@@ -42,8 +42,10 @@ const CPU: &str = "container_cpu_usage_seconds_total";
 const MEMORY: &str = "container_memory_working_set_bytes";
 
 impl NodeUsage {
+    /// Reads the usage of `pods` from their nodes.
+    ///
     /// # Errors
-    /// When no node answers.
+    /// Fails if the resource is neither CPU nor memory, or if no node responds.
     pub async fn samples(
         &self,
         resource: &str,
@@ -130,7 +132,7 @@ async fn look(node: &str, context: &Context) -> Result<Look, String> {
     })
 }
 
-/// The relevant lines of Prometheus' text format.
+/// Parses the containers' CPU and memory series from the Prometheus text format.
 fn read(text: &str) -> BTreeMap<[String; 4], f64> {
     let line = |line: &str| {
         let (name, rest) = line.split_once('{')?;
@@ -155,7 +157,7 @@ fn read(text: &str) -> BTreeMap<[String; 4], f64> {
     mine.filter_map(line).collect()
 }
 
-/// `None` until there are two samples of a container.
+/// Computes a pod's usage. CPU usage is a rate, so it is `None` until the container has been scraped twice.
 fn sample(
     last: &Look,
     before: Option<&Look>,
@@ -175,7 +177,7 @@ fn sample(
     for (key, value) in mine {
         sum += if resource == "cpu" {
             let used = value - before?.values.get(key)?;
-            // If it is less than before, the container was restarted.
+            // If the counter went down, the container was restarted.
             let used = Some(used).filter(|used| *used >= 0.0)?;
             used / window?.as_secs_f64()
         } else {
@@ -184,7 +186,7 @@ fn sample(
         any = true;
     }
     any.then(|| Sample {
-        // Saturates.
+        // The cast saturates.
         value: (sum * 1000.0).round() as i64,
         at: last.at,
         window: window.unwrap_or(SignedDuration::ZERO),

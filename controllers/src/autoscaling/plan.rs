@@ -21,10 +21,10 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 use quantity::Quantity;
 use std::sync::Arc;
 
-/// Source: `--horizontal-pod-autoscaler-tolerance`.
+/// The default tolerance around a metric's target. Source: `--horizontal-pod-autoscaler-tolerance`.
 const TOLERANCE: f64 = 0.1;
 
-/// The target of the autoscaler.
+/// The workload that the HPA scales.
 pub struct Target {
     pub resource: ResourceType,
     pub scale: Scale,
@@ -36,14 +36,14 @@ pub struct Observed {
     pub target: Result<Target, String>,
     /// The target's pods, or reason and message if they can't be determined.
     pub pods: Result<Vec<Arc<Pod>>, (&'static str, String)>,
-    /// One for each metric of the spec.
+    /// One reading for each metric in the spec.
     pub readings: Readings,
     /// Why the last plan failed, if it did.
     pub failed: Option<String>,
     pub now: Timestamp,
 }
 
-/// A recommended size, and the metric that led to it.
+/// A recommended replica count, and the reason for it.
 struct Wish {
     replicas: i32,
     reason: String,
@@ -153,7 +153,8 @@ fn rescale(target: &Target, autoscaler: &HorizontalPodAutoscaler, replicas: i32)
     Action::UpdateSubresource(body, "scale")
 }
 
-/// The largest size that a metric recommends. `None` if too little is known for a change.
+/// The highest replica count that any metric recommends. Returns `None` if no metric could be read, or if
+/// some failed and the others would scale down.
 fn by_metrics(
     observed: &Observed,
     spec: &HorizontalPodAutoscalerSpec,
@@ -421,11 +422,11 @@ fn milli(text: Option<&Text>) -> i64 {
     text.map_or(0, |text| quantity::milli(&text.0))
 }
 
-/// Thousandths as text; bytes in powers of 1024.
+/// Formats milli-units as a quantity, with binary suffixes (Ki, Mi) for bytes.
 fn amount(value: i64, bytes: bool) -> Text {
     let mut amount = Quantity::from_milli(value);
     if bytes && let Ok(one) = "1Ki".parse::<Quantity>() {
-        // A sum is written in the notation of its first part.
+        // A sum keeps the format of its first operand, so this selects binary suffixes.
         amount = one + amount - one;
     }
     Text(amount.to_string())

@@ -10,9 +10,9 @@ use k8s_openapi::api::core::v1::Pod;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A pod may need much CPU during its start. Until this time has passed, its usage only counts if it is ready.
+/// The CPU initialization period. For this long after a pod starts, its CPU usage only counts if it is ready.
 const STARTING: SignedDuration = SignedDuration::from_mins(5);
-/// A pod that isn't ready after this time has been ready before.
+/// The initial readiness delay. A pod that turned unready later than this after its start must have been ready once.
 const FIRST_READY: SignedDuration = SignedDuration::from_secs(30);
 
 /// How far from the target a value may be without causing a change, as a fraction of the target.
@@ -28,10 +28,10 @@ impl Tolerances {
     }
 }
 
-/// The input of the calculations.
+/// The input for computing a replica count.
 pub struct Replicas<'a> {
     pub pods: &'a [Arc<Pod>],
-    /// The number in the target's spec.
+    /// The replica count in the target's spec.
     pub current: i32,
     pub tolerances: Tolerances,
     pub now: Timestamp,
@@ -41,9 +41,9 @@ pub struct Replicas<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Proposal {
     pub replicas: i32,
-    /// An average over pods, in thousandths.
+    /// The metric's value in milli-units: the average per pod, unless the target is a total value.
     pub value: i64,
-    /// In percent of the request.
+    /// The usage as a percentage of the pods' requests.
     pub utilization: Option<i32>,
 }
 
@@ -57,7 +57,7 @@ pub enum Aim {
 }
 
 impl Aim {
-    /// The ratio of actual to desired usage, the average, and the percentage.
+    /// Returns the ratio of actual to target usage, the average usage, and the utilization in percent.
     fn ratio(&self, samples: &Samples) -> Result<(f64, i64, Option<i32>), String> {
         let mean = |sum: i128, count: usize| narrow(sum / count.max(1) as i128);
         match self {
@@ -83,7 +83,7 @@ impl Aim {
         }
     }
 
-    /// The assumed usage of a pod without a measurement if the others use little.
+    /// The usage that is assumed for a pod without metrics when scaling down.
     fn cautious(&self, pod: &str) -> i64 {
         match self {
             Self::Value(target) => *target,
@@ -112,10 +112,10 @@ fn many(count: usize) -> f64 {
 }
 
 impl Replicas<'_> {
-    /// Computes the replicas for a metric that each pod has.
+    /// Computes the replica count for a per-pod metric.
     ///
     /// # Errors
-    /// When nothing can be said, and why.
+    /// Fails if there are no pods, or none has usable metrics.
     pub fn of_pods(&self, mut samples: Samples, aim: &Aim, cpu: bool) -> Result<Proposal, String> {
         if self.pods.is_empty() {
             return Err("no pods returned by selector while calculating replica count".to_owned());
@@ -167,7 +167,7 @@ impl Replicas<'_> {
         Ok(proposal(if stays { self.current } else { replicas }))
     }
 
-    /// Computes the replicas for a metric of another object, with a target for all pods together.
+    /// Computes the replica count for an object or external metric with a `Value` target.
     pub fn of_whole(&self, value: i64, target: i64) -> Proposal {
         let ratio = ratio(value, target);
         let replicas = if self.current == 0 {
@@ -185,7 +185,7 @@ impl Replicas<'_> {
         }
     }
 
-    /// Like [`Replicas::of_whole`], with a target for each pod. `there` is the number of pods.
+    /// Computes the replica count for an object or external metric with an `AverageValue` target.
     pub fn of_share(&self, value: i64, target: i64, there: i32) -> Proposal {
         let all = ratio(value, target);
         let near = there > 0 && self.tolerances.include(all / f64::from(there));
@@ -244,10 +244,10 @@ struct Groups {
     ignored: BTreeSet<String>,
 }
 
-/// The requests of each pod in thousandths.
+/// Each pod's request for `resource`, in milli-units.
 ///
 /// # Errors
-/// When a pod, or the container asked for, requests nothing: then no percentage of it exists.
+/// Fails if a pod or the named container has no such request, because utilization is then undefined.
 pub fn requests(
     pods: &[Arc<Pod>],
     container: Option<&str>,

@@ -3,7 +3,7 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
 
 /// # Errors
-/// Which part can't be read.
+/// Returns a message that quotes the requirement that can't be parsed.
 pub fn parse(text: &str) -> Result<LabelSelector, String> {
     let mut rules = Vec::new();
     for part in parts(text) {

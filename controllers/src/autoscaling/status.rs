@@ -54,7 +54,7 @@ impl<'a> Status<'a> {
         }
     }
 
-    /// Returns the write, if anything has changed.
+    /// Returns the status update, or `None` if the status hasn't changed.
     pub fn write(self) -> Option<Action> {
         let before = self.autoscaler.status.clone().unwrap_or_default();
         let normal = |status: &HorizontalPodAutoscalerStatus| HorizontalPodAutoscalerStatus {

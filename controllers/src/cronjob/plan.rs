@@ -17,12 +17,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use serde_json::json;
 use std::sync::Arc;
 
-/// An annotation of Jobs: the time for which they were started.
+/// The annotation that holds the time for which a Job was scheduled.
 const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 
 pub struct Observed {
     pub cron: Arc<CronJob>,
-    /// All Jobs of the namespace, and in any case those in the status that still exist.
+    /// All cached Jobs of the namespace, plus those in `status.active` that only a live read found.
     pub jobs: Vec<Arc<Job>>,
     pub now: Timestamp,
 }
@@ -134,7 +134,7 @@ fn start(
     if let Some(wait) = wait(&schedule, observed.now) {
         plan.look_again(wait);
     }
-    // The status as it will be: a start that it doesn't contain yet isn't due any more.
+    // Use the updated status, so that a run whose Job exists but wasn't recorded yet isn't due again.
     let mut current = cron.clone();
     current.status = Some(status.clone());
     let due = match due(&current, &schedule, observed.now) {
@@ -164,7 +164,7 @@ fn start(
     }
     let name = format!("{}-{}", cron.metadata.name(), time.as_second().div_euclid(60));
     if observed.jobs.iter().any(|job| job.metadata.name() == name) {
-        // The Job isn't ours, because ours have an annotation with their time.
+        // Someone else's Job has this name. If it were ours, its annotation would have marked this run as started.
         return actions;
     }
     let running = status.active.clone().unwrap_or_default();
@@ -187,7 +187,7 @@ fn start(
         _ => {}
     }
     actions.push(Action::create(&job(cron, spec, name, time, zone)));
-    // Part of the same plan, because the Job may have finished and been deleted before the next one.
+    // Record the run in the same plan, because the Job may finish and be deleted before the next plan.
     actions.push(Action::patch_status_after(
         cron,
         json!({"status": {"lastScheduleTime": Time(time)}}),
@@ -220,12 +220,12 @@ fn job(cron: &CronJob, spec: &CronJobSpec, name: String, time: Timestamp, zone: 
     }
 }
 
-/// The time for which a Job was started.
+/// The time for which a Job was scheduled.
 fn scheduled(job: &Job) -> Option<Timestamp> {
     job.metadata.annotation(SCHEDULED)?.parse().ok()
 }
 
-/// `Complete` or `Failed`.
+/// The condition with which the Job finished, `Complete` or `Failed`, or `None` if it hasn't finished.
 fn finished(job: &Job) -> Option<&str> {
     let conditions = job.status.as_ref()?.conditions.as_ref()?;
     let ended = conditions.iter().find(|condition| {
@@ -275,7 +275,7 @@ fn delete(job: &Job) -> Action {
     })
 }
 
-/// Absent and empty are the same list.
+/// Normalizes a status for comparison: an empty `active` list equals an absent one.
 fn normal(status: &CronJobStatus) -> CronJobStatus {
     CronJobStatus {
         active: status.active.clone().filter(|active| !active.is_empty()),

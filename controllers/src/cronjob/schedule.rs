@@ -1,5 +1,5 @@
-//! Determines which start is due. Source: `pkg/controller/cronjob/utils.go` `mostRecentScheduleTime`,
-//! `nextScheduleTimeDuration` (1.36).
+//! Determines which scheduled run of a CronJob is due. Source: `pkg/controller/cronjob/utils.go`
+//! `mostRecentScheduleTime`, `nextScheduleTimeDuration` (1.36).
 
 use crate::object::MetaView;
 use cron::Schedule;
@@ -7,21 +7,23 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::CronJob;
 use std::time::Duration;
 
-/// More missed starts than this are reported, because a clock may be wrong.
+/// Missing more runs than this causes a warning event, because a clock may be wrong.
 const MANY: i64 = 100;
-/// Planning happens this long after the scheduled time, because clocks differ a little.
+/// The CronJob is requeued this long after its scheduled time, to allow for clock skew.
 const LATE: Duration = Duration::from_millis(100);
 
 /// The state of a schedule at the current time.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Due {
-    /// The latest start that is due and hasn't happened.
+    /// The most recent scheduled time that has passed without a run.
     pub start: Option<Timestamp>,
     pub missed_many: bool,
 }
 
+/// Finds the run that is due at `now`.
+///
 /// # Errors
-/// When the schedule makes no sense.
+/// Fails if two scheduled times are less than a second apart.
 pub fn due(cron: &CronJob, schedule: &Schedule, now: Timestamp) -> Result<Due, String> {
     let mut earliest = last_start(cron);
     if let Some(seconds) = cron.spec.starting_deadline_seconds {
@@ -44,7 +46,7 @@ pub fn due(cron: &CronJob, schedule: &Schedule, now: Timestamp) -> Result<Due, S
     if period < 1 {
         return Err("time difference between two schedules is less than 1 second".to_owned());
     }
-    // There may be billions of missed starts, so their number is an estimate.
+    // There may be billions of missed runs, so their number is an estimate.
     let missed = now.duration_since(first).as_secs() / period + 1;
     Ok(Due {
         start: Some(schedule.latest(second, now)),
@@ -52,7 +54,7 @@ pub fn due(cron: &CronJob, schedule: &Schedule, now: Timestamp) -> Result<Due, S
     })
 }
 
-/// The time until the next start.
+/// The time until the next scheduled run.
 pub fn wait(schedule: &Schedule, now: Timestamp) -> Option<Duration> {
     let left = schedule.next(now)?.duration_since(now);
     Duration::try_from(left).ok().map(|left| left + LATE)

@@ -1,8 +1,9 @@
-//! Decides which requests need no administrator. Source: `pkg/controller/certificates/approver/sarapprove.go` (1.36).
+//! Decides which CSRs are approved automatically. Source: `pkg/controller/certificates/approver/sarapprove.go` (1.36).
 //!
 //! There are two differences from upstream:
 //! - A node's request for a serving certificate is approved if the names are its own.
-//! - The identity of a server's node is worth a certificate for the API server's address, so only that node gets it.
+//! - A node on an API server's machine can get a certificate for that server's address. So a client
+//!   certificate for such a node is approved only if the node itself requests it.
 
 use super::serving_names::{Objection, Owners, is_server};
 use super::signer::{NODES, Signer, node_name};
@@ -14,17 +15,17 @@ use k8s_openapi::api::authorization::v1::{ResourceAttributes, SubjectAccessRevie
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use std::time::Duration;
 
-/// A pending request is checked again when it is twice as old, within these bounds.
+/// A pending CSR is checked again once its age has doubled. These constants bound the delay.
 const SOONEST: Duration = Duration::from_secs(1);
 const LATEST: Duration = Duration::from_secs(60);
-/// A new node sends its request before it is registered and labelled. Until this age, an objection isn't reported.
+/// A new node sends its CSR before it is registered and labelled, so no warning is recorded for a younger CSR.
 const JOINING: Duration = Duration::from_secs(15);
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The request is decided already, or isn't a node's.
+    /// The CSR is already decided, or isn't a valid request for a node certificate.
     Ignore,
-    /// Approve if the requester has one of these.
+    /// Approve the CSR if the requester has one of these permissions.
     Review(&'static [Permission]),
     Approve,
     Hold(Objection),
@@ -64,7 +65,7 @@ pub fn verdict(request: &CertificateSigningRequest, owners: &Owners) -> Verdict 
     }
 }
 
-/// Asks whether the requester has the permission.
+/// Builds the SubjectAccessReview that checks whether the requester has the permission.
 pub fn review(request: &CertificateSigningRequest, permission: Permission) -> SubjectAccessReview {
     let subresource = match permission {
         Permission::OwnNode => "selfnodeclient",

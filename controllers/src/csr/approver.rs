@@ -1,4 +1,4 @@
-//! The controller that approves requests. It asks the API server about the requester's permissions.
+//! The controller that approves CSRs. It checks the requester's permissions with SubjectAccessReviews.
 
 use super::approval::{self, Permission, Verdict};
 use super::serving_names::{Owners, addresses, is_server};

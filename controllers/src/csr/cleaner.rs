@@ -1,5 +1,5 @@
-//! Deletes requests that were answered, or that won't be. Source: `pkg/controller/certificates/cleaner/cleaner.go`
-//! (1.36).
+//! Deletes CSRs an hour after they were issued, denied or failed, and pending ones after a day. Source:
+//! `pkg/controller/certificates/cleaner/cleaner.go` (1.36).
 
 use super::status::is_issued;
 use crate::action::{Action, Plan};
@@ -34,7 +34,7 @@ pub fn plan(request: &CertificateSigningRequest, now: Timestamp) -> Plan {
             again_after: Some(left),
             ..Plan::default()
         },
-        // Only if it hasn't changed, because it may have been answered in the meantime.
+        // Delete only this version, because the CSR may have been decided in the meantime.
         _ => vec![Action::delete_seen(request)].into(),
     }
 }

@@ -1,8 +1,8 @@
-//! The names and addresses for which a node gets a serving certificate without an administrator.
+//! The names and addresses for which a node gets a serving certificate approved automatically.
 //!
-//! Clients trust one CA for nodes and API servers, and a node chooses its own name and addresses. So a name must be in
-//! the node's object, and must not belong to a Service, an API server or another node. Only a label that nodes can't set
-//! shows that a node shares its machine with an API server.
+//! Clients trust one CA for nodes and API servers, and a node chooses its own name and addresses. So a name
+//! must be in the node's object, and must not belong to a Service, an API server or another node. Only a
+//! label that nodes can't set shows that a node shares its machine with an API server.
 
 use crate::object::MetaView as _;
 use ipnet::IpNet;
@@ -18,18 +18,18 @@ const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
 /// Every API server has these names.
 const OF_API_SERVERS: [&str; 4] = ["kubernetes", "localhost", "127.0.0.1", "::1"];
 
-/// Everything in the cluster that has a name or an address.
+/// The objects that own names or addresses in the cluster. Requested names are checked against them.
 #[derive(Default)]
 pub struct Owners {
     pub nodes: Vec<Arc<Node>>,
     pub services: Vec<Arc<Service>>,
     pub service_ranges: Vec<Arc<ServiceCIDR>>,
-    /// Those of `default/kubernetes`.
+    /// The Endpoints of the Service `default/kubernetes`.
     pub api_endpoints: Option<Arc<Endpoints>>,
     pub api_server_names: Vec<String>,
 }
 
-/// Why a request is left to an administrator.
+/// Why a CSR isn't approved automatically.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Objection {
     #[error("the node isn't registered")]
@@ -83,7 +83,7 @@ impl Owners {
         if is_of_api_server && !may_share {
             return Err(Objection::OfApiServer(host));
         }
-        // What a worker reports doesn't block a node's own name, or the address of a server.
+        // A worker can report any address, so it can't block another node's own name or an API server's address.
         let only_servers_count = is_own_name || is_of_api_server;
         let others = self.nodes.iter().filter(|other| name_of(other) != name_of(node));
         let mut rivals = others.filter(|other| !only_servers_count || is_server(other));
@@ -151,7 +151,8 @@ pub fn addresses(node: &Node) -> impl Iterator<Item = &str> {
     addresses.map(|address| address.address.as_str())
 }
 
-/// A new machine often gets the address of a lost one, for example after a restore.
+/// Whether `other` was unreachable before `node` was created. A new machine often gets the address of a lost
+/// one, for example after a restore.
 fn was_lost_before(other: &Node, node: &Node) -> bool {
     let mut conditions = other
         .status
@@ -171,7 +172,8 @@ fn name_of(node: &Node) -> &str {
 }
 
 impl Host {
-    /// `None` for a wildcard, and for any other spelling that could match more than it seems to.
+    /// Parses a requested subject alternative name. Returns `None` for wildcards and anything else but a
+    /// plain host name or address.
     fn requested(name: &AltName) -> Option<Self> {
         let is_plain = |label: &str| {
             !label.is_empty()

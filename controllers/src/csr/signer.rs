@@ -18,7 +18,7 @@ pub enum Signer {
     KubeletServing,
 }
 
-/// Why a signer doesn't sign a request, in upstream's words.
+/// Why a signer rejects a CSR. The messages are upstream's.
 #[derive(Debug, thiserror::Error)]
 pub enum Refusal {
     #[error(transparent)]
@@ -40,7 +40,7 @@ pub enum Refusal {
 }
 
 impl Signer {
-    /// `None` for a signer that isn't built in.
+    /// The signer that the CSR names, or `None` if it isn't built in.
     pub fn of(spec: &CertificateSigningRequestSpec) -> Option<Self> {
         match spec.signer_name.as_str() {
             "kubernetes.io/kube-apiserver-client" => Some(Self::Client),
@@ -50,7 +50,7 @@ impl Signer {
         }
     }
 
-    /// The content of the request, if this signer accepts it.
+    /// Parses the CSR and validates it against this signer's rules.
     pub fn check(self, spec: &CertificateSigningRequestSpec) -> Result<SigningRequest, Refusal> {
         let content = SigningRequest::parse(&spec.request.0)?;
         match self {

@@ -1,4 +1,4 @@
-//! Signs approved requests of the built-in signers.
+//! Signs approved CSRs for the built-in signers.
 //! Source: `pkg/controller/certificates/signer/signer.go` (1.36).
 
 use super::signer::{DIGITAL_SIGNATURE, KEY_ENCIPHERMENT, Signer, usages};
@@ -14,13 +14,13 @@ use k8s_openapi::api::certificates::v1::{CertificateSigningRequest, CertificateS
 use std::time::Duration;
 use support::tls::{CertificateAuthority, Terms, TlsError, Usage};
 
-/// The shortest duration that a request may specify.
+/// The shortest validity that a CSR may request.
 const SHORTEST: Duration = Duration::from_secs(600);
 
-/// Issues the certificate, or marks a request that its signer doesn't accept as failed.
+/// Issues the certificate, or marks the CSR as failed if its signer rejects it.
 ///
 /// # Errors
-/// When the CA can't sign. That isn't the request's fault, so it stays open.
+/// Fails if the CA can't sign. That isn't the requester's fault, so the CSR isn't marked as failed.
 pub fn plan(
     request: &CertificateSigningRequest,
     authority: &CertificateAuthority,
@@ -66,7 +66,7 @@ pub struct CsrSigningController {
 
 impl CsrSigningController {
     /// # Errors
-    /// When the authority's PEM texts can't be used.
+    /// Fails if the CA's certificate or key is invalid.
     pub fn new(informers: &Informers, config: &SigningConfig) -> Result<Self, TlsError> {
         Ok(Self {
             authority: CertificateAuthority::from_pem(&config.cert_pem, &config.key_pem)?,

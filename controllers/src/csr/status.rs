@@ -1,4 +1,4 @@
-//! The status of a request.
+//! Reads and sets the conditions of a CSR.
 
 use jiff::Timestamp;
 use k8s_openapi::api::certificates::v1::{CertificateSigningRequest, CertificateSigningRequestCondition};

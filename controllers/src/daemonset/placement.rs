@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{
     Toleration,
 };
 
-/// The taints that every daemon pod tolerates, because it belongs to the node whatever its state is.
+/// The taints that every daemon pod tolerates, because it must run regardless of the node's condition.
 const TOLERATED: [(&str, &str); 6] = [
     ("node.kubernetes.io/not-ready", "NoExecute"),
     ("node.kubernetes.io/unreachable", "NoExecute"),
@@ -31,7 +31,7 @@ pub struct Placement {
     pub stays: bool,
 }
 
-/// Whether pods of this spec (with tolerations added) belong on the node.
+/// Whether a pod with this spec, including the daemon tolerations, may start and stay on the node.
 pub fn place(spec: &PodSpec, node: &Node) -> Placement {
     let named = spec.node_name.as_deref().filter(|name| !name.is_empty());
     let matches = named.is_none_or(|name| name == node.metadata.name()) && node_affinity::matches(spec, node);
@@ -77,7 +77,7 @@ pub fn daemon_spec(template: &PodTemplateSpec) -> PodSpec {
     spec
 }
 
-/// A pod of the revision `hash` for `node`. It still has to be bound by the scheduler.
+/// Builds the pod of revision `hash` for `node`. It is pinned by node affinity and bound by the scheduler.
 pub fn pod_for(set: &DaemonSet, template: &PodTemplateSpec, node: &str, hash: &str) -> Pod {
     let mut pod = pod_from_template(
         template,

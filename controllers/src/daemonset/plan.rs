@@ -17,8 +17,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A failed daemon pod is replaced no sooner than this after it was created. Upstream: 1 s growing to 15 min; the
-/// node agent's own restarts come first, so failed daemon pods are rare (evicted or refused ones).
+/// A failed daemon pod is replaced no sooner than this after its creation. Upstream backs off from 1 s to 15 min.
+/// Daemon pods rarely fail (only if evicted or rejected), because the node agent restarts their containers.
 const FAILED_PAUSE: SignedDuration = SignedDuration::from_secs(10);
 
 pub struct Observed {
@@ -134,8 +134,7 @@ fn by_node<'a>(observed: &'a Observed, owned: &'a [Arc<Pod>]) -> Vec<OnNode<'a>>
         .collect()
 }
 
-/// Ensures one working pod on each suitable node and none on others. Leaves the two pods of an update with surge
-/// alone.
+/// Ensures that each eligible node has one daemon pod and other nodes have none. Keeps both pods of a surge update.
 fn place_pods<'a>(
     plan: &mut Plan,
     on_node: &OnNode<'a>,
@@ -161,14 +160,14 @@ fn place_pods<'a>(
             _ => delete.push(pod),
         }
     }
-    // A pod that is being deleted still holds its ports and files, so the next one has to wait.
+    // A terminating pod still holds its ports and files, so its replacement has to wait.
     if on_node.pods.is_empty() && on_node.placement.starts {
         create.push(on_node.node);
     }
     let revision = |pod: &Arc<Pod>| pod.metadata.label(REVISION_HASH).map(str::to_owned);
     let mut seen = Vec::new();
     for pod in working {
-        // Of several pods of a revision, the oldest one stays.
+        // If a node has several pods of one revision, keep the oldest.
         if seen.contains(&revision(pod)) {
             delete.push(pod);
         }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 #[derive(Default)]
 pub struct Step<'a> {
-    /// The nodes that get a second pod.
+    /// The nodes on which to create a surge pod.
     pub create: Vec<&'a str>,
     pub delete: Vec<&'a Arc<Pod>>,
 }
@@ -43,7 +43,7 @@ pub fn step<'a>(observed: &Observed, spec: &DaemonSetSpec, here: &[OnNode<'a>], 
     let mut unavailable = 0;
     let mut surging = 0;
     let mut candidates: Vec<(&OnNode<'a>, &'a Arc<Pod>)> = Vec::new();
-    // A node without a pod only counts if it should have one. On other nodes, nothing can be unavailable.
+    // A node without a pod counts as unavailable only if it should have one.
     let counts = |on_node: &&OnNode<'a>| {
         on_node.placement.stays && (on_node.placement.starts || !on_node.pods.is_empty())
     };
@@ -55,8 +55,7 @@ pub fn step<'a>(observed: &Observed, spec: &DaemonSetSpec, here: &[OnNode<'a>], 
         match (old, new) {
             (None, new) => unavailable += usize::from(!new.is_some_and(|pod| is_up(pod))),
             (Some(old), Some(new)) => {
-                // The second pod of a surge. The old pod is deleted once the new one works, or if it never worked
-                // itself.
+                // The node is surging. Delete the old pod once the new one is available, or if the old one isn't.
                 if is_up(new) || !is_up(old) {
                     step.delete.push(old);
                 } else {
@@ -65,7 +64,7 @@ pub fn step<'a>(observed: &Observed, spec: &DaemonSetSpec, here: &[OnNode<'a>], 
             }
             (Some(old), None) if is_up(old) => candidates.push((on_node, old)),
             (Some(old), None) => {
-                // The pod doesn't work, so replacing it has no cost.
+                // The old pod is unavailable anyway, so replace it regardless of the limits.
                 unavailable += 1;
                 if max_surge > 0 {
                     surging += 1;

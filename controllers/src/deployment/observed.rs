@@ -20,21 +20,22 @@ pub struct Observed {
     pub now: Timestamp,
 }
 
-/// The numbers in the Deployment's spec.
+/// The desired replica count and rollout limits from a Deployment's spec, with percentages resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wishes {
     pub replicas: i32,
     pub rolling: bool,
-    /// Zero unless rolling.
+    /// `maxSurge` as a number of pods; zero for the Recreate strategy.
     pub max_surge: i32,
-    /// At most `replicas`; zero unless rolling.
+    /// `maxUnavailable` as a number of pods, at most `replicas`; zero for the Recreate strategy.
     pub max_unavailable: i32,
-    /// `None` means no deadline.
+    /// `progressDeadlineSeconds`; `None` means no deadline.
     pub progress_deadline: Option<i32>,
     pub paused: bool,
 }
 
 impl Wishes {
+    /// Resolves defaults and percentages.
     /// Source: `deployment/util.ResolveFenceposts`, `MaxUnavailable`, `MaxSurge`, `HasProgressDeadline` (1.36).
     pub fn of(spec: &DeploymentSpec) -> Self {
         let replicas = spec.replicas.unwrap_or(1).max(0);
@@ -53,7 +54,7 @@ impl Wishes {
             Round::Down,
         );
         if max_surge == 0 && max_unavailable == 0 {
-            // Rounding must not make progress impossible.
+            // If both limits round to zero, the rollout could never progress.
             max_unavailable = 1;
         }
         Self {
@@ -66,13 +67,13 @@ impl Wishes {
         }
     }
 
-    /// The largest sum of all sizes during a roll-out.
+    /// The most replicas that all ReplicaSets together may have during a rollout.
     pub fn max_total(&self) -> i32 {
         self.replicas.saturating_add(self.max_surge)
     }
 }
 
-/// The ReplicaSets of a Deployment: the one of the current template, and the others from old to new.
+/// The ReplicaSets of a Deployment: the one with the current template, and the old ones, oldest first.
 #[derive(Clone, Default)]
 pub struct Revisions {
     pub new: Option<Arc<ReplicaSet>>,
@@ -80,6 +81,7 @@ pub struct Revisions {
 }
 
 impl Revisions {
+    /// Splits the owned ReplicaSets into the new one and the old ones.
     /// Source: `deployment/util.FindNewReplicaSet`, `FindOldReplicaSets` (1.36).
     pub fn sort(deployment: &DeploymentSpec, mut owned: Vec<Arc<ReplicaSet>>) -> Self {
         owned.sort_by_key(|set| (set.metadata.created_at(), set.metadata.name().to_owned()));

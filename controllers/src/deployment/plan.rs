@@ -1,4 +1,4 @@
-//! The order of decisions for one Deployment.
+//! The plan for one Deployment: adoption, status, then scaling or a rollout step.
 //! Source: `pkg/controller/deployment/deployment_controller.go` `syncDeployment`, `sync.go` (1.36).
 
 use super::observed::{Observed, Revisions, Wishes, actual, wanted};
@@ -40,7 +40,7 @@ pub fn plan(observed: &Observed) -> Plan {
     plan
 }
 
-/// The writes to ReplicaSets: at most one step, because the next one depends on its outcome.
+/// Plans at most one scaling or rollout step, because the next step depends on its outcome.
 fn progress(
     observed: &Observed,
     spec: &DeploymentSpec,

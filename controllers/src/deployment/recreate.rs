@@ -1,4 +1,4 @@
-//! The strategy Recreate: all old pods must be gone before a new one starts. Source:
+//! The Recreate strategy: all old pods must be gone before a new one starts. Source:
 //! `pkg/controller/deployment/recreate.go` (1.36).
 
 use super::observed::{Observed, Revisions, Wishes, wanted};

@@ -17,7 +17,7 @@ const REVISION_HISTORY: &str = "deployment.kubernetes.io/revision-history";
 pub const DESIRED_REPLICAS: &str = "deployment.kubernetes.io/desired-replicas";
 pub const MAX_REPLICAS: &str = "deployment.kubernetes.io/max-replicas";
 
-/// Annotations that aren't copied from one object to the other.
+/// Annotations that aren't copied from a Deployment to its ReplicaSet.
 const NOT_COPIED: [&str; 6] = [
     "kubectl.kubernetes.io/last-applied-configuration",
     REVISION,
@@ -27,7 +27,7 @@ const NOT_COPIED: [&str; 6] = [
     "deprecated.deployment.rollback.to",
 ];
 
-/// Earlier revision numbers are kept up to this total length, as upstream.
+/// The maximum length of the `revision-history` annotation, as in upstream.
 const HISTORY_LENGTH: usize = 2000;
 
 /// The revision number of an object, or zero.
@@ -46,7 +46,7 @@ fn next(old: &[Arc<ReplicaSet>]) -> i64 {
 }
 
 /// Updates the annotations and `minReadySeconds` of the current ReplicaSet, and the Deployment's revision. A
-/// roll-back makes an old ReplicaSet current again, which then gets the next number.
+/// rollback makes an old ReplicaSet current again, which then gets the next revision number.
 pub fn refresh(
     deployment: &Deployment,
     spec: &DeploymentSpec,
@@ -72,7 +72,7 @@ pub fn refresh(
     if let Some(revision) = annotations.get(REVISION)
         && deployment.metadata.annotation(REVISION) != Some(revision)
     {
-        // Written through the status, so that the generation stays the same.
+        // Patch through the status subresource, so that the generation stays the same.
         actions.push(Action::patch_status_seen(
             deployment,
             json!({"metadata": {"annotations": {REVISION: revision}}}),

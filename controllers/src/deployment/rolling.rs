@@ -1,8 +1,8 @@
 //! RollingUpdate: one step towards the current template.
 //! Source: `pkg/controller/deployment/rolling.go` (1.36).
 //!
-//! Invariants, as far as the observed counts are true:
-//! - The sum of all sizes never grows above `replicas + maxSurge`.
+//! Invariants, provided that the observed counts are current:
+//! - The total replica count never grows above `replicas + maxSurge`.
 //! - No step takes available pods below `replicas - maxUnavailable`.
 
 use super::observed::{Observed, Revisions, Wishes, available, wanted};
@@ -38,7 +38,7 @@ pub fn roll(
         .collect()
 }
 
-/// The size that the current ReplicaSet may have now. Source: `NewRSNewReplicas` (1.36).
+/// The replica count to which the new ReplicaSet may be scaled up now. Source: `NewRSNewReplicas` (1.36).
 pub fn new_size(wishes: &Wishes, revisions: &Revisions, current: i32) -> i32 {
     let total = sum(revisions.all().map(|set| wanted(set)));
     let room = saturated(sum([wishes.replicas, wishes.max_surge]) - total);
@@ -48,8 +48,8 @@ pub fn new_size(wishes: &Wishes, revisions: &Revisions, current: i32) -> i32 {
     current + room.min(wishes.replicas - current)
 }
 
-/// The new sizes of the old ReplicaSets: first without the pods that don't work anyway, then, from the oldest on,
-/// reduced as far as availability allows.
+/// Computes the replica counts of the old ReplicaSets. Unavailable pods are removed first, then available
+/// ones as far as `maxUnavailable` allows, oldest ReplicaSet first.
 pub fn shrunk_sizes(
     wishes: &Wishes,
     new: &ReplicaSet,
@@ -83,8 +83,8 @@ pub fn shrunk_sizes(
         .collect()
 }
 
-/// The pods that are available and will stay. A ReplicaSet that was scaled down still counts the pods that it is
-/// about to delete. Upstream considers them available, and can remove one pod too many.
+/// The number of available pods that aren't about to be deleted. A ReplicaSet that was scaled down still counts the
+/// pods that it is about to delete. Upstream considers them available, and can remove one pod too many.
 pub fn staying(set: &ReplicaSet) -> i32 {
     available(set).min(wanted(set))
 }

@@ -1,4 +1,4 @@
-//! Changes the size of ReplicaSets, and divides a new total among several of them. Source: `sync.go` `scale`,
+//! Scales ReplicaSets, proportionally if several are active. Source: `sync.go` `scale`,
 //! `util/deployment_util.go` `GetReplicaSetProportion` (1.36).
 
 use super::observed::{Revisions, Wishes, available, wanted};
@@ -16,13 +16,13 @@ fn number(meta: &ObjectMeta, annotation: &str) -> Option<i32> {
     meta.annotation(annotation)?.parse().ok()
 }
 
-/// Records the Deployment's size, so that a later change can be detected.
+/// Records the Deployment's replica counts in a ReplicaSet's annotations, so that later scaling can be detected.
 pub fn annotate(annotations: &mut BTreeMap<String, String>, wishes: &Wishes) {
     annotations.insert(DESIRED_REPLICAS.to_owned(), wishes.replicas.to_string());
     annotations.insert(MAX_REPLICAS.to_owned(), wishes.max_total().to_string());
 }
 
-/// Whether the Deployment's size has changed since its active ReplicaSets were scaled.
+/// Whether the Deployment's replica count has changed since its active ReplicaSets were scaled.
 pub fn was_scaled(wishes: &Wishes, revisions: &Revisions) -> bool {
     revisions
         .all()
@@ -57,12 +57,12 @@ fn write(deployment: &Deployment, wishes: &Wishes, set: &ReplicaSet, replicas: i
     actions
 }
 
-/// Applies a change of the Deployment's size outside of a roll-out step. If only one ReplicaSet is active, it gets
-/// the whole size. After a roll-out, the current one does. During a roll-out, all active ones change in proportion.
+/// Handles a change of the Deployment's `replicas`. A single active ReplicaSet gets all replicas, as does the
+/// new one after a rollout. During a rollout, all active ones are scaled proportionally.
 pub fn scale(deployment: &Deployment, wishes: &Wishes, revisions: &Revisions) -> Vec<Action> {
     if let Some(only) = active_or_latest(revisions) {
         if wanted(only) == wishes.replicas {
-            // The size is right, but the annotation may not be. Without updating it, scaling would never end.
+            // The replica count is right, but the annotation may be stale. `was_scaled` stays true until it is updated.
             return if wanted(only) > 0 {
                 write(deployment, wishes, only, wishes.replicas)
             } else {
@@ -106,7 +106,7 @@ fn is_saturated(wishes: &Wishes, set: &ReplicaSet) -> bool {
         && available(set) == wishes.replicas
 }
 
-/// The new sizes of all active ReplicaSets, larger ones first. The first one gets the remainder.
+/// Scales all active ReplicaSets proportionally. Returns them largest first; the largest gets the remainder.
 fn shares(deployment: &Deployment, wishes: &Wishes, revisions: &Revisions) -> Vec<(Arc<ReplicaSet>, i32)> {
     let mut active: Vec<Arc<ReplicaSet>> = revisions.all().filter(|set| wanted(set) > 0).cloned().collect();
     let total = sum(active.iter().map(|set| wanted(set)));
@@ -116,7 +116,7 @@ fn shares(deployment: &Deployment, wishes: &Wishes, revisions: &Revisions) -> Ve
         0
     };
     let to_add = i64::from(allowed) - total;
-    // Among equals, newer ones grow first and older ones shrink first.
+    // Among ReplicaSets of equal size, newer ones grow first and older ones shrink first.
     if to_add > 0 {
         active.sort_by_key(|set| (Reverse(wanted(set)), Reverse(set.metadata.created_at())));
     } else {
@@ -161,7 +161,7 @@ fn share(deployment: &Deployment, wishes: &Wishes, set: &ReplicaSet, to_add: i64
     }
 }
 
-/// `current * after / before`, rounded to the nearest.
+/// `current * after / before`, rounded to the nearest integer.
 fn rounded_share(current: i32, after: i32, before: i32) -> i32 {
     let (product, before) = (i64::from(current) * i64::from(after), i64::from(before.max(1)));
     i32::try_from((product * 2 + before) / (before * 2)).unwrap_or(i32::MAX)

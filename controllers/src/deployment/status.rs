@@ -15,7 +15,7 @@ const NEW_AVAILABLE: &str = "NewReplicaSetAvailable";
 const NOT_CREATED: &str = "ReplicaSetCreateError";
 const TIMED_OUT: &str = "ProgressDeadlineExceeded";
 
-/// Adds the write of the status if anything has changed, and a plan at the progress deadline.
+/// Adds a status update to the plan if the status has changed, and requeues at the progress deadline.
 pub fn write(plan: &mut Plan, observed: &Observed, wishes: &Wishes, revisions: &Revisions) {
     let deployment = observed.deployment.as_ref();
     let before = deployment.status.clone().unwrap_or_default();
@@ -30,7 +30,7 @@ pub fn write(plan: &mut Plan, observed: &Observed, wishes: &Wishes, revisions: &
     }
 }
 
-/// Source: `deployment/util.DeploymentComplete` (1.36).
+/// Whether all replicas are updated and available. Source: `deployment/util.DeploymentComplete` (1.36).
 pub fn is_complete(deployment: &Deployment, wishes: &Wishes, revisions: &Revisions) -> bool {
     let status = counts(deployment, wishes, revisions);
     complete(wishes, &status)
@@ -148,7 +148,7 @@ fn progressing(
         let message = format!("{subject} is progressing.");
         conditions.touch("Progressing", "True", "ReplicaSetUpdated", message);
     } else if reason == NEW_AVAILABLE || (reason == NOT_CREATED && revisions.new.is_some()) {
-        // A new roll-out begins, and with it the deadline.
+        // A new rollout begins, so the progress deadline restarts.
         let message = format!("{subject} is progressing.");
         conditions.touch("Progressing", "True", "ReplicaSetUpdated", message);
     } else if timed_out(wishes, current.as_ref(), observed.now) {
@@ -180,7 +180,7 @@ fn timed_out(wishes: &Wishes, current: Option<&DeploymentCondition>, now: Timest
     }
 }
 
-/// The time that a roll-out in progress has left.
+/// The time until the progress deadline, or `None` if no rollout is in progress.
 fn until_deadline(wishes: &Wishes, status: &DeploymentStatus, now: Timestamp) -> Option<Duration> {
     let deadline = wishes.progress_deadline?;
     let current = status
@@ -194,7 +194,7 @@ fn until_deadline(wishes: &Wishes, status: &DeploymentStatus, now: Timestamp) ->
     }
     let since = current.last_update_time.as_ref()?.0;
     let left = SignedDuration::from_secs(deadline.into()) - now.duration_since(since);
-    // One second longer than necessary, so that the deadline has passed by then.
+    // Wait an extra second, so that the deadline has passed by the next plan.
     Some(Duration::try_from(left).unwrap_or_default() + Duration::from_secs(1))
 }
 
@@ -222,7 +222,7 @@ impl Conditions {
         self.all.iter().find(|condition| condition.type_ == kind)
     }
 
-    /// Leaves a condition of the same status and reason alone.
+    /// Sets a condition, unless it already has this status and reason.
     fn set(&mut self, kind: &str, status: &str, reason: &str, message: String) {
         let same = self
             .find(kind)
@@ -250,7 +250,7 @@ impl Conditions {
     }
 }
 
-/// Absent and zero are the same number.
+/// Normalizes a status for comparison: an absent count equals zero.
 fn normal(status: &DeploymentStatus) -> DeploymentStatus {
     let zero = |value: Option<i32>| Some(value.unwrap_or(0));
     DeploymentStatus {
@@ -259,7 +259,7 @@ fn normal(status: &DeploymentStatus) -> DeploymentStatus {
         ready_replicas: zero(status.ready_replicas),
         available_replicas: zero(status.available_replicas),
         unavailable_replicas: zero(status.unavailable_replicas),
-        // An older server may not keep this field.
+        // An older API server may drop this field, so it isn't compared.
         terminating_replicas: None,
         observed_generation: Some(status.observed_generation.unwrap_or(0)),
         collision_count: zero(status.collision_count),

@@ -19,7 +19,7 @@ use std::sync::Arc;
 const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
 const MANAGER: &str = "endpoint-controller";
 const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
-/// The number of addresses in one object. Others are only in slices.
+/// The maximum number of addresses in an Endpoints object. Further addresses appear only in EndpointSlices.
 const CAPACITY: usize = 1000;
 
 pub struct Observed {

@@ -1,4 +1,4 @@
-//! EndpointSlice mirroring: slices for Endpoints that people write by hand.
+//! EndpointSlice mirroring: creates slices for the Endpoints of Services without a selector.
 //! Source: `pkg/controller/endpointslicemirroring` (1.36).
 
 use super::pods::{Port, is_ipv6};
@@ -15,7 +15,7 @@ use std::sync::Arc;
 const MANAGER: &str = "endpointslicemirroring-controller.k8s.io";
 const SKIP: &str = "endpointslice.kubernetes.io/skip-mirror";
 const LEADER: &str = "control-plane.alpha.kubernetes.io/leader";
-/// Addresses of one subset that are mirrored. Upstream's `--mirroring-max-endpoints-per-subset`.
+/// The most addresses that are mirrored per subset. Upstream's `--mirroring-max-endpoints-per-subset`.
 const CAPACITY: usize = 1000;
 
 pub struct Observed {

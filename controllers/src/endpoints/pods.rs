@@ -8,11 +8,11 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
-/// Pods that give a named port different numbers each need their own list of all the Service's ports. Once these lists
-/// have this many entries together, pods that need another one are left out.
+/// The limit on port entries for one Service. Pods that map a named port to different numbers need separate
+/// port lists. Once the lists reach this total, pods that need a new list are left out.
 pub const MAX_LISTED_PORTS: usize = 100_000;
 
-/// A port in both kinds of objects. Sorting follows the order of the fields.
+/// A port of an Endpoints object or an EndpointSlice. The field order defines the sort order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Port {
     pub name: String,
@@ -28,7 +28,7 @@ pub fn is_offered(pod: &Pod, include_terminating: bool) -> bool {
         && (include_terminating || !pod.metadata.is_terminating())
 }
 
-/// All addresses, beginning with the primary one.
+/// The pod's IP addresses, the primary one first.
 pub fn addresses(pod: &Pod) -> Vec<&str> {
     let Some(status) = &pod.status else {
         return Vec::new();
@@ -81,7 +81,7 @@ fn protocol(protocol: Option<&String>) -> &str {
     protocol.map_or("TCP", String::as_str)
 }
 
-/// The numbers of a pod's ports by name and protocol. The first of a name counts.
+/// The numbers of a pod's ports by name and protocol. If a name is repeated, the first port wins.
 fn named_ports(pod: &Pod) -> BTreeMap<(&str, &str), i32> {
     let mut named = BTreeMap::new();
     let Some(spec) = &pod.spec else { return named };

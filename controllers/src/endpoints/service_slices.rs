@@ -30,7 +30,7 @@ pub struct Observed {
     pub pods: Vec<Arc<Pod>>,
     /// All slices of the namespace.
     pub slices: Vec<Arc<EndpointSlice>>,
-    /// Zones of the nodes that have one.
+    /// The zone of each node that has one, by node name.
     pub zones: BTreeMap<String, String>,
 }
 

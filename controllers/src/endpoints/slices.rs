@@ -17,14 +17,14 @@ use std::sync::Arc;
 /// Upstream's `--max-endpoints-per-slice`.
 pub const MAX_ENDPOINTS: usize = 100;
 
-/// What the endpoints of a slice have in common.
+/// The address type and ports that all endpoints of a slice share.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Group {
     pub address_type: &'static str,
     pub ports: Vec<Port>,
 }
 
-/// What the slices of an owner have in common.
+/// The metadata that all slices of one owner share.
 pub struct Frame {
     pub namespace: String,
     pub prefix: String,
@@ -115,8 +115,8 @@ fn one_group(
     }
 }
 
-/// Writes a new slice, if possible by filling an empty one that would be deleted. Endpoints in other slices stay
-/// until the new slices exist.
+/// Creates a slice, or reuses an empty one that would otherwise be deleted. Non-empty slices aren't reused,
+/// so that their endpoints stay until the new slices exist.
 fn put(frame: &Frame, new: EndpointSlice, gone: &mut Vec<Arc<EndpointSlice>>) -> Action {
     let fits = |old: &Arc<EndpointSlice>| {
         let mut owners = old.metadata.owner_references.iter().flatten();
@@ -149,7 +149,7 @@ fn update(frame: &Frame, slice: &EndpointSlice, endpoints: Vec<Endpoint>) -> Opt
     let same = updated.endpoints.as_deref().unwrap_or_default()
         == slice.endpoints.as_deref().unwrap_or_default()
         && updated.metadata.labels == slice.metadata.labels;
-    // An absent list isn't a valid slice.
+    // The `endpoints` field is required, even if it is empty.
     updated.endpoints.get_or_insert_default();
     (!same).then(|| Action::update(&updated))
 }
@@ -200,7 +200,7 @@ fn group_of(slice: &EndpointSlice) -> Option<Group> {
     Some(Group { address_type, ports })
 }
 
-/// Identifies an endpoint in different states.
+/// A key that identifies an endpoint regardless of its conditions: its addresses and its target's uid.
 fn identity(endpoint: &Endpoint) -> String {
     let uid = endpoint
         .target_ref

@@ -6,10 +6,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 type Listener = Box<dyn Fn(&str, &str) + Send + Sync>;
 
-/// Resources are named as in quotas: `secrets`, `deployments.apps`.
+/// Object counts. Resources are named as in quotas: `secrets`, `deployments.apps`.
 #[derive(Default)]
 pub struct Counts {
-    /// By namespace and resource.
+    /// Counts by namespace and resource.
     counts: Mutex<BTreeMap<(String, String), i64>>,
     listeners: Mutex<Vec<Listener>>,
 }
@@ -27,7 +27,7 @@ impl Counts {
         self.lock().get(&key).copied().unwrap_or(0)
     }
 
-    /// Calls `listener` with namespace and resource whenever a number changes.
+    /// Calls `listener` with namespace and resource whenever a count changes.
     pub fn listen(&self, listener: Listener) {
         let mut all = self.listeners.lock().unwrap_or_else(PoisonError::into_inner);
         all.push(listener);

@@ -16,7 +16,7 @@ pub struct Graph {
     dependents: BTreeMap<String, BTreeSet<String>>,
 }
 
-/// Reading an owner's metadata.
+/// Derives an [`OwnerState`] from an owner's metadata.
 pub struct Owner;
 
 impl Owner {
@@ -34,7 +34,7 @@ impl Graph {
         self.items.get(uid).map(|item| Owner::state_of(&item.meta))
     }
 
-    /// An object and its dependents.
+    /// Returns the object with this uid and its dependents.
     pub fn look(&self, uid: &str) -> Option<(Item, Vec<Item>)> {
         let item = self.items.get(uid)?.clone();
         Some((item, self.dependents_of(uid)))

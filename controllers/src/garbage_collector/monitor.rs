@@ -14,9 +14,9 @@ use std::time::Duration;
 use support::{Env, panics};
 use tokio_util::task::AbortOnDropHandle;
 
-/// How often to check for new kinds. Upstream: 30 s.
+/// How often discovery is repeated to find new resources. Upstream uses 30 s.
 const DISCOVERY: Duration = Duration::from_secs(10);
-/// Until the first discovery succeeds.
+/// The delay before a failed discovery is retried.
 const DISCOVERY_RETRY: Duration = Duration::from_secs(1);
 
 pub struct Monitor {
@@ -59,7 +59,7 @@ impl Monitor {
         &self.counts
     }
 
-    /// Whether every known resource is listed.
+    /// Whether discovery has succeeded and the informers of all resources have synced.
     pub fn is_complete(&self) -> bool {
         let state = self.state();
         state.discovered
@@ -80,7 +80,7 @@ impl Monitor {
         all.filter(|found| is_collected(found)).cloned().collect()
     }
 
-    /// Follows the server's resources from now on. Uids that must be checked are added to `queue`.
+    /// Starts periodic discovery and watches all resources found. Uids that must be checked are added to `queue`.
     pub fn start(self: &Arc<Self>, queue: Queue<Key>) {
         let weak = Arc::downgrade(self);
         let task = tokio::spawn(async move {
@@ -93,7 +93,7 @@ impl Monitor {
         self.state().refresher = Some(AbortOnDropHandle::new(task));
     }
 
-    /// Returns the time until the next discovery.
+    /// Runs discovery and updates the informers. Returns the delay until the next run.
     async fn refresh(&self, queue: &Queue<Key>) -> Duration {
         match discover(&self.client).await {
             Ok(resources) => {
@@ -208,13 +208,14 @@ impl Monitor {
     }
 }
 
-/// Events expire by themselves. Source: `garbagecollector.DefaultIgnoredResources` (1.36).
+/// Whether the collector tracks this resource. Events are excluded, because they expire.
+/// Source: `garbagecollector.DefaultIgnoredResources` (1.36).
 fn is_collected(found: &Discovered) -> bool {
     let deletable = ["delete", "list", "watch"].iter().all(|verb| found.can(verb));
     deletable && found.resource.plural != "events"
 }
 
-/// The metadata that the graph needs. So it doesn't keep the labels and annotations of the whole cluster.
+/// Copies only the metadata that the graph needs, so that it doesn't hold every label and annotation in the cluster.
 pub fn relevant(meta: &ObjectMeta) -> ObjectMeta {
     ObjectMeta {
         name: meta.name.clone(),

@@ -1,9 +1,9 @@
-//! Decides about one object. Source: `pkg/controller/garbagecollector/garbagecollector.go` `attemptToDeleteItem`,
-//! `attemptToOrphan` (1.36).
+//! Decides whether to delete one object, orphan its dependents or remove its finalizer. Source:
+//! `pkg/controller/garbagecollector/garbagecollector.go` `attemptToDeleteItem`, `attemptToOrphan` (1.36).
 //!
 //! Invariants:
-//! - An object is deleted only if each of its owners is gone or waits for its dependents, and only in the version
-//!   that was seen, so that a new owner makes the deletion fail.
+//! - An object is deleted only if each of its owners is gone or waits for its dependents, and only in the
+//!   version that was seen, so that a new owner makes the deletion fail.
 //! - An owner deleted with `orphan` disappears only when no dependent refers to it any more.
 
 use super::graph::{FOREGROUND, ORPHAN};
@@ -23,20 +23,20 @@ pub struct Item {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OwnerState {
     Present,
-    /// In foreground deletion.
+    /// The owner is being deleted in the foreground.
     WaitsForDependents,
     Absent,
 }
 
 pub struct Observed {
     pub item: Item,
-    /// The dependents in the graph, or from the server if [`frees_dependents`].
+    /// The object's dependents: from the API server if [`frees_dependents`] is true, otherwise from the graph.
     pub dependents: Vec<Item>,
-    /// All owners of the object, by uid.
+    /// The state of each of the object's owners, by uid.
     pub owners: BTreeMap<String, OwnerState>,
 }
 
-/// Whether the plan for this object removes it from its dependents. All of them must be known then.
+/// Whether the object is being deleted with the `orphan` finalizer. Its plan then needs all its dependents.
 pub fn frees_dependents(item: &Item) -> bool {
     item.meta.is_terminating() && item.meta.has_finalizer(ORPHAN)
 }
@@ -101,7 +101,7 @@ pub fn plan(observed: &Observed) -> Plan {
             .iter()
             .any(|dependent| dependent.meta.is_terminating() && dependent.meta.has_finalizer(FOREGROUND));
         if circular {
-            // Two objects wait for each other, so this one stops blocking the other.
+            // Break a possible cycle of foreground deletions: this object stops blocking its owners.
             let mut owners = item.meta.owners().to_vec();
             for owner in &mut owners {
                 owner.block_owner_deletion = Some(false);
@@ -126,7 +126,7 @@ pub fn plan(observed: &Observed) -> Plan {
     actions.into()
 }
 
-/// Removes the owner from its dependents, then the finalizer from the owner.
+/// Removes the owner reference from each dependent, then the `orphan` finalizer from the owner.
 fn orphan(observed: &Observed) -> Vec<Action> {
     let owner = &observed.item;
     let mut freed: Vec<Action> = Vec::new();
@@ -148,7 +148,7 @@ fn orphan(observed: &Observed) -> Vec<Action> {
     actions
 }
 
-/// Deletes the dependents. Removes the finalizer when no blocking one is left.
+/// Removes the `foregroundDeletion` finalizer once no blocking dependent is left.
 fn foreground(observed: &Observed) -> Vec<Action> {
     let owner = &observed.item;
     let blocks = |dependent: &&Item| {

@@ -67,7 +67,7 @@ pub fn balance(plan: &mut Plan, observed: &Observed, spec: &JobSpec, tally: &Tal
     if missing == 0 {
         return;
     }
-    // With a limit for each index, the indexes also have separate back-offs.
+    // With `backoffLimitPerIndex`, each index has its own backoff.
     let apart = spec.backoff_limit_per_index.is_some();
     if let Some(wait) = backoff(spec, tally, observed.now).filter(|_| !apart) {
         plan.look_again(wait);
@@ -109,7 +109,7 @@ fn surplus(spec: &JobSpec, active: &[Arc<Pod>], count: usize) -> Vec<Arc<Pod>> {
     if spec.completion_mode.as_deref() == Some("Indexed") {
         let mut taken = BTreeSet::new();
         let completions = spec.completions.unwrap_or(0);
-        // The last pod in this order would stay longest, so it stays for its index.
+        // Iterate from the best pod to the worst, so that each index keeps its best pod.
         for at in (0..ranked.len()).rev() {
             let index = index_of(&ranked[at]).filter(|&index| index < completions);
             if !index.is_some_and(|index| taken.insert(index)) {
@@ -122,7 +122,7 @@ fn surplus(spec: &JobSpec, active: &[Arc<Pod>], count: usize) -> Vec<Arc<Pod>> {
     gone
 }
 
-/// How long to wait after failures in a row before the next try.
+/// The remaining backoff after consecutive pod failures, or `None` if a pod may be created now.
 fn backoff(spec: &JobSpec, tally: &Tally, now: Timestamp) -> Option<Duration> {
     let last_success = tally.succeeded_pods.iter().filter_map(|pod| ended_at(pod)).max();
     let failures: Vec<Timestamp> = tally
@@ -142,7 +142,7 @@ fn index_backoff(tally: &Tally, index: i32, now: Timestamp) -> Option<Duration> 
     wait(all_failures_of(last).saturating_add(1), ended_at(last)?, now)
 }
 
-/// The rest of the back-off delay after this number of consecutive failures, the last one at `last`.
+/// The remaining backoff after `failures` consecutive failures, the latest of them at `last`.
 fn wait(failures: i32, last: Timestamp, now: Timestamp) -> Option<Duration> {
     let doublings = u32::try_from(failures - 1).unwrap_or(0).min(6);
     let delay = (BACKOFF * 2_i32.pow(doublings)).min(BACKOFF_MAX);
@@ -163,7 +163,7 @@ pub fn ended_at(pod: &Pod) -> Option<Timestamp> {
     })
 }
 
-/// Indexes that are neither complete nor running, beginning with the lowest.
+/// The indexes that have neither completed nor failed and have no active pod, in ascending order.
 fn free_indexes(spec: &JobSpec, tally: &Tally) -> impl Iterator<Item = i32> {
     let mut taken = tally
         .completed

@@ -84,7 +84,7 @@ fn failure(observed: &Observed, spec: &JobSpec, status: &JobStatus, tally: &Tall
     (failed.len() > 0 && all).then(|| Ending::new(false, "FailedIndexes", "Job has failed indexes"))
 }
 
-/// Pods that restart in place count by their restarts.
+/// Whether container restarts have reached the backoff limit. This applies only to `restartPolicy: OnFailure`.
 fn restarts_exceed(spec: &JobSpec, tally: &Tally, limit: i32) -> bool {
     let in_place = spec
         .template
@@ -123,7 +123,7 @@ fn success(spec: &JobSpec, tally: &Tally) -> Option<Ending> {
     }
     let enough = match completions {
         Some(completions) => tally.succeeded >= completions,
-        // A work queue is complete when one pod has succeeded and all others have ended.
+        // A Job without `completions` is complete when one pod has succeeded and all others have ended.
         None => tally.succeeded > 0 && tally.active.is_empty() && tally.terminating == 0,
     };
     enough.then(|| {
@@ -135,7 +135,7 @@ fn success(spec: &JobSpec, tally: &Tally) -> Option<Ending> {
     })
 }
 
-/// Writes the conditions that already apply.
+/// Sets the interim condition, and the final one once all pods have ended and are counted.
 pub fn write(ending: Ending, status: &mut JobStatus, tally: &Tally, now: Timestamp) {
     let (early, last) = if ending.success {
         ("SuccessCriteriaMet", "Complete")
@@ -151,7 +151,7 @@ pub fn write(ending: Ending, status: &mut JobStatus, tally: &Tally, now: Timesta
     }
 }
 
-/// Events for conditions that are new. Source: `recordJobFinished`, `syncJob` (1.36).
+/// Returns an event for each condition that has changed. Source: `recordJobFinished`, `syncJob` (1.36).
 pub fn news(job: &Job, before: &JobStatus, after: &JobStatus) -> Vec<Action> {
     let value = |status: &JobStatus, kind: &str| {
         let all = status.conditions.iter().flatten();
@@ -176,7 +176,7 @@ pub fn news(job: &Job, before: &JobStatus, after: &JobStatus) -> Vec<Action> {
     told
 }
 
-/// The `Suspended` condition, and the start time that goes with it.
+/// Updates the `Suspended` condition and `startTime` when the Job is suspended or resumed.
 pub fn suspension(spec: &JobSpec, status: &mut JobStatus, now: Timestamp) {
     let is = condition(status, "Suspended").is_some();
     let told = status
@@ -203,7 +203,7 @@ pub fn suspension(spec: &JobSpec, status: &mut JobStatus, now: Timestamp) {
                 &Ending::new(true, "JobResumed", "Job resumed"),
                 now,
             );
-            // The deadline counts from this time.
+            // `activeDeadlineSeconds` restarts when the Job is resumed.
             status.start_time = Some(Time(now));
         }
         _ => {}

@@ -12,7 +12,7 @@ pub enum Verdict {
     FailJob(String),
 }
 
-/// The first matching rule decides. Without one, the failure counts.
+/// Applies the first rule of the `podFailurePolicy` that matches. If none does, the failure is counted.
 pub fn judge(spec: &JobSpec, pod: &Pod) -> Verdict {
     let rules = spec
         .pod_failure_policy

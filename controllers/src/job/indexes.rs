@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 
 pub const INDEX: &str = "batch.kubernetes.io/job-completion-index";
 
-/// The last index of each interval by its first. Intervals neither overlap nor touch, and lie in `0..i32::MAX`.
+/// A set of indexes, stored as intervals (first to last). Intervals neither overlap nor touch, and lie in
+/// `0..i32::MAX`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Indexes(BTreeMap<i32, i32>);
 
 impl Indexes {
-    /// Indexes below `limit`; parts that can't be read are left out.
+    /// Parses an index list, ignoring malformed parts and indexes at or above `limit`.
     pub fn parse(text: &str, limit: i32) -> Self {
         let mut all = Self::default();
         for part in text.split(',') {
@@ -82,7 +83,7 @@ impl std::fmt::Display for Indexes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let text = |(first, last): (&i32, &i32)| match last - first {
             0 => first.to_string(),
-            // Two neighbours are written as a list.
+            // Two consecutive indexes are written as `1,2`, not as a range.
             1 => format!("{first},{last}"),
             _ => format!("{first}-{last}"),
         };
@@ -90,7 +91,7 @@ impl std::fmt::Display for Indexes {
     }
 }
 
-/// The index a pod works on.
+/// The pod's completion index.
 pub fn index_of(pod: &Pod) -> Option<i32> {
     pod.metadata
         .annotation(INDEX)?

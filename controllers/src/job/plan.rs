@@ -53,7 +53,7 @@ pub fn plan(observed: &Observed) -> Plan {
     }
     let before = job.status.clone().unwrap_or_default();
     if ending::is_finished(&before) {
-        // Pods that still have a finalizer weren't counted in time. Nothing depends on them any more.
+        // The Job has finished, so pods that weren't counted in time only need their finalizers removed.
         return orphans(claimed.owned.into_iter());
     }
     let mut status = before.clone();
@@ -83,7 +83,7 @@ pub fn plan(observed: &Observed) -> Plan {
         plan.push(Action::update_status(&updated));
         plan.actions.extend(told);
     }
-    // After the status, because a finalizer may only be removed when the status contains its pod.
+    // Remove finalizers after the status update, because a pod must be recorded in the status first.
     plan.actions.batch(tally.to_release.iter().map(release));
     if job.metadata.is_terminating() {
         return plan;
@@ -96,7 +96,7 @@ pub fn plan(observed: &Observed) -> Plan {
     plan
 }
 
-/// Removes the finalizers of pods whose Job is gone or has ended.
+/// Removes the tracking finalizer from pods whose Job is gone or has ended.
 pub fn orphans(pods: impl Iterator<Item = Arc<Pod>>) -> Plan {
     let held = pods.filter(|pod| pod.metadata.has_finalizer(TRACKING));
     let mut plan = Plan::nothing();
@@ -104,7 +104,7 @@ pub fn orphans(pods: impl Iterator<Item = Arc<Pod>>) -> Plan {
     plan
 }
 
-/// Removes the finalizer of a pod.
+/// Removes the tracking finalizer from a pod.
 fn release(pod: &Arc<Pod>) -> Action {
     let mut finalizers = pod.metadata.finalizers.clone().unwrap_or_default();
     finalizers.retain(|finalizer| finalizer != TRACKING);
@@ -118,7 +118,8 @@ fn release(pod: &Arc<Pod>) -> Action {
 
 /// Deletes running pods without counting them. Their finalizers are removed first.
 pub fn stop(plan: &mut Plan, pods: &[Arc<Pod>]) {
-    // Both writes for a pod belong in one plan, because the next one may choose other pods. The deletions trigger it.
+    // Both writes for a pod must fit into one plan, because the next plan may choose other pods. The
+    // deletions trigger that plan.
     let pods = &pods[..pods.len().min((plan.actions.room() / 2).max(1))];
     let held = pods.iter().filter(|pod| pod.metadata.has_finalizer(TRACKING));
     plan.actions.batch(held.map(release));
@@ -144,7 +145,7 @@ fn describe(
     }
 }
 
-/// Absent and zero are the same number.
+/// Normalizes a status for comparison: absent fields equal zero or empty ones.
 fn normal(status: &JobStatus) -> JobStatus {
     let zero = |n: Option<i32>| Some(n.unwrap_or(0));
     JobStatus {

@@ -1,5 +1,5 @@
-//! Counts outcomes exactly once. Source: `trackJobStatusAndRemoveFinalizers`, `getNewFinishedPods`, `isPodFailed`
-//! (1.36).
+//! Counts each of a Job's succeeded and failed pods exactly once. Source:
+//! `trackJobStatusAndRemoveFinalizers`, `getNewFinishedPods`, `isPodFailed` (1.36).
 
 use super::TRACKING;
 use super::creation::{all_failures_of, ended_at};
@@ -21,25 +21,25 @@ pub struct Tally {
     pub failed_pods: Vec<Arc<Pod>>,
     last_failed: BTreeMap<i32, Arc<Pod>>,
     pub succeeded_pods: Vec<Arc<Pod>>,
-    /// The number of successes, including those that are noted but not yet counted.
+    /// The number of succeeded pods, including those still in `uncountedTerminatedPods`.
     pub succeeded: i32,
     pub failed: i32,
     /// Completed indexes of an Indexed Job.
     pub completed: Indexes,
-    /// Indexes that have failed for good.
+    /// Indexes that have failed permanently; `None` without `backoffLimitPerIndex`.
     pub failed_indexes: Option<Indexes>,
-    /// Pods that the status of this plan notes, and that can lose their finalizer.
+    /// Pods whose outcome the new status records, so that their finalizer can be removed.
     pub to_release: Vec<Arc<Pod>>,
-    /// Noted pods that are kept until their indexes have new pods, which inherit their failure counts.
+    /// Failed pods that keep their finalizer until a replacement has inherited their index's failure count.
     pub to_inherit: Vec<Arc<Pod>>,
-    /// Whether nothing is waiting to be counted.
+    /// Whether all finished pods have been counted.
     pub settled: bool,
-    /// The message of the rule that fails the whole Job.
+    /// The message of a matching `FailJob` rule of the pod failure policy.
     pub fail_job: Option<String>,
 }
 
 impl Tally {
-    /// Updates the notes and counts in `status`.
+    /// Tallies the Job's pods, and updates the counts and `uncountedTerminatedPods` in `status`.
     pub fn take(spec: &JobSpec, owned: &[Arc<Pod>], status: &mut JobStatus) -> Self {
         let indexed = spec.completion_mode.as_deref() == Some("Indexed");
         let only_failed = replaces_only_failed(spec);
@@ -56,7 +56,7 @@ impl Tally {
             .filter(|pod| pod.metadata.has_finalizer(TRACKING))
             .map(|pod| pod.metadata.uid())
             .collect();
-        // The pod was noted earlier, and its finalizer is gone, so it counts now.
+        // A pod moves from `uncountedTerminatedPods` to the counter once its finalizer is gone.
         let settle = |noted: &mut BTreeSet<String>, count: &mut Option<i32>| {
             let freed: Vec<String> = noted
                 .iter()
@@ -159,6 +159,7 @@ impl Tally {
         self.last_failed.get(&index)
     }
 
+    /// Keeps the finalizer on the last failed pod of each index that still needs a replacement.
     /// Source: `getPodsWithDelayedDeletionPerIndex` (1.36).
     fn keep_for_heirs(&mut self, spec: &JobSpec) {
         if spec.backoff_limit_per_index.is_none() {
@@ -184,8 +185,7 @@ impl Tally {
         self.to_release = released;
     }
 
-    /// When a Job fails, the pods that are still running have failed too. Source: `trackJobStatusAndRemoveFinalizers`
-    /// (1.36).
+    /// Counts the active pods of a failed Job as failed. Source: `trackJobStatusAndRemoveFinalizers` (1.36).
     pub fn give_up(&mut self, spec: &JobSpec, status: &mut JobStatus) {
         let held = self
             .active

@@ -27,7 +27,7 @@ pub fn plan(job: &Job, now: Timestamp) -> Plan {
             again_after: Some(left),
             ..Plan::default()
         },
-        // Only if it is unchanged: its time may have been extended.
+        // Delete only this version, because the TTL may have been extended.
         _ => vec![Action::delete_seen_with(job, Propagation::Foreground)].into(),
     }
 }

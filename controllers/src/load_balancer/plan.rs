@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The `spec.loadBalancerClass` of Services that request this balancer even if others are installed.
+/// The `spec.loadBalancerClass` with which a Service selects this load balancer even if others are installed.
 const CLASS: &str = "trireme.io/node-addresses";
 /// The condition that marks Services of this controller. Its message contains the assigned addresses.
 const CONDITION: &str = "trireme.io/NodeAddresses";
@@ -31,7 +31,7 @@ pub struct Observed {
     pub now: Timestamp,
 }
 
-/// Whether this controller may serve the Service.
+/// Whether the Service is of type LoadBalancer, has our class or none, and isn't being deleted.
 pub fn is_balanced(service: &Service) -> bool {
     let spec = service.spec.as_ref();
     let class = spec.and_then(|spec| spec.load_balancer_class.as_deref());
@@ -40,7 +40,7 @@ pub fn is_balanced(service: &Service) -> bool {
         && !service.metadata.is_terminating()
 }
 
-/// Whether only nodes with endpoints of the Service serve it.
+/// Whether the Service has `externalTrafficPolicy: Local`, so that only nodes with its endpoints serve it.
 pub fn is_local(service: &Service) -> bool {
     let spec = service.spec.as_ref();
     is_balanced(service) && spec.and_then(|spec| spec.external_traffic_policy.as_deref()) == Some("Local")
@@ -69,7 +69,7 @@ pub fn plan(observed: &Observed) -> Plan {
     let service = observed.service.as_ref();
     let current = addresses(service);
     if !current.is_empty() && mark(service).is_none_or(|mark| mark.message != told(&current)) {
-        // The Service belongs to another balancer.
+        // Another load balancer controller has assigned the addresses.
         return withdraw(service);
     }
     let (chosen, conflicts) = choose(observed, &current);
@@ -105,7 +105,7 @@ pub fn plan(observed: &Observed) -> Plan {
     plan
 }
 
-/// Removes what this controller wrote, and nothing else.
+/// Removes this controller's condition and addresses from the Service's status, but not those of others.
 pub fn withdraw(service: &Service) -> Plan {
     let Some(mark) = mark(service) else {
         return Plan::nothing();
@@ -138,7 +138,7 @@ fn write(service: &Service, addresses: &[IpAddr], condition: Option<Condition>) 
     Action::update_status(&updated)
 }
 
-/// The addresses, and the reasons why nodes were excluded.
+/// Chooses the node addresses for the Service. Also returns a message for each port conflict.
 fn choose(observed: &Observed, current: &[IpAddr]) -> (Vec<IpAddr>, Vec<String>) {
     let service = observed.service.as_ref();
     let ports = service_ports(service);
@@ -179,11 +179,11 @@ fn choose(observed: &Observed, current: &[IpAddr]) -> (Vec<IpAddr>, Vec<String>)
     (free, conflicts)
 }
 
-/// One of `ports` that another Service has at the nodes' addresses, as its node port or because it was first.
+/// Finds a port in `ports` that another Service holds, either as a NodePort or as an earlier LoadBalancer.
 fn holder<'a>(observed: &'a Observed, ports: &BTreeSet<Port>) -> Option<(Port, &'a Service)> {
     let own = &observed.service.metadata;
     let rank = |service: &Service| {
-        // A Service with addresses keeps them.
+        // A Service that already has addresses takes precedence; then the older one does.
         let waits = addresses(service).is_empty();
         let meta = &service.metadata;
         (
@@ -211,7 +211,7 @@ fn holder<'a>(observed: &'a Observed, ports: &BTreeSet<Port>) -> Option<(Port, &
     })
 }
 
-/// Whether another balancer serves it, at addresses that don't belong to nodes.
+/// Whether another load balancer controller has assigned the Service's addresses.
 fn is_elsewhere(service: &Service) -> bool {
     let current = addresses(service);
     !current.is_empty() && mark(service).is_none_or(|mark| mark.message != told(&current))
@@ -247,11 +247,11 @@ fn address(node: &Node) -> Option<IpAddr> {
     internal.address.parse().ok()
 }
 
-/// The addresses in the status, in order.
+/// The Service's ingress addresses, sorted.
 fn addresses(service: &Service) -> Vec<IpAddr> {
     let balancer = service.status.as_ref().and_then(|s| s.load_balancer.as_ref());
     let ingress = balancer.into_iter().flat_map(|b| b.ingress.iter().flatten());
-    // An entry that only has a name counts as an address of another balancer.
+    // An entry with only a hostname counts as an address from another load balancer.
     let mut addresses: Vec<IpAddr> = ingress
         .map(|ingress| {
             let address = ingress.ip.as_ref().and_then(|ip| ip.parse().ok());

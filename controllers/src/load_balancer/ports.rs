@@ -6,7 +6,7 @@ use crate::selector;
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Written by the agent: `tcp/22,tcp/10250`.
+/// The node annotation in which the agent lists the host's listening ports, such as `tcp/22,tcp/10250`.
 pub const HOST_PORTS: &str = "trireme.io/host-ports";
 
 /// The protocol in lower case and the port number.
@@ -41,7 +41,7 @@ fn protocol(text: Option<&String>) -> String {
     text.map_or_else(|| "tcp".to_owned(), |text| text.to_ascii_lowercase())
 }
 
-/// For each node and port, who uses it.
+/// The host ports that pods use on each node, for finding conflicts with one Service.
 pub struct Taken<'a> {
     by_pods: BTreeMap<&'a str, BTreeMap<Port, &'a Pod>>,
     service: &'a Service,
@@ -79,7 +79,7 @@ impl<'a> Taken<'a> {
     fn by(&self, node: &Node, port: &Port) -> Option<String> {
         let pods = self.by_pods.get(node.metadata.name());
         if let Some(pod) = pods.and_then(|ports| ports.get(port)) {
-            // The pod that uses the port is an endpoint of the Service, so both lead to the same place.
+            // The pod that holds the port is a backend of the Service, so there is no conflict.
             if self.is_behind(pod) {
                 return None;
             }

@@ -2,8 +2,8 @@
 //! Source: `pkg/controller/namespace/deletion/namespaced_resources_deleter.go`, `status_condition_utils.go` (1.36).
 //!
 //! Invariants:
-//! - Pods go first; the rest is touched only when no pod is left (`OrderedNamespaceDeletion`).
-//! - The finalizer is removed only after a pass that found nothing and could look everywhere.
+//! - Pods are deleted first; other resources only when no pod is left (`OrderedNamespaceDeletion`).
+//! - The finalizer is removed only after a pass that listed every resource and found no objects.
 
 use crate::action::{Action, Deletion, Plan, Target};
 use crate::object::{Key, MetaView, ResourceType};
@@ -15,9 +15,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const FINALIZER: &str = "kubernetes";
-/// After deletions without a grace period, the next pass usually finds nothing.
+/// The requeue delay after deletions. If they had no grace period, the next pass usually finds nothing.
 const AGAIN_SOON: Duration = Duration::from_millis(100);
-/// Pods need time to end, and other finalizers time to be removed.
+/// The requeue delay while waiting for pods to terminate or for other finalizers to be removed.
 const AGAIN_LATER: Duration = Duration::from_secs(1);
 
 /// One object left in the namespace.
@@ -29,12 +29,12 @@ pub struct Item {
     pub finalizers: Vec<String>,
 }
 
-/// What is left of one resource; never empty.
+/// The remaining objects of one resource. `items` is never empty.
 #[derive(Clone, Debug)]
 pub struct Contents {
     pub resource: ResourceType,
     pub items: Vec<Item>,
-    /// Whether one request deletes them all.
+    /// Whether the resource supports `deletecollection`.
     pub by_collection: bool,
 }
 
@@ -47,7 +47,7 @@ pub struct Observed {
     pub now: Timestamp,
 }
 
-/// Whether our finalizer still holds the namespace.
+/// Whether the namespace still has the `kubernetes` finalizer.
 pub fn is_held(namespace: &Namespace) -> bool {
     let finalizers = namespace.spec.as_ref().and_then(|spec| spec.finalizers.as_ref());
     finalizers.is_some_and(|all| all.iter().any(|finalizer| finalizer == FINALIZER))
@@ -119,7 +119,7 @@ fn deletions(namespace: &str, contents: &Contents) -> Vec<Action> {
         .collect()
 }
 
-/// The namespace with phase and conditions as found.
+/// Returns the namespace with the phase `Terminating` and updated deletion conditions.
 fn describe(observed: &Observed) -> Namespace {
     let mut namespace = observed.namespace.as_ref().clone();
     let status = namespace.status.get_or_insert_default();

@@ -1,13 +1,13 @@
-//! The plan for all nodes. Source: `pkg/controller/nodelifecycle/node_lifecycle_controller.go` (1.36).
+//! The plan for all nodes.
+//! Source: `pkg/controller/nodelifecycle/node_lifecycle_controller.go` (1.36).
 //!
 //! Invariants:
-//! - A node counts as silent only after its grace period, measured by the process's own clock, and is tainted for
-//!   eviction only by a process that has itself heard nothing from it for that long. A process that has just started,
-//!   or that was cut off, gives all nodes a new grace period (see
-//!   [`SignsOfLife`](super::signs_of_life::SignsOfLife)).
-//! - Nothing is tainted for eviction while all zones are down, because then this process is probably cut off. When
-//!   the first node has returned, the others get a new grace period in which to return too.
-//! - A zone doesn't lose nodes faster than its eviction rate. The first node is tainted at once.
+//! - A node counts as silent only after its grace period, measured by this process's own clock. It is tainted for
+//!   eviction only by a process that has itself seen no heartbeat for that long. A process that has just started, or
+//!   was partitioned, gives all nodes a new grace period (see [`SignsOfLife`](super::signs_of_life::SignsOfLife)).
+//! - No node is tainted for eviction while all zones are down, because then this process is probably the one
+//!   that is partitioned. When the first node returns, the others get a new grace period.
+//! - Nodes in a zone are tainted no faster than its eviction rate. The first one is tainted at once.
 
 use super::taints;
 use super::zones::{ZoneState, zone_of, zones};
@@ -23,22 +23,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The conditions that a node agent reports; they are unknown when it is silent.
+/// The conditions that a node agent reports. They are set to `Unknown` when its heartbeats stop.
 const REPORTED: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
 
-/// The reason of conditions that a restore has set to `Unknown`, because the node may have disappeared since the
-/// backup. Its pods are left alone until it has had time to report.
+/// The condition reason that a cluster restore sets, with status `Unknown`, because the node may have
+/// disappeared since the backup. The node's pods are left alone until it has had time to report.
 pub const RESTORED: &str = "ClusterRestored";
 
-/// The reason of conditions that were created for an agent that never reported.
+/// The condition reason for a node whose agent has never reported its status.
 const NEVER_UPDATED: &str = "NodeStatusNeverUpdated";
 
 pub struct Observed {
     pub nodes: Vec<Arc<Node>>,
     pub pods: Vec<Arc<Pod>>,
-    /// When each node last reported, in time since the start of the process.
+    /// The time of each node's last heartbeat, measured from the start of the process.
     pub heard: BTreeMap<String, Duration>,
-    /// The duration of each node's lease. No node has a shorter grace period.
+    /// The duration of each node's lease. A node's grace period is at least this long.
     pub leased: BTreeMap<String, Duration>,
     /// The last eviction of each zone.
     pub evicted: BTreeMap<String, Eviction>,
@@ -60,7 +60,7 @@ pub struct Decision {
     pub plan: Plan,
     /// By zone, the node that this plan taints for eviction.
     pub evicting: BTreeMap<String, Eviction>,
-    /// Whether all zones are down. At the first plan after that, all nodes count as having reported.
+    /// Whether all zones are down. When that ends, all nodes get a new grace period.
     pub dark: bool,
 }
 
@@ -86,7 +86,7 @@ pub fn plan(observed: &Observed) -> Decision {
                 steps.push(Action::record(node.as_ref(), false, "NodeNotReady", message));
             }
             actions.push(Action::Batch(steps));
-            // The taints follow from the new conditions, and so from the version that contains them.
+            // The next plan sets the taints, once the cache shows the new conditions.
             continue;
         }
         let zone = zone_of(node);
@@ -122,7 +122,7 @@ pub fn plan(observed: &Observed) -> Decision {
     }
 }
 
-/// The newest timestamp in a node's status that its agent wrote. It changes with every report.
+/// The latest `lastHeartbeatTime` that the node's agent wrote. It changes with every status report.
 pub fn heartbeat(node: &Node) -> Option<Timestamp> {
     let conditions = node.status.as_ref()?.conditions.as_ref()?;
     conditions
@@ -147,13 +147,13 @@ fn is_restored(condition: &NodeCondition) -> bool {
     condition.reason.as_deref() == Some(RESTORED)
 }
 
-/// Whether the node has been silent for longer than allowed.
+/// Whether the node has sent no heartbeat for longer than its grace period.
 fn is_silent(observed: &Observed, node: &Node) -> bool {
     silence(observed, node) > grace(observed, node)
 }
 
-/// Whether half of a node's grace period is over. Nodes that are cut off together become silent one after another,
-/// depending on their last renewal. The first one must not be given up before it is known how many there are.
+/// Whether half of a node's grace period has passed without a heartbeat. Nodes that are partitioned together
+/// time out one by one, so the zone's state counts these as lost before the first one is tainted.
 fn is_overdue(observed: &Observed, node: &Node) -> bool {
     silence(observed, node) > grace(observed, node) / 2
 }
@@ -174,7 +174,7 @@ fn silence(observed: &Observed, node: &Node) -> SignedDuration {
     SignedDuration::try_from(silence).unwrap_or(SignedDuration::MAX)
 }
 
-/// The write that marks a silent node, if it isn't marked yet.
+/// The patch that sets a silent node's conditions to `Unknown`, or `None` if they already are.
 fn silenced(observed: &Observed, node: &Arc<Node>) -> Option<Action> {
     let before = node
         .status
@@ -205,8 +205,8 @@ fn silenced(observed: &Observed, node: &Arc<Node>) -> Option<Action> {
         .then(|| Action::patch_status_seen(node.as_ref(), json!({"status": {"conditions": conditions}})))
 }
 
-/// The eviction of a node, if the zone's rate allows one now. The last node of a zone may be tainted again: either
-/// the taint wasn't written, or the node returned and was lost again. Both don't affect another node.
+/// Returns an eviction if the zone's rate limit allows tainting this node now. The zone's most recently
+/// tainted node is exempt from the limit: either its taint wasn't written, or it returned and was lost again.
 fn eviction(observed: &Observed, node: &Node, zone: &str, state: ZoneState) -> Option<Eviction> {
     let rate = match state {
         ZoneState::Normal | ZoneState::FullDisruption => observed.config.eviction_rate,
@@ -227,7 +227,7 @@ fn eviction(observed: &Observed, node: &Node, zone: &str, state: ZoneState) -> O
     }
 }
 
-/// Pods on silent nodes may not be ready any more, so Services must stop using them.
+/// Marks the pods on unreachable nodes as not ready, so that Services stop sending traffic to them.
 fn unready_pods(observed: &Observed) -> impl Iterator<Item = Action> {
     let silent: BTreeSet<&str> = observed
         .nodes

@@ -1,22 +1,23 @@
-//! Records when each node last reported.
+//! Tracks when each node last sent a heartbeat.
 //!
 //! Invariants:
-//! - Times are those of this process's monotonic clock, so that a jump of the wall clock makes no node look dead.
-//! - Only a new report counts. If the same lease is shown again, as to a new leader, this says nothing.
-//! - Silence only counts while this process could have received reports. After a gap in which it received nothing
-//!   from any node, the first report of one node counts for all. Upstream applies this rule at the end of a full
-//!   disruption (`handleDisruption`, 1.36). Here it also covers a paused process and watches that were interrupted.
-//! - Leases have a watch of their own. While it shows no lease of any node, the status of one node counts for all.
-//! - Leaders renew their leases too. While no lease at all changes, the store may take no writes, and no node is silent.
+//! - Times come from this process's monotonic clock, so that a jump of the wall clock makes no node look dead.
+//! - Only a new heartbeat counts. Seeing the same lease again, as a new leader does, changes nothing.
+//! - Silence only counts while this process could have received heartbeats. After a gap without any from any node, the
+//!   first heartbeat gives all nodes a new grace period. Upstream applies this rule at the end of a full disruption
+//!   (`handleDisruption`, 1.36). Here it also covers a paused process and interrupted watches.
+//! - Leases have their own watch. While it delivers no node lease, a status update of one node counts for all.
+//! - Leaders renew leases too. While no lease at all changes, the store may be unwritable, so no node counts as silent.
 
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Leaders renew their leases at least twice in this time.
+/// If no lease changes for this long, the store is assumed to be stalled. Leaders renew theirs at least twice
+/// in this time.
 const STANDSTILL: Duration = Duration::from_secs(6);
 
-/// A report of a node's agent, with the agent's timestamp.
+/// A lease renewal or status update from a node's agent, with the agent's timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sign {
     Lease(Option<Timestamp>),
@@ -34,7 +35,7 @@ struct Heard {
 
 pub struct SignsOfLife {
     heard: BTreeMap<String, Heard>,
-    /// When any node last reported anything.
+    /// When the last heartbeat from any node arrived.
     last: Duration,
     /// When any node last renewed its lease, and when any last wrote its status.
     lease: Option<Duration>,
@@ -43,7 +44,7 @@ pub struct SignsOfLife {
     witnessed: Option<Duration>,
     /// When the nodes were last checked.
     looked: Option<Duration>,
-    /// The longest time without any report in a healthy cluster.
+    /// The longest expected time without a heartbeat from any node in a healthy cluster.
     gap: Duration,
 }
 
@@ -61,7 +62,7 @@ impl SignsOfLife {
         }
     }
 
-    /// Records what a node's agent wrote last. `at` is the time since the start of the process.
+    /// Records a heartbeat, unless it repeats the node's last one. `at` is the time since the process started.
     pub fn hear(&mut self, node: &str, sign: Sign, at: Duration) {
         let heard = self.heard.entry(node.to_owned()).or_default();
         let slot = match sign {
@@ -76,7 +77,7 @@ impl SignsOfLife {
             Sign::Lease(_) => self.lease = Some(at),
             Sign::Status(_) => self.status = at,
         }
-        // A node with a long lease reports rarely, so its pauses say nothing about this process.
+        // A node with a long lease renews it rarely, so such a pause doesn't mean that this process missed heartbeats.
         if at.saturating_sub(self.last) > self.gap.max(heard.within / 2) {
             self.hear_all(at);
         }
@@ -88,7 +89,7 @@ impl SignsOfLife {
         self.heard.entry(node.to_owned()).or_default().within = duration;
     }
 
-    /// Records the renewal of a lease that isn't a node's. It shows that nodes could have renewed theirs.
+    /// Records the renewal of a lease other than a node's, which proves that the store accepts writes.
     pub fn witness(&mut self, at: Duration) {
         self.excuse_standstill(at);
         self.witnessed = Some(at);
@@ -112,8 +113,8 @@ impl SignsOfLife {
         self.heard.remove(node);
     }
 
-    /// When each node last reported, as of `at`. If this process hasn't checked continuously, because another one leads or
-    /// the API server didn't answer, a lack of reports may be its own fault.
+    /// Returns the time of each node's last heartbeat. If this process hasn't been checking continuously (it
+    /// was a standby, or the API server was down) and no heartbeats arrive, all nodes get a new grace period.
     pub fn look(&mut self, at: Duration) -> BTreeMap<String, Duration> {
         let away = self
             .looked

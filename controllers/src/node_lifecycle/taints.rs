@@ -10,7 +10,7 @@ const NOT_READY: &str = "node.kubernetes.io/not-ready";
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 
-/// Condition, its status, the taint.
+/// Each entry is a condition type, its status, and the key of the resulting taint.
 const BY_CONDITION: [(&str, &str, &str); 6] = [
     ("Ready", "False", NOT_READY),
     ("Ready", "Unknown", UNREACHABLE),
@@ -24,8 +24,8 @@ const BY_CONDITION: [(&str, &str, &str); 6] = [
     ("PIDPressure", "True", "node.kubernetes.io/pid-pressure"),
 ];
 
-/// All taints that the node should have. Taints of others stay unchanged, in their positions. `may_evict` allows a
-/// new `NoExecute` taint. With `all_dark`, existing ones are removed too.
+/// Computes the node's taints. Those that this controller doesn't manage keep their values and positions.
+/// `may_evict` allows adding a `NoExecute` taint; `all_dark` removes existing ones.
 pub fn wanted(node: &Node, may_evict: bool, all_dark: bool, now: Timestamp) -> Vec<Taint> {
     let have = node
         .spec
@@ -60,7 +60,7 @@ pub fn wanted(node: &Node, may_evict: bool, all_dark: bool, now: Timestamp) -> V
     taints
 }
 
-/// Whether these taints evict pods because of the node's state.
+/// Whether the taints include a `NoExecute` taint for a not-ready or unreachable node.
 pub fn evicts(taints: &[Taint]) -> bool {
     taints
         .iter()

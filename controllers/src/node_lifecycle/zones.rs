@@ -1,4 +1,4 @@
-//! The share of lost nodes in each zone. If all are lost, a network failure is more likely than that many dead nodes.
+//! Computes each zone's disruption state. If all nodes seem lost, a network failure is the more likely cause.
 //! Source: `ComputeZoneState`, `handleDisruption` (1.36).
 
 use super::plan::is_ready;
@@ -10,15 +10,15 @@ use std::sync::Arc;
 
 const REGION: &str = "topology.kubernetes.io/region";
 const ZONE: &str = "topology.kubernetes.io/zone";
-/// Nodes with this label are lost for other reasons, so they say nothing about their zone.
+/// Nodes with this label are ignored when a zone's state is computed.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-disruption";
-/// The taint that keeps ordinary pods off servers.
+/// The taint that keeps ordinary pods off control plane nodes.
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ZoneState {
     Normal,
-    /// Many nodes are lost; `large` zones still evict, slowly.
+    /// Many nodes aren't ready. Evictions slow down in a `large` zone and stop in a small one.
     PartialDisruption {
         large: bool,
     },
@@ -31,10 +31,10 @@ pub fn zone_of(node: &Node) -> String {
     format!("{}:{}", label(REGION), label(ZONE))
 }
 
-/// Nodes that aren't ready count as lost, and so do those that `overdue` expects to be lost soon.
+/// Computes the state of each zone. A node counts as lost if it isn't ready or is `overdue`.
 ///
-/// Unlike upstream, nodes that take no pods don't count unless there are no others. Servers stay ready when all workers are
-/// cut off from them, and would make that look like the loss of a few nodes.
+/// Unlike upstream, nodes that accept no pods are ignored unless there are no others. Control plane nodes
+/// stay ready when all workers are partitioned from them, which would otherwise hide a full disruption.
 pub fn zones(
     nodes: &[Arc<Node>],
     config: &NodeConfig,
@@ -58,7 +58,7 @@ pub fn zones(
         .collect()
 }
 
-/// False for a cordoned node, and for a server with the taint of the control plane.
+/// Whether the node accepts ordinary pods: it is neither cordoned nor has the control plane taint.
 pub fn takes_pods(node: &Node) -> bool {
     node.spec.as_ref().is_none_or(|spec| {
         let mut taints = spec.taints.iter().flatten();

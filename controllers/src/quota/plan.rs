@@ -93,7 +93,7 @@ fn amounts(text: &Text) -> Option<Quantity> {
     text.0.parse().ok()
 }
 
-/// Names that mean a number of objects without the prefix `count/`.
+/// Whether `name` is an object count quota that is written without the `count/` prefix.
 fn is_count(name: &str) -> bool {
     matches!(
         name,

@@ -13,13 +13,13 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 use quantity::Quantity;
 use std::collections::BTreeMap;
 
-/// The usage of a claim for all devices: the largest number that a claim can have.
+/// The number of devices charged for `allocationMode: All`: the most that a claim can have.
 const ALL_DEVICES: i64 = 32;
 
-/// Amounts by the names that quotas use.
+/// Amounts by quota resource name, such as `requests.cpu`.
 pub type Usage = BTreeMap<String, Quantity>;
 
-/// The usage of a pod, and when it ends if the pod is being deleted.
+/// The quota usage of a pod and, if the pod is terminating, the time at which it stops counting.
 pub fn of_pod(pod: &Pod, now: Timestamp) -> (Usage, Option<Timestamp>) {
     let one = Quantity::from_int(1);
     let mut usage = Usage::from([("count/pods".to_owned(), one)]);
@@ -79,7 +79,8 @@ fn raise(total: &mut Usage, other: Usage) {
     }
 }
 
-/// Containers run concurrently. Init containers run one after another, beside the sidecars that started before them.
+/// Computes a pod's effective requests or limits. Containers run concurrently; init containers run one at a
+/// time, alongside the sidecars that started before them.
 fn total(spec: &PodSpec, of: impl Fn(&Container) -> Usage) -> Usage {
     let mut sum = Usage::new();
     for container in &spec.containers {
@@ -93,7 +94,7 @@ fn total(spec: &PodSpec, of: impl Fn(&Container) -> Usage) -> Usage {
             add(&mut sidecars, peak);
             continue;
         }
-        // For resources that only the sidecars ask for, the sum is at least as large.
+        // Resources that only the sidecars use can be skipped here, because `sum` already covers them.
         for (name, amount) in &mut peak {
             if let Some(beside) = sidecars.get(name) {
                 *amount = *amount + *beside;
@@ -139,7 +140,7 @@ fn limits(spec: &PodSpec) -> Usage {
     };
     let mut sum = total(spec, |container| of(container.resources.as_ref()));
     sum.extend(of(spec.resources.as_ref()));
-    // Without a limit, the overhead doesn't add one.
+    // Overhead is added only to resources that have a limit.
     let overhead = amounts(spec.overhead.as_ref());
     let limited = overhead.into_iter().filter(|(name, _)| sum.contains_key(name));
     let limited: Usage = limited.collect();

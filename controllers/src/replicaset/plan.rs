@@ -45,8 +45,10 @@ pub struct Decision {
     pub pods: Plan,
 }
 
-/// `owned`: all pods that the owner controls. `siblings`: the pods of related owners, for the spread rule of
-/// deletions. `failed`: why the last attempt to create or delete pods failed.
+/// Decides which pods to create or delete, and computes the status.
+///
+/// `owned` are the pods that the owner controls. `siblings` are the pods of related owners, which affect the
+/// order of deletion. `failed` is the error of the last attempt to create or delete pods.
 pub fn decide(
     replicas: &Replicas<'_>,
     owned: &[Arc<Pod>],

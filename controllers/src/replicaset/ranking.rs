@@ -11,8 +11,7 @@ use std::sync::Arc;
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
-/// The `count` pods of `active` that are deleted. `siblings` are the active pods of related owners: nodes with more
-/// of them lose pods first.
+/// Selects `count` pods of `active` to delete. Pods on nodes with more `siblings` (pods of related owners) go first.
 pub fn victims<'a>(
     active: &[&'a Arc<Pod>],
     siblings: &[Arc<Pod>],
@@ -42,10 +41,10 @@ fn rank(pod: &Pod, on_node: &BTreeMap<&str, usize>, now: Timestamp) -> impl Ord 
     (
         (!node.is_empty(), phase, ready.is_some(), cost(pod)),
         Reverse(on_node.get(node).copied().unwrap_or(0)),
-        // Ready for a shorter time first.
+        // Pods that have been ready for a shorter time go first.
         ready.map_or(0, |since| age_class(since, now)),
         Reverse(pod_state::restarts(pod)),
-        // Younger first.
+        // Younger pods go first.
         age_class(pod.metadata.created_at(), now),
         pod.metadata.uid().to_owned(),
         pod.metadata.name().to_owned(),

@@ -68,7 +68,7 @@ fn status_update(controller: &ReplicationController, observed: &Status, now: Tim
     Some(Action::update_status(&updated))
 }
 
-/// The same fields in the other kind's status; `terminatingReplicas` is a ReplicaSet's alone.
+/// Converts between ReplicaSet and ReplicationController statuses. Only the former has `terminatingReplicas`.
 /// Source: `pkg/controller/replication/conversion.go` (1.36).
 fn converted<T: DeserializeOwned>(status: &impl Serialize) -> T {
     let fields = serde_json::to_value(status).expect("a status has string keys only");

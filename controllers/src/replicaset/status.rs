@@ -1,4 +1,4 @@
-//! The next status of a ReplicaSet, or of what has the same fields.
+//! Computes the status of a ReplicaSet or ReplicationController.
 //! Source: `pkg/controller/replicaset/replica_set_utils.go`, `updateReplicaSetStatus`, `calculateStatus` (1.36).
 
 use super::plan::Status;
@@ -35,7 +35,7 @@ pub fn next(before: &ReplicaSetStatus, observed: &Status, now: Timestamp) -> Opt
     (normal(before) != normal(&after)).then_some(after)
 }
 
-/// Absent and zero are the same number.
+/// Normalizes a status for comparison: an absent count equals zero.
 fn normal(status: &ReplicaSetStatus) -> ReplicaSetStatus {
     ReplicaSetStatus {
         fully_labeled_replicas: Some(status.fully_labeled_replicas.unwrap_or(0)),
@@ -43,7 +43,7 @@ fn normal(status: &ReplicaSetStatus) -> ReplicaSetStatus {
         available_replicas: Some(status.available_replicas.unwrap_or(0)),
         observed_generation: Some(status.observed_generation.unwrap_or(0)),
         conditions: Some(status.conditions.clone().unwrap_or_default()),
-        // An older server may drop this field. Writing it again and again would never end.
+        // An older API server may drop this field. Comparing it would then cause endless status updates.
         terminating_replicas: None,
         ..status.clone()
     }

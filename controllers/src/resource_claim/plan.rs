@@ -1,4 +1,4 @@
-//! The plans for the claims of a pod and for the pods of a claim.
+//! The plans for a pod (create and reserve its claims) and for a claim (release it from finished pods).
 
 use super::Claims;
 use crate::action::{Action, Plan};
@@ -12,11 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The name under which the pod refers to a claim that was created for it.
+/// The annotation of a generated claim that holds its name in the pod's `spec.resourceClaims`.
 const POD_CLAIM_NAME: &str = "resource.kubernetes.io/pod-claim-name";
-/// The finalizer of claims with devices.
+/// The finalizer that protects an allocated claim.
 const FINALIZER: &str = "resource.kubernetes.io/delete-protection";
-/// The longest start of a generated name: a hyphen and five characters follow.
+/// The maximum length of a `generateName` prefix, which leaves room for a hyphen and five random characters.
 const MAX_BASE: usize = 57;
 /// Interval between checks for a missing template.
 const AGAIN: Duration = Duration::from_secs(30);
@@ -54,7 +54,7 @@ pub(super) fn of_pod(
         let known = positions.get(wanted.name.as_str()).copied();
         let known_name = known.map(|at| names[at].resource_claim_name.clone());
         if known_name == Some(None) {
-            // The pod needs no claim here.
+            // A status entry without a claim name means that no claim is needed.
             continue;
         }
         let named = known_name.flatten().and_then(|name| by_name.get(name.as_str()));
@@ -120,7 +120,7 @@ fn reserve(pod: &Pod, claims: &Claims, plan: &mut Plan) {
 fn from_template(pod: &Pod, wanted: &PodResourceClaim, template: &ResourceClaimTemplate) -> ResourceClaim {
     let meta = template.spec.metadata.clone().unwrap_or_default();
     let owner = OwnerReference {
-        // The claim exists until the pod has ended. Neither may wait for the other.
+        // The claim must not block the pod's deletion, because it is kept until the pod has ended.
         block_owner_deletion: None,
         ..controller_reference::<Pod>(&pod.metadata)
     };
@@ -140,7 +140,7 @@ fn from_template(pod: &Pod, wanted: &PodResourceClaim, template: &ResourceClaimT
     }
 }
 
-/// `POD-CLAIM-`. If this is too long, both names are shortened.
+/// The `generateName` prefix of a claim, `POD-CLAIM-`. If that is too long, both names are shortened.
 fn base_name(pod: &str, claim: &str) -> String {
     let full = format!("{pod}-{claim}-");
     if full.len() <= MAX_BASE {
@@ -153,10 +153,10 @@ fn base_name(pod: &str, claim: &str) -> String {
     format!("{}-{}", part(pod), part(claim))
 }
 
-/// Releases a claim from pods that are gone. Takes its devices when no pod is left, and deletes it if it was made for a pod
-/// that ended.
+/// Removes finished pods from a claim's `reservedFor`, and deallocates the claim when none is left. Deletes
+/// it if it was generated for a pod that has ended.
 ///
-/// `gone`: the uids of pods that don't use it any more. `owner`: the pod that it was made for, while that exists.
+/// `gone` holds the uids of pods that no longer use it. `owner` is the pod it was generated for, if that exists.
 pub(super) fn of_claim(
     claim: &ResourceClaim,
     gone: &BTreeSet<String>,
@@ -179,7 +179,7 @@ pub(super) fn of_claim(
             status.devices = None;
         }
         plan.push(Action::update_status(&next));
-        // The next steps follow when the claim is visible without devices.
+        // The remaining steps follow once the cache shows this update.
         return plan;
     }
     if is_unused && is_protected && !has_devices(claim) && (claim.metadata.is_terminating() || is_settled) {
@@ -200,7 +200,7 @@ pub(super) fn is_done(pod: &Pod) -> bool {
     pod_state::is_finished(pod) || (pod.metadata.is_terminating() && pod_state::node(pod).is_empty())
 }
 
-/// Whether the claim has the finalizer for devices, but no devices.
+/// Whether an unused claim has the finalizer but no allocation.
 pub(super) fn is_only_marked(claim: &ResourceClaim) -> bool {
     claim.metadata.has_finalizer(FINALIZER)
         && !has_devices(claim)
@@ -224,7 +224,7 @@ fn has_devices(claim: &ResourceClaim) -> bool {
         .is_some_and(|status| status.allocation.is_some())
 }
 
-/// Devices that other pods can use too.
+/// Whether the claim is allocated and has no controlling owner, so that any pod may use it.
 pub(super) fn has_free_devices(claim: &ResourceClaim) -> bool {
     has_devices(claim) && claim.metadata.controller().is_none()
 }
@@ -256,7 +256,7 @@ pub(super) fn uses_template(pod: &Pod, template: &str) -> bool {
     pod_claims(pod).any(|claim| claim.resource_claim_template_name.as_deref() == Some(template))
 }
 
-/// The claims of a pod that exist, as far as it knows.
+/// The names of the ResourceClaims that a pod uses, from its spec or, for generated claims, its status.
 pub(crate) fn claim_names(pod: &Pod) -> impl Iterator<Item = &str> {
     let positions = positions(pod);
     pod_claims(pod).filter_map(move |claim| {

@@ -1,4 +1,4 @@
-//! The objects of a kind, and whether a write is already visible.
+//! The informer cache of one kind, and waiting until it shows a write.
 
 use crate::object::{Key, MetaView, Object};
 use futures::future::BoxFuture;
@@ -75,13 +75,13 @@ impl<K: Object> Cache<K> {
         self.0.seen.send_if_modified(|seen| {
             let grew = newest > *seen;
             *seen = newest.max(*seen);
-            // Waiters may be waiting for deletions, which carry no newer version.
+            // Also wake waiters on a deletion, which carries no newer resourceVersion.
             grew || change.new.is_none()
         });
     }
 }
 
-/// A resourceVersion as a number. They can be compared within a resource since 1.35.
+/// Parses a resourceVersion. Since Kubernetes 1.35, versions of one resource can be compared as numbers.
 pub(super) fn version(text: &str) -> Option<u64> {
     text.parse().ok()
 }
@@ -89,15 +89,16 @@ pub(super) fn version(text: &str) -> Option<u64> {
 /// The change that a write must cause in the cache.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Expectation {
-    /// The object at this version or later.
+    /// The cache has the object at this resourceVersion or a later one.
     Version(u64),
-    /// The same, or no object. A write that removes the last finalizer deletes the object, and no change shows its version.
+    /// Like `Version`, but also met if the object is gone. A write that removes the last finalizer deletes
+    /// the object, and no watch event carries that write's version.
     VersionOrGone(u64),
-    /// No object of this uid, or one that is being deleted.
+    /// The object with this uid is gone or terminating.
     Deletion(String),
 }
 
-/// A cache without its type.
+/// A type-erased [`Cache`].
 pub(super) trait AnyCache: Send + Sync {
     /// Passes every object and every later change to the handlers; never returns.
     fn run(&self) -> BoxFuture<'static, ()>;

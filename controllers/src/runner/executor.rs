@@ -1,4 +1,4 @@
-//! Executes actions as requests.
+//! Executes the actions of a plan as API requests.
 
 use super::cache::{Expectation, version};
 use super::fence::Fence;
@@ -23,9 +23,10 @@ use tokio::time::Instant;
 const FIELD_MANAGER: &str = "kube-controller-manager";
 /// The largest batch of the slow start, and so the number of concurrent requests of a plan.
 const BATCH_MAX: usize = 64;
-/// A sweep with a refusal starts no batch after this time. Each refusal may take as long as a webhook's timeout.
+/// Once a write was rejected, a sweep that has run this long starts no further batch. Each rejection may take
+/// as long as a webhook's timeout.
 const SWEEP_PATIENCE: Duration = Duration::from_secs(2);
-/// Longer messages of events are cut. They may quote whole fields, and the recorder remembers thousands of them.
+/// Event messages are truncated to this length. They may quote whole fields, and the recorder keeps thousands.
 const MESSAGE_CHARS: usize = 4096;
 
 #[derive(Debug, thiserror::Error)]
@@ -47,7 +48,7 @@ pub enum ExecuteError {
 }
 
 impl ExecuteError {
-    /// Whether writes of other objects may still succeed.
+    /// Whether the error affects only this object, so that writes to others may still succeed.
     fn concerns_one_object(&self) -> bool {
         matches!(self, Self::Refused(status) if status.code != 429)
     }
@@ -59,11 +60,11 @@ pub(super) type Written = Vec<(ResourceType, Key, Expectation)>;
 #[derive(Clone, Copy)]
 pub(super) struct Mandate<'a> {
     pub fence: &'a Fence,
-    /// Gets an event for each pod, claim and Job.
+    /// The object that gets an event for each pod, claim and Job that is created or deleted.
     pub owner: Option<&'a ObjectReference>,
 }
 
-/// The part of a response that is used.
+/// The fields of an API response that the executor needs.
 #[derive(Deserialize)]
 struct Answer {
     #[serde(default)]
@@ -118,7 +119,8 @@ impl Executor {
                     let request = request.map_err(kube::core::request::Error::BuildRequest)?;
                     match fence.write(self.client.request_text(request)).await? {
                         Ok(_) => {}
-                        // The object or path doesn't exist, so nothing was deleted.
+                        // A 404 means that nothing was deleted here, so it is reported as a failure, not as
+                        // an outdated plan.
                         Err(kube::Error::Api(status)) if status.code == 404 => {
                             return Err(ExecuteError::Refused(status));
                         }
@@ -149,8 +151,9 @@ impl Executor {
         .boxed()
     }
 
-    /// Batches of 1, 2, 4, ... so that a request that always fails is only tried once. Source: `slowStartBatch`
-    /// (1.36). An error for which `goes_on` holds is returned only at the end.
+    /// Runs `members` in batches of 1, 2, 4, ..., so that a request that always fails is only tried once. An
+    /// error for which `goes_on` is true doesn't stop later batches, and is returned at the end.
+    /// Source: `slowStartBatch` (1.36).
     async fn batch(
         &self,
         members: &[Action],
@@ -290,7 +293,7 @@ impl Executor {
     fn tell(&self, owner: Option<&ObjectReference>, action: &Action, done: &Result<Written, ExecuteError>) {
         let failure = match done {
             Ok(_) => None,
-            // A new plan will follow, or the object doesn't matter any more.
+            // These errors get no event: the key is requeued, or the object no longer matters.
             Err(
                 ExecuteError::Stale(_) | ExecuteError::NamespaceTerminating | ExecuteError::LeadershipLost(_),
             ) => return,

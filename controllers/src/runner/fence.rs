@@ -1,4 +1,4 @@
-//! Permission to write.
+//! Fencing: keeps a process that has lost leadership from writing.
 
 use kubeclient::{Leadership, LeadershipLost};
 use std::future::Future;
@@ -7,13 +7,15 @@ use std::future::Future;
 #[derive(Clone)]
 pub enum Fence {
     Leader(Leadership),
-    /// No election: a single instance.
+    /// Leader election is disabled, so all writes are allowed.
     Open,
 }
 
 impl Fence {
+    /// Runs `write` while this process is the leader.
+    ///
     /// # Errors
-    /// When leadership is lost; the write may or may not have happened.
+    /// Fails if leadership is lost. The write may or may not have happened.
     pub async fn write<T>(&self, write: impl Future<Output = T>) -> Result<T, LeadershipLost> {
         match self {
             Self::Leader(leadership) => leadership.fenced(write).await,

@@ -21,7 +21,7 @@ const CATCH_UP: Duration = Duration::from_secs(30);
 pub struct Informers {
     client: kube::Client,
     env: Env,
-    /// By resource and field selector. An empty selector selects everything.
+    /// The caches by resource and field selector. An empty selector selects everything.
     caches: Mutex<BTreeMap<(ResourceType, String), Entry>>,
 }
 
@@ -84,12 +84,12 @@ impl Informers {
             .collect()
     }
 
-    /// Why one of the caches can't be relied on.
+    /// The first problem that makes a cache unreliable, if there is one.
     pub(crate) fn trouble(&self) -> Option<Trouble> {
         self.entries().iter().find_map(|entry| entry.any.trouble())
     }
 
-    /// Whether an object of any kind with this key was read only in part.
+    /// Whether a cached object of any kind with this key could only be partly deserialized.
     pub(super) fn is_unreadable(&self, key: &Key) -> bool {
         let key = key.to_string();
         let caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);

@@ -4,7 +4,7 @@
 use prometheus::{HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec, Opts, Registry};
 use std::time::Duration;
 
-/// The label for the controller.
+/// The metric label that holds the controller's name.
 const LABELS: [&str; 1] = ["name"];
 
 #[derive(Clone)]
@@ -16,7 +16,7 @@ pub(crate) struct QueueMetrics {
 
 impl QueueMetrics {
     /// # Errors
-    /// When `registry` has these metrics already.
+    /// Fails if `registry` already contains these metrics.
     pub(crate) fn new(registry: &Registry) -> prometheus::Result<Self> {
         let depth = Opts::new("workqueue_depth", "Current depth of workqueue");
         let duration = HistogramOpts::new(

@@ -1,11 +1,11 @@
-//! Events of an owner about the pods, claims and Jobs that are created and deleted for it.
+//! Builds the events that an owner gets when its pods, claims and Jobs are created or deleted.
 //! Source: `controller_utils.go` `RealPodControl`, `statefulset/stateful_pod_control.go` `recordPodEvent`,
 //! `recordClaimEvent`, `cronjob/cronjob_controllerv2.go` (1.36).
 
 use crate::action::{Action, Note};
 use k8s_openapi::api::core::v1::ObjectReference;
 
-/// The event for a write. `name` is the name of the created object, and `failure` the reason why it wasn't created.
+/// Builds the event for a creation or deletion. `name` is the name from the response; `failure` is the error, if any.
 pub(super) fn note(
     owner: &ObjectReference,
     action: &Action,

@@ -15,7 +15,7 @@ impl<'a> Watches<'a> {
         Self { queue }
     }
 
-    /// A change of an object triggers a plan for that object.
+    /// Enqueues an object's key whenever the object changes.
     pub fn objects<K: Object>(&mut self, cache: &Cache<K>) {
         self.on(cache, |change| {
             let object = change.new.as_ref().or(change.old.as_ref());
@@ -23,8 +23,8 @@ impl<'a> Watches<'a> {
         });
     }
 
-    /// A change of a child triggers plans for its previous and current owners of this kind. A child without an owner
-    /// triggers plans for those that may adopt it.
+    /// Enqueues a changed child's previous and current owner of kind `owner_kind`. For an orphan, enqueues
+    /// the keys that `adopters` returns.
     pub fn children<C: Object>(
         &mut self,
         cache: &Cache<C>,
@@ -48,7 +48,7 @@ impl<'a> Watches<'a> {
         });
     }
 
-    /// A change triggers plans for the keys that `map` returns.
+    /// Enqueues the keys that `map` returns for each change.
     pub fn on<K: Object>(
         &mut self,
         cache: &Cache<K>,
@@ -71,7 +71,7 @@ impl<'a> Watches<'a> {
         self.queue.clone()
     }
 
-    /// Triggers a plan without any change, for example a periodic one that schedules itself again.
+    /// Enqueues a key once at startup, for example for a periodic plan that then requeues itself.
     pub fn once(&mut self, key: Key) {
         self.queue.add(key);
     }

@@ -16,11 +16,10 @@ use std::time::Duration;
 use support::{Env, panics};
 use tokio::time::Instant;
 
-/// Delays between retries of a key: upstream's first delay, and a short maximum, so that the end of a fault is
-/// noticed soon.
+/// The retry backoff of a key. It starts at upstream's delay, but has a low cap so that recovery is quick.
 const RETRY_INITIAL: Duration = Duration::from_millis(5);
 const RETRY_MAX: Duration = Duration::from_secs(30);
-/// A plan may ask for a delay of thousands of years. It is made again after this time, and asks again.
+/// The cap on requeue delays. A plan may ask for thousands of years; it then runs after a day and asks again.
 const DELAY_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Why a key must be tried again.
@@ -36,7 +35,7 @@ pub(crate) struct Runner {
     informers: Arc<Informers>,
     env: Env,
     metrics: Option<QueueMetrics>,
-    /// Why the last plan of each key failed. Its next plan gets this information.
+    /// The error of each key's last plan, which is passed to its next plan.
     failures: Mutex<BTreeMap<Key, String>>,
 }
 
@@ -61,16 +60,16 @@ impl Runner {
         }
     }
 
-    /// Keys also wait in a standby, which doesn't count.
+    /// Reports a stalled work queue. Time as a standby doesn't count, because a standby processes no keys.
     pub(crate) fn trouble(&self, led_for: Duration) -> Option<Trouble> {
         Trouble::of_loop(self.controller.name(), self.queue.stalled_for().min(led_for))
     }
 
-    /// Works until dropped.
+    /// Processes keys until the future is dropped.
     pub(crate) async fn run(&self, fence: Fence) {
         let workers = (0..self.controller.workers()).map(|_| async {
             while let Some(work) = self.queue.next().await {
-                // A plan would take the missing part of the object for absent.
+                // Skip an object that was only partly deserialized: a plan would treat the missing fields as unset.
                 if self.informers.is_unreadable(work.key()) {
                     self.retry(work);
                     continue;
@@ -80,7 +79,8 @@ impl Runner {
                 if let Some(metrics) = &self.metrics {
                     metrics.processed(self.controller.name(), began.elapsed(), self.queue.len());
                 }
-                // Plans without requests never wait. The thread also serves the store and the API server.
+                // Yield, because a plan without requests never awaits, and this thread may also run the store
+                // and API server.
                 tokio::task::yield_now().await;
             }
         });
@@ -117,7 +117,7 @@ impl Runner {
         self.retry(work);
     }
 
-    /// Makes and executes one plan. Returns when the next one is due.
+    /// Makes and executes one plan. Returns the requeue delay, if any.
     async fn attempt(
         &self,
         key: &Key,
@@ -150,14 +150,14 @@ impl Runner {
                 Err(ExecuteError::NamespaceTerminating) => return Ok(None),
                 Err(error) => {
                     if let (Action::Sweep(_), Some(period)) = (action, again_after) {
-                        // The back-off for one object must not delay the others.
+                        // Keep the sweep's interval, so that the backoff caused by one object doesn't delay the others.
                         self.queue.add_after(key.clone(), period);
                     }
                     return Err(Failure::Executing(error));
                 }
             }
         }
-        // The rest of a plan that was cut waits behind the other keys.
+        // If the plan was truncated, requeue the key at once, behind the other keys.
         Ok(if actions.is_cut() {
             Some(Duration::ZERO)
         } else {

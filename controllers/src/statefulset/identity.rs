@@ -1,4 +1,4 @@
-//! The objects of an ordinal: the pod with its name and labels, and its claims. Source:
+//! Names and builds the pod and the PVCs for each ordinal of a StatefulSet. Source:
 //! `pkg/controller/statefulset/stateful_set_utils.go` (1.36).
 
 use super::retention::Retention;
@@ -32,7 +32,7 @@ pub fn pod_name(set: &StatefulSet, ordinal: i32) -> String {
     format!("{}-{ordinal}", set.metadata.name())
 }
 
-/// The pod of an ordinal, from the template of a revision whose name is `revision`.
+/// Builds the pod for `ordinal` from `template`, labelled with the revision name `revision`.
 pub fn pod(
     set: &StatefulSet,
     spec: &StatefulSetSpec,
@@ -82,7 +82,7 @@ fn claim_name(set: &StatefulSet, template: &PersistentVolumeClaim, ordinal: i32)
     format!("{}-{}-{ordinal}", template.metadata.name(), set.metadata.name())
 }
 
-/// Whether a claim's name is one of this set's.
+/// Whether `name` is the name of one of this set's PVCs.
 pub fn has_claim(set: &StatefulSet, name: &str) -> bool {
     let templates = set.spec.iter().flat_map(|spec| &spec.volume_claim_templates);
     templates.flatten().any(|template| {
@@ -97,10 +97,10 @@ fn template_names(spec: &StatefulSetSpec) -> BTreeSet<&str> {
     templates.map(|template| template.metadata.name()).collect()
 }
 
-/// The claims of one ordinal, by the names of their templates.
+/// The PVCs of one ordinal, by the name of their volume claim template.
 pub type Claims<'a> = BTreeMap<&'a str, &'a PersistentVolumeClaim>;
 
-/// Those of `all` claims whose names are this set's, by ordinal.
+/// Groups the PVCs whose names belong to this set by ordinal.
 pub fn claims_by_ordinal<'a>(
     set: &StatefulSet,
     spec: &StatefulSetSpec,
@@ -120,7 +120,7 @@ pub fn claims_by_ordinal<'a>(
     found
 }
 
-/// The new claim of a template for an ordinal.
+/// Builds the PVC for `ordinal` from a volume claim template.
 pub fn claim(
     set: &StatefulSet,
     spec: &StatefulSetSpec,

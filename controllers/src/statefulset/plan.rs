@@ -31,16 +31,16 @@ pub struct Observed {
     pub now: Timestamp,
 }
 
-/// The set's pods by ordinal, and its numbers.
+/// The state that the planning steps share: the set's spec, revisions, and pods and PVCs by ordinal.
 pub struct View<'a> {
     pub observed: &'a Observed,
     pub spec: &'a StatefulSetSpec,
     pub ordinals: std::ops::RangeInclusive<i32>,
     pub by_ordinal: BTreeMap<i32, Arc<Pod>>,
-    /// The ordinals whose names are in use, also by pods of other owners.
+    /// The ordinals whose pod names are in use, including by pods of other owners.
     taken: BTreeSet<i32>,
     claims: BTreeMap<i32, Claims<'a>>,
-    /// The names of two revisions: that of the last completed roll-out, and the current one.
+    /// The revision of the last completed rollout. `update` is the revision of the current template.
     pub current: String,
     pub update: String,
     pub min_ready: i32,
@@ -148,7 +148,7 @@ pub fn plan(observed: &Observed) -> Plan {
 fn steps(view: &View<'_>, history: &History) -> Actions {
     let monotonic = view.spec.pod_management_policy.as_deref() != Some("Parallel");
     let mut actions = Actions::default();
-    // Each ordinal has an existing object or adds a write, so the number of replicas doesn't decide how long this takes.
+    // The loop is bounded even for a huge `replicas`: each ordinal has a pod or adds a write, and writes are limited.
     for ordinal in view.ordinals.clone() {
         let blocks = replica(view, history, ordinal, &mut actions);
         if actions.is_cut() || (monotonic && (blocks || !actions.is_empty())) {
@@ -198,7 +198,7 @@ fn replica(view: &View<'_>, history: &History, ordinal: i32, actions: &mut Actio
     let Some(present) = view.by_ordinal.get(&ordinal) else {
         let name = pod_name(set, ordinal);
         if view.taken.contains(&ordinal) {
-            // The name belongs to a pod of another owner, which others must delete.
+            // A pod of another owner has this name. Wait until someone else deletes it.
             return true;
         }
         if existing_claims(view, ordinal)

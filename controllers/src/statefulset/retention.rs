@@ -1,6 +1,6 @@
-//! `persistentVolumeClaimRetentionPolicy`: a claim is owned by the object with which it is to be deleted, the set or
-//! its pod, and the garbage collector does the rest. The policy may change at any time, so each plan checks the
-//! owners. Source: `stateful_set_utils.go` `isClaimOwnerUpToDate`, `updateClaimOwnerRefForSetAndPod`,
+//! `persistentVolumeClaimRetentionPolicy`: makes the set or the pod the owner of a PVC, so that the garbage
+//! collector deletes the PVC with it. The policy may change at any time, so each plan checks the owners.
+//! Source: `stateful_set_utils.go` `isClaimOwnerUpToDate`, `updateClaimOwnerRefForSetAndPod`,
 //! `stateful_pod_control.go` `PodClaimIsStale` (1.36).
 
 use crate::action::Action;
@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde_json::json;
 
-/// The events that delete the claims.
+/// Whether PVCs are deleted with the set (`whenDeleted`), and with a pod that is scaled away (`whenScaled`).
 #[derive(Clone, Copy)]
 pub struct Retention {
     pub with_set: bool,
@@ -28,8 +28,8 @@ impl Retention {
     }
 }
 
-/// The writes that set the owners of `claim` according to the policy. `stays` is false for a pod beyond the set's
-/// size.
+/// The writes that set the owners of `claim` according to the policy. `stays` is false for a pod that is
+/// being scaled away.
 pub fn own(
     set: &StatefulSet,
     retention: Retention,
@@ -46,7 +46,7 @@ pub fn own(
             .any(|owner| names_same(owner, ours) && owner.uid != ours.uid)
     };
     if outlived(&of_set) || outlived(&of_pod) {
-        // The claim belongs to an earlier set or pod with this name, and the garbage collector decides about it.
+        // The PVC is owned by an earlier set or pod with this name, so leave it to the garbage collector.
         return Vec::new();
     }
     let (ours, others): (Vec<&OwnerReference>, Vec<&OwnerReference>) = owners
@@ -92,8 +92,8 @@ pub fn own(
     actions
 }
 
-/// Whether the claim is about to be deleted, with an earlier pod named `pod` or alone. A new pod must then wait for a
-/// new claim.
+/// Whether the PVC is terminating, or will be deleted with an earlier pod named `pod`. A new pod must then
+/// wait for a new PVC.
 pub fn leaves(retention: Retention, claim: &PersistentVolumeClaim, pod: &str) -> bool {
     claim.metadata.is_terminating()
         || (retention.with_pod

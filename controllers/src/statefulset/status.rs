@@ -38,7 +38,7 @@ pub fn write(plan: &mut Plan, view: &View<'_>) {
     }
     let some = |n: i32| Some(n).filter(|&n| n != 0);
     after.ready_replicas = some(ready);
-    // This field is always written.
+    // Unlike the other counts, `availableReplicas` is written even if it is zero.
     after.available_replicas = Some(available);
     after.current_replicas = some(current);
     after.updated_replicas = some(updated);

@@ -1,13 +1,14 @@
-//! Tells the short default tolerations of failing nodes from those that a user wrote.
+//! Distinguishes the short default `not-ready` and `unreachable` tolerations from those that a user wrote.
 //!
-//! Admission gives them to the pods of ReplicaSets, and earlier releases gave them to all pods. They carry no mark. A
-//! ReplicaSet's template shows what its author wrote. For other pods, only the exact pair that admission appended counts.
+//! Admission adds them to the pods of ReplicaSets, and earlier releases added them to all pods. Nothing marks
+//! them as defaults. For a ReplicaSet's pod, the template shows which tolerations the user wrote. For other
+//! pods, only the exact pair that admission appended counts as default.
 
 use super::tolerates;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Pod, Taint, Toleration};
 
-/// `--default-not-ready-toleration-seconds` and `--default-unreachable-toleration-seconds` of upstream.
+/// Upstream's default for `--default-not-ready-toleration-seconds` and `--default-unreachable-toleration-seconds`.
 pub const UPSTREAM_SECONDS: i64 = 300;
 
 /// The keys and times of the API server's `DefaultTolerations`, in the order in which it appends them.

@@ -1,8 +1,8 @@
 //! Whether a ReplicaSet could run a pod's replacement on another node.
 //!
-//! This is an estimate of the scheduler's decision. It knows taints, node affinity, volumes, requests, host ports and the
-//! pod's own anti-affinity. It judges each pod alone, and ignores spread constraints and devices that are claimed. What
-//! isn't known counts against a replacement, because the pod then only stays as long as upstream would let it.
+//! This is an estimate of the scheduler's decision. It considers taints, node affinity, volumes, requests,
+//! host ports and the pod's own anti-affinity. It evaluates each pod alone, and ignores spread constraints
+//! and ResourceClaims. In doubt, the answer is no: the pod then merely stays as long as it would upstream.
 
 use crate::object::MetaView;
 use crate::quota::{Usage, requests};
@@ -13,17 +13,17 @@ use quantity::Quantity;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// What is known about the rest of the cluster.
+/// The cluster state that the estimate needs.
 pub struct Surroundings<'a> {
     pub nodes: &'a [Arc<Node>],
     pub loads: &'a Loads,
-    /// The volume that is bound to a claim in the pod's namespace.
+    /// Looks up the PV that is bound to a PVC in the pod's namespace.
     pub volume_of: &'a dyn Fn(&str) -> Option<Arc<PersistentVolume>>,
-    /// The pods of a namespace.
+    /// Lists the pods of a namespace.
     pub pods_in: &'a dyn Fn(&str) -> Vec<Arc<Pod>>,
 }
 
-/// What the pods on each node have taken, by their priority.
+/// The requests and host ports in use, by node name and pod priority.
 #[derive(Default)]
 pub struct Loads(BTreeMap<String, BTreeMap<i32, Load>>);
 
@@ -64,7 +64,7 @@ fn is_open(node: &Node) -> bool {
         && node.spec.as_ref().and_then(|spec| spec.unschedulable) != Some(true)
 }
 
-/// The pod's persistent volumes. `None` if it writes to a folder of its node, or a volume isn't known.
+/// The pod's PVs. Returns `None` if it mounts a writable `hostPath` volume, or if a PV isn't found.
 fn movable_volumes(spec: &PodSpec, around: &Surroundings<'_>) -> Option<Vec<Arc<PersistentVolume>>> {
     let is_written = |volume: &str| {
         let mut mounts = containers(spec).flat_map(|container| container.volume_mounts.iter().flatten());
@@ -80,7 +80,7 @@ fn movable_volumes(spec: &PodSpec, around: &Surroundings<'_>) -> Option<Vec<Arc<
         .collect()
 }
 
-/// Whether the node would see the data that the volume has now.
+/// Whether the volume's data is accessible from the node.
 fn reaches(node: &Node, volume: &PersistentVolume) -> bool {
     volume.spec.as_ref().is_some_and(|spec| {
         match spec
@@ -94,7 +94,8 @@ fn reaches(node: &Node, volume: &PersistentVolume) -> bool {
     })
 }
 
-/// The labels of nodes that the pod's anti-affinity rules out. The pod itself counts too: it stays until its node returns.
+/// The topology domains that the pod's anti-affinity excludes. The pod itself counts too, because it exists
+/// until its node returns.
 fn taken_domains(pod: &Pod, spec: &PodSpec, around: &Surroundings<'_>) -> BTreeSet<(String, String)> {
     let terms = || {
         let rules = spec.affinity.as_ref()?.pod_anti_affinity.as_ref()?;
@@ -149,7 +150,7 @@ impl Loads {
         loads
     }
 
-    /// Pods that the replacement could preempt don't count.
+    /// Whether the node has the resources and host ports for `wanted`, ignoring pods that could be preempted.
     fn has_room(&self, node: &Node, spec: &PodSpec, wanted: &Load) -> bool {
         let lowest = match spec.preemption_policy.as_deref() {
             Some("Never") => i32::MIN,

@@ -1,5 +1,5 @@
-//! Determines to which nodes the volumes of storage drivers are attached. The drivers' own attachers process the
-//! VolumeAttachments.
+//! Attach/detach: creates and deletes the VolumeAttachments of CSI volumes. The drivers' external attachers
+//! act on them.
 //!
 //! Follows `pkg/controller/volume/attachdetach` (1.36).
 
@@ -39,7 +39,7 @@ impl AttachmentController {
     }
 }
 
-/// Keys are those of PersistentVolumes.
+/// The work queue holds the keys of PersistentVolumes.
 impl Controller for AttachmentController {
     fn name(&self) -> &'static str {
         "persistentvolume-attach-detach-controller"
@@ -132,7 +132,7 @@ impl AttachedVolumes {
     }
 }
 
-/// Keys are those of nodes.
+/// The work queue holds the keys of nodes.
 impl Controller for AttachedVolumes {
     fn name(&self) -> &'static str {
         "attached-volumes-controller"

@@ -1,5 +1,4 @@
-//! The controller that binds claims to volumes and releases them. Keys of claims have a namespace, those of volumes
-//! have none.
+//! The controller that binds PVCs to PVs and releases them. In its queue, PVC keys have a namespace and PV keys don't.
 
 use super::{BIND_COMPLETED, came, claims_of, folders, matching, named_volume, went};
 use super::{claim, release};
@@ -44,7 +43,7 @@ impl VolumeBinder {
             let finished = claim.metadata.annotation(BIND_COMPLETED).is_some();
             let volume = match known {
                 None if finished => {
-                    // Data must not be deleted because a watch is behind.
+                    // The cache may be stale, so confirm that the PV is gone before the PVC is marked as lost.
                     let api = Api::<PersistentVolume>::all(context.client.clone());
                     api.get_opt(name).await?.map(Arc::new)
                 }
@@ -60,7 +59,7 @@ impl VolumeBinder {
         }))
     }
 
-    /// Pods without a node that use the claim.
+    /// The names of the unscheduled pods that use the PVC.
     fn waiting(&self, claim: &PersistentVolumeClaim) -> Vec<String> {
         if !named_volume(claim).is_empty() {
             return Vec::new();
@@ -92,7 +91,7 @@ impl VolumeBinder {
                 .get(&Key::new(&namespace, &name))
                 .filter(|claim| same(claim));
             if claim.is_none() {
-                // The watch may be behind. Data is only deleted if the claim is certainly gone.
+                // The cache may be stale, so confirm that the PVC is gone before its data is deleted.
                 let api = Api::<PersistentVolumeClaim>::namespaced(context.client.clone(), &namespace);
                 claim = api.get_opt(&name).await?.filter(same).map(Arc::new);
             }
@@ -181,7 +180,7 @@ impl Controller for VolumeBinder {
             unbound.map(|claim| Key::of(&claim.metadata)).collect()
         });
         watches.on(&self.pods, |change| {
-            // The first consumer exists.
+            // A new pod may be the first consumer that a `WaitForFirstConsumer` PVC waits for.
             let Some(pod) = came(change) else {
                 return Vec::new();
             };

@@ -2,7 +2,7 @@
 //! `updateClaimStatus`, `unbindVolume` (1.36).
 //!
 //! Invariants:
-//! - The volume is reserved at the version at which it was free, so only one of two claims gets it.
+//! - The volume's `claimRef` is set with a resourceVersion precondition, so only one of two claims gets it.
 //! - The claim names its volume only after the volume names the claim.
 
 use super::matching::is_for;
@@ -14,7 +14,7 @@ use crate::object::MetaView;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use serde_json::{Value, json};
 
-/// The missing writes. Empty if both are bound.
+/// The writes that are still needed to bind the volume and the claim. Empty if the binding is complete.
 pub fn bind(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Vec<Action> {
     let mut actions = Vec::new();
     let owner = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
@@ -45,7 +45,7 @@ pub fn bind(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Vec<Act
     actions
 }
 
-/// The changes of a claim's status; null when there are none.
+/// The status patch for a bound claim, or null if nothing changes.
 fn bound_status(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Value {
     let spec = volume.spec.clone().unwrap_or_default();
     let before = claim.status.clone().unwrap_or_default();
@@ -53,7 +53,7 @@ fn bound_status(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Val
     if before.access_modes != spec.access_modes {
         status["accessModes"] = json!(spec.access_modes);
     }
-    // Later, the two sizes may differ: a volume may have grown before its file system has.
+    // Copy the capacity only at binding. Later, a volume may have been expanded before its file system.
     if claim_phase(claim) != "Bound" {
         status["phase"] = json!("Bound");
         let size = |amounts: &Option<Amounts>| bytes(storage(amounts.as_ref()));
@@ -67,20 +67,20 @@ fn bound_status(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Val
     status
 }
 
-/// The write of a volume's phase, if it has another one.
+/// The patch that sets a volume's phase, or `None` if it is already in that phase.
 pub fn volume_phase_to(volume: &PersistentVolume, phase: &str, message: Option<&str>) -> Option<Action> {
     let status = json!({"status": {"phase": phase, "message": message}});
     (volume_phase(volume) != phase).then(|| Action::patch_status_after(volume, status))
 }
 
-/// The write of a claim's phase, if it changes. Values that came from a volume are removed.
+/// The patch that sets a claim's phase and clears the fields copied from its volume. `None` if the phase is the same.
 pub fn claim_phase_to(claim: &PersistentVolumeClaim, phase: &str) -> Option<Action> {
     let status = json!({"status": {"phase": phase, "accessModes": null, "capacity": null,
         "currentVolumeAttributesClassName": null}});
     (claim_phase(claim) != phase).then(|| Action::patch_status_after(claim, status))
 }
 
-/// Releases a volume from a claim that has another one. A reservation by a user stays, without the uid.
+/// Unbinds a volume whose claim is bound to another volume. A `claimRef` that a user set is kept, without the uid.
 pub fn unbind(volume: &PersistentVolume) -> Vec<Action> {
     let patch = if volume.metadata.annotation(BOUND_BY_CONTROLLER).is_some() {
         json!({"metadata": {"annotations": {BOUND_BY_CONTROLLER: null}}, "spec": {"claimRef": null}})

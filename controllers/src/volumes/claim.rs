@@ -15,7 +15,7 @@ use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Events last for an hour, so a claim that waits longer reports the reason again. Upstream does this every 15 s.
+/// How often a pending claim repeats its event, because events expire after an hour. Upstream uses 15 s.
 const AGAIN: Duration = Duration::from_secs(15 * 60);
 
 pub struct Observed {
@@ -45,7 +45,7 @@ pub fn plan(observed: &Observed) -> Plan {
     }
 }
 
-/// A claim without a volume name. Also returns whether it waits for a volume.
+/// Plans for a claim without `spec.volumeName`. Also returns whether the claim is still waiting for a volume.
 fn unbound(observed: &Observed) -> (Vec<Action>, bool) {
     let claim = observed.claim.as_ref();
     let name = claim_class(claim);
@@ -96,7 +96,7 @@ fn unbound(observed: &Observed) -> (Vec<Action>, bool) {
     (actions, true)
 }
 
-/// The class for a claim that was created before there was a default class. The newest default counts.
+/// The default StorageClass for a claim that names none. If there are several defaults, the newest wins.
 fn default_class(observed: &Observed) -> Option<&Arc<StorageClass>> {
     let claim = observed.claim.as_ref();
     let named = claim
@@ -122,7 +122,7 @@ fn default_class(observed: &Observed) -> Option<&Arc<StorageClass>> {
 fn provision(claim: &PersistentVolumeClaim, class: &StorageClass) -> Vec<Action> {
     let provisioner = class.provisioner.as_str();
     if provisioner.starts_with("kubernetes.io/") {
-        // There are no built-in volume plugins any more.
+        // In-tree volume plugins aren't supported.
         let message = "no volume plugin matched".to_owned();
         return vec![Action::record(claim, true, "ProvisioningFailed", message)];
     }
@@ -145,7 +145,7 @@ fn provision(claim: &PersistentVolumeClaim, class: &StorageClass) -> Vec<Action>
     actions
 }
 
-/// A claim that names its volume. Also returns whether it waits for the volume.
+/// Plans for a claim with `spec.volumeName`. Also returns whether the claim is still waiting for that volume.
 fn asked_for(observed: &Observed) -> (Vec<Action>, bool) {
     let claim = observed.claim.as_ref();
     let name = named_volume(claim);

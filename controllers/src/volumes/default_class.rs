@@ -22,7 +22,7 @@ pub fn plan(namespace: &Namespace, classes: &[Arc<StorageClass>]) -> Plan {
     let mut actions = Vec::new();
     if !classes.iter().any(|class| class.metadata.name() == NAME) {
         let is_default = |class: &Arc<StorageClass>| class.metadata.annotation(DEFAULT_CLASS) == Some("true");
-        // An older cluster may have a default already.
+        // An existing cluster may already have a default StorageClass.
         let default = !classes.iter().any(is_default);
         actions.push(Action::create(&class(default)));
     }

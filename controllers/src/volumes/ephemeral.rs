@@ -1,5 +1,5 @@
-//! Claims that exist as long as their pod (`ephemeral.volumeClaimTemplate`). Source:
-//! `pkg/controller/volume/ephemeral/controller.go` (1.36).
+//! Generic ephemeral volumes: creates the PVCs that live as long as their pod
+//! (`ephemeral.volumeClaimTemplate`). Source: `pkg/controller/volume/ephemeral/controller.go` (1.36).
 
 use super::{came, claims_of, went};
 use crate::action::{Action, Plan};
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Interval between checks of an existing claim that blocks the name.
+/// How often to recheck a pod whose PVC name is taken by a claim that it doesn't own.
 const AGAIN: Duration = Duration::from_secs(30);
 
 pub fn plan(pod: &Pod, claims: &[Arc<PersistentVolumeClaim>]) -> Plan {
@@ -95,7 +95,7 @@ impl Controller for EphemeralVolumeController {
             pod.map(|pod| Key::of(&pod.metadata)).into_iter().collect()
         });
         watches.on(&self.claims, |change| {
-            // The claim was deleted while its pod exists, so it is created again.
+            // If a pod's PVC is deleted, requeue the pod so that the PVC is recreated.
             let pod = went(change).and_then(|claim| Some((claim, claim.metadata.controller()?)));
             let pod = pod.filter(|(_, owner)| owner.kind == "Pod");
             pod.map(|(claim, owner)| Key::new(claim.metadata.namespace(), &owner.name))

@@ -1,5 +1,5 @@
-//! Claims that request more storage than their volume has. Source:
-//! `pkg/controller/volume/expand/expand_controller.go` (1.36). Drivers have their own resizers.
+//! Volume expansion: handles PVCs that request more storage than their volume has. Source:
+//! `pkg/controller/volume/expand/expand_controller.go` (1.36). CSI drivers have their own resizers.
 
 use super::{bytes, capacity, claim_phase, folders, named_volume, requested, storage};
 use crate::action::{Action, Plan};
@@ -19,7 +19,7 @@ pub fn plan(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Plan {
         let message = "waiting for an external controller to expand this PVC".to_owned();
         return vec![Action::record(claim, false, "ExternalExpanding", message)].into();
     }
-    // A folder can use the whole disk, so only the numbers change.
+    // A directory has no size limit, so only the recorded capacity changes.
     let capacity_of = |wanted| json!({"capacity": {"storage": wanted}});
     let mut actions = Vec::new();
     if bytes(capacity(volume)) < bytes(wanted) {

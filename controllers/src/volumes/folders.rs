@@ -1,8 +1,8 @@
-//! The built-in provisioner: a volume is a folder on the node of its first consumer, and later pods are scheduled to
-//! that node.
+//! The built-in provisioner: a volume is a directory on the node of its first consumer, and later pods are
+//! scheduled to that node.
 //!
-//! An annotation of each node names the parent folder of its volumes. The agent creates a volume's folder when it is
-//! first mounted, and deletes it on request through the node's proxy.
+//! An annotation of each node names the parent directory of its volumes. The agent creates a volume's
+//! directory when it is first mounted, and deletes it on a request through the node proxy.
 
 mod usage;
 
@@ -21,13 +21,13 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Its name in StorageClasses.
+/// The provisioner's name in StorageClasses.
 pub const PROVISIONER: &str = "trireme.io/folder";
-/// On nodes: the folder below which volumes are.
+/// The node annotation that names the parent directory of the node's volumes.
 const VOLUMES_FOLDER: &str = "trireme.io/volumes-folder";
-/// On volumes: the node that has the folder.
+/// The PV annotation that names the node with the volume's directory.
 const NODE: &str = "trireme.io/node";
-/// Holds a volume until its folder is deleted.
+/// The finalizer that keeps a PV until its directory is deleted.
 const FINALIZER: &str = "trireme.io/folder";
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
@@ -84,7 +84,7 @@ pub fn plan(observed: &Observed) -> Plan {
         };
         let mut actions = vec![failed(&why)];
         if elsewhere && claim.metadata.annotation(SELECTED_NODE).is_some() {
-            // The scheduler tries another node.
+            // Remove the selected node, so that the scheduler tries another one.
             let annotations = json!({"metadata": {"annotations": {SELECTED_NODE: null}}});
             actions.push(Action::patch_seen(claim, annotations));
         }
@@ -120,7 +120,7 @@ fn is_usable(node: &Node) -> bool {
     ready && !unschedulable && node.metadata.annotation(VOLUMES_FOLDER).is_some()
 }
 
-/// For a class that doesn't wait for a consumer: the node with the fewest folders.
+/// The usable node with the fewest directory volumes. It is chosen for a class with `Immediate` binding.
 fn emptiest(observed: &Observed) -> Option<&Arc<Node>> {
     let mut folders: BTreeMap<&str, usize> = BTreeMap::new();
     for node in observed.volumes.iter().filter_map(|volume| node_of(volume)) {
@@ -184,7 +184,7 @@ fn volume(
     }
 }
 
-/// The node on which a volume's folder is.
+/// The node that holds a volume's directory.
 pub fn node_of(volume: &PersistentVolume) -> Option<&str> {
     volume.metadata.annotation(NODE).filter(|_| is_folder(volume))
 }
@@ -193,7 +193,7 @@ pub fn is_folder(volume: &PersistentVolume) -> bool {
     volume.metadata.annotation(PROVISIONED_BY) == Some(PROVISIONER)
 }
 
-/// Deletes a volume and its folder, if the node still exists.
+/// Deletes a PV and, if its node still exists, its directory.
 pub fn delete(volume: &PersistentVolume, has_node: bool) -> Vec<Action> {
     let name = volume.metadata.name();
     let node = node_of(volume).filter(|_| has_node);
@@ -205,7 +205,7 @@ pub fn delete(volume: &PersistentVolume, has_node: bool) -> Vec<Action> {
     actions
 }
 
-/// Releases a volume although its folder can't be deleted.
+/// Removes the provisioner's finalizer from a PV, if it has it.
 pub fn let_go(volume: &PersistentVolume) -> Option<Action> {
     volume.metadata.has_finalizer(FINALIZER).then(|| {
         let mut finalizers = volume.metadata.finalizers.clone().unwrap_or_default();

@@ -22,8 +22,8 @@ pub fn is_claimed(volume: &PersistentVolume) -> bool {
     volume.spec.as_ref().is_some_and(|spec| spec.claim_ref.is_some())
 }
 
-/// The volume that is reserved for the claim, or else the suitable one with the fewest access modes and the smallest
-/// size. With `only_reserved`, the scheduler chooses among the others.
+/// The volume that is reserved for the claim, or else the suitable one with the fewest access modes and the
+/// smallest size. With `only_reserved` (delayed binding), other volumes are left for the scheduler to choose.
 pub fn best<'a>(
     claim: &PersistentVolumeClaim,
     volumes: &'a [Arc<PersistentVolume>],
@@ -54,8 +54,10 @@ pub fn best<'a>(
         .min_by_key(|volume| (modes(volume).len(), bytes(capacity(volume))))
 }
 
+/// Checks that a volume that the claim names satisfies it.
+///
 /// # Errors
-/// Why the claim can't have the volume that it asks for by name.
+/// Returns the first mismatch, in upstream's words.
 pub fn satisfies(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Result<(), String> {
     if volume.metadata.is_terminating() {
         let name = volume.metadata.name();

@@ -1,5 +1,5 @@
-//! Prevents the deletion of objects in use: claims of pods, volumes of claims, attribute classes of both. Source:
-//! `pkg/controller/volume/{pvcprotection,pvprotection,vacprotection}` (1.36).
+//! Finalizers that prevent the deletion of PVCs, PVs and VolumeAttributesClasses while they are in use.
+//! Source: `pkg/controller/volume/{pvcprotection,pvprotection,vacprotection}` (1.36).
 
 mod live_pods;
 
@@ -20,7 +20,7 @@ const OF_CLAIMS: &str = "kubernetes.io/pvc-protection";
 const OF_VOLUMES: &str = "kubernetes.io/pv-protection";
 const OF_ATTRIBUTES: &str = "kubernetes.io/vac-protection";
 
-/// An object keeps the finalizer until it is deleted and no longer in use.
+/// Adds the finalizer to an object, or removes it once the object is terminating and no longer in use.
 pub fn protect<K: Object>(object: &K, finalizer: &str, in_use: bool) -> Plan {
     let meta: &ObjectMeta = object.meta();
     let has = meta.has_finalizer(finalizer);
@@ -47,11 +47,12 @@ fn needs_look<K: Object>(object: &K, finalizer: &str) -> bool {
     meta.is_terminating() == meta.has_finalizer(finalizer)
 }
 
-/// Whether the pod may use the claim on its node. Pods without a node can't start with a claim that is being deleted.
+/// Whether the pod blocks the claim's deletion. Unscheduled pods don't, because they can't start with a claim
+/// that is being deleted.
 /// Source: `podUsesPVCForDeletion`.
 pub fn uses(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
     let meta = &pod.metadata;
-    // Only finalizers are left, and they may be waiting for the claim.
+    // A force-deleted pod only waits for finalizers, which may in turn be waiting for the claim.
     let shut_down = meta.is_terminating() && meta.deletion_grace_period_seconds == Some(0);
     !pod_state::node(pod).is_empty()
         && claims_of(pod).any(|(name, ephemeral)| {
@@ -115,7 +116,7 @@ impl Controller for ClaimProtection {
             let used = |pods: &[Arc<Pod>]| pods.iter().any(|pod| uses(pod, &claim));
             let mut in_use = used(&self.pods.list_namespace(&key.namespace));
             if !in_use && claim.metadata.is_terminating() && claim.metadata.has_finalizer(OF_CLAIMS) {
-                // The watch may be behind.
+                // The cache may be stale, so list the pods from the API server before removing the finalizer.
                 in_use = used(&self.live.of(&context.client, &key.namespace).await?);
             }
             Ok(protect(claim.as_ref(), OF_CLAIMS, in_use))

@@ -13,7 +13,7 @@ pub struct Observed {
     pub volume: Arc<PersistentVolume>,
     /// The volume's claim according to the API server. `None` if it doesn't exist any more.
     pub claim: Option<Arc<PersistentVolumeClaim>>,
-    /// Whether the node that holds the volume's folder still exists.
+    /// Whether the node that holds the volume's directory still exists.
     pub has_node: bool,
     /// Why the last plan failed, if it did.
     pub failed: Option<String>,
@@ -35,7 +35,7 @@ pub fn plan(observed: &Observed) -> Plan {
     };
     match named_volume(claim) {
         "" if modes_differ(volume, claim) => mismatch(volume, claim).into(),
-        // The plan for the claim does the rest.
+        // The claim's own plan completes the binding.
         "" => Plan::nothing(),
         name if name == volume.metadata.name() => {
             let phase = volume_phase_to(volume, "Bound", None);
@@ -63,12 +63,12 @@ fn mismatch(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Vec<Act
     ]
 }
 
-/// The reclaim policy of a volume whose claim is gone.
+/// Marks a volume whose claim is gone as `Released`, then applies its reclaim policy.
 fn released(observed: &Observed) -> Vec<Action> {
     let volume = observed.volume.as_ref();
     let phase = volume_phase(volume);
     if !matches!(phase, "Released" | "Failed") {
-        // The next write is based on the version that contains this one.
+        // Reclaim in the next plan, once the cache shows the new phase.
         return volume_phase_to(volume, "Released", None).into_iter().collect();
     }
     let mut actions = Vec::new();
@@ -95,7 +95,7 @@ fn released(observed: &Observed) -> Vec<Action> {
             let external = provisioner.is_some_and(|name| !name.starts_with("kubernetes.io/"));
             let driver = volume.spec.as_ref().is_some_and(|spec| spec.csi.is_some());
             if external || driver {
-                // The provisioner that created it deletes it.
+                // The external provisioner or CSI driver deletes the volume.
                 return actions;
             }
             let name = volume.metadata.name();

@@ -1,9 +1,9 @@
-//! The scheduler's picture of the cluster: nodes in flat arrays, pods on them, topologies.
+//! The scheduler's cache of the cluster: nodes in flat arrays, the pods on them, and topologies.
 //!
 //! Invariants:
-//! - `requested` of a node is the sum over its pods, assumed ones and promises included.
-//! - A pod is at one node at most; an older version of a pod never replaces a newer one.
-//! - Slots of nodes and pods are reused; a slot means something only until the next change.
+//! - A node's `requested` is the sum over its pods, including assumed and nominated ones.
+//! - A pod is on at most one node. An older version of a pod never replaces a newer one.
+//! - Slots of nodes and pods are reused, so a slot is only valid until the next change.
 
 mod kinds;
 mod node_info;
@@ -27,15 +27,15 @@ pub type PodSlot = usize;
 
 #[derive(Debug, Default)]
 pub struct Cluster {
-    /// By slot. `info` is `None` for a node that pods name but that isn't known yet.
+    /// The nodes by slot. `info` is `None` for a node that pods refer to but that isn't known.
     pub(crate) nodes: Vec<Node>,
     pub(crate) allocatable: Vec<Amounts>,
     pub(crate) requested: Vec<Amounts>,
-    /// Requests with defaults, for scores.
+    /// Like `requested`, with defaults for containers without requests. Used for scoring.
     pub(crate) score_requested: Vec<Amounts>,
     /// The exact sums behind `requested` and `score_requested`.
     totals: Vec<(Total, Total)>,
-    /// How evenly `requested` uses each node, for scores.
+    /// Each node's current balance between CPU and memory usage, cached for scoring.
     pub(crate) balances: Vec<i64>,
     node_slots: BTreeMap<String, NodeSlot>,
     free_nodes: Vec<NodeSlot>,
@@ -44,17 +44,17 @@ pub struct Cluster {
     pods: Vec<Option<PlacedPod>>,
     pod_slots: BTreeMap<String, PodSlot>,
     free_pods: Vec<PodSlot>,
-    /// Room that is kept for waiting pods, by their keys. A pod on a node has none.
+    /// The slots that reserve resources for nominated pods, by pod key. A pod that is placed on a node has none.
     promises: BTreeMap<String, PodSlot>,
-    /// The same by priority.
+    /// The slots of nominated pods, ordered by priority.
     promise_ranks: BTreeSet<(i32, PodSlot)>,
     kinds: Kinds,
 
-    /// Only for labels that some node has, because pods can name any number of others.
+    /// Topology indexes by label key. Only keys that some node has are indexed, because pods can name any number.
     topologies: BTreeMap<String, Topology>,
     /// How many nodes have each label.
     label_nodes: BTreeMap<String, usize>,
-    /// On how many nodes each image is.
+    /// How many nodes have each image.
     image_nodes: BTreeMap<String, usize>,
     /// How many pods use each claim, by `namespace/name`.
     claim_users: BTreeMap<String, usize>,
@@ -80,7 +80,7 @@ pub(crate) struct PlacedPod {
 }
 
 impl Cluster {
-    /// Nodes that can be scheduled to.
+    /// The number of known nodes.
     pub fn node_count(&self) -> usize {
         self.known_nodes
     }
@@ -98,7 +98,7 @@ impl Cluster {
         self.nodes[*self.node_slots.get(name)?].info.as_ref()
     }
 
-    /// The sum of the requests of a node's pods, and the node's allocatable resources. For checks.
+    /// The sum of the requests of a node's pods, and the node's allocatable resources. Used by tests.
     pub fn usage(&self, name: &str) -> Option<(Amounts, Amounts)> {
         let slot = *self.node_slots.get(name)?;
         Some((self.requested[slot], self.allocatable[slot]))
@@ -166,11 +166,11 @@ impl Cluster {
         self.release_if_unused(slot);
     }
 
-    /// Updates a pod from the API. Returns whether this freed something on a node.
+    /// Applies a pod update from the API server. Returns whether this freed resources on a node.
     pub fn observe_pod(&mut self, info: Arc<PodInfo>) -> bool {
         if let Some((placed, _, assumed)) = self.placement(&info.key) {
             let same = placed.uid == info.uid;
-            // An event from before the decision, or from an API server that lags behind.
+            // Ignore an event that predates the scheduling decision, or comes from a lagging API server.
             if same
                 && (placed.resource_version > info.resource_version
                     || (assumed && info.node_name.is_empty() && !info.finished))
@@ -230,7 +230,7 @@ impl Cluster {
         self.topologies.insert(key.to_owned(), topology);
     }
 
-    /// `None` if no node has the label.
+    /// The index for a topology key, or `None` if no node has that label or it isn't indexed.
     pub(crate) fn topology(&self, key: &str) -> Option<&Topology> {
         self.topologies.get(key)
     }

@@ -1,4 +1,4 @@
-//! One scheduling decision: a pod and the cluster in, a node or the reasons out.
+//! The scheduling cycle: filters and scores nodes for one pod, and returns the best node or why none fits.
 
 use crate::cluster::{Cluster, NodeInfo, NodeSlot};
 use crate::diagnosis::{Diagnosis, Plugins, Reason};
@@ -10,8 +10,8 @@ use crate::selector::Selector;
 use crate::volumes::Volumes;
 use std::sync::Arc;
 
-/// The pod fits nowhere. Contains the reasons and the nodes where removing pods could help, valid until the cluster
-/// changes.
+/// The pod fits on no node. Holds the reasons and the candidate nodes for preemption, which are valid until
+/// the cluster changes.
 #[derive(Debug)]
 pub struct NoFit {
     pub diagnosis: Diagnosis,
@@ -20,11 +20,12 @@ pub struct NoFit {
 
 /// Picks the best node for `pod`.
 ///
-/// `group` selects the pods of the same Service or controller, for the default spreading. `pick` draws a number
-/// below its argument, to choose among equals. Room promised to others counts as taken, unless they are less important.
+/// `group` selects the pods of the same Service or controller, for the default spread constraints. `pick`
+/// returns a random number below its argument, to break ties. Resources reserved for other nominated pods
+/// count as used, unless those pods have a lower priority.
 ///
 /// # Errors
-/// When no node can take the pod now.
+/// Fails if the pod fits on no node.
 pub fn schedule(
     cluster: &mut Cluster,
     volumes: &Volumes,
@@ -42,7 +43,7 @@ pub fn schedule(
     cluster.index_topologies_of(pod);
     cluster.devices.prepare(pod);
     let defaults = defaults(cluster, group);
-    // Pods for which room is kept may never arrive, so a pod with affinity to them can't rely on them. Source:
+    // Nominated pods may never be scheduled, so required affinity must also hold without them. Source:
     // `RunFilterPluginsWithNominatedPods` (1.36).
     let company = if pod.affinity.required.is_empty() {
         None
@@ -70,7 +71,7 @@ fn decide(
     let mut diagnosis = Diagnosis::of_nodes(cluster.node_count());
     let mut candidates: Vec<NodeSlot> = Vec::new();
     let mut feasible: Vec<NodeSlot> = Vec::new();
-    // Neighbouring nodes are mostly refused for the same reason. Counting them together saves look-ups.
+    // Consecutive nodes are mostly rejected for the same reason. Counting them in runs saves map lookups.
     let mut run: Option<(Reason, usize)> = None;
     let check = |slot: NodeSlot, info: &NodeInfo| {
         state.check(cluster, slot, info)?;

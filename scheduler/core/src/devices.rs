@@ -1,15 +1,17 @@
-//! DynamicResources: the devices that drivers publish, and the claims of pods on them.
+//! The DynamicResources plugin (DRA): allocates the devices that drivers publish to the ResourceClaims of pods.
 //!
-//! Follows upstream's `dynamicresources/dynamicresources.go` and the allocator in `dynamic-resource-allocation/structured`
-//! (1.36). A claim that has devices restricts its pods to the nodes that reach them. For a claim without any, devices are
-//! searched on every node, and those of the chosen node are allocated before the pod is bound.
+//! Follows upstream's `dynamicresources/dynamicresources.go` and the allocator in
+//! `dynamic-resource-allocation/structured` (1.36). An allocated claim restricts its pods to the nodes that
+//! can access its devices. For an unallocated claim, devices are searched on every node, and those of the
+//! chosen node are allocated before the pod is bound.
 //!
 //! Invariants:
-//! - A device has one claim, except for claims with admin access, which use devices without taking them.
-//! - What was decided counts as allocated until it is known whether it was written.
+//! - A device is allocated to one claim. Claims with admin access use devices without occupying them.
+//! - An assumed allocation occupies its devices until the outcome of its write is known.
 //! - An older version of a claim never replaces a newer one.
 //!
-//! Not supported, and never allocated: devices with binding conditions. A device that several claims could share has one.
+//! Devices with binding conditions aren't supported and are never allocated. A device that allows multiple
+//! allocations gets only one.
 
 mod allocation;
 mod pools;
@@ -33,31 +35,31 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use wants::Wanted;
 
-/// Keeps a claim from being deleted while it has devices.
+/// The finalizer that keeps an allocated claim from being deleted.
 pub(crate) const DEVICE_FINALIZER: &str = "resource.kubernetes.io/delete-protection";
 
-/// The unallocated claims of one pod and their requests, together. The search recurses for each of them.
+/// The limit on a pod's unallocated claims plus their requests. It bounds the recursion depth of the search.
 const MAX_REQUESTS: usize = 256;
 
-/// Everything about devices that scheduling reads.
+/// The DRA state that scheduling reads: claims, device classes, slices and allocations.
 #[derive(Debug, Default)]
 pub struct Devices {
-    /// By `namespace/name`.
+    /// The ResourceClaims by `namespace/name`.
     claims: BTreeMap<String, Arc<ResourceClaim>>,
     classes: BTreeMap<String, Arc<DeviceClass>>,
     pools: Pools,
     selectors: Selectors,
-    /// How many allocations have each device, by pool and name.
+    /// How many allocations use each device, by pool and device name.
     in_use: BTreeMap<PoolId, BTreeMap<String, usize>>,
-    /// Allocations that were decided and may not be written yet, by claim.
+    /// Allocations that were decided but may not be written yet, by claim key.
     assumed: BTreeMap<String, AllocationResult>,
 }
 
-/// Why the claims of a pod keep it from every node.
+/// Why a pod's ResourceClaims prevent scheduling it on any node.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct NotReady {
     pub(crate) message: String,
-    /// Whether every new pod goes through this state, so that it isn't worth reporting.
+    /// Whether this is a normal transient state of a new pod, which isn't reported.
     pub(crate) is_usual: bool,
 }
 
@@ -70,19 +72,19 @@ impl NotReady {
     }
 }
 
-/// The claims of one pod, looked up once.
+/// A pod's ResourceClaims, resolved once per scheduling attempt.
 #[derive(Debug)]
 pub(crate) struct DeviceNeeds<'a> {
     devices: &'a Devices,
-    /// Where the claims that have devices can be used.
+    /// The node selectors of the pod's already allocated claims.
     places: Vec<NodeTerms>,
     wanted: Vec<Wanted<'a>>,
-    /// What is left for long searches, on all nodes together.
+    /// The remaining search budget, which all nodes share.
     effort: Cell<usize>,
 }
 
 impl Devices {
-    /// Updates a class. `None` removes it.
+    /// Adds or updates a DeviceClass. `None` removes it.
     pub fn set_class(&mut self, name: &str, class: Option<Arc<DeviceClass>>) {
         match class {
             Some(class) => drop(self.classes.insert(name.to_owned(), class)),
@@ -90,7 +92,7 @@ impl Devices {
         }
     }
 
-    /// Updates a list of devices that a driver published. `None` removes it.
+    /// Adds or updates a ResourceSlice. `None` removes it.
     pub fn set_slice(&mut self, name: &str, slice: Option<Arc<ResourceSlice>>) {
         self.selectors.forget(name);
         self.pools.set(name, slice);
@@ -113,7 +115,7 @@ impl Devices {
         true
     }
 
-    /// Removes a deleted claim, unless another one with the same name exists.
+    /// Removes a deleted claim, unless it has already been replaced by one with another uid.
     pub fn remove_claim(&mut self, key: &str, uid: Option<&str>) {
         if let Some(known) = self.claims.get(key)
             && known.metadata.uid.as_deref() == uid
@@ -124,7 +126,7 @@ impl Devices {
         }
     }
 
-    /// Evaluates the selectors of a pod's claims for all devices, as far as this hasn't been done. Must be called
+    /// Evaluates the selectors of a pod's claims for the devices that have no cached result. Must be called
     /// before [`Devices::needs`].
     pub(crate) fn prepare(&mut self, pod: &PodInfo) {
         if pod.device_claims.is_empty() {
@@ -141,8 +143,10 @@ impl Devices {
         selectors.judge(open.flat_map(|claim| wants::expressions(claim, classes)), pools);
     }
 
+    /// Resolves the pod's claims.
+    ///
     /// # Errors
-    /// What about the pod's claims prevents scheduling on any node.
+    /// Fails if a claim prevents scheduling on any node, for example because it is missing or being deleted.
     pub(crate) fn needs(&self, pod: &PodInfo) -> Result<DeviceNeeds<'_>, NotReady> {
         let mut needs = DeviceNeeds {
             devices: self,
@@ -166,7 +170,7 @@ impl Devices {
             let Some(claim) = self.claims.get(&key) else {
                 return Err(NotReady {
                     message: format!("resourceclaim \"{name}\" not found"),
-                    // The pod's status names the claim before the list of claims contains it.
+                    // The pod's status may name a generated claim before the claim informer has seen it.
                     is_usual: is_generated,
                 });
             };
@@ -229,7 +233,7 @@ impl Devices {
         actions
     }
 
-    /// Counts a decision before the API shows it, so that no other pod gets the same device.
+    /// Marks the allocated devices as used before the API shows it, so that no other pod gets them.
     pub fn assume(&mut self, actions: &[ClaimAction]) {
         for action in actions {
             if let Some(allocation) = &action.allocation {
@@ -239,7 +243,7 @@ impl Devices {
         }
     }
 
-    /// Reverts an assumption: either the written claims are known by now, or nothing was written.
+    /// Drops assumed allocations, once the written claims have been observed or the write has failed.
     pub fn forget(&mut self, actions: &[ClaimAction]) {
         for action in actions.iter().filter(|action| action.allocation.is_some()) {
             if let Some(allocation) = self.assumed.remove(&action.claim) {
@@ -248,7 +252,8 @@ impl Devices {
         }
     }
 
-    /// A claim of `pod` that nobody uses and whose devices keep the pod from some nodes. Without them it can get others.
+    /// Finds a claim of `pod` that no other pod uses and whose allocation restricts it to some nodes.
+    /// Deallocating it lets the pod get devices elsewhere.
     /// Source: `PostFilter` (1.36).
     pub fn misplaced(&self, pod: &PodInfo) -> Option<&Arc<ResourceClaim>> {
         let claims = pod.device_claims.iter().filter_map(DeviceClaim::name);
@@ -259,7 +264,7 @@ impl Devices {
         })
     }
 
-    /// The claim without its devices, unless others than `pod` use it.
+    /// Returns a deallocated copy of the claim, or `None` if it isn't allocated or is reserved for another pod.
     pub fn without_devices(claim: &ResourceClaim, pod: &PodInfo) -> Option<ResourceClaim> {
         let mut next = claim.clone();
         let status = next.status.as_mut()?;
@@ -275,7 +280,7 @@ impl Devices {
 
 impl DeviceNeeds<'_> {
     /// # Errors
-    /// Why the claims can't be used on the node.
+    /// Returns the reason why the claims can't be used on the node.
     pub(crate) fn check(&self, name: &str, node: &NodeInfo) -> Result<(), Reason> {
         if !self.places.iter().all(|place| place.matches(name, &node.labels)) {
             return Err(Reason::ClaimElsewhere);
@@ -286,7 +291,7 @@ impl DeviceNeeds<'_> {
         self.allocate(name, node).map(drop)
     }
 
-    /// Devices of the node for all claims that have none, in their order.
+    /// Searches the node for devices for all unallocated claims. Returns one allocation per claim, in order.
     fn allocate(&self, name: &str, node: &NodeInfo) -> Result<Vec<AllocationResult>, Reason> {
         Search::new(self.devices, &self.wanted, &self.effort, name, &node.labels).run()
     }
@@ -296,7 +301,8 @@ impl DeviceNeeds<'_> {
         self.wanted.iter().any(Wanted::has_preferences)
     }
 
-    /// How close the node's devices are to what the claims prefer. Source: `computeScore` (1.36).
+    /// Scores the node by how early its devices come in the claims' `firstAvailable` lists. Source:
+    /// `computeScore` (1.36).
     pub(crate) fn score(&self, name: &str, node: &NodeInfo) -> i64 {
         let allocations = self.allocate(name, node).unwrap_or_default();
         let scores = self.wanted.iter().zip(&allocations);
@@ -326,7 +332,7 @@ fn version(claim: &ResourceClaim) -> u64 {
     version.and_then(|version| version.parse().ok()).unwrap_or(0)
 }
 
-/// Adds the devices of an allocation to those in use, or takes them out.
+/// Adds an allocation's devices to `in_use` if `more` is true, and removes them otherwise.
 fn count(in_use: &mut BTreeMap<PoolId, BTreeMap<String, usize>>, allocation: &AllocationResult, more: bool) {
     let results = allocation
         .devices

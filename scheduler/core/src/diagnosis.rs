@@ -1,9 +1,9 @@
-//! Why a pod fits nowhere: counted for users, and as plugin names for the queue.
+//! Why a pod fits on no node: counts of reasons for users, and the rejecting plugins for the queue.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-/// The plugins that can refuse a node, as bits.
+/// A bit set of the plugins that can reject a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Plugins(u32);
 
@@ -36,8 +36,7 @@ impl Plugins {
     }
 }
 
-/// The common resources of which a node has too little. For a pod that fits nowhere, this is computed for thousands
-/// of nodes, so it doesn't allocate.
+/// Which standard resources a node lacks. It needs no allocation, because it is built for thousands of nodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Shortage {
     pub pods: bool,
@@ -46,7 +45,7 @@ pub struct Shortage {
     pub storage: bool,
 }
 
-/// Why one node was refused.
+/// Why one node was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
     NodeName,
@@ -57,7 +56,7 @@ pub enum Reason {
     },
     NodeAffinity,
     Ports,
-    /// Every resource that doesn't fit; `larger_than_node` when some never can.
+    /// The node lacks these resources. `larger_than_node` means that a request exceeds even its allocatable amount.
     Insufficient {
         common: Shortage,
         extended: Vec<String>,
@@ -71,15 +70,15 @@ pub enum Reason {
     VolumeNodeAffinity,
     VolumeZone,
     NoVolume,
-    /// A claim that only one pod may use at a time is in use.
+    /// Another pod uses a `ReadWriteOncePod` claim of this pod.
     ClaimInUse,
-    /// A storage driver takes no more volumes there.
+    /// The node has reached a CSI driver's volume limit.
     VolumeLimit,
-    /// A claim has devices that the node doesn't reach.
+    /// A ResourceClaim is allocated to devices that the node can't access.
     ClaimElsewhere,
-    /// The node has too few devices that the pod's claims ask for.
+    /// The node doesn't have enough free devices for the pod's ResourceClaims.
     NoDevices,
-    /// Why devices can't be allocated, in words.
+    /// Device allocation failed with this error message.
     Devices(String),
     /// The named plugin excluded the node before any node was examined.
     Preselected(&'static str),
@@ -117,7 +116,7 @@ impl Reason {
         }
     }
 
-    /// The texts of upstream's plugins.
+    /// Appends the messages for this reason, in the words of upstream's plugins.
     fn texts(&self, into: &mut Vec<String>) {
         let text = match self {
             Self::NodeName => "node(s) didn't match the requested node name",
@@ -171,9 +170,9 @@ impl Reason {
 pub struct Diagnosis {
     pub(crate) nodes: usize,
     pub(crate) refusals: BTreeMap<Reason, usize>,
-    /// Set if the pod can't be scheduled whatever the nodes are.
+    /// The reason why the pod can't be scheduled on any node, if it doesn't depend on nodes.
     pub(crate) pod: Option<String>,
-    /// Every new pod waits for this at first, so it isn't worth reporting.
+    /// Whether this is a normal transient state of a new pod, which isn't reported.
     pub is_usual: bool,
     plugins: Plugins,
 }
@@ -202,7 +201,7 @@ impl Diagnosis {
         }
     }
 
-    /// Whether some node was refused only because a claim of the pod has devices elsewhere.
+    /// Whether a node was rejected because it can't access the devices of an allocated claim.
     pub fn names_misplaced_claims(&self) -> bool {
         self.refusals.contains_key(&Reason::ClaimElsewhere)
     }
@@ -216,8 +215,8 @@ impl Diagnosis {
         }
     }
 
-    /// Explains in upstream's words why preemption found nothing either. Removing pods could have helped on
-    /// `candidates` of the nodes.
+    /// Explains in upstream's words why preemption failed too. `candidates` is the number of nodes on which
+    /// it was tried.
     pub fn preemption_message(&self, candidates: usize) -> String {
         if self.nodes == 0 {
             return String::new();
@@ -239,7 +238,8 @@ impl Diagnosis {
         )
     }
 
-    /// As upstream's `framework.FitError`: `0/3 nodes are available: 1 node(s) …, 2 Insufficient cpu.`
+    /// Formats the diagnosis like upstream's `framework.FitError`: `0/3 nodes are available: 1 node(s) …, 2
+    /// Insufficient cpu.`
     pub fn message(&self) -> String {
         if self.nodes == 0 {
             return "no nodes available to schedule pods".to_owned();

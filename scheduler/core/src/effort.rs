@@ -11,12 +11,12 @@ use crate::volumes::Volumes;
 
 /// A pod with no more rules than this is never limited, however large the cluster is.
 const ORDINARY_RULES: usize = 256;
-/// The comparisons for one decision, and again for one preemption.
+/// The limit on comparisons for one scheduling attempt, and separately for one preemption.
 pub(crate) const MAX_COMPARISONS: usize = 50_000_000;
-/// A rule that allocates memory for each node counts as this many.
+/// A rule that allocates memory for each node counts as this many rules.
 const ALLOCATING: usize = 8;
 
-/// How often all filters may run for `pod`. With 0, it can't be scheduled.
+/// How many times the filters may run for `pod` within the limit. Zero means that the pod is too expensive to schedule.
 pub(crate) fn allowed_passes(cluster: &Cluster, volumes: &Volumes, pod: &PodInfo) -> usize {
     let spread = pod.spread.len();
     let required = pod.node_selector.size()

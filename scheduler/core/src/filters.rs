@@ -18,20 +18,20 @@ pub(crate) use topology_spread::counts_node;
 /// Values that are computed once for each pod, before any node is examined.
 pub(crate) struct PreFiltered<'a> {
     pod: &'a PodInfo,
-    /// The only nodes that can match, when the pod names them.
+    /// The only nodes that can match, if the pod's node affinity lists nodes by name.
     pub(crate) only: Option<Vec<NodeSlot>>,
     spread: SpreadState,
     affinity: AffinityState,
     volumes: VolumeNeeds<'a>,
     all_volumes: &'a Volumes,
-    /// Another pod uses a claim that allows one only.
+    /// Whether another pod uses one of this pod's `ReadWriteOncePod` claims.
     claim_in_use: bool,
     devices: Option<DeviceNeeds<'a>>,
 }
 
 impl<'a> PreFiltered<'a> {
     /// # Errors
-    /// When the pod itself can't be scheduled, whatever the nodes.
+    /// Fails if the pod can't be scheduled on any node, for example because a claim is missing.
     pub(crate) fn new(
         cluster: &'a Cluster,
         volumes: &'a Volumes,
@@ -52,7 +52,7 @@ impl<'a> PreFiltered<'a> {
         Ok(Self { devices, ..others })
     }
 
-    /// As [`PreFiltered::new`], for nodes that are known to have the pod's devices.
+    /// Like [`PreFiltered::new`], but skips DRA. For nodes that are known to have the pod's devices.
     pub(crate) fn without_devices(
         cluster: &'a Cluster,
         volumes: &'a Volumes,
@@ -83,8 +83,10 @@ impl<'a> PreFiltered<'a> {
         })
     }
 
+    /// Runs the filters on one node.
+    ///
     /// # Errors
-    /// The first reason why the node can't take the pod.
+    /// Returns the first reason why the pod doesn't fit.
     pub(crate) fn check(&self, cluster: &Cluster, slot: NodeSlot, node: &NodeInfo) -> Result<(), Reason> {
         let (pod, name) = (self.pod, cluster.node_name(slot));
         if node.unschedulable && !pod.tolerations.tolerate(UNSCHEDULABLE, "", NO_SCHEDULE) {

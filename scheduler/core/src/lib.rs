@@ -1,7 +1,7 @@
 //! The pure core of the scheduler: snapshot, filters, scores, queue, preemption.
 //!
-//! Plain functions over data: no clock, no randomness, no I/O. Plugins have upstream's names, order, weights and
-//! texts (kube-scheduler 1.36); where upstream samples nodes, all are looked at.
+//! Plain functions over data: no clock, no randomness, no I/O. Plugins have upstream's names, order, weights
+//! and texts (kube-scheduler 1.36); unlike upstream, which samples nodes, it evaluates all of them.
 
 mod cluster;
 mod cycle;

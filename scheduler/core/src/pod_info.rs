@@ -1,4 +1,4 @@
-//! A pod as the scheduler sees it, with everything compiled that decisions need.
+//! A pod as the scheduler sees it, with its requests summed and its selectors compiled.
 
 mod affinity;
 mod spread;
@@ -13,36 +13,36 @@ use k8s_openapi::api::core::v1::{Pod, PodSpec, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Immutable once made; shared by the queue and the cluster.
+/// The scheduling data of a pod. It is immutable, and shared by the queue and the cluster cache.
 #[derive(Debug, Clone, Default)]
 pub struct PodInfo {
-    /// `namespace/name`.
+    /// The pod's `namespace/name`.
     pub key: String,
     pub namespace: String,
     pub name: String,
     pub uid: String,
-    /// 0 if the API server's version isn't a number.
+    /// The resourceVersion, or 0 if it isn't a number.
     pub resource_version: u64,
     pub labels: Labels,
     pub priority: i32,
-    /// `preemptionPolicy: Never`.
+    /// Whether the pod has `preemptionPolicy: Never`.
     pub never_preempts: bool,
     pub scheduler_name: String,
-    /// Empty when not bound.
+    /// The node that the pod is bound to; empty if it isn't bound.
     pub node_name: String,
-    /// Empty when none.
+    /// `status.nominatedNodeName`; empty if the pod isn't nominated.
     pub nominated_node: String,
     pub terminating: bool,
     /// Whether the pod has succeeded or failed, and so uses no resources.
     pub finished: bool,
-    /// Names of its scheduling gates.
+    /// The names of the pod's scheduling gates.
     pub gates: Vec<String>,
     pub created_second: i64,
     pub requests: Amounts,
     pub scalars: Scalars,
-    /// Requests with defaults for containers that ask for nothing, for scores.
+    /// The requests used for scoring, with defaults for containers that have none.
     pub score_requests: Amounts,
-    /// Sorted.
+    /// The pod's host ports, sorted.
     pub host_ports: Vec<HostPort>,
     pub tolerations: Tolerations,
     pub node_selector: Selector,
@@ -50,26 +50,26 @@ pub struct PodInfo {
     pub preferred_nodes: Vec<(i32, NodeTerm)>,
     pub affinity: PodAffinity,
     pub spread: Vec<SpreadConstraint>,
-    /// Of containers, init containers and volumes.
+    /// The images of the pod's containers, init containers and image volumes.
     pub images: Vec<String>,
-    /// How many containers there are, init containers too.
+    /// The number of containers, including init containers.
     pub containers: i64,
-    /// Names of the claims that its volumes use, in order.
+    /// The names of the pod's PVCs, in the order of its volumes.
     pub claims: Vec<String>,
-    /// The claims among these that were created for the pod and are deleted with it.
+    /// The PVCs in `claims` that belong to generic ephemeral volumes.
     pub ephemeral_claims: Vec<String>,
-    /// The pod's device claims in order, without those that need no devices.
+    /// The pod's ResourceClaims in order, without entries for which no claim is needed.
     pub device_claims: Vec<DeviceClaim>,
     pub controller: Option<OwnerReference>,
 }
 
-/// A claim on devices, by its name.
+/// A pod's reference to a ResourceClaim.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DeviceClaim {
     Named(String),
-    /// Created from a template for this pod.
+    /// The claim was generated for this pod from a template.
     Generated(String),
-    /// Not yet created from its template.
+    /// The claim hasn't been generated from its template yet.
     Missing,
 }
 
@@ -82,18 +82,17 @@ impl DeviceClaim {
     }
 }
 
-/// A port on the node itself.
+/// A container's `hostPort`, with its protocol and `hostIP`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostPort {
     pub port: i32,
     pub protocol: String,
-    /// `0.0.0.0` for every address.
+    /// The host IP; `0.0.0.0` means all addresses.
     pub ip: String,
 }
 
 impl HostPort {
-    /// Whether this port and one of `sorted` can't be used on one node (upstream:
-    /// `framework.HostPortInfo.CheckConflict`).
+    /// Whether this port conflicts with one in `sorted` (upstream: `framework.HostPortInfo.CheckConflict`).
     pub fn conflicts(&self, sorted: &[Self]) -> bool {
         const ANY: &str = "0.0.0.0";
         let order = |other: &Self| (other.port, &other.protocol).cmp(&(self.port, &self.protocol));
@@ -230,13 +229,13 @@ impl PodInfo {
                 .is_none_or(|terms| terms.matches(name, labels))
     }
 
-    /// Whether it holds resources of the node it's bound to.
+    /// Whether the pod is bound and hasn't finished, so that it uses resources on its node.
     pub fn uses_node(&self) -> bool {
         !self.finished && !self.node_name.is_empty()
     }
 }
 
-/// Source: `resourceclaim.Name` (1.36).
+/// Resolves the names of the pod's ResourceClaims. Source: `resourceclaim.Name` (1.36).
 fn device_claims(spec: &PodSpec, status: Option<&PodStatus>) -> Vec<DeviceClaim> {
     let made = status.and_then(|status| status.resource_claim_statuses.as_ref());
     let made: BTreeMap<_, _> = made
@@ -289,7 +288,8 @@ fn host_ports(spec: &PodSpec) -> Vec<HostPort> {
     ports.into_iter().collect()
 }
 
-/// As nodes list images: with a tag (upstream: `imagelocality.normalizedImageName`).
+/// Adds `:latest` to an image name without a tag, to match how nodes list images (upstream:
+/// `imagelocality.normalizedImageName`).
 fn normalized_image(image: &str) -> String {
     let last_part = image.rsplit('/').next().unwrap_or(image);
     if last_part.contains(':') {

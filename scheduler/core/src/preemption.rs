@@ -1,7 +1,7 @@
-//! Preemption: which less important pods to remove so that a pod fits.
+//! Preemption: chooses lower-priority pods to evict so that a pod fits.
 //!
-//! Follows upstream's `preemption/preemption.go` and `defaultpreemption/default_preemption.go`: the same victims, the
-//! same order of preference between nodes.
+//! Follows upstream's `preemption/preemption.go` and `defaultpreemption/default_preemption.go`: the same
+//! victims, the same order of preference between nodes.
 
 use crate::cluster::{Cluster, NodeSlot, PodSlot};
 use crate::effort::allowed_passes;
@@ -12,7 +12,7 @@ use crate::volumes::Volumes;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-/// A disruption budget: how many of its pods may still be evicted.
+/// A PodDisruptionBudget: how many of its pods may still be evicted.
 #[derive(Debug, Clone)]
 pub struct Budget {
     pub namespace: String,
@@ -34,12 +34,12 @@ pub struct Preemption {
     violations: usize,
 }
 
-/// At least this many nodes are tried, or a tenth of all if that's more.
+/// The search stops once preemption is possible on this many nodes, or on a tenth of all nodes if that is more.
 const MIN_CANDIDATES: usize = 100;
 
-/// Finds the least harmful preemption among `candidates`, the nodes that refused the pod because of something that
-/// their pods use. Returns `None` if there is none, or if an earlier preemption is still in progress. Room that was
-/// made for other pods isn't available, so each of many urgent pods finds its own victims.
+/// Finds the least disruptive preemption among `candidates`, the nodes where evicting pods could help.
+/// Returns `None` if there is none, or if an earlier preemption is still in progress. Resources reserved for
+/// other nominated pods aren't available, so each preemptor finds its own victims.
 pub fn preempt(
     cluster: &mut Cluster,
     volumes: &Volumes,
@@ -109,7 +109,7 @@ fn with_devices(cluster: &Cluster, pod: &PodInfo, candidates: &[NodeSlot]) -> Ve
 
 /// Whether pods that were evicted for this one are still terminating.
 pub fn waits_for_victims(cluster: &Cluster, pod: &PodInfo) -> bool {
-    // The API's view may be older than the last preemption.
+    // Prefer the scheduler's own nomination, because the pod's status may not show it yet.
     let node = cluster
         .promised_node(&pod.key)
         .or_else(|| cluster.slot(&pod.nominated_node));
@@ -121,8 +121,8 @@ pub fn waits_for_victims(cluster: &Cluster, pod: &PodInfo) -> bool {
 }
 
 impl Preemption {
-    /// Smaller is better: budgets violated, the most important victim, all victims' importance, their number, and
-    /// among the rest the one whose most important victims started last.
+    /// The sort key for choosing a node; lower is better. It compares PDB violations, the highest victim priority, the
+    /// sum of priorities and the number of victims, then prefers the node whose top victims are youngest.
     fn rank(&self) -> (usize, i32, i64, usize, Reverse<i64>) {
         let most = self.victims.iter().map(|v| v.priority).max().unwrap_or(i32::MIN);
         let earliest = self
@@ -135,7 +135,7 @@ impl Preemption {
         let sum = self
             .victims
             .iter()
-            // Shifted, so that more victims never look like less.
+            // Make each priority non-negative, so that more victims never lower the sum.
             .map(|victim| i64::from(victim.priority) + i64::from(i32::MAX) + 1)
             .sum();
         (self.violations, most, sum, self.victims.len(), Reverse(earliest))
@@ -159,7 +159,7 @@ fn on_node(
     if lesser.is_empty() {
         return None;
     }
-    // The filters run once without these pods, and once for each that may be spared.
+    // The filters run once without all these pods, and once more for each pod that may be reprieved.
     *passes = passes.checked_sub(lesser.len() + 1)?;
     for (slot, _) in &lesser {
         cluster.lift(*slot);
@@ -170,7 +170,7 @@ fn on_node(
         }
         return None;
     }
-    // More important pods are spared first, then older ones.
+    // Reprieve higher-priority pods first, then older ones.
     lesser.sort_unstable_by(|(_, one), (_, other)| {
         let rank = |pod: &PodInfo| (Reverse(pod.priority), pod.created_second);
         rank(one).cmp(&rank(other)).then_with(|| one.key.cmp(&other.key))
@@ -200,7 +200,7 @@ fn on_node(
 /// A pod that may have to be evicted.
 type Lesser = (PodSlot, Arc<PodInfo>);
 
-/// Pods whose removal would break a budget, and the others.
+/// Splits pods into those whose eviction would violate a PDB, and the others.
 fn split_by_budget(pods: Vec<Lesser>, budgets: &[Budget]) -> (Vec<Lesser>, Vec<Lesser>) {
     let mut left: Vec<i64> = budgets.iter().map(|budget| budget.allowed).collect();
     pods.into_iter().partition(|(_, pod)| {
@@ -219,7 +219,7 @@ fn fits(cluster: &Cluster, volumes: &Volumes, pod: &PodInfo, node: NodeSlot) -> 
     let Some(info) = &cluster.nodes[node].info else {
         return false;
     };
-    // The checks that only concern the node come first, because the others look at the whole cluster.
+    // Run the cheap node-local checks first, because the other filters scan the whole cluster.
     has_room(cluster, node, info, pod)
         && PreFiltered::without_devices(cluster, volumes, pod)
             .is_ok_and(|state| state.check(cluster, node, info).is_ok())

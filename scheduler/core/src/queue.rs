@@ -1,12 +1,11 @@
-//! The pods that wait for a node: ready ones by importance, refused ones until something changes.
+//! The scheduling queue: ready pods ordered by priority, and unschedulable pods that wait for a cluster event.
 //!
-//! Follows upstream's `backend/queue/scheduling_queue.go`. The caller provides the time as a duration since any fixed
-//! moment.
+//! Follows upstream's `backend/queue/scheduling_queue.go`. The caller provides the time as a duration since
+//! any fixed moment.
 //!
 //! Invariants:
 //! - A pod is in exactly one of these states: ready, backing off, unschedulable, gated, in an attempt.
-//! - An event during an attempt counts for this attempt: the pod doesn't become unschedulable because of something
-//!   that has just changed.
+//! - An event that arrives during an attempt isn't lost: the pod backs off instead of becoming unschedulable.
 
 use crate::diagnosis::Plugins;
 use crate::pod_info::PodInfo;
@@ -17,8 +16,8 @@ use std::time::Duration;
 
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
-/// An idle scheduler tries a woken pod again this long after its last attempt, multiplied by the number of waiting
-/// pods. Upstream doesn't wait at all (`SchedulerPopFromBackoffQ`), but thousands of pods that fit nowhere would keep
+/// An idle scheduler shortens a woken pod's backoff to this time, multiplied by the number of queued pods.
+/// Upstream doesn't wait at all (`SchedulerPopFromBackoffQ`), but thousands of unschedulable pods would keep
 /// this scheduler busy.
 const IDLE_BACKOFF: Duration = Duration::from_millis(5);
 const MAX_IDLE_BACKOFF: Duration = Duration::from_secs(1);
@@ -33,14 +32,13 @@ pub struct SchedulingQueue {
     entries: BTreeMap<String, Entry>,
     ready: BTreeMap<Rank, String>,
     backing_off: BTreeSet<(Duration, String)>,
-    /// The same pods, by when an idle scheduler may take them.
+    /// The pods in `backing_off`, ordered by when an idle scheduler may retry them.
     if_idle: BTreeSet<(Duration, String)>,
     unschedulable: BTreeSet<(Duration, String)>,
-    /// The same pods by the plugins that refused them, so that events for other plugins don't touch thousands of
-    /// pods.
+    /// The unschedulable pods by the plugins that rejected them, so that an event touches only the pods it can help.
     refused_by: BTreeMap<Plugins, BTreeSet<String>>,
     sequence: u64,
-    /// Counts events; for each plugin bit, the count at its latest event.
+    /// The number of cluster events so far. `latest` holds, for each plugin, that number at its last event.
     events: u64,
     latest: [u64; 32],
 }
@@ -67,12 +65,12 @@ enum Place {
 #[derive(Debug, Clone)]
 pub struct Attempt {
     pub pod: Arc<PodInfo>,
-    /// 1 at the first attempt.
+    /// The number of this attempt, starting at 1.
     pub number: u32,
 }
 
 impl SchedulingQueue {
-    /// A pod that waits for a node, new or changed.
+    /// Adds an unscheduled pod, or updates it if it is already queued.
     pub fn add(&mut self, pod: Arc<PodInfo>, now: Duration) {
         let key = pod.key.clone();
         if let Some(entry) = self.entries.get_mut(&key)
@@ -110,7 +108,7 @@ impl SchedulingQueue {
         self.enter(&key);
     }
 
-    /// A pod that is gone, or bound.
+    /// Removes a pod that was deleted or bound.
     pub fn remove(&mut self, key: &str) {
         if let Some(entry) = self.entries.get(key) {
             let pod = Arc::clone(&entry.pod);
@@ -119,7 +117,7 @@ impl SchedulingQueue {
         }
     }
 
-    /// The most important ready pod, or else one that is backing off.
+    /// Takes the highest-priority ready pod or, if there is none, a pod whose idle backoff has passed.
     pub fn pop(&mut self, now: Duration) -> Option<Attempt> {
         self.advance(now);
         if self.ready.is_empty()
@@ -147,8 +145,8 @@ impl SchedulingQueue {
         let Place::InAttempt { events } = entry.place else {
             return;
         };
-        // Otherwise, a few old pods with slow attempts would always be ahead of all newer ones. Source:
-        // `AddUnschedulableIfNotPresent` (1.36).
+        // Reset the pod's queue time, or a few old pods with slow attempts would always be ahead of all newer
+        // ones. Source: `AddUnschedulableIfNotPresent` (1.36).
         entry.added = now;
         if plugins.bits().any(|bit| self.latest[bit] > events) {
             self.back_off(key, now, self.idle_backoff());
@@ -170,7 +168,7 @@ impl SchedulingQueue {
         }
     }
 
-    /// Something changed that may change the results of `plugins`.
+    /// Reports an event that may change the results of `plugins`, and requeues the pods that they rejected.
     pub fn wake(&mut self, plugins: Plugins, now: Duration) {
         self.note(plugins);
         let (woken, asleep) = std::mem::take(&mut self.refused_by)
@@ -196,7 +194,7 @@ impl SchedulingQueue {
         !self.ready.is_empty()
     }
 
-    /// Every pod that waits.
+    /// The number of queued pods, in any state.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
@@ -276,7 +274,7 @@ impl SchedulingQueue {
         IDLE_BACKOFF.saturating_mul(waiting).min(MAX_IDLE_BACKOFF)
     }
 
-    /// Keeps a pod back after an attempt that ended at `since`, an idle scheduler for `least` only.
+    /// Puts a pod into backoff after an attempt that ended at `since`. An idle scheduler may retry it after `least`.
     fn back_off(&mut self, key: &str, since: Duration, least: Duration) {
         if let Some(entry) = self.entries.get_mut(key) {
             let until = since + backoff(entry.attempts);
@@ -337,7 +335,7 @@ fn backoff(attempts: u32) -> Duration {
     INITIAL_BACKOFF.saturating_mul(factor).min(MAX_BACKOFF)
 }
 
-/// Whether an update may make a refused pod fit: its status alone never does.
+/// Whether a pod update may make an unschedulable pod fit.
 fn changes_scheduling(old: &PodInfo, new: &PodInfo) -> bool {
     old.labels != new.labels
         || old.requests != new.requests

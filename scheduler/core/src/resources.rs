@@ -1,14 +1,14 @@
-//! Amounts of resources: what nodes have and pods ask for.
+//! Resource amounts: nodes' allocatable resources and pods' requests.
 
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, PodSpec, PodStatus};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use std::collections::BTreeMap;
 
-/// The default request of a container without one, for comparing nodes (upstream: `scheduler/util/pod_resources.go`).
+/// The requests that scoring assumes for a container without any (upstream: `scheduler/util/pod_resources.go`).
 const DEFAULT_MILLI_CPU: i64 = 100;
 const DEFAULT_MEMORY: i64 = 200 << 20;
 
-/// The resources that every node has, in one cache line with a neighbour.
+/// Amounts of the standard resources. Two of these fit into one cache line.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Amounts {
     pub milli_cpu: i64,
@@ -38,7 +38,7 @@ impl Amounts {
 pub(crate) struct Total([i128; 4]);
 
 impl Total {
-    /// Adds `amounts` this many `times`, and returns the saturated sum.
+    /// Adds `amounts` multiplied by `times`, and returns the new total, saturated to `i64`.
     pub(crate) fn add(&mut self, amounts: &Amounts, times: i128) -> Amounts {
         let parts = [
             amounts.milli_cpu,
@@ -63,7 +63,7 @@ impl Total {
 /// Extended resources and huge pages by name; empty for almost every pod.
 pub type Scalars = BTreeMap<String, i64>;
 
-/// Common and extended resources together.
+/// Standard and extended resources together.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Resources {
     pub amounts: Amounts,
@@ -109,13 +109,13 @@ impl Resources {
     }
 }
 
-/// What a pod asks for, and the same with defaults for containers that ask for nothing.
+/// Computes a pod's requests, and its requests for scoring, which have defaults for containers without any.
 ///
-/// Follows `component-helpers/resource/helpers.go`, `PodRequests`: containers run together, init containers one
-/// after another beside the sidecars that started before them.
+/// Follows `component-helpers/resource/helpers.go`, `PodRequests`: containers run together; init containers
+/// run one at a time, alongside the sidecars that started before them.
 ///
-/// While containers are resized they count for the most that they may have: what was asked for, what their node granted and
-/// what they really have. A size that the node will never grant doesn't count.
+/// During an in-place resize, a container counts with the largest of its desired, allocated and actual
+/// requests. The desired ones are ignored if the resize is infeasible.
 pub fn pod_requests(spec: &PodSpec, status: Option<&PodStatus>) -> (Resources, Amounts) {
     let statuses = status.map(statuses).unwrap_or_default();
     let infeasible = status.is_some_and(is_infeasible);
@@ -182,14 +182,14 @@ fn total(spec: &PodSpec, of: impl Fn(&Container) -> Resources) -> Resources {
             continue;
         }
         peak.amounts.add(&sidecars.amounts);
-        // For resources that only the sidecars ask for, the sum is at least as large.
+        // Resources that only the sidecars request can be skipped here, because `sum` already covers them.
         for (name, amount) in &mut peak.scalars {
             *amount = amount.saturating_add(sidecars.scalars.get(name).copied().unwrap_or(0));
         }
         most.max(&peak);
     }
     sum.max(&most);
-    // Requests of the pod as a whole replace the sum of its containers'.
+    // Pod-level requests replace the sum of the containers' requests.
     if let Some(pod) = spec.resources.as_ref().and_then(|r| r.requests.as_ref()) {
         let pod_level = Resources::from_list(Some(pod));
         if pod.contains_key("cpu") {

@@ -25,7 +25,7 @@ const INTER_POD_AFFINITY: i64 = 2;
 const IMAGE_LOCALITY: i64 = 1;
 const DYNAMIC_RESOURCES: i64 = 2;
 
-/// The weighted sum for each of `nodes`. `defaults` are the spread constraints of a pod that has none of its own.
+/// Returns the total weighted score of each of `nodes`. `defaults` are the spread constraints for a pod without any.
 pub(crate) fn score(
     cluster: &Cluster,
     pod: &PodInfo,
@@ -56,7 +56,7 @@ pub(crate) fn score(
     totals
 }
 
-/// Nodes with the devices that claims prefer are better; `None` when they prefer none.
+/// Scores nodes by the claims' `firstAvailable` preferences. Returns `None` if the claims have none.
 fn devices(cluster: &Cluster, pod: &PodInfo, nodes: &[NodeSlot]) -> Option<Vec<i64>> {
     if pod.device_claims.is_empty() {
         return None;
@@ -78,7 +78,7 @@ fn add(totals: &mut [i64], weight: i64, scores: &[i64]) {
     }
 }
 
-/// Fewer taints that ask to stay away are better.
+/// Scores nodes higher the fewer untolerated `PreferNoSchedule` taints they have.
 fn taints(cluster: &Cluster, pod: &PodInfo, nodes: &[NodeSlot]) -> Vec<i64> {
     let mut scores: Vec<i64> = nodes
         .iter()
@@ -112,7 +112,7 @@ fn preferred_nodes(cluster: &Cluster, pod: &PodInfo, nodes: &[NodeSlot]) -> Vec<
     scores
 }
 
-/// Scales to 0..=100 by the largest (upstream: `helper.DefaultNormalizeScore`).
+/// Scales scores to 0..=100, relative to the highest (upstream: `helper.DefaultNormalizeScore`).
 fn normalize(scores: &mut [i64], reverse: bool) {
     let most = scores.iter().copied().max().unwrap_or(0);
     for score in scores {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 pub type Labels = BTreeMap<String, String>;
 
-/// All requirements must hold; none at all matches everything.
+/// A label selector. All requirements must hold, so an empty selector matches everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Selector(Vec<Requirement>);
 
@@ -56,7 +56,7 @@ impl Selector {
         compiled
     }
 
-    /// Also asks for `key` to be `value`.
+    /// Adds the requirement `key == value`.
     pub fn require(&mut self, key: &str, value: &str) {
         self.0.push(Requirement {
             key: key.to_owned(),
@@ -64,7 +64,7 @@ impl Selector {
         });
     }
 
-    /// Also asks for `key` not to be `value`.
+    /// Adds the requirement `key != value`.
     pub fn refuse(&mut self, key: &str, value: &str) {
         self.0.push(Requirement {
             key: key.to_owned(),
@@ -136,7 +136,7 @@ pub struct NodeTerms(Vec<NodeTerm>);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeTerm {
     labels: Selector,
-    /// On `metadata.name`, the only field there is.
+    /// The `matchFields` requirements. Only `metadata.name` is supported.
     fields: Selector,
 }
 
@@ -163,7 +163,7 @@ impl NodeTerm {
         (self.labels.size() + self.fields.size()).max(1)
     }
 
-    /// The node names that the term allows, when it names them.
+    /// The node names that the term allows, if it has a `metadata.name In` requirement.
     fn names(&self) -> Option<&[String]> {
         self.fields
             .0
@@ -188,7 +188,7 @@ impl NodeTerms {
         self.0.iter().map(NodeTerm::size).sum()
     }
 
-    /// The only nodes that can match, when every term names its nodes: daemons are pinned this way.
+    /// The only nodes that can match, if every term lists nodes by name. DaemonSet pods are pinned this way.
     pub fn names(&self) -> Option<Vec<&str>> {
         let mut names = Vec::new();
         for term in &self.0 {

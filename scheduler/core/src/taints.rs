@@ -15,9 +15,9 @@ pub struct Tolerations(Vec<Tolerated>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Tolerated {
-    /// Empty for every key.
+    /// The taint key; empty matches every key.
     key: String,
-    /// Empty for every effect.
+    /// The taint effect; empty matches every effect.
     effect: String,
     value: ValueTest,
 }
@@ -44,7 +44,7 @@ impl Tolerations {
                         value: match (toleration.operator.as_deref(), value.parse()) {
                             (Some("Exists"), _) => ValueTest::Any,
                             (None | Some("" | "Equal"), _) => ValueTest::Equals(value),
-                            // A node whose value is below a `Lt` bound, above a `Gt` bound, is tolerated.
+                            // `Gt` tolerates taint values above the bound, and `Lt` those below it.
                             (Some("Gt"), Ok(bound)) => ValueTest::GreaterThan(bound),
                             (Some("Lt"), Ok(bound)) => ValueTest::LessThan(bound),
                             _ => ValueTest::Never,
@@ -79,7 +79,7 @@ impl Tolerations {
         })
     }
 
-    /// The number of taints that only express a preference and aren't tolerated.
+    /// The number of `PreferNoSchedule` taints that aren't tolerated.
     pub fn disliked(&self, taints: &[Taint]) -> usize {
         taints
             .iter()

@@ -1,8 +1,8 @@
-//! VolumeBinding: claims, volumes and classes, and what they say about nodes.
+//! The VolumeBinding plugin: determines on which nodes a pod's PVCs can be used.
 //!
-//! Follows upstream's `volumebinding/binder.go`: bound claims restrict nodes, unbound ones that wait for their first
-//! consumer are matched to a volume or provisioned on the chosen node, all others must be bound before. VolumeZone and the
-//! rule of VolumeRestrictions for `ReadWriteOncePod` are here too.
+//! Follows upstream's `volumebinding/binder.go`. Bound claims restrict the nodes. Unbound `WaitForFirstConsumer` claims
+//! are matched to a volume, or provisioned, on the chosen node. All other claims must be bound before scheduling. This
+//! module also has VolumeZone, and the `ReadWriteOncePod` rule of VolumeRestrictions.
 
 mod limits;
 
@@ -19,10 +19,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The annotation for a claim's class from before `spec.storageClassName` existed. It still takes precedence.
 const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
-/// The node that a volume is provisioned for.
+/// The PVC annotation that tells the provisioner for which node to create the volume.
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
-/// Labels by which volumes said where they are before they had a node affinity, each with its newer name. Several values
-/// are joined by `__`.
+/// The legacy zone and region labels of PVs, each with its current name. Multiple values are joined by `__`.
 const TOPOLOGY_LABELS: [(&str, &str); 4] = [
     ("topology.kubernetes.io/zone", "topology.kubernetes.io/zone"),
     ("topology.kubernetes.io/region", "topology.kubernetes.io/region"),
@@ -36,13 +35,13 @@ const TOPOLOGY_LABELS: [(&str, &str); 4] = [
     ),
 ];
 
-/// Everything about volumes that scheduling reads, by key.
+/// The PVCs, PVs, StorageClasses and volume limits that scheduling reads, by object key.
 #[derive(Debug, Default)]
 pub struct Volumes {
     pub claims: BTreeMap<String, Claim>,
     pub volumes: BTreeMap<String, Volume>,
     pub classes: BTreeMap<String, Class>,
-    /// By node.
+    /// The CSI volume limits by node name.
     pub limits: BTreeMap<String, Limits>,
     assumed: Assumed,
 }
@@ -67,7 +66,7 @@ pub struct Claim {
     selector: Option<Selector>,
     block: bool,
     attributes_class: String,
-    /// Empty when none is selected.
+    /// The `selected-node` annotation; empty if no node is selected.
     selected_node: String,
 }
 
@@ -78,17 +77,17 @@ pub struct Volume {
     modes: Vec<String>,
     labels: Labels,
     nodes: Option<NodeTerms>,
-    /// A label of its own, the newer name of that label, and the values that it allows.
+    /// The PV's topology labels: each key, its current name, and the allowed values.
     zones: Vec<(&'static str, &'static str, Vec<String>)>,
     block: bool,
     attributes_class: String,
-    /// `namespace/name` of the claim it's for, bound or reserved.
+    /// The `namespace/name` in the PV's `claimRef`; empty if it has none.
     claim: String,
-    /// Empty when a user reserved it.
+    /// The uid in the PV's `claimRef`; empty if a user pre-bound the PV.
     claim_uid: String,
     terminating: bool,
     available: bool,
-    /// The storage driver and its own name for the volume, if it has one.
+    /// The CSI driver and volume handle, for a CSI volume.
     handle: Option<(String, String)>,
 }
 
@@ -97,11 +96,11 @@ pub struct Class {
     provisioner: String,
     waits_for_consumer: bool,
     provisions: bool,
-    /// Where its volumes can be: one of these, with all its labels; anywhere when there is none.
+    /// The class's `allowedTopologies`. A node must match all labels of one term; an empty list allows every node.
     topologies: Vec<Vec<(String, Vec<String>)>>,
 }
 
-/// What a decision means for the claims of a pod: to be written before it's bound.
+/// A write that a PVC needs before its pod is bound.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VolumeAction {
     /// Reserve the volume for the claim (`spec.claimRef`).
@@ -218,6 +217,7 @@ impl Volume {
         }
     }
 
+    /// Whether this volume can be bound to the claim.
     /// Source: `FindMatchingVolume` in `component-helpers/storage/volume/pv_helpers.go` (1.36).
     fn fits(&self, key: &str, claim: &Claim) -> bool {
         let reserved = self.claim == key && (self.claim_uid.is_empty() || self.claim_uid == claim.uid);
@@ -234,7 +234,8 @@ impl Volume {
                 .is_none_or(|selector| selector.matches(&self.labels))
     }
 
-    /// Source: `volumezone/volume_zone.go`, `Filter` (1.36). A node that doesn't say where it is can be anywhere.
+    /// Whether a node with these labels is in the volume's zone and region. A node without such labels always matches.
+    /// Source: `volumezone/volume_zone.go`, `Filter` (1.36).
     fn is_in_zone_of(&self, labels: &Labels) -> bool {
         let says_where = || TOPOLOGY_LABELS.iter().any(|&(key, _)| labels.contains_key(key));
         self.zones.is_empty()
@@ -284,7 +285,7 @@ fn size(list: Option<&BTreeMap<String, k8s_openapi::apimachinery::pkg::api::reso
         .map_or(0, |quantity| quantity::whole(&quantity.0))
 }
 
-/// The claims of one pod, looked up once.
+/// A pod's PVCs, resolved once per scheduling attempt.
 #[derive(Debug, Default)]
 pub(crate) struct VolumeNeeds<'a> {
     bound: Vec<&'a Volume>,
@@ -293,8 +294,10 @@ pub(crate) struct VolumeNeeds<'a> {
 }
 
 impl Volumes {
+    /// Resolves the pod's PVCs.
+    ///
     /// # Errors
-    /// What about the pod's claims prevents scheduling on any node.
+    /// Fails if a claim prevents scheduling on any node, for example because it is missing or being deleted.
     pub(crate) fn needs(&self, pod: &PodInfo) -> Result<VolumeNeeds<'_>, String> {
         let mut needs = VolumeNeeds {
             all: Some(self),
@@ -359,7 +362,7 @@ impl Volumes {
         }
     }
 
-    /// Reverts an assumption: it is written by now, or never will be.
+    /// Drops assumed volume decisions, once they have been written or have failed.
     pub fn forget(&mut self, actions: &[VolumeAction]) {
         for action in actions {
             match action {
@@ -369,7 +372,7 @@ impl Volumes {
         }
     }
 
-    /// Claims of the pod that only one pod may use at a time.
+    /// The keys of the pod's `ReadWriteOncePod` claims.
     pub(crate) fn for_one_pod(&self, pod: &PodInfo) -> impl Iterator<Item = String> {
         pod.claims
             .iter()
@@ -409,7 +412,8 @@ impl VolumeNeeds<'_> {
         Err(Reason::NoVolume)
     }
 
-    /// The smallest fitting volume for each claim, or a new one; `None` when the node can have neither.
+    /// Picks the smallest matching volume for each unbound claim, or else provisions one. Returns `None` if
+    /// neither is possible on this node.
     fn plan(&self, name: &str, node: &NodeInfo) -> Option<Vec<VolumeAction>> {
         let all = self.all?;
         let mut actions = Vec::new();
@@ -437,7 +441,7 @@ impl VolumeNeeds<'_> {
                             .get(*volume_name)
                             .is_none_or(|other| other == key)
                 })
-                // One reserved for the claim already, then the smallest.
+                // Prefer a volume that is already reserved for the claim, then the smallest.
                 .min_by_key(|(_, volume)| (volume.claim.is_empty(), volume.size));
             match found {
                 Some((volume, _)) => {

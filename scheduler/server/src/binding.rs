@@ -1,4 +1,4 @@
-//! Carries out a decision: volumes first, then the binding.
+//! The binding cycle: reserves a pod's devices, binds its volumes, then binds the pod to its node.
 
 use crate::device_claims::Written;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
@@ -19,13 +19,13 @@ const VOLUME_TIMEOUT: Duration = Duration::from_secs(600);
 /// the informer.
 const VOLUME_POLL_FIRST: Duration = Duration::from_millis(10);
 const VOLUME_POLL_MAX: Duration = Duration::from_millis(500);
-/// Timeout of one write; after that, the pod is read to learn the outcome. Slow webhooks may use the API server's whole
-/// time for a request, and the client notices a dead server by itself.
+/// The timeout of one write, after which the object is read to learn the outcome. It is long because slow
+/// webhooks may use the API server's whole request timeout. The client detects a dead server by itself.
 pub(crate) const BIND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between attempts to learn the outcome of a binding.
 pub(crate) const READ_RETRY: Duration = Duration::from_millis(500);
 
-/// A decision to carry out.
+/// A scheduling decision: a pod, its node, and the writes that its volumes and devices need.
 pub(crate) struct Binding {
     pub(crate) pod: Arc<PodInfo>,
     pub(crate) node: String,
@@ -36,13 +36,13 @@ pub(crate) struct Binding {
 /// The result of a binding.
 pub(crate) enum Outcome {
     Bound,
-    /// The pod is certainly not bound.
+    /// The binding definitely failed, with this message.
     Refused(String),
-    /// The lease is lost; the new leader continues.
+    /// Leadership was lost before the outcome was known. The new leader takes over.
     Unknown,
 }
 
-/// Shared by all bindings.
+/// The client and caches that a binding task needs.
 #[derive(Clone)]
 pub(crate) struct Binder {
     pub(crate) client: Client,
@@ -50,7 +50,7 @@ pub(crate) struct Binder {
     pub(crate) pods: Store<Pod>,
     pub(crate) claims: Store<PersistentVolumeClaim>,
     pub(crate) device_claims: Store<ResourceClaim>,
-    /// Limits the requests to the API server. A binding that waits for volumes holds none of these places.
+    /// Limits concurrent bindings. A binding releases its permit while it waits for volumes.
     pub(crate) places: Arc<Semaphore>,
 }
 
@@ -110,7 +110,7 @@ impl Binder {
             .await;
         match written {
             Ok(Ok(Ok(_))) => Outcome::Bound,
-            // Only a definite refusal counts. After a 5xx error, the binding may still have been carried out.
+            // Only a 4xx other than 409 is a definite failure. After other errors, the pod may be bound anyway.
             Ok(Ok(Err(kube::Error::Api(status))))
                 if (400..500).contains(&status.code) && status.code != 409 =>
             {
@@ -145,8 +145,8 @@ impl Binder {
         }
     }
 
-    /// Reserves and requests volumes, then waits until all claims are bound. Meanwhile it holds no place, because
-    /// provisioning can take any time.
+    /// Reserves and requests volumes, then waits until all claims are bound. The permit is released
+    /// meanwhile, because provisioning can be slow.
     async fn prepare_volumes(
         &self,
         binding: &Binding,
@@ -178,10 +178,12 @@ impl Binder {
         place.map_err(|_| "the scheduler stops".to_owned())
     }
 
-    /// Whether every claim is bound. `asked` holds the versions at which a node was selected for claims.
+    /// Whether all of the pod's claims are bound. `asked` holds each claim's resourceVersion after its node
+    /// was selected.
+    /// Source: `checkBindings` in `volumebinding/binder.go` (1.36).
     ///
     /// # Errors
-    /// When that will never be, or not on this node. Source: `checkBindings` in `volumebinding/binder.go` (1.36).
+    /// Fails if the pod or a claim is being deleted, or if the provisioner has rejected this node.
     fn claims_are_bound(&self, binding: &Binding, asked: &BTreeMap<&str, u64>) -> Result<bool, String> {
         let pod = &binding.pod;
         let there = self.pods.get(&pod.key).is_some_and(|current| {
@@ -208,7 +210,7 @@ impl Binder {
                 .get(key.as_str())
                 .is_some_and(|&asked| version(&current.metadata) >= asked);
             if is_current && claim.selected_node() != binding.node {
-                // The provisioner can't create a volume there.
+                // A provisioner removes the annotation if it can't create a volume for this node.
                 return Err(format!(
                     "binding volumes: selectedNode annotation reset for PVC \"{name}\""
                 ));

@@ -1,4 +1,4 @@
-//! Writes decisions about device claims: before a pod is bound, and after a binding has failed.
+//! Writes ResourceClaims: allocates and reserves them before a binding, and releases them if it fails.
 
 use crate::binding::{BIND_TIMEOUT, Binder, Binding, READ_RETRY};
 use k8s_openapi::api::resource::v1::ResourceClaim;
@@ -8,14 +8,14 @@ use scheduler_core::{ClaimAction, ClaimWrite, Devices, PodInfo};
 use std::sync::Arc;
 use tokio::time::{sleep, timeout};
 
-/// Claims by their keys, as they were written.
+/// ResourceClaims as the API server returned them after a write, with their keys.
 pub(crate) type Written = Vec<(String, Arc<ResourceClaim>)>;
 
 impl Binder {
-    /// Gives all claims of the pod their devices and reserves them for it.
+    /// Allocates all of the pod's claims and reserves them for it.
     ///
     /// # Errors
-    /// When one of them can't be had any more.
+    /// Fails if a claim was deleted or changed by someone else, or if the API server rejects a write.
     pub(crate) async fn reserve_devices(
         &self,
         binding: &Binding,
@@ -35,7 +35,7 @@ impl Binder {
             let next = |current: &ResourceClaim| Ok(action.undo(current, &binding.pod));
             match self.write_claim(action, next).await {
                 Ok(claim) => written.push((action.claim.clone(), claim)),
-                // The controller of claims releases it when the pod ends.
+                // The ResourceClaim controller removes the reservation when the pod ends.
                 Err(error) => tracing::debug!(claim = action.claim, error, "still reserved"),
             }
         }
@@ -87,7 +87,7 @@ impl Binder {
     }
 }
 
-/// Takes the devices from a claim that keeps its pod from the nodes where the pod could run.
+/// Deallocates a claim whose devices keep its pod off the nodes where it could run.
 pub(crate) async fn deallocate(client: Client, claim: Arc<ResourceClaim>, pod: Arc<PodInfo>) {
     let Some(next) = Devices::without_devices(&claim, &pod) else {
         return;
@@ -95,8 +95,7 @@ pub(crate) async fn deallocate(client: Client, claim: Arc<ResourceClaim>, pod: A
     let namespace = claim.metadata.namespace.as_deref().unwrap_or_default();
     let name = claim.metadata.name.as_deref().unwrap_or_default();
     let api: Api<ResourceClaim> = Api::namespaced(client, namespace);
-    // The claim carries the version on which the decision was based. If it is outdated, the pod is tried again
-    // anyway.
+    // The update has a resourceVersion precondition. If it conflicts, the pod is retried anyway.
     if let Err(error) = api.replace_status(name, &PostParams::default(), &next).await {
         let error = &error as &dyn std::error::Error;
         tracing::debug!(claim = name, error, "it keeps its devices");

@@ -1,4 +1,4 @@
-//! One term of leadership: the loop that owns the view of the cluster and decides.
+//! The scheduling loop, which runs for one term of leadership and owns the cluster cache.
 
 mod changes;
 mod recovery;
@@ -32,13 +32,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
-/// The number of bindings that talk to the API server at the same time: enough to hide the store's round trip at
-/// thousands of bindings a second, and few enough for the streams of one HTTP/2 connection. If it is reached,
-/// decisions wait. Bindings that wait for volumes don't count.
+/// The most bindings that send requests at the same time: enough to hide the store's latency at thousands of
+/// bindings per second, and few enough for the streams of one HTTP/2 connection. At the limit, scheduling
+/// pauses. Bindings that wait for volumes don't count.
 const MAX_BINDINGS: usize = 100;
-/// The number of concurrent status writes, and of concurrent evictions.
+/// The limit on concurrent status writes, and separately on concurrent evictions.
 const MAX_REPORTS: usize = 32;
-/// The number of decisions before the next look at changes.
+/// How many pods are scheduled before pending watch events are applied.
 const DECISIONS_PER_TURN: usize = 32;
 
 /// A binding, its result, and the written device claims.
@@ -56,20 +56,20 @@ pub(crate) struct Leading {
     cluster: Cluster,
     volumes: Volumes,
     queue: SchedulingQueue,
-    /// The pods for which room was made, and the node.
+    /// The nominated pods and their nodes, by pod key.
     nominated: BTreeMap<String, (Arc<PodInfo>, String)>,
-    /// Valid until a budget changes.
+    /// The compiled PodDisruptionBudgets. The cache is cleared when one of them changes.
     budgets: Option<Vec<Budget>>,
     bindings: JoinSet<Bound>,
     places: Arc<Semaphore>,
     reports: JoinSet<Result<(), Panicked>>,
     /// Status changes that are still to be written, the latest for each pod.
     untold: BTreeMap<String, (Arc<PodInfo>, StatusChange)>,
-    /// For each preemption, the pod for which room is made, and whether all victims are being deleted.
+    /// The running preemptions. Each returns the preemptor's key, and whether all victims were seen terminating.
     evictions: JoinSet<(String, bool)>,
     /// The pods whose victims haven't been seen terminating yet.
     evicting: BTreeSet<String>,
-    /// Limits the requests for evictions.
+    /// Limits concurrent eviction requests.
     eviction_places: Arc<Semaphore>,
     metrics: Option<Metrics>,
     suspects: Suspects,
@@ -129,7 +129,8 @@ impl Leading {
             while let Some(done) = self.evictions.try_join_next() {
                 self.evicted(done);
             }
-            // When bindings and evictions have ended, their writes are taken into account before the next decision.
+            // Apply watch events after collecting finished bindings and evictions, so that the next decision
+            // sees their writes.
             self.take_in(&mut changes);
             while self.reports.try_join_next().is_some() {}
             self.tell();
@@ -156,7 +157,7 @@ impl Leading {
                 pulse.made_progress();
             }
             if self.queue.has_ready() && !full {
-                // Gives bindings and informers time to run.
+                // Yield, so that bindings and informers can run.
                 tokio::task::yield_now().await;
                 continue;
             }
@@ -250,10 +251,10 @@ impl Leading {
     }
 
     fn record(&mut self, binding: &Binding, outcome: Outcome, claims: &Written) {
-        // The claims as they were written. The watch may report them later.
+        // Apply the written claims now, because the watch may deliver them later.
         let present = self.watches.device_claims.store();
         for (key, claim) in claims {
-            // If the claim was deleted in the meantime, no other event follows.
+            // Skip a claim that was deleted in the meantime, because no later event would remove it again.
             if present
                 .get(key)
                 .is_some_and(|known| known.metadata.uid == claim.metadata.uid)
@@ -333,7 +334,7 @@ impl Leading {
                     .map(|(other, _)| Arc::clone(other))
                     .collect();
                 for outranked in &outranked {
-                    // The room is no longer reserved for them.
+                    // Lower-priority pods lose their nomination for this node.
                     self.withdraw(&outranked.key);
                     let nowhere = StatusChange {
                         nominated_node: Some(String::new()),
@@ -343,7 +344,7 @@ impl Leading {
                 }
                 self.nominate(pod, &preemption.node);
                 change.nominated_node = Some(preemption.node);
-                // Any pod that leaves may be a victim.
+                // Retry the pod whenever another pod leaves its node, because that may be one of the victims.
                 plugins = plugins.with(freed_by_pod());
                 let eviction = preempting::evict(
                     self.client.clone(),
@@ -381,7 +382,7 @@ impl Leading {
         self.queue.refused(&pod.key, plugins, now);
     }
 
-    /// A claim that nobody uses doesn't keep its pod from nodes that have devices too.
+    /// Deallocates an otherwise unused claim that keeps the pod off some nodes, so that it can get devices there.
     fn free_misplaced_devices(&mut self, pod: &Arc<PodInfo>, no_fit: &NoFit) {
         if !no_fit.diagnosis.names_misplaced_claims() {
             return;
@@ -391,7 +392,7 @@ impl Leading {
                 device_claims::deallocate(self.client.clone(), Arc::clone(claim), Arc::clone(pod));
             let leadership = self.leadership.clone();
             self.reports.spawn(panics::contained("status write", async move {
-                // A new leader makes its own decisions.
+                // Loss of leadership can be ignored: the new leader decides again.
                 let _ = leadership.fenced(deallocation).await;
             }));
         }
@@ -403,26 +404,26 @@ impl Leading {
         };
         self.evicting.remove(&key);
         if !all_leave {
-            // The next attempt may choose other victims.
+            // Some victims remain, so retry the pod. The next attempt may choose other victims.
             let now = self.now();
             self.queue.wake(freed_by_pod(), now);
         }
     }
 
-    /// Keeps room for a pod that waits until others have left.
+    /// Reserves resources on `node` for a pod that waits for its victims to terminate.
     fn nominate(&mut self, pod: &Arc<PodInfo>, node: &str) {
         self.cluster.promise(pod, node);
         self.nominated
             .insert(pod.key.clone(), (Arc::clone(pod), node.to_owned()));
     }
 
-    /// Returns whether room was kept for the pod.
+    /// Clears the pod's nomination. Returns whether it had one.
     fn withdraw(&mut self, key: &str) -> bool {
         self.cluster.break_promise(key);
         self.nominated.remove(key).is_some()
     }
 
-    /// Writes `change` to the pod's status as soon as there is a free place.
+    /// Queues `change` for the pod's status. It is written as soon as the concurrency limit allows.
     fn report(&mut self, pod: &Arc<PodInfo>, change: StatusChange) {
         let told = self.untold.entry(pod.key.clone()).or_default();
         told.0 = Arc::clone(pod);

@@ -1,11 +1,11 @@
-//! The scheduler: informers in, bindings out, one leader among several candidates.
+//! The scheduler service: watches pods and nodes, and binds pods while it is the elected leader.
 //!
 //! Invariants:
-//! - One task owns the view of the cluster and decides. Writes run beside it and report back to it.
+//! - One task owns the cluster cache and makes all decisions. Writes run in other tasks and report back to it.
 //! - Every write is fenced by the lease: a scheduler that has lost it writes nothing more.
-//! - A new leader lists everything again before its first decision, so that it knows every binding of the previous
-//!   leader, and the end of every pod that it counted.
-//! - A panic sets one object aside. The view is then built again, as for a new leader.
+//! - A new leader lists everything again before its first decision, so that it knows every binding of the
+//!   previous leader, and which pods have ended.
+//! - After a panic, the object that caused it is skipped, and the cache is rebuilt as for a new leader.
 
 mod binding;
 mod device_claims;

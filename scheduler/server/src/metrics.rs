@@ -12,7 +12,7 @@ pub(crate) struct Metrics {
 
 impl Metrics {
     /// # Errors
-    /// When `registry` has these metrics already.
+    /// Fails if `registry` already contains these metrics.
     pub(crate) fn new(registry: &Registry) -> prometheus::Result<Self> {
         let attempts = Opts::new(
             "scheduler_schedule_attempts_total",

@@ -10,7 +10,7 @@ use support::Env;
 /// The changes to make; `None` leaves a field as it is.
 #[derive(Debug, Default)]
 pub(crate) struct StatusChange {
-    /// Why it's unschedulable.
+    /// The message of the `PodScheduled` condition: why the pod is unschedulable.
     pub(crate) message: Option<String>,
     pub(crate) nominated_node: Option<String>,
 }

@@ -11,12 +11,12 @@ use std::time::Duration;
 use support::Env;
 use tokio::sync::Semaphore;
 
-/// How long the informer may take to show that victims are terminating. Until then, no others are chosen.
+/// How long to wait for the informer to show the victims as terminating. No other victims are chosen meanwhile.
 const SEEN_TIMEOUT: Duration = Duration::from_secs(5);
 const SEEN_POLL: Duration = Duration::from_millis(10);
 
-/// Evicts `victims` for `pod`, one at a time, each with one of `places`. Stops if the lease is lost. Returns whether
-/// all of them were seen terminating.
+/// Evicts `victims` for `pod`, one at a time, each under a permit of the semaphore. Stops if the lease is
+/// lost. Returns whether all of them were seen terminating.
 pub(crate) async fn evict(
     client: Client,
     env: Env,

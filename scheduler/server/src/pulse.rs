@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Since when the loop has had work without finishing any.
+/// Tracks since when the scheduling loop has had work without making progress.
 #[derive(Clone, Default)]
 pub(crate) struct Pulse(Arc<Mutex<Option<Instant>>>);
 

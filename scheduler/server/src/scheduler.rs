@@ -1,4 +1,4 @@
-//! The scheduler component. It watches from the start and decides while it leads.
+//! The scheduler component. It runs its informers from the start, and schedules pods while it is the leader.
 
 use crate::leading::{Leading, lead};
 use crate::metrics::Metrics;
@@ -14,14 +14,14 @@ use tokio_util::sync::CancellationToken;
 #[derive(Clone)]
 pub struct SchedulerConfig {
     pub client: kube::Client,
-    /// The name of this candidate, such as the node's.
+    /// This instance's identity in the leader election, such as its node's name.
     pub identity: String,
     /// Only pods with this `spec.schedulerName` are scheduled.
     pub scheduler_name: String,
 }
 
 impl SchedulerConfig {
-    /// The default scheduler.
+    /// Creates the configuration for `default-scheduler`.
     pub fn new(client: kube::Client, identity: &str) -> Self {
         Self {
             client,
@@ -49,7 +49,7 @@ impl Scheduler {
     /// Registers the scheduler's metrics.
     ///
     /// # Errors
-    /// When `registry` has those of another scheduler.
+    /// Fails if `registry` already contains them.
     pub fn with_metrics(self, registry: &Registry) -> prometheus::Result<Self> {
         Ok(Self {
             metrics: Some(Metrics::new(registry)?),
@@ -57,8 +57,8 @@ impl Scheduler {
         })
     }
 
-    /// Waits for the lease and schedules while it leads, until cancelled; then releases the lease. Boxed, so that its
-    /// code is compiled once in this crate, and not again in every program and test that runs a scheduler.
+    /// Waits for the lease and schedules while it leads, until cancelled; then releases the lease. The future
+    /// is boxed so that it is compiled once, not in every crate that runs it.
     pub fn run(self, cancel: CancellationToken) -> BoxFuture<'static, ()> {
         Box::pin(self.stand_by(cancel))
     }

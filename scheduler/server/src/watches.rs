@@ -11,7 +11,7 @@ use kube::{Api, Client};
 use kubeclient::{Informer, Trouble};
 use support::Env;
 
-/// Caches, which standbys keep up to date too.
+/// The scheduler's informers. They also run in a standby.
 #[derive(Clone)]
 pub(crate) struct Watches {
     pub(crate) pods: Informer<Pod>,
@@ -93,7 +93,7 @@ impl Watches {
         );
     }
 
-    /// Why one of the caches can't be relied on.
+    /// The first problem that makes a cache unreliable, if there is one.
     pub(crate) fn trouble(&self) -> Option<Trouble> {
         let troubles = [
             self.pods.trouble(),

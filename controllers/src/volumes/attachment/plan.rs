@@ -1,7 +1,8 @@
-//! The attachments of one volume.
+//! Plans the attachments of one volume.
 //!
-//! - A volume for a single node is attached to one node at a time.
-//! - A volume isn't detached while the node has it mounted, unless the node is given up.
+//! Invariants:
+//! - A `ReadWriteOnce` volume is attached to one node at a time.
+//! - A volume isn't detached while its node has it mounted, unless the node is out of service or has long been down.
 
 use crate::action::{Action, Plan};
 use crate::object::MetaView;
@@ -16,17 +17,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Set by an administrator who knows that a node is off.
+/// The taint that an administrator sets on a node that is known to be shut down.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
-/// After this time of silence, a node's volumes count as unmounted (`maxWaitForUnmountDuration`).
+/// Volumes are force-detached from a node that hasn't been ready for this long (`maxWaitForUnmountDuration`).
 const GIVEN_UP_AFTER: SignedDuration = SignedDuration::from_mins(6);
 const LOOK_AGAIN: Duration = Duration::from_secs(60);
 
 pub struct Observed<'a> {
     pub volume: Option<Arc<PersistentVolume>>,
-    /// Of this volume.
+    /// The VolumeAttachments of this volume.
     pub attachments: Vec<Arc<VolumeAttachment>>,
-    /// Of the claim's namespace.
+    /// The pods in the namespace of the volume's PVC.
     pub pods: Vec<Arc<Pod>>,
     pub nodes: &'a dyn Fn(&str) -> Option<Arc<Node>>,
     /// Whether the driver requires volumes to be attached.
@@ -34,7 +35,7 @@ pub struct Observed<'a> {
     pub now: Timestamp,
 }
 
-/// The volume that an attachment is about.
+/// The name of the PV that an attachment refers to.
 pub fn volume_of(attachment: &VolumeAttachment) -> Option<&str> {
     attachment.spec.source.persistent_volume_name.as_deref()
 }
@@ -116,7 +117,7 @@ fn users<'a>(observed: &'a Observed<'_>) -> BTreeMap<&'a str, &'a Pod> {
         .collect()
 }
 
-/// The shortest time until an unused attachment may be removed.
+/// How long to wait before rechecking an unused attachment, or `None` if it can be deleted now.
 fn held(observed: &Observed<'_>, attachment: &VolumeAttachment) -> Option<Duration> {
     let node = (observed.nodes)(&attachment.spec.node_name)?;
     let silence = silent_since(&node).map(|since| observed.now.duration_since(since));
@@ -126,12 +127,12 @@ fn held(observed: &Observed<'_>, attachment: &VolumeAttachment) -> Option<Durati
     let name = observed.volume.as_ref().and_then(|volume| unique_name(volume));
     let status = node.status.iter();
     let mut in_use = status.flat_map(|status| status.volumes_in_use.iter().flatten());
-    // Nodes report a volume before they mount it, and until it's unmounted.
+    // A node lists a volume in `volumesInUse` from before it is mounted until it is unmounted.
     let is_in_use = name.is_some_and(|name| in_use.any(|used| *used == name));
     is_in_use.then_some(LOOK_AGAIN)
 }
 
-/// Since when the node hasn't been ready, if it isn't.
+/// When the node stopped being ready, or `None` if it is ready.
 fn silent_since(node: &Node) -> Option<Timestamp> {
     let conditions = node
         .status

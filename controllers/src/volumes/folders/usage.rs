@@ -1,5 +1,5 @@
-//! Records on a volume that a pod has run with its folder. From then on, the agent doesn't create the folder: if it is missing,
-//! data is lost, and an empty one would hide that.
+//! Marks a PV once a pod has run with its directory. From then on, the agent doesn't create the directory: if
+//! it is missing, data was lost, and an empty directory would hide that.
 
 use super::is_folder;
 use crate::action::{Action, Plan};
@@ -10,15 +10,15 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use serde_json::json;
 use std::sync::Arc;
 
-/// On volumes: the folder has existed.
+/// The PV annotation that records that a pod has used the volume's directory.
 const USED: &str = "trireme.io/folder-used";
 
-/// Whether the volume is a folder that isn't known to have been used.
+/// Whether this is a directory volume that isn't marked as used yet.
 pub fn is_unused(volume: &PersistentVolume) -> bool {
     is_folder(volume) && volume.metadata.annotation(USED).is_none()
 }
 
-/// The names of the claims that the containers of a pod have been started with.
+/// The names of the PVCs that a running or succeeded pod has mounted.
 pub fn mounted_claims(pod: &Pod) -> Vec<String> {
     let Some(spec) = pod.spec.as_ref() else {
         return Vec::new();
@@ -41,9 +41,9 @@ pub fn mounted_claims(pod: &Pod) -> Vec<String> {
         .collect()
 }
 
-/// `pods` are those of the claim's namespace.
+/// Marks the volume as used if one of `pods`, the pods of the claim's namespace, has mounted it.
 pub fn plan(claim: &PersistentVolumeClaim, volume: &PersistentVolume, pods: &[Arc<Pod>]) -> Plan {
-    // An older pod has used an earlier claim of the same name.
+    // A finished pod that is older than the claim used an earlier claim with the same name.
     let uses = |pod: &Arc<Pod>| {
         let is_current = !pod_state::is_finished(pod)
             || pod.metadata.creation_timestamp >= claim.metadata.creation_timestamp;

@@ -1,4 +1,4 @@
-//! The pods of a namespace according to the API server, listed once for all concurrent requests.
+//! Lists a namespace's pods from the API server. Concurrent callers share one request.
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::ListParams;
@@ -13,22 +13,22 @@ pub struct LivePods {
 
 #[derive(Default)]
 struct Namespace {
-    /// The number of lists that were started.
+    /// How many list requests have been started.
     begun: std::sync::atomic::AtomicU64,
-    /// The last list, and its number.
+    /// The sequence number and the result of the last list request.
     last: tokio::sync::Mutex<(u64, Vec<Arc<Pod>>)>,
 }
 
 impl LivePods {
-    /// Returns a list that was started after this call.
+    /// Returns the namespace's pods from a list request that started after this call.
     ///
     /// # Errors
-    /// When the server doesn't give it.
+    /// Fails if the list request fails.
     pub async fn of(&self, client: &Client, namespace: &str) -> Result<Vec<Arc<Pod>>, kube::Error> {
         use std::sync::atomic::Ordering::SeqCst;
         let shared = {
             let mut all = self.namespaces.lock().unwrap_or_else(PoisonError::into_inner);
-            // Most namespaces aren't requested again.
+            // Drop the entries that no caller is using, because most namespaces aren't listed again.
             all.retain(|_, shared| Arc::strong_count(shared) > 1);
             Arc::clone(all.entry(namespace.to_owned()).or_default())
         };

@@ -1,7 +1,7 @@
-//! Pods of one kind: same namespace, labels and terms on other pods.
+//! Equivalence classes of pods: pods with the same namespace, labels and inter-pod affinity terms.
 //!
-//! Pods of a controller have the same labels, so selectors are matched once for each kind instead of once for each
-//! pod. What remains is counting over nodes.
+//! The pods of a controller are alike, so selectors are matched once per class instead of once per pod. What
+//! remains is to add up the class's counts per node.
 
 use super::NodeSlot;
 use crate::pod_info::{PodAffinity, PodInfo};
@@ -17,11 +17,11 @@ pub(crate) struct Kinds {
     ids: BTreeMap<Arc<Likeness>, KindId>,
     free: Vec<KindId>,
     by_namespace: BTreeMap<String, BTreeSet<KindId>>,
-    /// Kinds with terms on other pods. Only these matter to a new pod without terms of its own.
+    /// The classes that have inter-pod affinity terms. Only these affect a new pod without terms of its own.
     with_affinity: BTreeSet<KindId>,
 }
 
-/// What pods of a kind have in common.
+/// The properties that all pods of an equivalence class share.
 #[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Likeness {
     pub(crate) namespace: String,
@@ -32,7 +32,7 @@ pub(crate) struct Likeness {
 #[derive(Debug, Default)]
 pub(crate) struct Kind {
     pub(crate) like: Arc<Likeness>,
-    /// In the order of the nodes. Entries without pods remain when pods are lifted.
+    /// The class's pod counts per node, sorted by slot. An entry stays at zero while its pods are temporarily removed.
     nodes: Vec<OnNode>,
 }
 
@@ -51,14 +51,14 @@ impl OnNode {
 }
 
 impl Kind {
-    /// The nodes that have pods of this kind.
+    /// The nodes that have pods of this class.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = &OnNode> {
         self.nodes.iter().filter(|on| on.pods > 0)
     }
 }
 
 impl Kinds {
-    /// The kind of a pod. A new kind has no pods yet.
+    /// Returns the pod's equivalence class, creating an empty one if needed.
     pub(super) fn of(&mut self, pod: &PodInfo) -> KindId {
         let like = Likeness {
             namespace: pod.namespace.clone(),
@@ -98,7 +98,7 @@ impl Kinds {
         }
     }
 
-    /// Removes what a deleted pod leaves behind: the entry of its kind for the node, and a kind without nodes.
+    /// Removes the class's entry for `node` if it has no pods left, and the class itself if that was its last entry.
     pub(super) fn clean_up(&mut self, id: KindId, node: NodeSlot) {
         let nodes = &mut self.kinds[id].nodes;
         if let Ok(index) = nodes.binary_search_by_key(&node, |on| on.node)

@@ -12,7 +12,7 @@ pub struct NodeInfo {
     pub unschedulable: bool,
     pub allocatable: Amounts,
     pub scalars: Scalars,
-    /// Sizes in bytes by name.
+    /// The sizes of the node's images in bytes, by image name.
     pub images: BTreeMap<String, i64>,
 }
 

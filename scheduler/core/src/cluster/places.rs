@@ -1,4 +1,4 @@
-//! The resources that pods use on nodes, and room kept for pods that still wait.
+//! Accounts for the resources that pods use on nodes, and for those reserved for nominated pods.
 
 use super::{Cluster, NodeSlot, PlacedPod, PodSlot};
 use crate::pod_info::PodInfo;
@@ -7,8 +7,7 @@ use crate::scores::balance;
 use std::sync::Arc;
 
 impl Cluster {
-    /// Keeps room on `node` for a pod that waits until others have left. Pods that are less important or equally
-    /// important can't use it.
+    /// Reserves resources on `node` for a nominated pod. Pods of lower or equal priority can't use them.
     pub fn promise(&mut self, pod: &Arc<PodInfo>, node: &str) {
         self.break_promise(&pod.key);
         let slot = self.occupy(Arc::clone(pod), node, true);
@@ -16,7 +15,7 @@ impl Cluster {
         self.promise_ranks.insert((pod.priority, slot));
     }
 
-    /// Releases the room kept for a pod. Does nothing if there is none.
+    /// Releases the resources reserved for a nominated pod. Does nothing if the pod isn't nominated.
     pub fn break_promise(&mut self, key: &str) {
         if let Some(slot) = self.promises.remove(key)
             && let Some(pod) = self.vacate(slot)
@@ -30,8 +29,7 @@ impl Cluster {
         Some(promise.node)
     }
 
-    /// Makes a decision for `pod` without the promises that don't affect it: its own, and those to less important
-    /// pods.
+    /// Runs `decide` without the nominations that don't apply to `pod`: its own, and those of lower-priority pods.
     pub(crate) fn with_promises_to_others<T>(
         &mut self,
         pod: &PodInfo,
@@ -48,7 +46,7 @@ impl Cluster {
         decision
     }
 
-    /// Runs `decide` on the cluster without the pods for which room is kept. Returns `None` if there are none.
+    /// Runs `look` on the cluster without any nominated pods. Returns `None` if there are none.
     pub(crate) fn without_promises<T>(&mut self, look: impl FnOnce(&Self) -> T) -> Option<T> {
         let mut lifted: Vec<PodSlot> = self.promises.values().copied().collect();
         lifted.retain(|&slot| self.lift(slot));
@@ -94,7 +92,7 @@ impl Cluster {
         true
     }
 
-    /// Ends a [`Cluster::lift`].
+    /// Restores a pod that [`Cluster::lift`] removed.
     pub(crate) fn put_back(&mut self, slot: PodSlot) {
         let Some(placed) = &self.pods[slot] else {
             return;
@@ -149,7 +147,7 @@ impl Cluster {
     }
 }
 
-/// How evenly a node is used.
+/// Scores how balanced a node's CPU and memory usage are.
 pub(super) fn evenness(has: &Amounts, used: &Amounts) -> i64 {
     balance(has, used.milli_cpu, used.memory)
 }

@@ -1,9 +1,9 @@
-//! The values of one node label, as small numbers: counting by topology becomes indexing.
+//! Maps the values of one topology label to small integer ids, so that counts per domain can be kept in arrays.
 
 use super::NodeSlot;
 use std::collections::BTreeMap;
 
-/// The number of a node without the label.
+/// The id for nodes that don't have the label.
 pub const NO_VALUE: u32 = u32::MAX;
 
 #[derive(Debug, Default)]
@@ -13,12 +13,12 @@ pub struct Topology {
 }
 
 impl Topology {
-    /// The number of the node's value, or [`NO_VALUE`].
+    /// The id of the node's label value, or [`NO_VALUE`].
     pub fn of(&self, node: NodeSlot) -> u32 {
         self.of_node.get(node).copied().unwrap_or(NO_VALUE)
     }
 
-    /// Numbers are below this.
+    /// The number of distinct values. All ids are less than this.
     #[allow(clippy::len_without_is_empty, reason = "nobody asks")]
     pub fn len(&self) -> usize {
         self.ids.len()

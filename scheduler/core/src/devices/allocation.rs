@@ -1,4 +1,4 @@
-//! What is written about the devices that were found for a claim.
+//! Builds a claim's `AllocationResult` from the devices that the search chose.
 
 use super::search::Chosen;
 use super::wants::{Want, Wanted, base};
@@ -28,7 +28,7 @@ pub(super) fn result(wanted: &Wanted<'_>, chosen: &[Chosen<'_>]) -> AllocationRe
     }
 }
 
-/// Those of the classes first, each class once; then those of the claim that concern what was chosen.
+/// Collects the device configuration: first that of each class, then the claim's entries for the chosen requests.
 fn configurations(wanted: &Wanted<'_>, chosen: &[Chosen<'_>]) -> Vec<DeviceAllocationConfiguration> {
     let mut wants: Vec<&Want<'_>> = Vec::new();
     for chosen in chosen {
@@ -73,7 +73,7 @@ fn configurations(wanted: &Wanted<'_>, chosen: &[Chosen<'_>]) -> Vec<DeviceAlloc
     all
 }
 
-/// The nodes that reach all devices; `None` when every node does. Source: `createNodeSelector` (1.36).
+/// Selects the nodes that can access all chosen devices; `None` if every node can. Source: `createNodeSelector` (1.36).
 fn node_selector(chosen: &[Chosen<'_>]) -> Option<NodeSelector> {
     let mut term = NodeSelectorTerm::default();
     for chosen in chosen {

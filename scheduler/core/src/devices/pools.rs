@@ -1,8 +1,8 @@
-//! Pools of devices, as drivers publish them in slices.
+//! Pools of devices, as drivers publish them in ResourceSlices.
 //!
-//! A driver that changes a pool publishes all its slices with a higher generation, and says how many there are. So a pool
-//! counts only when all slices of its newest generation are there. Follows `structured/internal/stable/pools_stable.go`
-//! (1.36).
+//! A driver that changes a pool publishes all its slices with a higher generation, and says how many there
+//! are. So a pool is usable only when all slices of its newest generation have been seen. Follows
+//! `structured/internal/stable/pools_stable.go` (1.36).
 
 use crate::selector::{Labels, NodeTerms};
 use k8s_openapi::api::core::v1::NodeSelector;
@@ -30,9 +30,9 @@ pub(super) struct Pools {
     /// The slices of each pool by name, of all generations.
     pools: BTreeMap<PoolId, BTreeMap<String, Slice>>,
     pool_of: BTreeMap<String, PoolId>,
-    /// How many slices of a pool are for one node only, by node.
+    /// For each node, how many node-local slices each pool has on it.
     of_node: BTreeMap<String, BTreeMap<PoolId, usize>>,
-    /// How many slices of a pool may be for any node.
+    /// How many slices of each pool aren't local to one node.
     elsewhere: BTreeMap<PoolId, usize>,
 }
 
@@ -40,7 +40,7 @@ pub(super) struct Pools {
 pub(super) struct Slice {
     pub(super) object: Arc<ResourceSlice>,
     place: Place,
-    /// Where each device is, if the slice leaves that to them.
+    /// The nodes that can access each device, if the slice uses `perDeviceNodeSelection`.
     places: Vec<Place>,
 }
 
@@ -108,32 +108,32 @@ impl Slice {
     }
 }
 
-/// A device of one node.
+/// A device that is accessible from the node being searched.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Candidate<'a> {
     pub(super) pool: &'a PoolId,
-    /// The name of its slice, and its place there.
+    /// The name of the device's slice, and the device's index in it.
     pub(super) at: (&'a str, usize),
     pub(super) slice: &'a Slice,
     pub(super) device: &'a Device,
 }
 
-/// What a pool has for one node.
+/// The devices of a pool that are accessible from one node.
 #[derive(Debug)]
 pub(super) struct NodePool<'a> {
     pub(super) id: &'a PoolId,
     pub(super) state: PoolState,
     pub(super) devices: Vec<Candidate<'a>>,
-    /// All slices of the newest generation, also those for other nodes.
+    /// All slices of the newest generation, including those for other nodes.
     pub(super) slices: Vec<&'a Slice>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PoolState {
     Complete,
-    /// Its driver is about to publish the rest.
+    /// The driver hasn't published all slices of the newest generation yet.
     Incomplete,
-    /// Two devices have one name, or devices use counters that aren't there.
+    /// Two devices have the same name, or a device consumes a counter that isn't defined.
     Invalid,
 }
 
@@ -190,7 +190,7 @@ impl Pools {
     }
 }
 
-/// `None` when the pool has nothing for the node.
+/// The pool as seen from one node, or `None` if the node can access none of its devices.
 fn pool_for<'a>(
     id: &'a PoolId,
     slices: &'a BTreeMap<String, Slice>,

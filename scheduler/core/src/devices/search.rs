@@ -17,15 +17,16 @@ use quantity::Quantity;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-/// `AllocationResultsMaxSize`: a claim has no more devices than this.
+/// The most devices that one claim can have (`AllocationResultsMaxSize`).
 const MAX_DEVICES: usize = 32;
-/// The devices for all claims of a pod. The search recurses for each of them.
+/// The most devices for all claims of a pod. It bounds the recursion depth of the search.
 const MAX_POD_DEVICES: usize = 256;
-/// Devices and alternatives that are tried before the search on a node is given up. Upstream gives up after 10 s a node.
+/// How many devices and alternatives are tried on one node before the search fails. Upstream times out after 10 s.
 const MAX_STEPS: u32 = 20_000;
-/// Every node gets this many steps, so that long searches elsewhere don't hide an easy solution.
+/// This many steps per node don't count against the shared budget, so that long searches on other nodes can't
+/// hide an easy solution.
 const FREE_STEPS: u32 = 64;
-/// Further steps may look at this many devices, on all nodes together.
+/// The search budget that all nodes share, counted in devices examined.
 pub(super) const SHARED_EFFORT: usize = 2_000_000;
 
 pub(super) struct Search<'a> {
@@ -37,7 +38,7 @@ pub(super) struct Search<'a> {
     effort: &'a Cell<usize>,
 }
 
-/// A device for a request of the claim with this index.
+/// A device chosen for a request. `claim` is the index of the request's claim.
 #[derive(Clone, Copy)]
 pub(super) struct Chosen<'a> {
     pub(super) claim: usize,
@@ -45,7 +46,7 @@ pub(super) struct Chosen<'a> {
     pub(super) candidate: Candidate<'a>,
 }
 
-/// Where the search stands: the claim and its request.
+/// The position of the search: the index of a claim, and of a request in it.
 #[derive(Clone, Copy)]
 struct At {
     claim: usize,
@@ -70,10 +71,10 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// An allocation for each claim, in their order.
+    /// Returns an allocation for each claim, in order.
     ///
     /// # Errors
-    /// Why the node doesn't have them.
+    /// Returns the reason why the node can't satisfy the claims.
     pub(super) fn run(mut self) -> Result<Vec<AllocationResult>, Reason> {
         if self.next(At { claim: 0, request: 0 })? {
             let claims = self.wanted.iter().enumerate();
@@ -115,7 +116,7 @@ impl<'a> Search<'a> {
         Ok(false)
     }
 
-    /// Accounts for one look at all devices of the node.
+    /// Charges one pass over the node's devices to the search budget. Fails if the budget is exhausted.
     fn step(&mut self) -> Result<(), Reason> {
         self.steps += 1;
         if self.steps <= FREE_STEPS {
@@ -262,7 +263,7 @@ impl<'a> Search<'a> {
         pool.is_some_and(|devices| devices.contains_key(device))
     }
 
-    /// Whether the counters that the device uses have enough left.
+    /// Whether the shared counters that the device consumes have enough capacity left.
     fn has_counters(&self, candidate: &Candidate<'_>) -> bool {
         let needs = candidate.device.consumes_counters.as_deref().unwrap_or_default();
         if needs.is_empty() {
@@ -316,7 +317,7 @@ impl<'a> Search<'a> {
             let (name, same) = match (&constraint.match_attribute, &constraint.distinct_attribute) {
                 (Some(name), _) => (name, true),
                 (None, Some(name)) => (name, false),
-                // An attribute type of a later release. Nothing matches it.
+                // An unknown constraint type, from a later Kubernetes release, matches nothing.
                 (None, None) => return false,
             };
             let Some(value) = attribute(candidate, name) else {
@@ -333,7 +334,7 @@ fn amount(text: &str) -> Quantity {
     text.trim().parse().unwrap_or_default()
 }
 
-/// By its full name, or by its own where the domain is the driver's.
+/// Looks up an attribute by its qualified name, or by its bare name if the domain is the driver's.
 fn attribute<'a>(candidate: &Candidate<'a>, name: &str) -> Option<&'a DeviceAttribute> {
     let attributes = candidate.device.attributes.as_ref()?;
     attributes.get(name).or_else(|| {
@@ -342,7 +343,7 @@ fn attribute<'a>(candidate: &Candidate<'a>, name: &str) -> Option<&'a DeviceAttr
     })
 }
 
-/// Whether a taint lets the device be allocated.
+/// Whether a taint permits allocating the device: its effect doesn't forbid that, or it is tolerated.
 fn is_harmless(taint: &DeviceTaint, tolerations: &[DeviceToleration]) -> bool {
     let tolerates = |toleration: &DeviceToleration| {
         let same = |wanted: &Option<String>, has: &str| {

@@ -1,19 +1,18 @@
-//! Selectors in CEL, and their results for each device.
+//! Evaluates CEL device selectors, and caches the results.
 //!
-//! An expression is compiled once, and evaluated once for each device until the driver publishes the device again.
-//! Thousands of nodes can then be compared without evaluating anything.
+//! An expression is compiled once, and evaluated once for each device until the driver publishes the device
+//! again. Thousands of nodes can then be compared without evaluating anything.
 
 use super::pools::Pools;
 use apiserver_cel::{Attribute, Device, Env, Program, Run, SELECTOR_BUDGET, device_env};
 use k8s_openapi::api::resource::v1::{Device as Published, DeviceAttribute};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The number of cached expressions. Clusters have a handful; more than this means that somebody generates new ones
-/// all the time.
+/// The most expressions that are cached. Clusters normally have a handful; the limit guards against generated ones.
 const MAX_EXPRESSIONS: usize = 500;
-/// The CEL cost of one attempt to schedule a pod. The next attempt continues with the remaining devices.
+/// The CEL cost budget of one scheduling attempt. The next attempt continues with the remaining devices.
 const ATTEMPT_BUDGET: u64 = 10 * SELECTOR_BUDGET;
-/// The cost of presenting a device to an expression.
+/// The fixed cost that is charged for each evaluation on a device.
 const DEVICE_COST: u64 = 20;
 const NOT_EVALUATED: &str = "not evaluated, because the pod's selectors are too many or too costly";
 
@@ -26,7 +25,7 @@ pub(super) struct Selectors {
 #[derive(Debug)]
 struct Judge {
     program: Result<Program, String>,
-    /// By the name of the slice, in the order of its devices.
+    /// The results by slice name, in the order of the slice's devices.
     verdicts: BTreeMap<String, Vec<Verdict>>,
 }
 
@@ -34,7 +33,7 @@ struct Judge {
 pub(super) type Verdict = Result<bool, String>;
 
 impl Selectors {
-    /// Evaluates the expressions of one pod for every device for which this hasn't been done, as far as the limits allow.
+    /// Evaluates a pod's expressions for all devices without a cached result, until the budget runs out.
     pub(super) fn judge<'a>(&mut self, expressions: impl Iterator<Item = &'a str>, pools: &Pools) {
         let mut wanted = BTreeSet::new();
         for expression in expressions {
@@ -54,7 +53,7 @@ impl Selectors {
             .filter(|(expression, _)| wanted.contains(expression.as_str()))
             .collect();
         let mut spent = 0;
-        // Slice by slice, so that some nodes can be chosen even if the budget runs out.
+        // Evaluate slice by slice, so that some nodes have complete results even if the budget runs out.
         for (name, slice) in pools.slices() {
             for (_, judge) in &mut judges {
                 let Ok(program) = &judge.program else { continue };
@@ -90,8 +89,10 @@ impl Selectors {
         }
     }
 
+    /// Returns the cached result of an expression for a device.
+    ///
     /// # Errors
-    /// When the expression has no value for the device, or was never asked.
+    /// Fails if the expression didn't compile, failed on the device, or wasn't evaluated for it.
     pub(super) fn selects(&self, expression: &str, (slice, index): (&str, usize)) -> Result<bool, &str> {
         let judge = self.by_expression.get(expression).ok_or(NOT_EVALUATED)?;
         if let Err(error) = &judge.program {

@@ -7,19 +7,19 @@ use k8s_openapi::api::resource::v1::{
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// `FirstAvailableDeviceRequestMaxSize`: the first of a list counts this much.
+/// The score of the first alternative in a `firstAvailable` list (`FirstAvailableDeviceRequestMaxSize`).
 const MOST_PREFERRED: usize = 8;
 
-/// A claim that has no devices yet.
+/// A claim that isn't allocated yet.
 #[derive(Debug)]
 pub(super) struct Wanted<'a> {
-    /// `namespace/name`.
+    /// The claim's `namespace/name`.
     pub(super) key: String,
     pub(super) claim: &'a ResourceClaim,
     pub(super) requests: Vec<Request<'a>>,
 }
 
-/// One request: its alternatives, the most preferred one first. Most have one.
+/// A device request with its alternatives in order of preference. Most requests have only one.
 #[derive(Debug)]
 pub(super) struct Request<'a> {
     pub(super) options: Vec<Want<'a>>,
@@ -27,7 +27,7 @@ pub(super) struct Request<'a> {
 
 #[derive(Debug)]
 pub(super) struct Want<'a> {
-    /// As results name it: `gpu`, or `gpu/large` for one of several alternatives.
+    /// The name in allocation results: `gpu`, or `gpu/large` for a subrequest.
     pub(super) name: String,
     pub(super) class: &'a DeviceClass,
     selectors: &'a [DeviceSelector],
@@ -46,7 +46,7 @@ pub(super) enum Amount {
 
 impl<'a> Wanted<'a> {
     /// # Errors
-    /// When the claim asks for something that isn't there or isn't known.
+    /// Fails if a request names a missing device class, or has an unknown type or allocation mode.
     pub(super) fn new(
         key: String,
         claim: &'a ResourceClaim,
@@ -127,14 +127,15 @@ impl<'a> Wanted<'a> {
 }
 
 impl<'a> Want<'a> {
-    /// Selectors with whose they are, as errors say it: those of the class first.
+    /// The CEL expressions of the class, then of the request. Each comes with its class, if any, and its
+    /// index, for error messages.
     pub(super) fn selectors(&self) -> impl Iterator<Item = (Option<&'a DeviceClass>, usize, &'a str)> {
         let class = self.class;
         let of_class = class.spec.selectors.iter().flatten().enumerate();
         let of_class = of_class.map(move |(index, selector)| (Some(class), index, selector));
         let own = self.selectors.iter().enumerate();
         let own = own.map(|(index, selector)| (None, index, selector));
-        // A selector without an expression is of a kind that a later release may define. It selects nothing.
+        // A selector without a CEL expression is of an unknown, later type. It selects nothing.
         of_class.chain(own).map(|(class, index, selector)| {
             let expression = selector.cel.as_ref().map(|cel| cel.expression.as_str());
             (class, index, expression.unwrap_or("false"))
@@ -142,12 +143,12 @@ impl<'a> Want<'a> {
     }
 }
 
-/// `gpu` of `gpu/large`.
+/// The name of a subrequest's parent request: `gpu` for `gpu/large`.
 pub(super) fn base(request: &str) -> &str {
     request.split_once('/').map_or(request, |(base, _)| base)
 }
 
-/// Every expression that decides about devices for the claim.
+/// All CEL expressions of the claim's requests and their device classes.
 pub(super) fn expressions<'a>(
     claim: &'a ResourceClaim,
     classes: &'a BTreeMap<String, Arc<DeviceClass>>,
@@ -170,7 +171,7 @@ fn requests(claim: &ResourceClaim) -> impl Iterator<Item = &DeviceRequest> {
     devices.flat_map(|devices| devices.requests.iter().flatten())
 }
 
-/// A request or one of its alternatives: both have almost the same fields.
+/// The fields that an exact request and a subrequest have in common.
 struct Asked<'a> {
     name: String,
     class: &'a str,

@@ -1,39 +1,39 @@
-//! Writes a decision about a claim, even if the claim has changed in the meantime.
+//! Computes the writes that allocate and reserve a claim, which may have changed since the decision.
 //!
-//! Each step looks at the current claim. So a step whose response was lost is recognized as done, and a claim that
-//! somebody else allocated or deleted is left alone.
+//! Each step looks at the current claim. So a step whose response was lost is recognized as done, and a claim
+//! that somebody else allocated or deleted is left alone.
 
 use super::{DEVICE_FINALIZER, allocation_of};
 use crate::pod_info::PodInfo;
 use k8s_openapi::api::resource::v1::{AllocationResult, ResourceClaim, ResourceClaimConsumerReference};
 use std::collections::BTreeSet;
 
-/// What a decision means for one claim of the pod.
+/// The change that one ResourceClaim needs before its pod is bound.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClaimAction {
-    /// `namespace/name`.
+    /// The claim's `namespace/name`.
     pub claim: String,
     pub uid: String,
-    /// For a claim that has no devices yet.
+    /// The allocation to write, or `None` if the claim is already allocated.
     pub allocation: Option<AllocationResult>,
 }
 
 /// The next write for a claim.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ClaimWrite {
-    /// Everything is written.
+    /// No further write is needed.
     Done,
-    /// Replace the claim, whose status stays as it is.
+    /// Update the claim itself, to add the finalizer.
     Claim(Box<ResourceClaim>),
-    /// Replace its status.
+    /// Update the claim's status.
     Status(Box<ResourceClaim>),
 }
 
 impl ClaimAction {
-    /// The next write that gives the claim its devices and reserves it for `pod`. Source: `bindClaim` (1.36).
+    /// The next write that allocates the claim and reserves it for `pod`. Source: `bindClaim` (1.36).
     ///
     /// # Errors
-    /// When somebody else changed the claim so that the decision is void.
+    /// Fails if someone else has deleted, allocated or deallocated the claim.
     pub fn next(&self, current: &ResourceClaim, pod: &PodInfo) -> Result<ClaimWrite, String> {
         let claim = &self.claim;
         if current.metadata.uid.as_deref() != Some(&self.uid) || current.metadata.deletion_timestamp.is_some()
@@ -75,7 +75,7 @@ impl ClaimAction {
         Ok(ClaimWrite::Status(next))
     }
 
-    /// The claim without its reservation for a pod that wasn't bound. It keeps its devices for the next attempt.
+    /// The write that removes the reservation of a pod that wasn't bound. The allocation stays for the next attempt.
     pub fn undo(&self, current: &ResourceClaim, pod: &PodInfo) -> ClaimWrite {
         if !users(current).any(|user| user.uid == pod.uid) {
             return ClaimWrite::Done;

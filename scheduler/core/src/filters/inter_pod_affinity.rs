@@ -1,4 +1,4 @@
-//! InterPodAffinity, the terms that must hold: the pod's own and those of pods already there.
+//! The InterPodAffinity filter: checks the required terms of the pod and of existing pods.
 //!
 //! Follows upstream's `interpodaffinity/filtering.go`.
 
@@ -9,11 +9,11 @@ use crate::selector::Labels;
 use std::collections::BTreeMap;
 
 pub(crate) struct AffinityState {
-    /// For each topology key, the values at which an existing pod refuses the new one.
+    /// For each topology key, the domains from which an existing pod's anti-affinity excludes the new pod.
     refused: BTreeMap<String, Vec<bool>>,
-    /// For each required term, its topology and the pods that match all terms, by value.
+    /// For each required affinity term, its topology key and, per domain, the number of pods that match all terms.
     required: Vec<(String, Vec<i64>)>,
-    /// For each required anti term, its topology and whether a pod matches, by value.
+    /// For each required anti-affinity term, its topology key and, per domain, whether a matching pod is there.
     anti: Vec<(String, Vec<bool>)>,
     /// Whether this is the first pod of a group that should run together. It may start anywhere.
     starts_group: bool,

@@ -1,4 +1,4 @@
-//! NodeResourcesFit: what is left on a node covers what the pod asks for.
+//! The NodeResourcesFit filter: checks that a node's free resources cover the pod's requests.
 
 use crate::cluster::{Cluster, NodeInfo, NodeSlot};
 use crate::diagnosis::{Reason, Shortage};
@@ -8,7 +8,7 @@ pub(super) fn check(cluster: &Cluster, slot: NodeSlot, node: &NodeInfo, pod: &Po
     let has = &cluster.allocatable[slot];
     let used = &cluster.requested[slot];
     let asks = &pod.requests;
-    // A pod that asks for none of a resource fits even where that resource is overdrawn.
+    // A pod that doesn't request a resource fits even if that resource is overcommitted.
     let lacks = |asks: i64, used: i64, has: i64| asks > 0 && asks > has - used;
     let cpu = lacks(asks.milli_cpu, used.milli_cpu, has.milli_cpu);
     let memory = lacks(asks.memory, used.memory, has.memory);

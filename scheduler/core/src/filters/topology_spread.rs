@@ -1,4 +1,4 @@
-//! PodTopologySpread, the constraints that must hold.
+//! The PodTopologySpread filter: checks the `DoNotSchedule` constraints.
 //!
 //! Follows upstream's `podtopologyspread/filtering.go`.
 
@@ -11,10 +11,10 @@ pub(super) struct SpreadState(Vec<Constraint>);
 struct Constraint {
     topology_key: String,
     max_skew: i64,
-    /// Matching pods by value of the topology; `None` for values without a node that counts.
+    /// The number of matching pods per domain; `None` for domains without an eligible node.
     counts: Vec<Option<i64>>,
     least: i64,
-    /// 1 when the pod itself matches.
+    /// 1 if the incoming pod matches the constraint's selector, otherwise 0.
     own: i64,
 }
 

@@ -1,10 +1,10 @@
-//! Affinity between pods, compiled.
+//! Compiled inter-pod affinity and anti-affinity.
 
 use crate::selector::{Labels, Selector};
 use k8s_openapi::api::core::v1::{Affinity, PodAffinityTerm};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Terms on other pods; the preferred ones carry a weight, negative for anti-affinity.
+/// A pod's inter-pod affinity terms. Preferred terms have a weight, which is negative for anti-affinity.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PodAffinity {
     pub required: Vec<AffinityTerm>,
@@ -12,18 +12,18 @@ pub struct PodAffinity {
     pub preferred: Vec<(i64, AffinityTerm)>,
 }
 
-/// The pods that a term selects, and the topology that it concerns.
+/// An inter-pod affinity term: the pods that it selects, and its topology key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AffinityTerm {
     namespaces: BTreeSet<String>,
     namespace_selector: Option<Selector>,
-    /// `None` selects no pod.
+    /// The term's label selector; `None` selects no pod.
     selector: Option<Selector>,
     pub topology_key: String,
 }
 
 impl PodAffinity {
-    /// `namespace` and `labels` are those of the pod that has the terms.
+    /// Compiles the terms of a pod that has this `namespace` and these `labels`.
     pub fn compile(affinity: &Affinity, namespace: &str, labels: &Labels) -> Self {
         let compile = |term: &PodAffinityTerm| AffinityTerm::compile(term, namespace, labels);
         let mut compiled = Self::default();
@@ -65,7 +65,7 @@ impl PodAffinity {
             .chain(self.preferred.iter().map(|(_, term)| term))
     }
 
-    /// The topologies of all terms.
+    /// The topology keys of all terms.
     pub fn topology_keys(&self) -> impl Iterator<Item = &str> {
         self.terms().map(|term| term.topology_key.as_str())
     }
@@ -87,7 +87,7 @@ impl AffinityTerm {
             }
         }
         let mut namespaces: BTreeSet<String> = term.namespaces.iter().flatten().cloned().collect();
-        // Without names and without a namespace selector, the term concerns the pod's own namespace.
+        // A term without `namespaces` and `namespaceSelector` applies to the pod's own namespace.
         if namespaces.is_empty() && term.namespace_selector.is_none() {
             namespaces.insert(namespace.to_owned());
         }

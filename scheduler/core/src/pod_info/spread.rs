@@ -1,9 +1,9 @@
-//! Topology spread constraints, compiled.
+//! Compiled topology spread constraints.
 
 use crate::selector::{Labels, Selector};
 use k8s_openapi::api::core::v1::TopologySpreadConstraint;
 
-/// Whether the pod's own node rules decide which nodes count.
+/// Whether node affinity or taints limit the nodes that a constraint counts (`nodeAffinityPolicy`, `nodeTaintsPolicy`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodePolicy {
     Honor,
@@ -14,7 +14,7 @@ pub enum NodePolicy {
 pub struct SpreadConstraint {
     pub max_skew: i64,
     pub topology_key: String,
-    /// `DoNotSchedule`, as opposed to `ScheduleAnyway`.
+    /// Whether `whenUnsatisfiable` is `DoNotSchedule` rather than `ScheduleAnyway`.
     pub hard: bool,
     pub selector: Selector,
     /// A constraint without a selector counts no pod.
@@ -48,7 +48,7 @@ impl SpreadConstraint {
         }
     }
 
-    /// The constraints that pods of a Service or controller have without asking (upstream:
+    /// The default constraints for pods of a Service or controller (upstream:
     /// `podtopologyspread.systemDefaultConstraints`).
     pub fn system_defaults(selector: &Selector) -> [Self; 2] {
         let soft = |topology_key: &str, max_skew| Self {

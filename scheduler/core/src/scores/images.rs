@@ -1,4 +1,4 @@
-//! ImageLocality: a node that has the images already starts the pod sooner.
+//! ImageLocality: prefers nodes that already have the pod's images.
 //!
 //! Follows upstream's `imagelocality/image_locality.go`, thresholds included.
 

@@ -1,4 +1,4 @@
-//! InterPodAffinity, the terms that should hold: the pod's own and those of pods already there.
+//! The InterPodAffinity score: weighs the preferred terms of the pod, and the terms of existing pods.
 //!
 //! Follows upstream's `interpodaffinity/scoring.go`.
 
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 /// The weight of a required affinity of an existing pod that the new pod satisfies.
 const HARD_AFFINITY_WEIGHT: i64 = 1;
 
-/// `None` when no term applies.
+/// Scores `nodes`, or returns `None` if no term applies.
 pub(super) fn score(cluster: &Cluster, pod: &PodInfo, nodes: &[NodeSlot]) -> Option<Vec<i64>> {
     let mut values: BTreeMap<&str, Vec<i64>> = BTreeMap::new();
     for (weight, term) in &pod.affinity.preferred {

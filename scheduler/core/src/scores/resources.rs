@@ -20,7 +20,7 @@ pub(super) fn least_allocated(cluster: &Cluster, slot: NodeSlot, pod: &PodInfo) 
             // Floating-point division is much faster, and exact below 2^52.
             Some(scaled) if scaled < 1 << 52 => (scaled as f64 / has as f64) as i64,
             Some(scaled) => scaled / has,
-            // More than 80 petabytes.
+            // The product overflows above about 80 PiB, so divide first.
             None => (has - used) / (has / MAX_SCORE),
         }
     };
@@ -29,8 +29,8 @@ pub(super) fn least_allocated(cluster: &Cluster, slot: NodeSlot, pod: &PodInfo) 
     i64::midpoint(cpu, memory)
 }
 
-/// The closer the pod brings the used fractions of CPU and memory to each other, the higher the score. `None` for a
-/// pod without requests. Source: `balancedResourceScorer` (1.36).
+/// The closer the pod brings the used fractions of CPU and memory to each other, the higher the score. The
+/// score is 0 for a pod without requests. Source: `balancedResourceScorer` (1.36).
 pub(super) fn balanced(cluster: &Cluster, slot: NodeSlot, pod: &PodInfo) -> i64 {
     if pod.requests.milli_cpu == 0 && pod.requests.memory == 0 {
         return 0;

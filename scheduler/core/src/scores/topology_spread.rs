@@ -1,4 +1,4 @@
-//! PodTopologySpread, the constraints that should hold.
+//! The PodTopologySpread score: weighs the `ScheduleAnyway` constraints.
 //!
 //! Follows upstream's `podtopologyspread/scoring.go`.
 
@@ -7,7 +7,7 @@ use crate::cluster::{Cluster, NO_VALUE, NodeSlot};
 use crate::filters::counts_node;
 use crate::pod_info::{PodInfo, SpreadConstraint};
 
-/// `None` when no constraint applies.
+/// Scores `nodes`, or returns `None` if no constraint applies.
 pub(super) fn score(
     cluster: &Cluster,
     pod: &PodInfo,
@@ -28,7 +28,7 @@ pub(super) fn score(
             .topology(&constraint.topology_key)
             .map_or(NO_VALUE, |topology| topology.of(slot))
     };
-    // Default constraints don't ask for every label; explicit ones do.
+    // With explicit constraints, nodes that lack a topology label are ignored. With default constraints, they aren't.
     let ignored: Vec<bool> = nodes
         .iter()
         .map(|&slot| !uses_defaults && constraints.iter().any(|c| value(c, slot) == NO_VALUE))
@@ -45,7 +45,7 @@ pub(super) fn score(
                 *seen = true;
             }
         }
-        // Larger topologies weigh more, by the logarithm of their size.
+        // A constraint's weight grows with the logarithm of its number of domains.
         let size = seen.iter().filter(|&&seen| seen).count();
         let weight = ((size + 2) as f64).ln();
         for (sum, &slot) in sums.iter_mut().zip(nodes) {

@@ -10,7 +10,7 @@ use kubeclient::{Change, Changes, is_unreadable};
 use scheduler_core::{Claim, Class, Limits, NodeInfo, Plugins, PodInfo, Volume};
 use std::sync::Arc;
 
-/// Watches whose changes require a reaction. The others are only read.
+/// The watches whose events the loop handles. The other informers are only used as caches.
 pub(super) struct Subscriptions {
     pods: Changes<Pod>,
     nodes: Changes<Node>,
@@ -62,7 +62,7 @@ impl Subscriptions {
 }
 
 impl Leading {
-    /// Nodes and volumes come before the pods that may need them.
+    /// Applies all pending watch events. Nodes and volumes come before the pods that may need them.
     pub(super) fn take_in(&mut self, changes: &mut Subscriptions) {
         while let Some(change) = self.suspects.next(&mut changes.namespaces) {
             let labels = change
@@ -144,7 +144,7 @@ impl Leading {
     fn node_changed(&mut self, change: &Change<Node>) {
         let Some(node) = change.new.as_ref().filter(|node| !is_unreadable(&node.metadata)) else {
             self.cluster.remove_node(&change.key);
-            // Fewer domains to spread over, and pods that no longer stand in the way of others.
+            // Removing a node may remove a topology domain, or pods that blocked others by anti-affinity.
             self.wake(Plugins::POD_TOPOLOGY_SPREAD.with(Plugins::INTER_POD_AFFINITY));
             return;
         };

@@ -1,4 +1,4 @@
-//! Keeps a term going after a panic. The view of the cluster may be half changed, so it is built again.
+//! Restarts the scheduling loop after a panic. The cluster cache may be inconsistent then, so it is rebuilt.
 
 use super::suspects::Suspects;
 use super::{Leading, MAX_BINDINGS};
@@ -7,19 +7,19 @@ use crate::pulse::Pulse;
 use std::time::Duration;
 use support::panics;
 
-/// Keeps a panic that repeats from flooding the API server with lists.
+/// The delay before a restart, so that repeated panics don't flood the API server with list requests.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// Schedules until dropped. `start` gives a loop with an empty view.
+/// Schedules pods until dropped. `start` creates a scheduling loop with an empty cache.
 pub(crate) async fn lead(start: impl Fn() -> Leading, pulse: &Pulse) {
     let mut suspects = Suspects::default();
     loop {
         let mut leading = Leading { suspects, ..start() };
-        // It ends only with a panic, in the loop or in one of its bindings.
+        // The loop only ends with a panic, in itself or in one of its bindings.
         let _panicked = panics::contained("scheduling cycle", leading.run(pulse)).await;
         suspects = std::mem::take(&mut leading.suspects);
         suspects.blame();
-        // Bindings that have been sent must arrive before the next list, or their room would be given away twice.
+        // Wait for in-flight bindings before listing pods again, or their resources could be assigned twice.
         let places = leading.places.clone();
         let _all = tokio::time::timeout(BIND_TIMEOUT, places.acquire_many(MAX_BINDINGS as u32)).await;
         drop(leading);

@@ -1,23 +1,23 @@
-//! The objects on which the scheduler has panicked. They are set aside, so that all others are still scheduled.
+//! Tracks the objects that made the scheduler panic. They are skipped, so that other pods are still scheduled.
 
 use kubeclient::{Change, Changes};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A pod gets another attempt after this time, because the cause may have been another object. Each panic costs a list
-/// of all objects.
+/// A pod that caused a panic is retried after this time, because another object may have been at fault. The
+/// delay is long because each panic forces a relist of all objects.
 const SET_ASIDE: Duration = Duration::from_secs(300);
 
 /// What the scheduler is working on.
 pub(super) enum Subject {
-    /// It adds this version of an object to its view.
+    /// The scheduler is adding this version of an object to its cache.
     Change {
         key: String,
         uid: Option<String>,
         version: Option<String>,
     },
-    /// It schedules or binds a pod.
+    /// The scheduler is scheduling or binding this pod.
     Pod { key: String, uid: String },
 }
 
@@ -33,9 +33,9 @@ impl Subject {
 #[derive(Default)]
 pub(super) struct Suspects {
     pub(super) current: Option<Subject>,
-    /// By uid, the version that is left out of the view.
+    /// The resourceVersion to skip for each object, by uid.
     versions: BTreeMap<Option<String>, Option<String>>,
-    /// By uid, when a pod was set aside.
+    /// When each pod caused a panic, by uid.
     pods: BTreeMap<String, Instant>,
 }
 
