@@ -170,7 +170,9 @@ impl Controller for GarbageCollector {
             // Only plans that need all dependents wait, so that one resource that can't be listed doesn't
             // stop all collection.
             if !is_complete && plan::needs_all_dependents(&observed) {
-                return Err(SyncError::Other("metadata is still being listed".into()));
+                return Err(SyncError::Other(
+                    "the garbage collector's caches haven't synced yet".into(),
+                ));
             }
             let mut plan = plan::plan(&observed);
             if unseen {

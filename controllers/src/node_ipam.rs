@@ -26,7 +26,8 @@ pub struct ClusterRange {
 
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "not an IPv4 range that holds parts of /{node_prefix}, perhaps with an IPv6 range that holds as many of /64: {text}"
+    "invalid cluster CIDR {text}: expected an IPv4 CIDR with 1 to 65536 /{node_prefix} subnets, \
+     optionally followed by a comma and an IPv6 CIDR with at least as many /64 subnets"
 )]
 pub struct BadRange {
     text: String,

@@ -94,7 +94,10 @@ pub(crate) fn controllers(
                     Arc::new(NodeIpamController::new(informers, range))
                 });
             }
-            Err(error) => tracing::error!(error = &error as &dyn std::error::Error, "no ranges for nodes"),
+            Err(error) => tracing::error!(
+                error = &error as &dyn std::error::Error,
+                "invalid pod CIDR; node IPAM is off"
+            ),
         }
     }
     chosen.add("node-lifecycle-controller", || {
@@ -129,7 +132,7 @@ pub(crate) fn controllers(
             }),
             Err(error) => tracing::error!(
                 error = &error as &dyn std::error::Error,
-                "requests won't be signed"
+                "failed to load the signing CA; CSRs won't be signed"
             ),
         }
     }

@@ -55,7 +55,7 @@ impl NodeUsage {
     ) -> Result<Samples, String> {
         if !matches!(resource, "cpu" | "memory") {
             return Err(format!(
-                "unable to get metrics for resource {resource}: nodes tell cpu and memory only"
+                "unable to get metrics for resource {resource}: nodes report only cpu and memory"
             ));
         }
         let nodes: BTreeSet<String> = pods.iter().map(|pod| pod_state::node(pod).to_owned()).collect();

@@ -348,7 +348,7 @@ fn named(resource: &str, kind: &str, target: &MetricTarget) -> String {
 fn samples(reading: &Result<Reading, String>) -> Result<super::metrics::Samples, String> {
     match reading {
         Ok(Reading::Pods(samples)) => Ok(samples.clone()),
-        Ok(Reading::Value(_)) => Err("no metrics of pods".to_owned()),
+        Ok(Reading::Value(_)) => Err("expected per-pod metrics, got a single value".to_owned()),
         Err(error) => Err(error.clone()),
     }
 }
@@ -393,7 +393,7 @@ fn of_value(
 ) -> Result<(Proposal, MetricValueStatus), String> {
     let value = match reading {
         Ok(Reading::Value(value)) => *value,
-        Ok(Reading::Pods(_)) => return Err("no metric of an object".to_owned()),
+        Ok(Reading::Pods(_)) => return Err("expected a single value, got per-pod metrics".to_owned()),
         Err(error) => return Err(error.clone()),
     };
     if let Some(each) = &target.average_value {

@@ -182,7 +182,7 @@ impl Monitor {
                 });
                 if let Err(error) = handled {
                     let (kind, key) = (&resource.kind, &change.key);
-                    tracing::error!(kind, key, %error, "failed to handle a change");
+                    tracing::error!(kind, key, %error, "failed to handle a watch event");
                 }
             }
         });

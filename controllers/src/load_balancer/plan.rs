@@ -78,7 +78,7 @@ pub fn plan(observed: &Observed) -> Plan {
     } else if !conflicts.is_empty() {
         ("False", "PortConflict", conflicts.join("; "))
     } else {
-        let text = "no node is ready to serve it".to_owned();
+        let text = "no node is ready to serve the Service".to_owned();
         ("False", "NoNode", text)
     };
     let same = mark(service).is_some_and(|mark| mark.status == status && mark.message == message);

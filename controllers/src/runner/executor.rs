@@ -32,7 +32,7 @@ const MESSAGE_CHARS: usize = 4096;
 #[derive(Debug, thiserror::Error)]
 pub enum ExecuteError {
     /// The plan was based on an outdated view.
-    #[error("outdated: {0}")]
+    #[error("the plan is outdated: {0}")]
     Stale(String),
     /// The namespace is being deleted, so there is nothing to do in it any more.
     #[error("namespace terminating")]
@@ -41,7 +41,7 @@ pub enum ExecuteError {
     Refused(Box<Status>),
     #[error("request failed")]
     Transport(#[source] kube::Error),
-    #[error("request could not be built")]
+    #[error("failed to build the API request")]
     Build(#[from] kube::core::request::Error),
     #[error(transparent)]
     LeadershipLost(#[from] LeadershipLost),
@@ -283,7 +283,7 @@ impl Executor {
             return Ok(());
         }
         let (kind, key) = (&target.resource.kind, &target.key);
-        tracing::debug!(answer.kind, "verification failed");
+        tracing::debug!(answer.kind, "the object was replaced or is being deleted");
         Err(ExecuteError::Stale(format!(
             "{kind} {key} was replaced or is being deleted"
         )))

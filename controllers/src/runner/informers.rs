@@ -127,7 +127,7 @@ impl Informers {
             }
         }
         if tokio::time::timeout(CATCH_UP, join_all(waits)).await.is_err() {
-            tracing::warn!("a write isn't visible in the caches yet; planning continues");
+            tracing::warn!("timed out waiting for the caches to show a write; continuing anyway");
         }
     }
 }

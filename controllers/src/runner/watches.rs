@@ -60,7 +60,7 @@ impl<'a> Watches<'a> {
                 Ok(keys) => keys.into_iter().for_each(|key| queue.add(key)),
                 Err(error) => {
                     let (kind, key) = (K::kind(&()), &change.key);
-                    tracing::error!(%kind, key, %error, "failed to handle a change");
+                    tracing::error!(%kind, key, %error, "failed to handle a watch event");
                 }
             },
         );

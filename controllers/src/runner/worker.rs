@@ -102,17 +102,19 @@ impl Runner {
             }
             Ok(Err(Failure::Planning(error))) => {
                 let error = &error as &dyn std::error::Error;
-                tracing::debug!(controller = name, %key, error, "failed to make a plan");
+                tracing::debug!(controller = name, %key, error, "failed to plan a reconciliation; retrying");
             }
             Ok(Err(Failure::Executing(ExecuteError::Stale(reason)))) => {
-                tracing::debug!(controller = name, %key, reason, "planning again");
+                tracing::debug!(controller = name, %key, reason, "the plan was outdated; requeuing");
             }
             Ok(Err(Failure::Executing(error))) => {
                 let error = &error as &dyn std::error::Error;
-                tracing::warn!(controller = name, %key, error, "failed to execute a plan");
+                tracing::warn!(controller = name, %key, error, "failed to reconcile an object; retrying");
                 self.failures().insert(key, error.to_string());
             }
-            Err(error) => tracing::error!(controller = name, %key, %error, "failed to finish a plan"),
+            Err(error) => {
+                tracing::error!(controller = name, %key, %error, "reconciliation panicked; retrying")
+            }
         }
         self.retry(work);
     }

@@ -61,7 +61,7 @@ pub fn plan(observed: &Observed) -> Plan {
     let spec = claim.spec.clone().unwrap_or_default();
     if claim_mode(claim).is_some_and(|mode| mode == "Block") {
         return vec![failed(
-            "a folder can't be a block device: use volumeMode Filesystem",
+            "a directory can't be a block device: use volumeMode Filesystem",
         )]
         .into();
     }
@@ -79,8 +79,8 @@ pub fn plan(observed: &Observed) -> Plan {
     let Some((node, folder)) = folder else {
         let elsewhere = observed.nodes.iter().any(|node| is_usable(node));
         let why = match claim.metadata.annotation(SELECTED_NODE) {
-            Some(selected) => format!("node \"{selected}\" has no folder for volumes"),
-            None => "no node has a folder for volumes".to_owned(),
+            Some(selected) => format!("node \"{selected}\" has no directory for volumes"),
+            None => "no node has a directory for volumes".to_owned(),
         };
         let mut actions = vec![failed(&why)];
         if elsewhere && claim.metadata.annotation(SELECTED_NODE).is_some() {

@@ -17,7 +17,7 @@ struct World {
 }
 
 impl World {
-    /// With the default class, and a node that has a folder for volumes.
+    /// With the default class, and a node that has a directory for volumes.
     fn new() -> Self {
         let mut api = FakeApi::new();
         api.create::<Namespace>(json!({"metadata": {"name": "kube-system"}}));

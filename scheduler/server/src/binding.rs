@@ -175,7 +175,7 @@ impl Binder {
             .await
             .unwrap_or_else(|_| Err("binding volumes: timed out waiting for the condition".to_owned()))?;
         let place = Arc::clone(&self.places).acquire_owned().await;
-        place.map_err(|_| "the scheduler stops".to_owned())
+        place.map_err(|_| "the scheduler is shutting down".to_owned())
     }
 
     /// Whether all of the pod's claims are bound. `asked` holds each claim's resourceVersion after its node

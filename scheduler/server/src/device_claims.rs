@@ -36,7 +36,11 @@ impl Binder {
             match self.write_claim(action, next).await {
                 Ok(claim) => written.push((action.claim.clone(), claim)),
                 // The ResourceClaim controller removes the reservation when the pod ends.
-                Err(error) => tracing::debug!(claim = action.claim, error, "still reserved"),
+                Err(error) => tracing::debug!(
+                    claim = action.claim,
+                    error,
+                    "failed to release a ResourceClaim; it stays reserved"
+                ),
             }
         }
     }
@@ -98,6 +102,6 @@ pub(crate) async fn deallocate(client: Client, claim: Arc<ResourceClaim>, pod: A
     // The update has a resourceVersion precondition. If it conflicts, the pod is retried anyway.
     if let Err(error) = api.replace_status(name, &PostParams::default(), &next).await {
         let error = &error as &dyn std::error::Error;
-        tracing::debug!(claim = name, error, "it keeps its devices");
+        tracing::debug!(claim = name, error, "failed to deallocate a ResourceClaim");
     }
 }

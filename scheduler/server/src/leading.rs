@@ -281,7 +281,12 @@ impl Leading {
                     .event(reference(pod), EventKind::Normal, "Scheduled", message);
             }
             Outcome::Refused(message) => {
-                tracing::debug!(pod = pod.key, node = binding.node, message, "not bound");
+                tracing::debug!(
+                    pod = pod.key,
+                    node = binding.node,
+                    message,
+                    "failed to bind a pod"
+                );
                 if !waits {
                     return;
                 }
@@ -320,7 +325,7 @@ impl Leading {
                     pod = pod.key,
                     node = preemption.node,
                     victims = preemption.victims.len(),
-                    "preempting"
+                    "preempting lower-priority pods"
                 );
                 for victim in &preemption.victims {
                     let message = format!("Preempted by pod {} on node {}", pod.uid, preemption.node);
@@ -465,7 +470,7 @@ impl Leading {
                 tracing::debug!(
                     pod = pod.key,
                     error = &error as &dyn std::error::Error,
-                    "status not written"
+                    "failed to update a pod's status"
                 );
             }
         }));

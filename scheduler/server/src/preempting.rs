@@ -38,7 +38,7 @@ pub(crate) async fn evict(
                 tracing::debug!(
                     victim = victim.key,
                     error = &error as &dyn std::error::Error,
-                    "not preempted"
+                    "failed to evict a preemption victim"
                 );
             }
             Err(LeadershipLost) => return false,

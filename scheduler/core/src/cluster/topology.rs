@@ -19,7 +19,7 @@ impl Topology {
     }
 
     /// The number of distinct values. All ids are less than this.
-    #[allow(clippy::len_without_is_empty, reason = "nobody asks")]
+    #[allow(clippy::len_without_is_empty, reason = "no caller needs it")]
     pub fn len(&self) -> usize {
         self.ids.len()
     }

@@ -67,14 +67,14 @@ impl Suspects {
                 tracing::error!(
                     object = key,
                     uid,
-                    "failed to process an object; it is set aside until it changes"
+                    "failed to process an object; skipping it until it changes"
                 );
                 self.versions.insert(uid, version);
             }
             Some(Subject::Pod { key, uid }) => {
                 tracing::error!(
                     pod = key,
-                    "failed to schedule a pod; it is set aside for {SET_ASIDE:?}"
+                    "failed to schedule a pod; skipping it for {SET_ASIDE:?}"
                 );
                 self.pods.insert(uid, Instant::now());
             }
