@@ -22,7 +22,7 @@ use std::time::Duration;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Plan {
     pub actions: Actions,
-    pub again_after: Option<Duration>,
+    pub requeue_after: Option<Duration>,
     /// The owner of the pods, claims and Jobs that the plan creates or deletes. It gets an event for each.
     pub owner: Option<ObjectReference>,
 }
@@ -37,14 +37,14 @@ impl Plan {
     }
 
     /// Records events about pods, claims and Jobs on `owner`.
-    pub fn telling<K: Object>(mut self, owner: &K) -> Self {
+    pub fn with_event_owner<K: Object>(mut self, owner: &K) -> Self {
         self.owner = Some(reference(owner));
         self
     }
 
     /// Requeues the key after `delay` at the latest. If this is called several times, the shortest delay wins.
-    pub fn look_again(&mut self, delay: Duration) {
-        self.again_after = Some(self.again_after.map_or(delay, |earlier| earlier.min(delay)));
+    pub fn schedule_requeue(&mut self, delay: Duration) {
+        self.requeue_after = Some(self.requeue_after.map_or(delay, |earlier| earlier.min(delay)));
     }
 }
 
@@ -122,7 +122,7 @@ pub struct Deletion {
 
 /// An event to record about an object.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Note {
+pub struct Event {
     pub regarding: ObjectReference,
     pub warning: bool,
     pub reason: Cow<'static, str>,
@@ -154,7 +154,7 @@ pub enum Action {
         resource: ResourceType,
         namespace: String,
     },
-    Record(Note),
+    Record(Event),
     /// Independent actions that run in slow-start batches of 1, 2, 4, ...
     Batch(Vec<Action>),
     /// A batch for unrelated objects. If the API server rejects one action, the others still run, and the key
@@ -263,7 +263,7 @@ impl Action {
         reason: impl Into<Cow<'static, str>>,
         message: String,
     ) -> Self {
-        Self::Record(Note {
+        Self::Record(Event {
             regarding: reference(object),
             warning,
             reason: reason.into(),
@@ -296,7 +296,7 @@ impl Action {
             Self::DeleteCollection { resource, namespace } => {
                 named("delete all", resource, &Key::cluster(namespace))
             }
-            Self::Record(note) => format!("event {}: {}", note.reason, note.message),
+            Self::Record(event) => format!("event {}: {}", event.reason, event.message),
             Self::Batch(members) | Self::Sweep(members) => {
                 members.iter().map(Self::summary).collect::<Vec<_>>().join("; ")
             }

@@ -44,11 +44,11 @@ pub struct AutoscalingController {
     /// Provides discovery data, to map the target's kind to its resource.
     monitor: Arc<Monitor>,
     metrics: Metrics,
-    memory: Mutex<BTreeMap<Key, Memory>>,
+    states: Mutex<BTreeMap<Key, AutoscalerState>>,
 }
 
 #[derive(Default)]
-struct Memory {
+struct AutoscalerState {
     history: History,
     /// The selector of the pods that the HPA scales.
     selector: Option<LabelSelector>,
@@ -61,12 +61,12 @@ impl AutoscalingController {
             pods: informers.of(),
             monitor: Arc::clone(monitor),
             metrics: Metrics::default(),
-            memory: Mutex::default(),
+            states: Mutex::default(),
         }
     }
 
-    fn memory(&self) -> MutexGuard<'_, BTreeMap<Key, Memory>> {
-        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+    fn states(&self) -> MutexGuard<'_, BTreeMap<Key, AutoscalerState>> {
+        self.states.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Reads the `scale` subresource of the HPA's target.
@@ -117,11 +117,11 @@ impl AutoscalingController {
         })?;
         let mut pods = self.pods.list_namespace(&key.namespace);
         pods.retain(|pod| selector::selects(&wanted, pod.metadata.labels.as_ref()));
-        let mut memory = self.memory();
-        memory.entry(key.clone()).or_default().selector = Some(wanted);
-        let others = memory.iter().filter(|(other, memory)| {
+        let mut states = self.states();
+        states.entry(key.clone()).or_default().selector = Some(wanted);
+        let others = states.iter().filter(|(other, states)| {
             other.namespace == key.namespace
-                && memory.selector.as_ref().is_some_and(|selector| {
+                && states.selector.as_ref().is_some_and(|selector| {
                     pods.iter()
                         .any(|pod| selector::selects(selector, pod.metadata.labels.as_ref()))
                 })
@@ -172,7 +172,7 @@ impl Controller for AutoscalingController {
     fn sync<'a>(&'a self, key: &'a Key, context: &'a Context) -> BoxFuture<'a, Result<Plan, SyncError>> {
         Box::pin(async move {
             let Some(autoscaler) = self.autoscalers.get(key) else {
-                self.memory().remove(key);
+                self.states().remove(key);
                 return Ok(Plan::nothing());
             };
             let spec = autoscaler.spec.clone();
@@ -191,8 +191,8 @@ impl Controller for AutoscalingController {
                     readings.push(self.metrics.read(metric, &key.namespace, pods, context).await);
                 }
             }
-            let mut memory = self.memory();
-            let history = &mut memory.entry(key.clone()).or_default().history;
+            let mut states = self.states();
+            let history = &mut states.entry(key.clone()).or_default().history;
             let mut plan = plan(
                 &Observed {
                     autoscaler,
@@ -204,7 +204,7 @@ impl Controller for AutoscalingController {
                 },
                 history,
             );
-            plan.look_again(PERIOD);
+            plan.schedule_requeue(PERIOD);
             Ok(plan)
         })
     }

@@ -45,7 +45,7 @@ pub fn plan(observed: &Observed) -> Plan {
     let left = Duration::try_from(deadline.duration_since(observed.now));
     if let Some(left) = left.ok().filter(|left| !left.is_zero()) {
         return Plan {
-            again_after: Some(left),
+            requeue_after: Some(left),
             ..Plan::default()
         };
     }
@@ -127,7 +127,7 @@ impl DeviceTaintEvictionController {
 }
 
 /// The `NoExecute` taints in a slice, with the names of their devices.
-fn executing(slice: &ResourceSlice) -> Vec<(&str, &DeviceTaint)> {
+fn no_execute_taints(slice: &ResourceSlice) -> Vec<(&str, &DeviceTaint)> {
     let devices = slice.spec.devices.iter().flatten();
     let taints = devices.flat_map(|device| {
         let taints = device.taints.iter().flatten();
@@ -163,7 +163,7 @@ impl Controller for DeviceTaintEvictionController {
             let taints = |slice: &Option<Arc<ResourceSlice>>| {
                 let slice = slice.as_deref();
                 slice
-                    .map(|slice| format!("{:?}", executing(slice)))
+                    .map(|slice| format!("{:?}", no_execute_taints(slice)))
                     .unwrap_or_default()
             };
             let Some(slice) = change
@@ -250,9 +250,9 @@ mod tests {
         assert!(story(&plan(&observed("d1", &json!([])))).is_empty(), "it works");
         let timed = |seconds: i64| json!([{"key": "example.com/broken", "operator": "Exists", "tolerationSeconds": seconds}]);
         let waits = plan(&observed("d0", &timed(30)));
-        assert_eq!(waits.again_after, Some(Duration::from_secs(10)));
+        assert_eq!(waits.requeue_after, Some(Duration::from_secs(10)));
         assert_eq!(story(&plan(&observed("d0", &timed(20)))), gone);
         let forever = plan(&observed("d0", &json!([{"operator": "Exists"}])));
-        assert!(story(&forever).is_empty() && forever.again_after.is_none());
+        assert!(story(&forever).is_empty() && forever.requeue_after.is_none());
     }
 }

@@ -49,12 +49,12 @@ impl Resources {
 pub async fn discover(client: &Client) -> Result<Resources, kube::Error> {
     let mut resources = Resources::default();
     for root in ["/api", "/apis"] {
-        let answer = get(client, root).await?;
-        if answer["kind"] == "APIGroupDiscoveryList" {
-            let list: GroupList = serde_json::from_value(answer).map_err(kube::Error::SerdeError)?;
+        let response = get(client, root).await?;
+        if response["kind"] == "APIGroupDiscoveryList" {
+            let list: GroupList = serde_json::from_value(response).map_err(kube::Error::SerdeError)?;
             aggregated(list, &mut resources);
         } else {
-            for version in preferred(&answer) {
+            for version in preferred(&response) {
                 let path = if version.contains('/') {
                     format!("/apis/{version}")
                 } else {
@@ -185,13 +185,13 @@ fn add(found: Discovered, resources: &mut Resources) {
 }
 
 /// Group versions of a legacy `APIVersions` or `APIGroupList`, preferred ones first within a group.
-fn preferred(answer: &Value) -> Vec<String> {
+fn preferred(response: &Value) -> Vec<String> {
     let text = |value: &Value| value.as_str().map(str::to_owned);
-    if let Some(versions) = answer["versions"].as_array() {
+    if let Some(versions) = response["versions"].as_array() {
         return versions.iter().filter_map(text).collect();
     }
     let mut all = Vec::new();
-    for group in answer["groups"].as_array().into_iter().flatten() {
+    for group in response["groups"].as_array().into_iter().flatten() {
         let first = text(&group["preferredVersion"]["groupVersion"]);
         let others = group["versions"].as_array().into_iter().flatten();
         let others = others.filter_map(|version| text(&version["groupVersion"]));

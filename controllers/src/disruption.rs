@@ -54,7 +54,7 @@ pub fn plan(observed: &Observed) -> Plan {
             .find(|pod| pod.metadata.name() == name && !pod.metadata.is_terminating());
         let left = DELETION_TIMEOUT - observed.now.duration_since(at.0);
         if let (Some(_), Ok(left)) = (pod, Duration::try_from(left)) {
-            plan.look_again(left + Duration::from_secs(1));
+            plan.schedule_requeue(left + Duration::from_secs(1));
             disrupted.insert(name, at);
         }
     }
@@ -128,14 +128,14 @@ fn condition(
     } else {
         ("False", "InsufficientPods")
     };
-    let told = before
+    let existing = before
         .conditions
         .iter()
         .flatten()
         .find(|condition| condition.type_ == "DisruptionAllowed");
-    let since = told
-        .filter(|told| told.status == status)
-        .map_or(Time(now), |told| told.last_transition_time.clone());
+    let since = existing
+        .filter(|existing| existing.status == status)
+        .map_or(Time(now), |existing| existing.last_transition_time.clone());
     Condition {
         type_: "DisruptionAllowed".into(),
         status: status.into(),

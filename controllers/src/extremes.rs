@@ -97,7 +97,7 @@ fn a_stateful_set_with_any_number_of_replicas_grows_plan_by_plan() {
     for replicas in [1_000_000, 10_000_000, i32::MAX] {
         let mut scene = scene(json!({"podManagementPolicy": "Parallel", "replicas": replicas}));
         let first = plan("StatefulSet", &scene).unwrap();
-        assert_eq!((created(&first).len(), first.actions.is_cut()), (499, true));
+        assert_eq!((created(&first).len(), first.actions.is_truncated()), (499, true));
         scene["pods"] = (0..499)
             .map(|at| json!({"metadata": child(&format!("web-{at}"))}))
             .collect();
@@ -133,7 +133,7 @@ fn a_plan_holds_one_pod_of_a_large_template() {
         scene["owner"]["metadata"]["generation"] = json!(1);
         let plan = plan(kind, &scene).unwrap();
         assert_eq!(
-            (created(&plan).len(), plan.actions.is_cut()),
+            (created(&plan).len(), plan.actions.is_truncated()),
             (1, true),
             "{kind} {mode}"
         );

@@ -30,9 +30,9 @@ use support::{Env, Sabotage};
 
 /// How often to recheck an object whose owner exists but isn't in the graph yet. Upstream also requeues it
 /// (`processAttemptToDeleteWorker`, 1.36).
-const UNSEEN: Duration = Duration::from_secs(10);
+const UNSEEN_OWNER_RECHECK: Duration = Duration::from_secs(10);
 /// How many resources are listed concurrently to find the dependents to orphan.
-const LISTS: usize = 16;
+const CONCURRENT_LISTS: usize = 16;
 
 pub struct GarbageCollector {
     monitor: Arc<Monitor>,
@@ -60,14 +60,14 @@ impl GarbageCollector {
             let known = self.monitor.read(|graph| graph.state(&reference.uid));
             let state = match known {
                 Some(state) => state,
-                None => self.ask(reference, namespace, context).await?,
+                None => self.fetch_owner_state(reference, namespace, context).await?,
             };
             states.insert(reference.uid.clone(), state);
         }
         Ok(states)
     }
 
-    async fn ask(
+    async fn fetch_owner_state(
         &self,
         reference: &OwnerReference,
         namespace: &str,
@@ -127,7 +127,7 @@ impl GarbageCollector {
                 });
                 Ok::<_, SyncError>(items.collect())
             })
-            .buffered(LISTS)
+            .buffered(CONCURRENT_LISTS)
             .try_collect()
             .await?;
         Ok(listed.into_iter().flatten().collect())
@@ -152,7 +152,7 @@ impl Controller for GarbageCollector {
             let Some((item, mut dependents)) = self.monitor.read(|graph| graph.look(&key.name)) else {
                 return Ok(Plan::nothing());
             };
-            if plan::frees_dependents(&item) {
+            if plan::orphans_dependents(&item) {
                 dependents = self.dependents(&item, context).await?;
             }
             let owners = self
@@ -178,7 +178,7 @@ impl Controller for GarbageCollector {
             if unseen {
                 // The owner may be created and deleted before the watch shows it, and then no event would
                 // requeue this object.
-                plan.look_again(UNSEEN);
+                plan.schedule_requeue(UNSEEN_OWNER_RECHECK);
             }
             Ok(plan)
         })

@@ -53,10 +53,10 @@ impl ControllerManager {
     /// `cancel`, it releases the lease and returns. The future is boxed so that it is compiled once, not in
     /// every crate that runs it.
     pub fn run(self, cancel: CancellationToken) -> BoxFuture<'static, ()> {
-        Box::pin(self.stand_by(cancel))
+        Box::pin(self.run_until_cancelled(cancel))
     }
 
-    async fn stand_by(self, cancel: CancellationToken) {
+    async fn run_until_cancelled(self, cancel: CancellationToken) {
         let informers = Arc::new(Informers::new(self.client.clone(), &self.env));
         let controllers = crate::registry::controllers(&self.config, &self.env, &self.client, &informers);
         let events = EventRecorder::new(self.client.clone(), &self.env, "kube-controller-manager", None);
@@ -94,10 +94,10 @@ impl ControllerManager {
         election
             .run(&cancel, |leadership| {
                 let (informers, runners) = (Arc::clone(&informers), runners.clone());
-                let trusting = self.env.sabotage.is(support::Bug::TrustsWarmCaches);
+                let skips_refresh = self.env.sabotage.is(support::Bug::TrustsWarmCaches);
                 async move {
                     informers.synced().await;
-                    if !trusting {
+                    if !skips_refresh {
                         // Each cache may lag behind the previous leader's writes by a different amount.
                         // Without a refresh, a plan could combine a current owner with outdated pods.
                         informers.refreshed().await;

@@ -15,7 +15,7 @@ use kube::Api;
 use std::sync::Arc;
 
 /// How many resources are listed concurrently for one namespace.
-const LISTS: usize = 16;
+const CONCURRENT_LISTS: usize = 16;
 
 pub struct NamespaceController {
     namespaces: Cache<Namespace>,
@@ -37,7 +37,7 @@ impl NamespaceController {
             .filter(|found| found.namespaced && found.can("list") && found.can("delete"));
         let contents: Vec<Contents> = stream::iter(wanted)
             .map(|found| contents(context, &name, found))
-            .buffered(LISTS)
+            .buffered(CONCURRENT_LISTS)
             .try_collect()
             .await?;
         Ok(Observed {

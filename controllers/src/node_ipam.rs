@@ -29,7 +29,7 @@ pub struct ClusterRange {
     "invalid cluster CIDR {text}: expected an IPv4 CIDR with 1 to 65536 /{node_prefix} subnets, \
      optionally followed by a comma and an IPv6 CIDR with at least as many /64 subnets"
 )]
-pub struct BadRange {
+pub struct InvalidClusterCidr {
     text: String,
     node_prefix: u8,
 }
@@ -38,8 +38,8 @@ impl ClusterRange {
     /// # Errors
     /// Fails if `text` isn't an IPv4 CIDR, optionally followed by a comma and an IPv6 CIDR, or if a range
     /// can't be divided into the nodes' subnets.
-    pub fn parse(text: &str, node_prefix: u8) -> Result<Self, BadRange> {
-        let bad = || BadRange {
+    pub fn parse(text: &str, node_prefix: u8) -> Result<Self, InvalidClusterCidr> {
+        let bad = || InvalidClusterCidr {
             text: text.to_owned(),
             node_prefix,
         };
@@ -121,11 +121,11 @@ fn parse_v6(text: &str) -> Option<(u128, u8)> {
 
 /// Pod CIDRs that were assigned but aren't visible in the cache yet, by node uid. They stay reserved because
 /// a write may have succeeded although its response was lost.
-pub type Given = BTreeMap<String, String>;
+pub type PendingCidrs = BTreeMap<String, String>;
 
 /// Assigns a pod CIDR to every node that has none, in name order. A node gets its pending assignment again, or else the
 /// lowest free subnet. Upstream's `cidrset` also remembers its assignments (`range_allocator.go`, 1.36).
-pub fn plan(nodes: &[Arc<Node>], range: ClusterRange, given: &mut Given) -> Plan {
+pub fn plan(nodes: &[Arc<Node>], range: ClusterRange, pending: &mut PendingCidrs) -> Plan {
     let mut used = BTreeSet::new();
     let has_range = |node: &Node| {
         node.spec
@@ -148,8 +148,8 @@ pub fn plan(nodes: &[Arc<Node>], range: ClusterRange, given: &mut Given) -> Plan
         .filter(|node| has_range(node).is_none())
         .map(|node| node.metadata.uid())
         .collect();
-    given.retain(|uid, _| bare.contains(uid.as_str()));
-    for cidr in given.values() {
+    pending.retain(|uid, _| bare.contains(uid.as_str()));
+    for cidr in pending.values() {
         used.extend(range.indices(cidr));
     }
     let mut free = (0..range.parts()).filter(|index| !used.contains(index));
@@ -159,10 +159,10 @@ pub fn plan(nodes: &[Arc<Node>], range: ClusterRange, given: &mut Given) -> Plan
             continue;
         }
         let uid = node.metadata.uid();
-        let before = given.get(uid).cloned();
+        let before = pending.get(uid).cloned();
         match before.or_else(|| free.next().map(|index| range.part(index))) {
             Some(cidr) => {
-                given.insert(uid.to_owned(), cidr.clone());
+                pending.insert(uid.to_owned(), cidr.clone());
                 let both: Vec<String> = [Some(cidr.clone()), range.counterpart(&cidr)]
                     .into_iter()
                     .flatten()
@@ -184,7 +184,7 @@ pub fn plan(nodes: &[Arc<Node>], range: ClusterRange, given: &mut Given) -> Plan
 pub struct NodeIpamController {
     nodes: Cache<Node>,
     range: ClusterRange,
-    given: Mutex<Given>,
+    pending: Mutex<PendingCidrs>,
 }
 
 impl NodeIpamController {
@@ -192,7 +192,7 @@ impl NodeIpamController {
         Self {
             nodes: informers.of(),
             range,
-            given: Mutex::default(),
+            pending: Mutex::default(),
         }
     }
 }
@@ -216,14 +216,14 @@ impl Controller for NodeIpamController {
     }
 
     fn plan(&self, _key: &Key, _context: &Context) -> Plan {
-        let mut given = self.given.lock().unwrap_or_else(PoisonError::into_inner);
-        plan(&self.nodes.list(), self.range, &mut given)
+        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        plan(&self.nodes.list(), self.range, &mut pending)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{ClusterRange, Given, plan};
+    use super::{ClusterRange, PendingCidrs, plan};
     use crate::action::Action;
     use crate::testing::{flat, object};
     use k8s_openapi::api::core::v1::Node;
@@ -234,7 +234,7 @@ mod tests {
         object(json!({"metadata": {"name": name, "uid": name}, "spec": {"podCIDR": cidr}}))
     }
 
-    fn given(nodes: &[Arc<Node>], range: ClusterRange, remembered: &mut Given) -> Vec<String> {
+    fn pending(nodes: &[Arc<Node>], range: ClusterRange, remembered: &mut PendingCidrs) -> Vec<String> {
         let cidr = |action: &Action| match action {
             Action::Patch { target, patch, .. } => {
                 format!("{} {}", target.key, patch["spec"]["podCIDR"].as_str().unwrap())
@@ -248,19 +248,19 @@ mod tests {
     #[test]
     fn a_range_with_an_unanswered_assignment_is_not_assigned_again() {
         let range = ClusterRange::parse("10.244.0.0/16", 24).unwrap();
-        let mut remembered = Given::new();
+        let mut remembered = PendingCidrs::new();
         assert_eq!(
-            given(&[node("b", None)], range, &mut remembered),
+            pending(&[node("b", None)], range, &mut remembered),
             ["b 10.244.0.0/24"]
         );
         // Another node joins before the first is seen with its range.
         let both = [node("a", None), node("b", None)];
         assert_eq!(
-            given(&both, range, &mut remembered),
+            pending(&both, range, &mut remembered),
             ["a 10.244.1.0/24", "b 10.244.0.0/24"]
         );
         let seen = [node("a", Some("10.244.1.0/24")), node("b", Some("10.244.0.0/24"))];
-        assert!(given(&seen, range, &mut remembered).is_empty() && remembered.is_empty());
+        assert!(pending(&seen, range, &mut remembered).is_empty() && remembered.is_empty());
     }
 
     #[test]
@@ -274,7 +274,7 @@ mod tests {
             node("e", None),
         ];
         assert_eq!(
-            given(&nodes, range, &mut Given::new()),
+            pending(&nodes, range, &mut PendingCidrs::new()),
             ["a 10.244.1.0/24", "d 10.244.4.0/24", "e 10.244.5.0/24"]
         );
     }
@@ -285,7 +285,7 @@ mod tests {
         let plan = plan(
             &[node("a", Some("10.244.0.0/24")), node("b", None)],
             range,
-            &mut Given::new(),
+            &mut PendingCidrs::new(),
         );
         let Action::Patch { patch, .. } = flat(&plan.actions)[0] else {
             panic!("{plan:?}");
@@ -303,7 +303,11 @@ mod tests {
     #[test]
     fn an_exhausted_cluster_range_is_told() {
         let range = ClusterRange::parse("10.0.0.0/24", 24).unwrap();
-        let told = given(&[node("a", None), node("b", None)], range, &mut Given::new());
+        let told = pending(
+            &[node("a", None), node("b", None)],
+            range,
+            &mut PendingCidrs::new(),
+        );
         assert_eq!(
             told,
             [

@@ -1,7 +1,7 @@
 //! Node lifecycle: detects nodes that have stopped reporting, and sets their conditions and taints.
 
+mod heartbeats;
 mod plan;
-mod signs_of_life;
 mod taints;
 #[cfg(test)]
 mod tests;
@@ -10,13 +10,13 @@ mod zones;
 pub use plan::{Eviction, Observed, RESTORED, is_ready, plan};
 pub use zones::takes_pods;
 
-use crate::action::{Action, Note, Plan, reference};
+use crate::action::{Action, Event, Plan, reference};
 use crate::config::NodeConfig;
 use crate::object::{Key, MetaView};
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
+use heartbeats::{Heartbeat, Heartbeats};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod};
-use signs_of_life::{Sign, SignsOfLife};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -31,27 +31,27 @@ pub struct NodeLifecycleController {
     config: NodeConfig,
     started: Instant,
     /// Standbys track heartbeats too, so that a new leader knows how long a node has been silent.
-    signs: Arc<Mutex<SignsOfLife>>,
-    memory: Mutex<Memory>,
+    heartbeats: Arc<Mutex<Heartbeats>>,
+    state: Mutex<State>,
 }
 
 /// The state that is carried over from one plan to the next.
 #[derive(Default)]
-struct Memory {
+struct State {
     /// The last eviction of each zone.
     evicted: BTreeMap<String, Eviction>,
-    was_dark: bool,
+    was_fully_disrupted: bool,
     /// The nodes for which a `RegisteredNode` event has been recorded.
     known: BTreeMap<String, ObjectReference>,
 }
 
-impl Memory {
+impl State {
     /// Events for nodes that were added or removed. Source: `monitorNodeHealth` (1.36).
-    fn news(&mut self, nodes: &[Arc<Node>]) -> Vec<Action> {
-        let mut told = Vec::new();
-        let mut tell = |node: &ObjectReference, reason: &'static str, event: &str| {
+    fn registration_events(&mut self, nodes: &[Arc<Node>]) -> Vec<Action> {
+        let mut events = Vec::new();
+        let mut record_event = |node: &ObjectReference, reason: &'static str, event: &str| {
             let name = node.name.clone().unwrap_or_default();
-            told.push(Action::Record(Note {
+            events.push(Action::Record(Event {
                 regarding: node.clone(),
                 warning: false,
                 reason: reason.into(),
@@ -64,7 +64,7 @@ impl Memory {
             .collect();
         for (name, node) in &there {
             if !self.known.contains_key(name) {
-                tell(
+                record_event(
                     node,
                     "RegisteredNode",
                     &format!("Registered Node {name} in Controller"),
@@ -73,7 +73,7 @@ impl Memory {
         }
         for (name, node) in &self.known {
             if !there.contains_key(name) {
-                tell(
+                record_event(
                     node,
                     "RemovingNode",
                     &format!("Removing Node {name} from Controller"),
@@ -81,7 +81,7 @@ impl Memory {
             }
         }
         self.known = there;
-        told
+        events
     }
 }
 
@@ -96,8 +96,8 @@ impl NodeLifecycleController {
             pods: informers.of(),
             config,
             started: Instant::now(),
-            signs: Arc::new(Mutex::new(SignsOfLife::new(gap))),
-            memory: Mutex::default(),
+            heartbeats: Arc::new(Mutex::new(Heartbeats::new(gap))),
+            state: Mutex::default(),
         }
     }
 }
@@ -109,31 +109,31 @@ impl Controller for NodeLifecycleController {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.once(Key::cluster("all"));
-        let (signs, started) = (Arc::clone(&self.signs), self.started);
+        let (heartbeats, started) = (Arc::clone(&self.heartbeats), self.started);
         watches.on(&self.leases, move |change| {
             let Some(lease) = &change.new else {
                 return Vec::new();
             };
             let spec = lease.spec.as_ref();
             let renewed = spec.and_then(|spec| spec.renew_time.as_ref()).map(|time| time.0);
-            let (mut signs, at) = (lock(&signs), started.elapsed());
+            let (mut heartbeats, at) = (lock(&heartbeats), started.elapsed());
             if lease.metadata.namespace() == LEASE_NAMESPACE {
-                signs.expect_within(lease.metadata.name(), duration(lease));
-                signs.hear(lease.metadata.name(), Sign::Lease(renewed), at);
+                heartbeats.set_lease_duration(lease.metadata.name(), duration(lease));
+                heartbeats.observe(lease.metadata.name(), Heartbeat::Lease(renewed), at);
             } else if change.old.is_some() {
-                signs.witness(at);
+                heartbeats.observe_other_lease(at);
             }
             Vec::new()
         });
-        let signs = Arc::clone(&self.signs);
+        let heartbeats = Arc::clone(&self.heartbeats);
         watches.on(&self.nodes, move |change| {
             match (&change.old, &change.new) {
-                (Some(old), None) => lock(&signs).forget(old.metadata.name()),
+                (Some(old), None) => lock(&heartbeats).forget(old.metadata.name()),
                 // This controller's own status writes don't change the heartbeat time, so they don't count as
                 // heartbeats.
                 (_, Some(new)) => {
-                    let sign = Sign::Status(plan::heartbeat(new));
-                    lock(&signs).hear(new.metadata.name(), sign, started.elapsed());
+                    let heartbeat = Heartbeat::Status(plan::heartbeat(new));
+                    lock(&heartbeats).observe(new.metadata.name(), heartbeat, started.elapsed());
                 }
                 (None, None) => {}
             }
@@ -142,31 +142,31 @@ impl Controller for NodeLifecycleController {
     }
 
     fn plan(&self, _key: &Key, context: &Context) -> Plan {
-        let mut memory = lock(&self.memory);
+        let mut state = lock(&self.state);
         let at = self.started.elapsed();
         let nodes = self.nodes.list();
         let decision = plan(&Observed {
             nodes: nodes.clone(),
-            pods: context.in_turns(self.pods.list()),
-            heard: lock(&self.signs).look(at),
+            pods: context.rotated_after_failure(self.pods.list()),
+            last_seen: lock(&self.heartbeats).check(at),
             leased: (self.leases.list_namespace(LEASE_NAMESPACE).iter())
                 .map(|lease| (lease.metadata.name().to_owned(), duration(lease)))
                 .collect(),
-            evicted: memory.evicted.clone(),
-            was_dark: memory.was_dark,
+            evicted: state.evicted.clone(),
+            was_fully_disrupted: state.was_fully_disrupted,
             config: self.config,
             at,
             now: context.now,
         });
-        if memory.was_dark && !decision.dark {
-            lock(&self.signs).hear_all(at);
+        if state.was_fully_disrupted && !decision.is_fully_disrupted {
+            lock(&self.heartbeats).reset_grace_periods(at);
         }
-        memory.was_dark = decision.dark;
-        memory.evicted.extend(decision.evicting);
+        state.was_fully_disrupted = decision.is_fully_disrupted;
+        state.evicted.extend(decision.evicting);
         let mut plan = decision.plan;
         // Record these events first, because they aren't generated again if a later action fails.
-        let news = memory.news(&nodes);
-        plan.actions.prepend(news);
+        let registration_events = state.registration_events(&nodes);
+        plan.actions.prepend(registration_events);
         plan
     }
 }

@@ -53,7 +53,7 @@ pub fn plan(observed: &Observed) -> Plan {
     });
     let mut plan = Plan::nothing();
     plan.actions.sweep(forced.chain(surplus(observed)));
-    plan.look_again(PERIOD);
+    plan.schedule_requeue(PERIOD);
     plan
 }
 
@@ -189,7 +189,7 @@ impl Controller for PodGcController {
 
     fn sync<'a>(&'a self, _key: &'a Key, context: &'a Context) -> BoxFuture<'a, Result<Plan, SyncError>> {
         Box::pin(async move {
-            let (pods, mut nodes) = (context.in_turns(self.pods.list()), self.nodes.list());
+            let (pods, mut nodes) = (context.rotated_after_failure(self.pods.list()), self.nodes.list());
             let missing_since = self.missing(&pods, &nodes, context.now);
             for (name, _) in missing_since
                 .iter()

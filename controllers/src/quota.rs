@@ -24,9 +24,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long a quota must stay unchanged before it is recounted. A new object reaches the caches much sooner.
-const SETTLED: Duration = Duration::from_millis(300);
+const QUIET_PERIOD: Duration = Duration::from_millis(300);
 /// A quota that keeps changing is recounted this often anyway. Upstream recounts every 5 minutes.
-const PATIENCE: Duration = Duration::from_secs(5);
+const MAX_RECOUNT_DELAY: Duration = Duration::from_secs(5);
 
 pub struct QuotaController {
     quotas: Cache<ResourceQuota>,
@@ -35,11 +35,11 @@ pub struct QuotaController {
     claims: Cache<PersistentVolumeClaim>,
     device_claims: Cache<ResourceClaim>,
     monitor: Arc<Monitor>,
-    memory: Arc<Mutex<BTreeMap<Key, Restless>>>,
+    recounts: Arc<Mutex<BTreeMap<Key, PendingRecount>>>,
 }
 
 /// When a quota that awaits a recount first changed, and when it last did.
-struct Restless {
+struct PendingRecount {
     since: Instant,
     changed: Instant,
 }
@@ -53,17 +53,17 @@ impl QuotaController {
             claims: informers.of(),
             device_claims: informers.of(),
             monitor: Arc::clone(monitor),
-            memory: Arc::default(),
+            recounts: Arc::default(),
         }
     }
 
     /// How long to wait before recounting the quota, or `None` if it can be recounted now.
-    fn unrest(&self, key: &Key) -> Option<Duration> {
-        let mut memory = lock(&self.memory);
-        let restless = memory.get(key)?;
-        let wait = SETTLED.saturating_sub(restless.changed.elapsed());
-        if wait.is_zero() || restless.since.elapsed() >= PATIENCE {
-            memory.remove(key);
+    fn recount_delay(&self, key: &Key) -> Option<Duration> {
+        let mut recounts = lock(&self.recounts);
+        let pending = recounts.get(key)?;
+        let wait = QUIET_PERIOD.saturating_sub(pending.changed.elapsed());
+        if wait.is_zero() || pending.since.elapsed() >= MAX_RECOUNT_DELAY {
+            recounts.remove(key);
             return None;
         }
         Some(wait)
@@ -92,7 +92,7 @@ impl Controller for QuotaController {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
-        let memory = Arc::clone(&self.memory);
+        let recounts = Arc::clone(&self.recounts);
         watches.on(&self.quotas, move |change| {
             let Some(quota) = &change.new else {
                 return Vec::new();
@@ -100,12 +100,12 @@ impl Controller for QuotaController {
             let key = Key::of(&quota.metadata);
             let now = Instant::now();
             if change.old.is_some() && !is_new(quota) {
-                let mut memory = lock(&memory);
-                let restless = memory.entry(key.clone()).or_insert(Restless {
+                let mut recounts = lock(&recounts);
+                let pending = recounts.entry(key.clone()).or_insert(PendingRecount {
                     since: now,
                     changed: now,
                 });
-                restless.changed = now;
+                pending.changed = now;
             }
             vec![key]
         });
@@ -167,14 +167,14 @@ impl Controller for QuotaController {
 
     fn plan(&self, key: &Key, context: &Context) -> Plan {
         let Some(quota) = self.quotas.get(key) else {
-            lock(&self.memory).remove(key);
+            lock(&self.recounts).remove(key);
             return Plan::nothing();
         };
         if !is_new(&quota)
-            && let Some(wait) = self.unrest(key)
+            && let Some(wait) = self.recount_delay(key)
         {
             return Plan {
-                again_after: Some(wait),
+                requeue_after: Some(wait),
                 ..Plan::default()
             };
         }

@@ -29,7 +29,7 @@ use crate::taint_eviction::TaintEvictionController;
 use crate::token_cleaner::TokenCleaner;
 use crate::volumes::{
     AttachedVolumes, AttachmentController, AttributesClassProtection, ClaimProtection,
-    DefaultClassController, EphemeralVolumeController, FolderProvisioner, VolumeBinder, VolumeExpander,
+    DefaultClassController, DirectoryProvisioner, EphemeralVolumeController, VolumeBinder, VolumeExpander,
     VolumeProtection,
 };
 use std::sync::Arc;
@@ -41,56 +41,56 @@ pub(crate) fn controllers(
     client: &kube::Client,
     informers: &Informers,
 ) -> Vec<Arc<dyn Controller>> {
-    let mut chosen = Chosen {
+    let mut enabled = EnabledControllers {
         config,
         all: Vec::new(),
     };
-    chosen.add("replicaset-controller", || {
+    enabled.add("replicaset-controller", || {
         Arc::new(ReplicaSetController::new(informers))
     });
-    chosen.add("replicationcontroller-controller", || {
+    enabled.add("replicationcontroller-controller", || {
         Arc::new(ReplicationControllerController::new(informers))
     });
-    chosen.add("deployment-controller", || {
+    enabled.add("deployment-controller", || {
         Arc::new(DeploymentController::new(informers, env.sabotage))
     });
-    chosen.add("namespace-controller", || {
+    enabled.add("namespace-controller", || {
         Arc::new(NamespaceController::new(informers))
     });
-    chosen.add("serviceaccount-controller", || {
+    enabled.add("serviceaccount-controller", || {
         Arc::new(ServiceAccountController::new(informers))
     });
     if let Some(root_ca_pem) = &config.root_ca_pem {
-        chosen.add("root-ca-certificate-publisher-controller", || {
+        enabled.add("root-ca-certificate-publisher-controller", || {
             Arc::new(RootCaPublisher::new(informers, root_ca_pem))
         });
     }
     let monitor = Arc::new(Monitor::new(client.clone(), env.clone()));
-    chosen.add("garbage-collector-controller", || {
+    enabled.add("garbage-collector-controller", || {
         Arc::new(GarbageCollector::new(&monitor, env))
     });
-    chosen.add("resourcequota-controller", || {
+    enabled.add("resourcequota-controller", || {
         Arc::new(QuotaController::new(informers, &monitor))
     });
-    chosen.add("pod-garbage-collector-controller", || {
+    enabled.add("pod-garbage-collector-controller", || {
         Arc::new(PodGcController::new(
             informers,
             config.terminated_pod_gc_threshold,
         ))
     });
-    chosen.add("endpoints-controller", || {
+    enabled.add("endpoints-controller", || {
         Arc::new(EndpointsController::new(informers))
     });
-    chosen.add("endpointslice-controller", || {
+    enabled.add("endpointslice-controller", || {
         Arc::new(EndpointSliceController::new(informers))
     });
-    chosen.add("endpointslice-mirroring-controller", || {
+    enabled.add("endpointslice-mirroring-controller", || {
         Arc::new(EndpointSliceMirroringController::new(informers))
     });
     if let Some(cidr) = &config.cluster_cidr {
         match ClusterRange::parse(cidr, config.node_cidr_mask_size) {
             Ok(range) => {
-                chosen.add("node-ipam-controller", || {
+                enabled.add("node-ipam-controller", || {
                     Arc::new(NodeIpamController::new(informers, range))
                 });
             }
@@ -100,34 +100,34 @@ pub(crate) fn controllers(
             ),
         }
     }
-    chosen.add("node-lifecycle-controller", || {
+    enabled.add("node-lifecycle-controller", || {
         Arc::new(NodeLifecycleController::new(informers, config.node))
     });
-    chosen.add("taint-eviction-controller", || {
+    enabled.add("taint-eviction-controller", || {
         Arc::new(TaintEvictionController::new(informers))
     });
-    chosen.add("device-taint-eviction-controller", || {
+    enabled.add("device-taint-eviction-controller", || {
         Arc::new(DeviceTaintEvictionController::new(informers))
     });
-    chosen.add("job-controller", || Arc::new(JobController::new(informers)));
-    chosen.add("cronjob-controller", || {
+    enabled.add("job-controller", || Arc::new(JobController::new(informers)));
+    enabled.add("cronjob-controller", || {
         Arc::new(CronJobController::new(informers))
     });
-    chosen.add("ttl-after-finished-controller", || {
+    enabled.add("ttl-after-finished-controller", || {
         Arc::new(TtlAfterFinishedController::new(informers))
     });
-    chosen.add("daemonset-controller", || {
+    enabled.add("daemonset-controller", || {
         Arc::new(DaemonSetController::new(informers))
     });
-    chosen.add("statefulset-controller", || {
+    enabled.add("statefulset-controller", || {
         Arc::new(StatefulSetController::new(informers))
     });
-    chosen.add("certificatesigningrequest-approving-controller", || {
+    enabled.add("certificatesigningrequest-approving-controller", || {
         Arc::new(CsrApprovingController::new(informers, &config.api_server_names))
     });
     if let Some(signing) = &config.signing {
         match CsrSigningController::new(informers, signing) {
-            Ok(signer) => chosen.add("certificatesigningrequest-signing-controller", || {
+            Ok(signer) => enabled.add("certificatesigningrequest-signing-controller", || {
                 Arc::new(signer)
             }),
             Err(error) => tracing::error!(
@@ -136,69 +136,69 @@ pub(crate) fn controllers(
             ),
         }
     }
-    chosen.add("certificatesigningrequest-cleaner-controller", || {
+    enabled.add("certificatesigningrequest-cleaner-controller", || {
         Arc::new(CsrCleanerController::new(informers))
     });
-    chosen.add("token-cleaner-controller", || {
+    enabled.add("token-cleaner-controller", || {
         Arc::new(TokenCleaner::new(informers))
     });
-    chosen.add("clusterrole-aggregation-controller", || {
+    enabled.add("clusterrole-aggregation-controller", || {
         Arc::new(ClusterRoleAggregation::new(informers))
     });
-    chosen.add("horizontal-pod-autoscaler-controller", || {
+    enabled.add("horizontal-pod-autoscaler-controller", || {
         Arc::new(AutoscalingController::new(informers, &monitor))
     });
-    chosen.add("service-cidr-controller", || {
+    enabled.add("service-cidr-controller", || {
         Arc::new(ServiceCidrController::new(informers))
     });
-    chosen.add("service-lb-controller", || {
+    enabled.add("service-lb-controller", || {
         Arc::new(LoadBalancerController::new(informers))
     });
-    chosen.add("disruption-controller", || {
+    enabled.add("disruption-controller", || {
         Arc::new(DisruptionController::new(informers))
     });
-    chosen.add("persistentvolume-binder-controller", || {
+    enabled.add("persistentvolume-binder-controller", || {
         Arc::new(VolumeBinder::new(informers))
     });
-    chosen.add("persistentvolume-expander-controller", || {
+    enabled.add("persistentvolume-expander-controller", || {
         Arc::new(VolumeExpander::new(informers))
     });
-    chosen.add("persistentvolume-attach-detach-controller", || {
+    enabled.add("persistentvolume-attach-detach-controller", || {
         Arc::new(AttachmentController::new(informers))
     });
-    chosen.add("attached-volumes-controller", || {
+    enabled.add("attached-volumes-controller", || {
         Arc::new(AttachedVolumes::new(informers))
     });
-    chosen.add("persistentvolumeclaim-protection-controller", || {
+    enabled.add("persistentvolumeclaim-protection-controller", || {
         Arc::new(ClaimProtection::new(informers))
     });
-    chosen.add("persistentvolume-protection-controller", || {
+    enabled.add("persistentvolume-protection-controller", || {
         Arc::new(VolumeProtection::new(informers))
     });
-    chosen.add("volumeattributesclass-protection-controller", || {
+    enabled.add("volumeattributesclass-protection-controller", || {
         Arc::new(AttributesClassProtection::new(informers))
     });
-    chosen.add("ephemeral-volume-controller", || {
+    enabled.add("ephemeral-volume-controller", || {
         Arc::new(EphemeralVolumeController::new(informers))
     });
-    chosen.add("resourceclaim-controller", || {
+    enabled.add("resourceclaim-controller", || {
         Arc::new(ResourceClaimController::new(informers))
     });
-    chosen.add("folder-provisioner-controller", || {
-        Arc::new(FolderProvisioner::new(informers))
+    enabled.add("folder-provisioner-controller", || {
+        Arc::new(DirectoryProvisioner::new(informers))
     });
-    chosen.add("default-storage-class-controller", || {
+    enabled.add("default-storage-class-controller", || {
         Arc::new(DefaultClassController::new(informers))
     });
-    chosen.all
+    enabled.all
 }
 
-struct Chosen<'a> {
+struct EnabledControllers<'a> {
     config: &'a Config,
     all: Vec<Arc<dyn Controller>>,
 }
 
-impl Chosen<'_> {
+impl EnabledControllers<'_> {
     /// Creates the controller unless it is disabled. A disabled controller starts no informers.
     fn add(&mut self, name: &'static str, make: impl FnOnce() -> Arc<dyn Controller>) {
         if self.config.enables(name, true) {

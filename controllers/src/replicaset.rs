@@ -64,7 +64,7 @@ pub fn plan(observed: &Observed) -> Plan {
         observed.failed.as_deref(),
         observed.now,
     );
-    let mut plan = decision.pods.telling(set);
+    let mut plan = decision.pods.with_event_owner(set);
     if let Some(update) = status_update(set, &decision.status, observed.now) {
         plan.actions.prepend([update]);
     }

@@ -74,7 +74,7 @@ impl ResourceClaimController {
         let is_settled = self.is_settled(key, &claim);
         let mut plan = plan::of_claim(&claim, &gone, owner.as_deref(), is_settled);
         if !is_settled {
-            plan.look_again(SETTLED);
+            plan.schedule_requeue(SETTLED);
         }
         Ok(plan)
     }

@@ -47,7 +47,7 @@ pub struct Context {
 impl Context {
     /// After a failed plan, rotates `objects` by a pseudo-random offset, so that objects whose writes are
     /// always rejected can't use up the write limit of every plan.
-    pub fn in_turns<T>(&self, mut objects: Vec<T>) -> Vec<T> {
+    pub fn rotated_after_failure<T>(&self, mut objects: Vec<T>) -> Vec<T> {
         if self.failure.is_some() && !objects.is_empty() {
             let first = fnv1a(&self.now.as_nanosecond().to_le_bytes()) as usize % objects.len();
             objects.rotate_left(first);

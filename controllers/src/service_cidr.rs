@@ -55,7 +55,7 @@ pub fn plan(observed: &Observed) -> Plan {
         && !left.is_zero()
     {
         return Plan {
-            again_after: Some(left),
+            requeue_after: Some(left),
             ..Plan::default()
         };
     }
@@ -243,7 +243,7 @@ mod tests {
         );
         let just_now = range("extra", "10.0.0.0/24", json!(ago(4)));
         assert_eq!(
-            look(&just_now, &[], &[]).again_after,
+            look(&just_now, &[], &[]).requeue_after,
             Some(Duration::from_secs(6))
         );
     }

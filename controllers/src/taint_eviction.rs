@@ -19,7 +19,7 @@ use k8s_openapi::api::core::v1::{
     Node, PersistentVolume, PersistentVolumeClaim, Pod, PodCondition, Taint, Toleration,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use replacement::{Loads, Surroundings};
+use replacement::{Loads, ReplacementContext};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -51,7 +51,7 @@ pub fn plan(observed: &Observed) -> Plan {
     let left = deadline.duration_since(observed.now);
     match Duration::try_from(left) {
         Ok(left) if !left.is_zero() => Plan {
-            again_after: Some(if observed.extended.is_empty() {
+            requeue_after: Some(if observed.extended.is_empty() {
                 left
             } else {
                 left.min(RECHECK)
@@ -204,7 +204,7 @@ impl TaintEvictionController {
         let Some(owner) = owner.filter(|_| !short.is_empty()) else {
             return short;
         };
-        let around = Surroundings {
+        let cluster = ReplacementContext {
             nodes: &self.nodes.list(),
             loads: &self.loads(),
             volume_of: &|claim| {
@@ -214,7 +214,7 @@ impl TaintEvictionController {
             },
             pods_in: &|namespace| self.pods.list_namespace(namespace),
         };
-        if replacement::is_possible(pod, &owner, &around) {
+        if replacement::is_possible(pod, &owner, &cluster) {
             return Vec::new();
         }
         short
@@ -228,7 +228,7 @@ impl TaintEvictionController {
     }
 }
 
-fn executing(node: &Node) -> Vec<Taint> {
+fn no_execute_taints(node: &Node) -> Vec<Taint> {
     let taints = node
         .spec
         .as_ref()
@@ -257,7 +257,8 @@ impl Controller for TaintEvictionController {
         });
         let pods = self.pods.clone();
         watches.on(&self.nodes, move |change| {
-            let taints = |node: &Option<Arc<Node>>| node.as_deref().map(executing).unwrap_or_default();
+            let taints =
+                |node: &Option<Arc<Node>>| node.as_deref().map(no_execute_taints).unwrap_or_default();
             if taints(&change.old) == taints(&change.new) {
                 return Vec::new();
             }
@@ -272,7 +273,7 @@ impl Controller for TaintEvictionController {
             return Plan::nothing();
         };
         let node = self.nodes.get(&Key::cluster(pod_state::node(&pod)));
-        let taints = node.as_deref().map(executing).unwrap_or_default();
+        let taints = node.as_deref().map(no_execute_taints).unwrap_or_default();
         let mut since = self.tainted_since.lock().unwrap_or_else(PoisonError::into_inner);
         let uid = pod.metadata.uid();
         if taints.is_empty() || pod.metadata.is_terminating() {

@@ -22,7 +22,7 @@ pub fn plan(secret: &Secret, now: Timestamp) -> Plan {
     let left = expiry.and_then(|expiry| Duration::try_from(expiry.duration_since(now)).ok());
     match left.filter(|left| !left.is_zero()) {
         Some(left) => Plan {
-            again_after: Some(left),
+            requeue_after: Some(left),
             ..Plan::default()
         },
         None => vec![Action::delete_seen(secret)].into(),
@@ -84,7 +84,7 @@ mod tests {
                 "type": "bootstrap.kubernetes.io/token", "data": {"expiration": data}}))
         };
         assert_eq!(
-            plan(&token(&ago(-5)), now()).again_after,
+            plan(&token(&ago(-5)), now()).requeue_after,
             Some(Duration::from_secs(5))
         );
         assert_eq!(

@@ -5,9 +5,9 @@ mod binder;
 mod binding;
 mod claim;
 mod default_class;
+mod directories;
 mod ephemeral;
 mod expander;
-mod folders;
 mod matching;
 mod protection;
 mod release;
@@ -17,9 +17,9 @@ mod tests;
 pub use attachment::{AttachedVolumes, AttachmentController};
 pub use binder::VolumeBinder;
 pub use default_class::DefaultClassController;
+pub use directories::DirectoryProvisioner;
 pub use ephemeral::EphemeralVolumeController;
 pub use expander::VolumeExpander;
-pub use folders::FolderProvisioner;
 pub use protection::{AttributesClassProtection, ClaimProtection, VolumeProtection};
 
 use crate::object::{MetaView, Object};
@@ -45,12 +45,12 @@ const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
 type Amounts = BTreeMap<String, Quantity>;
 
 /// The object that a change created, possibly in place of an earlier one with the same name.
-fn came<K: Object>(change: &Change<K>) -> Option<&Arc<K>> {
+fn created_object<K: Object>(change: &Change<K>) -> Option<&Arc<K>> {
     change.new.as_ref().filter(|_| is_other(change))
 }
 
 /// The object that a change deleted or replaced.
-fn went<K: Object>(change: &Change<K>) -> Option<&Arc<K>> {
+fn deleted_object<K: Object>(change: &Change<K>) -> Option<&Arc<K>> {
     change.old.as_ref().filter(|_| is_other(change))
 }
 

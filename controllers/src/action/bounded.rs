@@ -29,7 +29,7 @@ pub struct Actions {
     writes: usize,
     events: usize,
     bytes: usize,
-    cut: bool,
+    truncated: bool,
 }
 
 impl Actions {
@@ -53,7 +53,7 @@ impl Actions {
     /// Appends as much of `later` as fits. If `later` was truncated, this list is marked as truncated too.
     pub fn append(&mut self, later: Self) {
         self.extend(later.list);
-        self.cut |= later.cut;
+        self.truncated |= later.truncated;
     }
 
     /// Inserts `earlier` at the front. Actions at the end are dropped if they no longer fit.
@@ -63,8 +63,8 @@ impl Actions {
     }
 
     /// Whether a write was dropped because the list was full. No action is accepted after that.
-    pub fn is_cut(&self) -> bool {
-        self.cut
+    pub fn is_truncated(&self) -> bool {
+        self.truncated
     }
 
     /// The number of small writes that still fit.
@@ -80,7 +80,7 @@ impl Actions {
     fn group(&mut self, members: impl IntoIterator<Item = Action>) -> Option<Vec<Action>> {
         let mut members = members.into_iter();
         let mut admitted = Vec::new();
-        while !self.cut
+        while !self.truncated
             && let Some(member) = members.next()
         {
             admitted.extend(self.admit(member));
@@ -97,12 +97,12 @@ impl Actions {
                 (self.events <= MAX_EVENTS).then_some(action)
             }
             _ if self.room() == 0 => {
-                self.cut = true;
+                self.truncated = true;
                 None
             }
             _ => {
                 self.writes += 1;
-                self.bytes += body(&action).map_or(0, memory);
+                self.bytes += body(&action).map_or(0, estimated_size);
                 Some(action)
             }
         }
@@ -153,14 +153,14 @@ fn body(action: &Action) -> Option<&Value> {
 }
 
 /// An estimate of the bytes that `value` takes in memory.
-fn memory(value: &Value) -> usize {
+fn estimated_size(value: &Value) -> usize {
     let allocated = match value {
         Value::String(text) => text.len(),
-        Value::Array(items) => items.iter().map(memory).sum(),
+        Value::Array(items) => items.iter().map(estimated_size).sum(),
         Value::Object(fields) => {
             let fields = fields
                 .iter()
-                .map(|(name, value)| size_of::<String>() + name.len() + memory(value));
+                .map(|(name, value)| size_of::<String>() + name.len() + estimated_size(value));
             MAP_BYTES + fields.sum::<usize>()
         }
         _ => 0,
@@ -184,9 +184,9 @@ mod tests {
         let mut actions = Actions::default();
         actions.batch((0..).map(deletion));
         actions.push(deletion(0));
-        assert!(actions.is_cut());
+        assert!(actions.is_truncated());
         assert_eq!(*actions, [Action::Batch((0..500).map(deletion).collect())]);
-        assert!(!(0..500).map(deletion).collect::<Actions>().is_cut());
+        assert!(!(0..500).map(deletion).collect::<Actions>().is_truncated());
     }
 
     #[test]
@@ -195,7 +195,7 @@ mod tests {
             let large = pod("a", None, json!({"spec": {"hostname": "x".repeat(bytes)}}));
             let mut actions: Actions = repeat(Action::create(large.as_ref())).collect();
             actions.prepend([]);
-            assert_eq!((actions.len(), actions.is_cut()), (fit, true));
+            assert_eq!((actions.len(), actions.is_truncated()), (fit, true));
         }
     }
 

@@ -5,7 +5,7 @@ use crate::count::{saturated, sum};
 use jiff::{SignedDuration, Timestamp};
 
 /// How long history is kept. The API server limits stabilization windows to an hour and policy periods to 30 minutes.
-const KEPT: SignedDuration = SignedDuration::from_hours(1);
+const RETENTION: SignedDuration = SignedDuration::from_hours(1);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
@@ -26,7 +26,7 @@ impl History {
     }
 
     pub fn recommend(&mut self, replicas: i32, now: Timestamp) {
-        self.recommended.retain(|(at, _)| *at + KEPT > now);
+        self.recommended.retain(|(at, _)| *at + RETENTION > now);
         self.recommended.push((now, replicas));
     }
 
@@ -36,11 +36,11 @@ impl History {
     }
 
     /// Records a scale event if the target now has the replica count that was last written.
-    pub fn see(&mut self, current: i32, now: Timestamp) {
+    pub fn observe(&mut self, current: i32, now: Timestamp) {
         if let Some((before, after)) = self.written.take()
             && after == current
         {
-            self.changes.retain(|(at, _)| *at + KEPT > now);
+            self.changes.retain(|(at, _)| *at + RETENTION > now);
             self.changes.push((now, after.saturating_sub(before)));
         }
     }

@@ -6,10 +6,10 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::autoscaling::v2::{HPAScalingRules, HorizontalPodAutoscalerBehavior};
 
 /// The default stabilization window for scaling down, in seconds.
-const STABLE: i32 = 300;
+const DOWNSCALE_STABILIZATION_SECONDS: i32 = 300;
 
 /// The reason and message of a condition.
-pub type Told = (&'static str, &'static str);
+pub type ConditionText = (&'static str, &'static str);
 
 pub struct Bounds<'a> {
     pub min: i32,
@@ -23,37 +23,37 @@ pub struct Bounds<'a> {
 pub struct Limited {
     pub replicas: i32,
     /// The reason and message of the `AbleToScale` condition.
-    pub able: Told,
+    pub able: ConditionText,
     /// The status, reason and message of the `ScalingLimited` condition.
-    pub limited: (bool, Told),
+    pub limited: (bool, ConditionText),
 }
 
-const READY: Told = ("ReadyForNewScale", "recommended size matches current size");
-const HIGHER_LATELY: Told = (
+const READY: ConditionText = ("ReadyForNewScale", "recommended size matches current size");
+const SCALE_DOWN_STABILIZED: ConditionText = (
     "ScaleDownStabilized",
     "recent recommendations were higher than current one, applying the highest recent recommendation",
 );
-const LOWER_LATELY: Told = (
+const SCALE_UP_STABILIZED: ConditionText = (
     "ScaleUpStabilized",
     "recent recommendations were lower than current one, applying the lowest recent recommendation",
 );
-const WITHIN: Told = (
+const WITHIN: ConditionText = (
     "DesiredWithinRange",
     "the desired count is within the acceptable range",
 );
-const TOO_MANY: Told = (
+const TOO_MANY: ConditionText = (
     "TooManyReplicas",
     "the desired replica count is more than the maximum replica count",
 );
-const TOO_FEW: Told = (
+const TOO_FEW: ConditionText = (
     "TooFewReplicas",
     "the desired replica count is less than the minimum replica count",
 );
-const TOO_FAST_UP: Told = (
+const TOO_FAST_UP: ConditionText = (
     "ScaleUpLimit",
     "the desired replica count is increasing faster than the maximum scale rate",
 );
-const TOO_FAST_DOWN: Told = (
+const TOO_FAST_DOWN: ConditionText = (
     "ScaleDownLimit",
     "the desired replica count is decreasing faster than the maximum scale rate",
 );
@@ -64,18 +64,18 @@ impl Bounds<'_> {
         let (stable, able) = self.stabilized(wanted, history);
         history.recommend(wanted, self.now);
         let able = if stable == wanted { READY } else { able };
-        let (replicas, told) = match self.behavior {
+        let (replicas, text) = match self.behavior {
             None => self.by_default(stable),
             Some(behavior) => self.by_policies(stable, behavior, history),
         };
         Limited {
             replicas,
             able,
-            limited: (replicas != stable, told),
+            limited: (replicas != stable, text),
         }
     }
 
-    fn stabilized(&self, wanted: i32, history: &History) -> (i32, Told) {
+    fn stabilized(&self, wanted: i32, history: &History) -> (i32, ConditionText) {
         let recent = |seconds: i32| {
             let since = self.now - SignedDuration::from_secs(seconds.into());
             history.recommended_since(since).chain([wanted])
@@ -85,26 +85,32 @@ impl Bounds<'_> {
             seconds.unwrap_or(otherwise)
         };
         let Some(behavior) = self.behavior else {
-            return (recent(STABLE).max().unwrap_or(wanted), HIGHER_LATELY);
+            return (
+                recent(DOWNSCALE_STABILIZATION_SECONDS).max().unwrap_or(wanted),
+                SCALE_DOWN_STABILIZED,
+            );
         };
         let lowest = recent(window(behavior.scale_up.as_ref(), 0))
             .min()
             .unwrap_or(wanted);
-        let highest = recent(window(behavior.scale_down.as_ref(), STABLE))
-            .max()
-            .unwrap_or(wanted);
+        let highest = recent(window(
+            behavior.scale_down.as_ref(),
+            DOWNSCALE_STABILIZATION_SECONDS,
+        ))
+        .max()
+        .unwrap_or(wanted);
         let stable = self.current.max(lowest).min(highest);
-        let told = if wanted >= self.current {
-            LOWER_LATELY
+        let text = if wanted >= self.current {
+            SCALE_UP_STABILIZED
         } else {
-            HIGHER_LATELY
+            SCALE_DOWN_STABILIZED
         };
-        (stable, told)
+        (stable, text)
     }
 
     /// The limits for an HPA without `behavior`: one step scales up to at most twice the replicas, or four if
     /// that is more.
-    fn by_default(&self, wanted: i32) -> (i32, Told) {
+    fn by_default(&self, wanted: i32) -> (i32, ConditionText) {
         let fastest = self.current.saturating_mul(2).max(4);
         let (most, why) = if self.max > fastest {
             (fastest, TOO_FAST_UP)
@@ -125,10 +131,10 @@ impl Bounds<'_> {
         wanted: i32,
         behavior: &HorizontalPodAutoscalerBehavior,
         history: &History,
-    ) -> (i32, Told) {
+    ) -> (i32, ConditionText) {
         if wanted > self.current {
             let fastest = self
-                .reach(behavior.scale_up.as_ref(), history, true)
+                .policy_limit(behavior.scale_up.as_ref(), history, true)
                 .max(self.current);
             let (most, why) = if self.max > fastest {
                 (fastest, TOO_FAST_UP)
@@ -140,7 +146,7 @@ impl Bounds<'_> {
             }
         } else if wanted < self.current {
             let fastest = self
-                .reach(behavior.scale_down.as_ref(), history, false)
+                .policy_limit(behavior.scale_down.as_ref(), history, false)
                 .min(self.current);
             let (least, why) = if self.min < fastest {
                 (fastest, TOO_FAST_DOWN)
@@ -155,7 +161,7 @@ impl Bounds<'_> {
     }
 
     /// The furthest replica count that the scaling policies allow now, upwards or downwards.
-    fn reach(&self, rules: Option<&HPAScalingRules>, history: &History, grows: bool) -> i32 {
+    fn policy_limit(&self, rules: Option<&HPAScalingRules>, history: &History, grows: bool) -> i32 {
         let select = rules.and_then(|rules| rules.select_policy.as_deref());
         if select == Some("Disabled") {
             return self.current;

@@ -12,27 +12,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// A node's scrape is cached for this long and shared between HPAs.
-const FRESH: SignedDuration = SignedDuration::from_secs(10);
+const SCRAPE_TTL: SignedDuration = SignedDuration::from_secs(10);
 /// A node's cached scrapes are dropped if no HPA has used them for this long.
-const FORGET: SignedDuration = SignedDuration::from_mins(5);
+const IDLE_EXPIRY: SignedDuration = SignedDuration::from_mins(5);
 /// How many nodes are scraped concurrently.
-const AT_ONCE: usize = 16;
+const CONCURRENT_SCRAPES: usize = 16;
 
 #[derive(Default)]
 pub struct NodeUsage {
-    nodes: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<Looks>>>>,
+    nodes: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<Scrapes>>>>,
     used: Mutex<BTreeMap<String, Timestamp>>,
 }
 
 /// The last two scrapes of a node.
 #[derive(Default)]
-struct Looks {
-    last: Option<Look>,
-    before: Option<Look>,
+struct Scrapes {
+    last: Option<Scrape>,
+    before: Option<Scrape>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-struct Look {
+struct Scrape {
     at: Timestamp,
     /// Values by metric name, namespace, pod and container.
     values: BTreeMap<[String; 4], f64>,
@@ -60,16 +60,16 @@ impl NodeUsage {
         }
         let nodes: BTreeSet<String> = pods.iter().map(|pod| pod_state::node(pod).to_owned()).collect();
         let nodes = nodes.into_iter().filter(|node| !node.is_empty());
-        let asked: Vec<Result<Samples, String>> = stream::iter(nodes)
+        let results: Vec<Result<Samples, String>> = stream::iter(nodes)
             .map(|node| async move { self.of_node(&node, resource, container, pods, context).await })
-            .buffered(AT_ONCE)
+            .buffered(CONCURRENT_SCRAPES)
             .collect()
             .await;
         let mut samples = Samples::new();
         let mut failure = None;
-        let mut any = asked.is_empty();
-        for answer in asked {
-            match answer {
+        let mut any = results.is_empty();
+        for result in results {
+            match result {
                 Ok(more) => {
                     samples.extend(more);
                     any = true;
@@ -91,42 +91,42 @@ impl NodeUsage {
         pods: &[Arc<Pod>],
         context: &Context,
     ) -> Result<Samples, String> {
-        let looks = self.looks(node, context.now);
-        let mut looks = looks.lock().await;
-        let stale = |look: &Look| context.now.duration_since(look.at) >= FRESH;
-        if looks.last.as_ref().is_none_or(stale) {
-            let look = look(node, context).await?;
-            looks.before = looks.last.replace(look);
+        let scrapes = self.scrapes(node, context.now);
+        let mut scrapes = scrapes.lock().await;
+        let stale = |scrape: &Scrape| context.now.duration_since(scrape.at) >= SCRAPE_TTL;
+        if scrapes.last.as_ref().is_none_or(stale) {
+            let scrape = scrape(node, context).await?;
+            scrapes.before = scrapes.last.replace(scrape);
         }
-        let Some(last) = &looks.last else {
+        let Some(last) = &scrapes.last else {
             return Ok(Samples::new());
         };
         let here = pods.iter().filter(|pod| pod_state::node(pod) == node);
         let samples = here.filter_map(|pod| {
-            let sample = sample(last, looks.before.as_ref(), resource, container, pod)?;
+            let sample = sample(last, scrapes.before.as_ref(), resource, container, pod)?;
             Some((pod.metadata.name().to_owned(), sample))
         });
         Ok(samples.collect())
     }
 
-    fn looks(&self, node: &str, now: Timestamp) -> Arc<tokio::sync::Mutex<Looks>> {
+    fn scrapes(&self, node: &str, now: Timestamp) -> Arc<tokio::sync::Mutex<Scrapes>> {
         let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
         used.insert(node.to_owned(), now);
-        used.retain(|_, at| now.duration_since(*at) < FORGET);
+        used.retain(|_, at| now.duration_since(*at) < IDLE_EXPIRY);
         nodes.retain(|node, _| used.contains_key(node));
         Arc::clone(nodes.entry(node.to_owned()).or_default())
     }
 }
 
-async fn look(node: &str, context: &Context) -> Result<Look, String> {
+async fn scrape(node: &str, context: &Context) -> Result<Scrape, String> {
     let path = format!("/api/v1/nodes/{node}/proxy/metrics/resource");
     let request = http::Request::get(path)
         .body(Vec::new())
         .map_err(|error| error.to_string())?;
     let text = context.client.request_text(request).await;
     let text = text.map_err(|error| format!("node {node}: {error}"))?;
-    Ok(Look {
+    Ok(Scrape {
         at: context.now,
         values: read(&text),
     })
@@ -159,8 +159,8 @@ fn read(text: &str) -> BTreeMap<[String; 4], f64> {
 
 /// Computes a pod's usage. CPU usage is a rate, so it is `None` until the container has been scraped twice.
 fn sample(
-    last: &Look,
-    before: Option<&Look>,
+    last: &Scrape,
+    before: Option<&Scrape>,
     resource: &str,
     container: Option<&str>,
     pod: &Pod,
@@ -195,7 +195,7 @@ fn sample(
 
 #[cfg(test)]
 mod tests {
-    use super::{Look, read, sample};
+    use super::{Scrape, read, sample};
     use crate::testing::{now, pod};
     use jiff::SignedDuration;
     use serde_json::json;
@@ -210,11 +210,11 @@ mod tests {
                  container_memory_working_set_bytes{{container=\"c\",namespace=\"default\",pod=\"p\"}} 1048576\n"
             )
         };
-        let look = |seconds, used: &str| Look {
+        let scrape = |seconds, used: &str| Scrape {
             at: now() + SignedDuration::from_secs(seconds),
             values: read(&text(used)),
         };
-        let (first, second) = (look(0, "10"), look(10, "12.5"));
+        let (first, second) = (scrape(0, "10"), scrape(10, "12.5"));
         let pod = pod("p", None, json!({}));
         let value = |resource: &str, container| {
             sample(&second, Some(&first), resource, container, &pod).map(|sample| sample.value)

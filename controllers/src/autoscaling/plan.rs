@@ -5,7 +5,7 @@ use super::Readings;
 use super::history::History;
 use super::limits::Bounds;
 use super::metrics::Reading;
-use super::replicas::{Aim, Proposal, Replicas, Tolerances, requests};
+use super::replicas::{PodTarget, Proposal, Replicas, Tolerances, requests};
 use super::status::Status;
 use crate::action::{Action, Body, Plan};
 use crate::object::{Key, MetaView, ResourceType};
@@ -44,7 +44,7 @@ pub struct Observed {
 }
 
 /// A recommended replica count, and the reason for it.
-struct Wish {
+struct Recommendation {
     replicas: i32,
     reason: String,
 }
@@ -72,29 +72,29 @@ pub fn plan(observed: &Observed, history: &mut History) -> Plan {
         .as_ref()
         .and_then(|spec| spec.replicas)
         .unwrap_or(0);
-    history.see(current, observed.now);
+    history.observe(current, observed.now);
     history.begin(current, observed.now);
     let min = spec.min_replicas.unwrap_or(1);
-    let wish = if current == 0 {
+    let recommendation = if current == 0 {
         let message = "scaling is disabled since the replica count of the target is zero";
         status.condition("ScalingActive", false, "ScalingDisabled", message.to_owned());
         status.measured(current, Vec::new());
         None
     } else if current > spec.max_replicas {
         status.measured(current, Vec::new());
-        Some(Wish {
+        Some(Recommendation {
             replicas: spec.max_replicas,
             reason: "Current number of replicas above Spec.MaxReplicas".to_owned(),
         })
     } else if current < min {
         status.measured(current, Vec::new());
-        Some(Wish {
+        Some(Recommendation {
             replicas: min,
             reason: "Current number of replicas below Spec.MinReplicas".to_owned(),
         })
     } else {
-        let wish = by_metrics(observed, spec, target, current, &mut status, &mut actions);
-        let Some(mut wish) = wish else {
+        let recommendation = by_metrics(observed, spec, target, current, &mut status, &mut actions);
+        let Some(mut recommendation) = recommendation else {
             actions.extend(status.write());
             return actions.into();
         };
@@ -105,24 +105,26 @@ pub fn plan(observed: &Observed, history: &mut History) -> Plan {
             behavior: spec.behavior.as_ref(),
             now: observed.now,
         };
-        let limited = bounds.apply(wish.replicas, history);
+        let limited = bounds.apply(recommendation.replicas, history);
         let (reason, message) = limited.able;
         status.condition("AbleToScale", true, reason, message.to_owned());
         let (is_limited, (reason, message)) = limited.limited;
         status.condition("ScalingLimited", is_limited, reason, message.to_owned());
-        wish.replicas = limited.replicas;
-        Some(wish)
+        recommendation.replicas = limited.replicas;
+        Some(recommendation)
     };
-    let wish = wish.filter(|wish| wish.replicas != current);
+    let recommendation = recommendation.filter(|recommendation| recommendation.replicas != current);
     status.desired(
-        wish.as_ref().map_or(current, |wish| wish.replicas),
-        wish.is_some(),
+        recommendation
+            .as_ref()
+            .map_or(current, |recommendation| recommendation.replicas),
+        recommendation.is_some(),
     );
-    let Some(wish) = wish else {
+    let Some(recommendation) = recommendation else {
         actions.extend(status.write());
         return actions.into();
     };
-    let (size, reason) = (wish.replicas, &wish.reason);
+    let (size, reason) = (recommendation.replicas, &recommendation.reason);
     if let Some(error) = &observed.failed {
         let message = format!("New size: {size}; reason: {reason}; error: {error}");
         actions.push(Action::record(autoscaler, true, "FailedRescale", message));
@@ -162,7 +164,7 @@ fn by_metrics(
     current: i32,
     status: &mut Status<'_>,
     actions: &mut Vec<Action>,
-) -> Option<Wish> {
+) -> Option<Recommendation> {
     let autoscaler = observed.autoscaler.as_ref();
     let mut warn = |reason: &str, message: String| {
         actions.push(Action::record(autoscaler, true, reason.to_owned(), message));
@@ -182,13 +184,13 @@ fn by_metrics(
         tolerances: tolerances(spec),
         now: observed.now,
     };
-    let there = target.scale.status.as_ref().map_or(0, |status| status.replicas);
+    let status_replicas = target.scale.status.as_ref().map_or(0, |status| status.replicas);
     let metrics = spec.metrics.as_deref().unwrap_or_default();
     let mut measured = Vec::new();
     let mut best: Option<(i32, String)> = None;
     let mut failures: Vec<(String, String)> = Vec::new();
     for (metric, reading) in metrics.iter().zip(&observed.readings) {
-        match propose(metric, reading, &replicas, there) {
+        match propose(metric, reading, &replicas, status_replicas) {
             Ok((proposal, name, value)) => {
                 measured.push(value);
                 if best.as_ref().is_none_or(|(best, _)| proposal.replicas > *best) {
@@ -216,7 +218,7 @@ fn by_metrics(
     };
     let message = format!("the HPA was able to successfully calculate a replica count from {name}");
     status.condition("ScalingActive", true, "ValidMetricFound", message);
-    Some(Wish {
+    Some(Recommendation {
         replicas: size,
         reason: if size > current {
             format!("{name} above target")
@@ -243,7 +245,7 @@ fn propose(
     metric: &MetricSpec,
     reading: &Result<Reading, String>,
     replicas: &Replicas<'_>,
-    there: i32,
+    status_replicas: i32,
 ) -> Result<Proposed, String> {
     let status = MetricStatus {
         type_: metric.type_.clone(),
@@ -279,9 +281,9 @@ fn propose(
     }
     if let Some(source) = &metric.pods {
         let failed = |error: String| format!("failed to get pods metric value: {error}");
-        let aim = Aim::Value(milli(source.target.average_value.as_ref()));
+        let pod_target = PodTarget::Value(milli(source.target.average_value.as_ref()));
         let samples = samples(reading).map_err(failed)?;
-        let proposal = replicas.of_pods(samples, &aim, false).map_err(failed)?;
+        let proposal = replicas.of_pods(samples, &pod_target, false).map_err(failed)?;
         let pods = PodsMetricStatus {
             metric: source.metric.clone(),
             current: average(proposal.value),
@@ -294,7 +296,8 @@ fn propose(
     }
     if let Some(source) = &metric.object {
         let failed = |error| format!("failed to get object metric value: {error}");
-        let (proposal, current) = of_value(&source.target, reading, replicas, there).map_err(failed)?;
+        let (proposal, current) =
+            of_value(&source.target, reading, replicas, status_replicas).map_err(failed)?;
         let object = ObjectMetricStatus {
             metric: source.metric.clone(),
             described_object: source.described_object.clone(),
@@ -316,7 +319,7 @@ fn propose(
             source.metric.name
         )
     };
-    let (proposal, current) = of_value(&source.target, reading, replicas, there).map_err(failed)?;
+    let (proposal, current) = of_value(&source.target, reading, replicas, status_replicas).map_err(failed)?;
     let external = ExternalMetricStatus {
         metric: source.metric.clone(),
         current,
@@ -361,12 +364,12 @@ fn of_resource(
     replicas: &Replicas<'_>,
 ) -> Result<(Proposal, MetricValueStatus), String> {
     let cpu = resource == "cpu";
-    let (aim, what) = match (&target.average_value, target.average_utilization) {
-        (Some(value), _) => (Aim::Value(milli(Some(value))), "usage"),
+    let (pod_target, what) = match (&target.average_value, target.average_utilization) {
+        (Some(value), _) => (PodTarget::Value(milli(Some(value))), "usage"),
         (None, Some(percent)) => {
             let requests = requests(replicas.pods, container, resource)
                 .map_err(|error| format!("failed to get {resource} utilization: {error}"))?;
-            (Aim::Utilization { percent, requests }, "utilization")
+            (PodTarget::Utilization { percent, requests }, "utilization")
         }
         (None, None) => {
             let why = "invalid resource metric source: neither an average utilization target nor an average value \
@@ -376,7 +379,7 @@ fn of_resource(
     };
     let failed = |error: String| format!("failed to get {resource} {what}: {error}");
     let samples = samples(reading).map_err(failed)?;
-    let proposal = replicas.of_pods(samples, &aim, cpu).map_err(failed)?;
+    let proposal = replicas.of_pods(samples, &pod_target, cpu).map_err(failed)?;
     let current = MetricValueStatus {
         average_utilization: proposal.utilization,
         average_value: Some(amount(proposal.value, resource == "memory")),
@@ -389,7 +392,7 @@ fn of_value(
     target: &MetricTarget,
     reading: &Result<Reading, String>,
     replicas: &Replicas<'_>,
-    there: i32,
+    status_replicas: i32,
 ) -> Result<(Proposal, MetricValueStatus), String> {
     let value = match reading {
         Ok(Reading::Value(value)) => *value,
@@ -397,13 +400,13 @@ fn of_value(
         Err(error) => return Err(error.clone()),
     };
     if let Some(each) = &target.average_value {
-        let proposal = replicas.of_share(value, milli(Some(each)), there);
+        let proposal = replicas.for_average_value_target(value, milli(Some(each)), status_replicas);
         return Ok((proposal, average(proposal.value)));
     }
     let Some(all) = &target.value else {
         return Err("neither a value target nor an average value target was set".to_owned());
     };
-    let proposal = replicas.of_whole(value, milli(Some(all)));
+    let proposal = replicas.for_value_target(value, milli(Some(all)));
     let current = MetricValueStatus {
         value: Some(amount(proposal.value, false)),
         ..MetricValueStatus::default()

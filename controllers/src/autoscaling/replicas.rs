@@ -11,9 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The CPU initialization period. For this long after a pod starts, its CPU usage only counts if it is ready.
-const STARTING: SignedDuration = SignedDuration::from_mins(5);
+const CPU_INITIALIZATION_PERIOD: SignedDuration = SignedDuration::from_mins(5);
 /// The initial readiness delay. A pod that turned unready later than this after its start must have been ready once.
-const FIRST_READY: SignedDuration = SignedDuration::from_secs(30);
+const INITIAL_READINESS_DELAY: SignedDuration = SignedDuration::from_secs(30);
 
 /// How far from the target a value may be without causing a change, as a fraction of the target.
 #[derive(Clone, Copy, Debug)]
@@ -48,7 +48,7 @@ pub struct Proposal {
 }
 
 /// The target for each pod: a value, or a percentage of its requests.
-pub enum Aim {
+pub enum PodTarget {
     Value(i64),
     Utilization {
         percent: i32,
@@ -56,7 +56,7 @@ pub enum Aim {
     },
 }
 
-impl Aim {
+impl PodTarget {
     /// Returns the ratio of actual to target usage, the average usage, and the utilization in percent.
     fn ratio(&self, samples: &Samples) -> Result<(f64, i64, Option<i32>), String> {
         let mean = |sum: i128, count: usize| narrow(sum / count.max(1) as i128);
@@ -84,7 +84,7 @@ impl Aim {
     }
 
     /// The usage that is assumed for a pod without metrics when scaling down.
-    fn cautious(&self, pod: &str) -> i64 {
+    fn fallback_usage(&self, pod: &str) -> i64 {
         match self {
             Self::Value(target) => *target,
             Self::Utilization { percent, requests } => {
@@ -116,7 +116,12 @@ impl Replicas<'_> {
     ///
     /// # Errors
     /// Fails if there are no pods, or none has usable metrics.
-    pub fn of_pods(&self, mut samples: Samples, aim: &Aim, cpu: bool) -> Result<Proposal, String> {
+    pub fn of_pods(
+        &self,
+        mut samples: Samples,
+        pod_target: &PodTarget,
+        cpu: bool,
+    ) -> Result<Proposal, String> {
         if self.pods.is_empty() {
             return Err("no pods returned by selector while calculating replica count".to_owned());
         }
@@ -125,7 +130,7 @@ impl Replicas<'_> {
         if samples.is_empty() {
             return Err("did not receive metrics for targeted pods (pods might be unready)".to_owned());
         }
-        let (ratio, value, utilization) = aim.ratio(&samples)?;
+        let (ratio, value, utilization) = pod_target.ratio(&samples)?;
         let proposal = |replicas| Proposal {
             replicas,
             value,
@@ -151,7 +156,7 @@ impl Replicas<'_> {
         };
         for pod in &groups.missing {
             if ratio < 1.0 {
-                assume(pod, aim.cautious(pod));
+                assume(pod, pod_target.fallback_usage(pod));
             } else if ratio > 1.0 {
                 assume(pod, 0);
             }
@@ -159,7 +164,7 @@ impl Replicas<'_> {
         if unready_matter {
             groups.unready.iter().for_each(|pod| assume(pod, 0));
         }
-        let (again, _, _) = aim.ratio(&samples)?;
+        let (again, _, _) = pod_target.ratio(&samples)?;
         let turned = (ratio < 1.0 && again > 1.0) || (ratio > 1.0 && again < 1.0);
         let replicas = up(again * many(samples.len()));
         let against = (again < 1.0 && replicas > self.current) || (again > 1.0 && replicas < self.current);
@@ -168,7 +173,7 @@ impl Replicas<'_> {
     }
 
     /// Computes the replica count for an object or external metric with a `Value` target.
-    pub fn of_whole(&self, value: i64, target: i64) -> Proposal {
+    pub fn for_value_target(&self, value: i64, target: i64) -> Proposal {
         let ratio = ratio(value, target);
         let replicas = if self.current == 0 {
             up(ratio)
@@ -186,12 +191,12 @@ impl Replicas<'_> {
     }
 
     /// Computes the replica count for an object or external metric with an `AverageValue` target.
-    pub fn of_share(&self, value: i64, target: i64, there: i32) -> Proposal {
+    pub fn for_average_value_target(&self, value: i64, target: i64, status_replicas: i32) -> Proposal {
         let all = ratio(value, target);
-        let near = there > 0 && self.tolerances.include(all / f64::from(there));
-        let each = i64::from(there.max(1));
+        let near = status_replicas > 0 && self.tolerances.include(all / f64::from(status_replicas));
+        let each = i64::from(status_replicas.max(1));
         Proposal {
-            replicas: if near { there } else { up(all) },
+            replicas: if near { status_replicas } else { up(all) },
             value: value / each + i64::from(value % each > 0),
             utilization: None,
         }
@@ -228,10 +233,10 @@ impl Replicas<'_> {
             .as_ref()
             .map_or(Timestamp::UNIX_EPOCH, |time| time.0);
         let unready = ready.status == "False";
-        if self.now.duration_since(started.0) < STARTING {
+        if self.now.duration_since(started.0) < CPU_INITIALIZATION_PERIOD {
             unready || sample.at.duration_since(changed) < sample.window
         } else {
-            unready && changed.duration_since(started.0) < FIRST_READY
+            unready && changed.duration_since(started.0) < INITIAL_READINESS_DELAY
         }
     }
 }

@@ -57,12 +57,12 @@ impl<'a> Status<'a> {
     /// Returns the status update, or `None` if the status hasn't changed.
     pub fn write(self) -> Option<Action> {
         let before = self.autoscaler.status.clone().unwrap_or_default();
-        let normal = |status: &HorizontalPodAutoscalerStatus| HorizontalPodAutoscalerStatus {
+        let normalized = |status: &HorizontalPodAutoscalerStatus| HorizontalPodAutoscalerStatus {
             current_replicas: Some(status.current_replicas.unwrap_or(0)),
             conditions: Some(status.conditions.clone().unwrap_or_default()),
             ..status.clone()
         };
-        (normal(&before) != normal(&self.next)).then(|| {
+        (normalized(&before) != normalized(&self.next)).then(|| {
             let mut updated = self.autoscaler.clone();
             updated.status = Some(self.next);
             Action::update_status(&updated)

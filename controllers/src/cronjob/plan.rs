@@ -30,7 +30,7 @@ pub struct Observed {
 pub fn plan(observed: &Observed) -> Plan {
     let cron = observed.cron.as_ref();
     let spec = &cron.spec;
-    let mut plan = Plan::nothing().telling(cron);
+    let mut plan = Plan::nothing().with_event_owner(cron);
     let uid = cron.metadata.uid();
     let mine: Vec<&Arc<Job>> = observed
         .jobs
@@ -39,18 +39,18 @@ pub fn plan(observed: &Observed) -> Plan {
         .collect();
     let before = cron.status.clone().unwrap_or_default();
     let mut status = before.clone();
-    let told = account(cron, &mine, &mut status);
+    let events = account(cron, &mine, &mut status);
     let start = if cron.metadata.is_terminating() {
         Vec::new()
     } else {
         start(&mut plan, observed, spec, &mut status)
     };
-    if normal(&status) != normal(&before) {
+    if normalized(&status) != normalized(&before) {
         let mut updated = cron.clone();
         updated.status = Some(status);
         plan.push(Action::update_status(&updated));
     }
-    plan.actions.extend(told);
+    plan.actions.extend(events);
     plan.actions.extend(start);
     plan.actions.extend(history(spec, &mine));
     plan
@@ -58,9 +58,9 @@ pub fn plan(observed: &Observed) -> Plan {
 
 /// Updates the status from the state of the Jobs.
 fn account(cron: &CronJob, mine: &[&Arc<Job>], status: &mut CronJobStatus) -> Vec<Action> {
-    let mut told = Vec::new();
-    let mut tell = |warning: bool, reason: &'static str, message: String| {
-        told.push(Action::record(cron, warning, reason, message));
+    let mut events = Vec::new();
+    let mut record_event = |warning: bool, reason: &'static str, message: String| {
+        events.push(Action::record(cron, warning, reason, message));
     };
     let mut active = status.active.take().unwrap_or_default();
     for job in mine {
@@ -73,7 +73,7 @@ fn account(cron: &CronJob, mine: &[&Arc<Job>], status: &mut CronJobStatus) -> Ve
         match finished(job) {
             None if listed => {}
             None if started.is_some() => active.push(reference::<Job>(job)),
-            None => tell(
+            None => record_event(
                 true,
                 "UnexpectedJob",
                 format!("Saw a job that the controller did not create or forgot: {name}"),
@@ -82,7 +82,7 @@ fn account(cron: &CronJob, mine: &[&Arc<Job>], status: &mut CronJobStatus) -> Ve
                 if listed {
                     active.retain(|known| known.uid != job.metadata.uid);
                     let message = format!("Saw completed job: {name}, condition: {condition}");
-                    tell(false, "SawCompletedJob", message);
+                    record_event(false, "SawCompletedJob", message);
                 }
                 let completed = job
                     .status
@@ -99,12 +99,12 @@ fn account(cron: &CronJob, mine: &[&Arc<Job>], status: &mut CronJobStatus) -> Ve
         let there = mine.iter().any(|job| job.metadata.uid == known.uid);
         if !there {
             let name = known.name.as_deref().unwrap_or_default();
-            tell(false, "MissingJob", format!("Active job went missing: {name}"));
+            record_event(false, "MissingJob", format!("Active job went missing: {name}"));
         }
         there
     });
     status.active = Some(active).filter(|active| !active.is_empty());
-    told
+    events
 }
 
 /// Starts the Job that is due, if it may start now.
@@ -132,7 +132,7 @@ fn start(
         }
     };
     if let Some(wait) = wait(&schedule, observed.now) {
-        plan.look_again(wait);
+        plan.schedule_requeue(wait);
     }
     // Use the updated status, so that a run whose Job exists but wasn't recorded yet isn't due again.
     let mut current = cron.clone();
@@ -276,7 +276,7 @@ fn delete(job: &Job) -> Action {
 }
 
 /// Normalizes a status for comparison: an empty `active` list equals an absent one.
-fn normal(status: &CronJobStatus) -> CronJobStatus {
+fn normalized(status: &CronJobStatus) -> CronJobStatus {
     CronJobStatus {
         active: status.active.clone().filter(|active| !active.is_empty()),
         ..status.clone()

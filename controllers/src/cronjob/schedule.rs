@@ -8,9 +8,9 @@ use k8s_openapi::api::batch::v1::CronJob;
 use std::time::Duration;
 
 /// Missing more runs than this causes a warning event, because a clock may be wrong.
-const MANY: i64 = 100;
+const MANY_MISSED_RUNS: i64 = 100;
 /// The CronJob is requeued this long after its scheduled time, to allow for clock skew.
-const LATE: Duration = Duration::from_millis(100);
+const SKEW_ALLOWANCE: Duration = Duration::from_millis(100);
 
 /// The state of a schedule at the current time.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -50,14 +50,14 @@ pub fn due(cron: &CronJob, schedule: &Schedule, now: Timestamp) -> Result<Due, S
     let missed = now.duration_since(first).as_secs() / period + 1;
     Ok(Due {
         start: Some(schedule.latest(second, now)),
-        missed_many: missed > MANY,
+        missed_many: missed > MANY_MISSED_RUNS,
     })
 }
 
 /// The time until the next scheduled run.
 pub fn wait(schedule: &Schedule, now: Timestamp) -> Option<Duration> {
     let left = schedule.next(now)?.duration_since(now);
-    Duration::try_from(left).ok().map(|left| left + LATE)
+    Duration::try_from(left).ok().map(|left| left + SKEW_ALLOWANCE)
 }
 
 fn last_start(cron: &CronJob) -> Timestamp {

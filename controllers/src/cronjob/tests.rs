@@ -59,7 +59,7 @@ fn a_job_starts_when_it_is_due_and_is_named_after_its_time() {
     let cron = hourly(json!({}));
     let early = look(&cron, &[], "00:30");
     assert!(early.actions.is_empty());
-    assert_eq!(early.again_after.map(|wait| wait.as_secs()), Some(30 * 60));
+    assert_eq!(early.requeue_after.map(|wait| wait.as_secs()), Some(30 * 60));
     let due = look(&cron, &[], "01:00");
     let name = job(1, None).metadata.name().to_owned();
     assert_eq!(

@@ -16,10 +16,10 @@ use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use std::time::Duration;
 
 /// A pending CSR is checked again once its age has doubled. These constants bound the delay.
-const SOONEST: Duration = Duration::from_secs(1);
-const LATEST: Duration = Duration::from_secs(60);
+const MIN_RECHECK: Duration = Duration::from_secs(1);
+const MAX_RECHECK: Duration = Duration::from_secs(60);
 /// A new node sends its CSR before it is registered and labelled, so no warning is recorded for a younger CSR.
-const JOINING: Duration = Duration::from_secs(15);
+const JOIN_GRACE: Duration = Duration::from_secs(15);
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
@@ -119,8 +119,8 @@ pub fn plan(
 fn pending(request: &CertificateSigningRequest, objection: Option<&Objection>, now: Timestamp) -> Plan {
     let age = Duration::try_from(now.duration_since(request.metadata.created_at())).unwrap_or_default();
     let mut plan = Plan::nothing();
-    plan.look_again(age.clamp(SOONEST, LATEST));
-    if let Some(objection) = objection.filter(|_| age >= JOINING) {
+    plan.schedule_requeue(age.clamp(MIN_RECHECK, MAX_RECHECK));
+    if let Some(objection) = objection.filter(|_| age >= JOIN_GRACE) {
         plan.push(Action::record(
             request,
             true,

@@ -9,8 +9,8 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use std::time::Duration;
 
-const ANSWERED: SignedDuration = SignedDuration::from_hours(1);
-const PENDING: SignedDuration = SignedDuration::from_hours(24);
+const DECIDED_TTL: SignedDuration = SignedDuration::from_hours(1);
+const PENDING_TTL: SignedDuration = SignedDuration::from_hours(24);
 
 pub fn plan(request: &CertificateSigningRequest, now: Timestamp) -> Plan {
     let conditions = request
@@ -18,20 +18,20 @@ pub fn plan(request: &CertificateSigningRequest, now: Timestamp) -> Plan {
         .as_ref()
         .and_then(|status| status.conditions.as_deref())
         .unwrap_or_default();
-    let told = |kind: &str| {
+    let updated_at = |kind: &str| {
         let condition = conditions.iter().find(|condition| condition.type_ == kind)?;
         condition.last_update_time.as_ref().map(|time| time.0)
     };
-    let answered = told("Denied")
-        .or_else(|| told("Failed"))
-        .or_else(|| told("Approved").filter(|_| is_issued(request)));
-    let (since, keep) = match answered {
-        Some(at) => (at, ANSWERED),
-        None => (request.metadata.created_at(), PENDING),
+    let decided = updated_at("Denied")
+        .or_else(|| updated_at("Failed"))
+        .or_else(|| updated_at("Approved").filter(|_| is_issued(request)));
+    let (since, keep) = match decided {
+        Some(at) => (at, DECIDED_TTL),
+        None => (request.metadata.created_at(), PENDING_TTL),
     };
     match Duration::try_from(keep - now.duration_since(since)) {
         Ok(left) if !left.is_zero() => Plan {
-            again_after: Some(left),
+            requeue_after: Some(left),
             ..Plan::default()
         },
         // Delete only this version, because the CSR may have been decided in the meantime.

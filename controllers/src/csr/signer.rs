@@ -20,7 +20,7 @@ pub enum Signer {
 
 /// Why a signer rejects a CSR. The messages are upstream's.
 #[derive(Debug, thiserror::Error)]
-pub enum Refusal {
+pub enum ValidationError {
     #[error(transparent)]
     Unreadable(#[from] SigningRequestError),
     #[error("subject organization is not system:nodes")]
@@ -51,7 +51,7 @@ impl Signer {
     }
 
     /// Parses the CSR and validates it against this signer's rules.
-    pub fn check(self, spec: &CertificateSigningRequestSpec) -> Result<SigningRequest, Refusal> {
+    pub fn check(self, spec: &CertificateSigningRequestSpec) -> Result<SigningRequest, ValidationError> {
         let content = SigningRequest::parse(&spec.request.0)?;
         match self {
             Self::Client => check_client_usages(&usages(spec))?,
@@ -62,7 +62,7 @@ impl Signer {
             Self::KubeletServing => {
                 check_node(&content, &["Email", "URI"])?;
                 if content.alt_names.is_empty() {
-                    return Err(Refusal::NoAltName);
+                    return Err(ValidationError::NoAltName);
                 }
                 check_node_usages(usages(spec), SERVER_AUTH)?;
             }
@@ -80,9 +80,9 @@ pub fn node_name(content: &SigningRequest) -> Option<&str> {
     content.subject.common_name()?.strip_prefix("system:node:")
 }
 
-fn check_node(content: &SigningRequest, forbidden: &[&'static str]) -> Result<(), Refusal> {
+fn check_node(content: &SigningRequest, forbidden: &[&'static str]) -> Result<(), ValidationError> {
     if content.subject.organizations() != [NODES] {
-        return Err(Refusal::Organization);
+        return Err(ValidationError::Organization);
     }
     let mut kinds = content.alt_names.iter().map(|name| match name {
         AltName::Dns(_) => "DNS",
@@ -91,28 +91,28 @@ fn check_node(content: &SigningRequest, forbidden: &[&'static str]) -> Result<()
         AltName::Uri(_) => "URI",
     });
     if let Some(kind) = kinds.find(|kind| forbidden.contains(kind)) {
-        return Err(Refusal::AltName(kind));
+        return Err(ValidationError::AltName(kind));
     }
-    node_name(content).map(drop).ok_or(Refusal::CommonName)
+    node_name(content).map(drop).ok_or(ValidationError::CommonName)
 }
 
-fn check_node_usages<'a>(mut usages: BTreeSet<&'a str>, purpose: &'a str) -> Result<(), Refusal> {
+fn check_node_usages<'a>(mut usages: BTreeSet<&'a str>, purpose: &'a str) -> Result<(), ValidationError> {
     let expected = BTreeSet::from([DIGITAL_SIGNATURE, KEY_ENCIPHERMENT, purpose]);
     // This usage is optional, because only RSA keys have it.
     usages.insert(KEY_ENCIPHERMENT);
     if usages != expected {
-        return Err(Refusal::Usages(Vec::from_iter(expected).join(" ")));
+        return Err(ValidationError::Usages(Vec::from_iter(expected).join(" ")));
     }
     Ok(())
 }
 
-fn check_client_usages(usages: &BTreeSet<&str>) -> Result<(), Refusal> {
+fn check_client_usages(usages: &BTreeSet<&str>) -> Result<(), ValidationError> {
     let allowed = BTreeSet::from([DIGITAL_SIGNATURE, KEY_ENCIPHERMENT, CLIENT_AUTH]);
     if let Some(other) = usages.difference(&allowed).next() {
-        return Err(Refusal::ClientUsage((*other).to_owned()));
+        return Err(ValidationError::ClientUsage((*other).to_owned()));
     }
     if !usages.contains(CLIENT_AUTH) {
-        return Err(Refusal::NoClientAuth);
+        return Err(ValidationError::NoClientAuth);
     }
     Ok(())
 }

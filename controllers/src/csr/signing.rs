@@ -15,7 +15,7 @@ use std::time::Duration;
 use support::tls::{CertificateAuthority, Terms, TlsError, Usage};
 
 /// The shortest validity that a CSR may request.
-const SHORTEST: Duration = Duration::from_secs(600);
+const MIN_VALIDITY: Duration = Duration::from_secs(600);
 
 /// Issues the certificate, or marks the CSR as failed if its signer rejects it.
 ///
@@ -23,26 +23,26 @@ const SHORTEST: Duration = Duration::from_secs(600);
 /// Fails if the CA can't sign. That isn't the requester's fault, so the CSR isn't marked as failed.
 pub fn plan(
     request: &CertificateSigningRequest,
-    authority: &CertificateAuthority,
-    longest: Duration,
+    ca: &CertificateAuthority,
+    max_validity: Duration,
     now: Timestamp,
 ) -> Result<Plan, TlsError> {
     let Some(signer) = Signer::of(&request.spec).filter(|_| status::awaits_signature(request)) else {
         return Ok(Plan::nothing());
     };
-    let answered = match signer.check(&request.spec) {
+    let updated = match signer.check(&request.spec) {
         Ok(content) => {
-            let certificate = authority.sign(&content, terms(signer, &request.spec, longest), now)?;
+            let certificate = ca.sign(&content, terms(signer, &request.spec, max_validity), now)?;
             let mut issued = request.clone();
             issued.status.get_or_insert_default().certificate = Some(ByteString(certificate.into_bytes()));
             issued
         }
-        Err(refusal) => status::failed(request, &refusal.to_string(), now),
+        Err(error) => status::failed(request, &error.to_string(), now),
     };
-    Ok(vec![Action::update_status(&answered)].into())
+    Ok(vec![Action::update_status(&updated)].into())
 }
 
-fn terms(signer: Signer, spec: &CertificateSigningRequestSpec, longest: Duration) -> Terms {
+fn terms(signer: Signer, spec: &CertificateSigningRequestSpec, max_validity: Duration) -> Terms {
     let usages = usages(spec);
     let asked = spec
         .expiration_seconds
@@ -54,14 +54,14 @@ fn terms(signer: Signer, spec: &CertificateSigningRequestSpec, longest: Duration
         },
         digital_signature: usages.contains(DIGITAL_SIGNATURE),
         key_encipherment: usages.contains(KEY_ENCIPHERMENT),
-        validity: asked.map_or(longest, |asked| asked.max(SHORTEST).min(longest)),
+        validity: asked.map_or(max_validity, |asked| asked.max(MIN_VALIDITY).min(max_validity)),
     }
 }
 
 pub struct CsrSigningController {
     requests: Cache<CertificateSigningRequest>,
-    authority: CertificateAuthority,
-    longest: Duration,
+    ca: CertificateAuthority,
+    max_validity: Duration,
 }
 
 impl CsrSigningController {
@@ -69,9 +69,9 @@ impl CsrSigningController {
     /// Fails if the CA's certificate or key is invalid.
     pub fn new(informers: &Informers, config: &SigningConfig) -> Result<Self, TlsError> {
         Ok(Self {
-            authority: CertificateAuthority::from_pem(&config.cert_pem, &config.key_pem)?,
+            ca: CertificateAuthority::from_pem(&config.cert_pem, &config.key_pem)?,
             requests: informers.of(),
-            longest: config.duration,
+            max_validity: config.duration,
         })
     }
 }
@@ -90,7 +90,7 @@ impl Controller for CsrSigningController {
             let Some(request) = self.requests.get(key) else {
                 return Ok(Plan::nothing());
             };
-            plan(&request, &self.authority, self.longest, context.now)
+            plan(&request, &self.ca, self.max_validity, context.now)
                 .map_err(|error| SyncError::Other(error.to_string()))
         })
     }

@@ -162,5 +162,5 @@ fn old_requests_are_removed() {
         story(&cleaner::plan(&denied, now())),
         ["delete CertificateSigningRequest r"]
     );
-    assert!(cleaner::plan(&pending, now()).again_after.is_some());
+    assert!(cleaner::plan(&pending, now()).requeue_after.is_some());
 }

@@ -63,7 +63,7 @@ pub fn plan(observed: &Observed) -> Plan {
     );
     let hash = hash_of(&history.update).to_owned();
     let here = by_node(observed, &claimed.owned);
-    let mut plan = Plan::nothing().telling(set);
+    let mut plan = Plan::nothing().with_event_owner(set);
     let min_ready = spec.min_ready_seconds.unwrap_or(0);
     status(&mut plan, observed, &here, &hash, min_ready);
     if set.metadata.is_terminating() {
@@ -156,7 +156,7 @@ fn place_pods<'a>(
     for pod in ended {
         let age = now.duration_since(pod.metadata.created_at());
         match Duration::try_from(FAILED_PAUSE - age) {
-            Ok(wait) if !wait.is_zero() => plan.look_again(wait),
+            Ok(wait) if !wait.is_zero() => plan.schedule_requeue(wait),
             _ => delete.push(pod),
         }
     }
@@ -202,21 +202,21 @@ fn status(plan: &mut Plan, observed: &Observed, here: &[OnNode<'_>], hash: &str,
         available += i32::from(pod_state::is_available(pod, min_ready, observed.now));
         updated += i32::from(pod.metadata.label(REVISION_HASH) == Some(hash));
         if let Some(wait) = pod_state::available_in(pod, min_ready, observed.now) {
-            plan.look_again(wait);
+            plan.schedule_requeue(wait);
         }
     }
     let some = |n: i32| Some(n).filter(|&n| n != 0);
     after.number_available = some(available);
     after.number_unavailable = some(after.desired_number_scheduled - available);
     after.updated_number_scheduled = some(updated);
-    let normal = |status: &DaemonSetStatus| DaemonSetStatus {
+    let normalized = |status: &DaemonSetStatus| DaemonSetStatus {
         number_available: some(status.number_available.unwrap_or(0)),
         number_unavailable: some(status.number_unavailable.unwrap_or(0)),
         updated_number_scheduled: some(status.updated_number_scheduled.unwrap_or(0)),
         observed_generation: Some(status.observed_generation.unwrap_or(0)),
         ..status.clone()
     };
-    if normal(&before) != normal(&after) {
+    if normalized(&before) != normalized(&after) {
         let mut updated = set.clone();
         updated.status = Some(after);
         plan.push(Action::update_status(&updated));

@@ -22,7 +22,7 @@ pub struct Observed {
 
 /// The desired replica count and rollout limits from a Deployment's spec, with percentages resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Wishes {
+pub struct Desired {
     pub replicas: i32,
     pub rolling: bool,
     /// `maxSurge` as a number of pods; zero for the Recreate strategy.
@@ -34,7 +34,7 @@ pub struct Wishes {
     pub paused: bool,
 }
 
-impl Wishes {
+impl Desired {
     /// Resolves defaults and percentages.
     /// Source: `deployment/util.ResolveFenceposts`, `MaxUnavailable`, `MaxSurge`, `HasProgressDeadline` (1.36).
     pub fn of(spec: &DeploymentSpec) -> Self {
@@ -85,10 +85,10 @@ impl Revisions {
     /// Source: `deployment/util.FindNewReplicaSet`, `FindOldReplicaSets` (1.36).
     pub fn sort(deployment: &DeploymentSpec, mut owned: Vec<Arc<ReplicaSet>>) -> Self {
         owned.sort_by_key(|set| (set.metadata.created_at(), set.metadata.name().to_owned()));
-        let wanted = canonical(&deployment.template);
+        let spec_replicas = canonical(&deployment.template);
         let current = owned.iter().position(|set| {
             let template = set.spec.as_ref().and_then(|spec| spec.template.as_ref());
-            template.is_some_and(|template| canonical(template) == wanted)
+            template.is_some_and(|template| canonical(template) == spec_replicas)
         });
         let new = current.map(|at| owned.remove(at));
         Self { new, old: owned }
@@ -100,7 +100,7 @@ impl Revisions {
 }
 
 /// `spec.replicas`, which the API server defaults to one.
-pub fn wanted(set: &ReplicaSet) -> i32 {
+pub fn spec_replicas(set: &ReplicaSet) -> i32 {
     set.spec
         .as_ref()
         .and_then(|spec| spec.replicas)

@@ -1,7 +1,7 @@
 //! The plan for one Deployment: adoption, status, then scaling or a rollout step.
 //! Source: `pkg/controller/deployment/deployment_controller.go` `syncDeployment`, `sync.go` (1.36).
 
-use super::observed::{Observed, Revisions, Wishes, actual, wanted};
+use super::observed::{Desired, Observed, Revisions, actual, spec_replicas};
 use super::{recreate, revision, rolling, scaling, status};
 use crate::action::{Action, Plan};
 use crate::adoption;
@@ -30,12 +30,13 @@ pub fn plan(observed: &Observed) -> Plan {
     if !claimed.actions.is_empty() {
         return claimed.actions.into();
     }
-    let wishes = Wishes::of(spec);
+    let desired = Desired::of(spec);
     let revisions = Revisions::sort(spec, claimed.owned);
-    let mut plan = Plan::nothing().telling(deployment);
-    status::write(&mut plan, observed, &wishes, &revisions);
+    let mut plan = Plan::nothing().with_event_owner(deployment);
+    status::write(&mut plan, observed, &desired, &revisions);
     if !deployment.metadata.is_terminating() {
-        plan.actions.extend(progress(observed, spec, &wishes, &revisions));
+        plan.actions
+            .extend(progress(observed, spec, &desired, &revisions));
     }
     plan
 }
@@ -44,7 +45,7 @@ pub fn plan(observed: &Observed) -> Plan {
 fn progress(
     observed: &Observed,
     spec: &DeploymentSpec,
-    wishes: &Wishes,
+    desired: &Desired,
     revisions: &Revisions,
 ) -> Vec<Action> {
     let deployment = observed.deployment.as_ref();
@@ -55,20 +56,20 @@ fn progress(
     if !actions.is_empty() {
         return actions;
     }
-    if wishes.paused || scaling::was_scaled(wishes, revisions) {
-        actions.extend(scaling::scale(deployment, wishes, revisions));
-        if wishes.paused && actions.is_empty() {
+    if desired.paused || scaling::was_scaled(desired, revisions) {
+        actions.extend(scaling::scale(deployment, desired, revisions));
+        if desired.paused && actions.is_empty() {
             actions.extend(clean_up(spec, revisions));
         }
         return actions;
     }
-    let steps = if wishes.rolling {
-        rolling::roll(observed, spec, wishes, revisions)
+    let steps = if desired.rolling {
+        rolling::roll(observed, spec, desired, revisions)
     } else {
-        recreate::roll(observed, spec, wishes, revisions)
+        recreate::roll(observed, spec, desired, revisions)
     };
     actions.extend(steps);
-    if actions.is_empty() && status::is_complete(deployment, wishes, revisions) {
+    if actions.is_empty() && status::is_complete(deployment, desired, revisions) {
         actions.extend(clean_up(spec, revisions));
     }
     actions
@@ -101,5 +102,5 @@ fn is_unused(set: &ReplicaSet) -> bool {
         .as_ref()
         .and_then(|status| status.observed_generation)
         .unwrap_or(0);
-    actual(set) == 0 && wanted(set) == 0 && set.metadata.generation.unwrap_or(0) <= observed_generation
+    actual(set) == 0 && spec_replicas(set) == 0 && set.metadata.generation.unwrap_or(0) <= observed_generation
 }

@@ -1,7 +1,7 @@
 //! The Recreate strategy: all old pods must be gone before a new one starts. Source:
 //! `pkg/controller/deployment/recreate.go` (1.36).
 
-use super::observed::{Observed, Revisions, Wishes, wanted};
+use super::observed::{Desired, Observed, Revisions, spec_replicas};
 use super::{revision, scaling};
 use crate::action::Action;
 use crate::object::MetaView;
@@ -11,15 +11,15 @@ use k8s_openapi::api::apps::v1::DeploymentSpec;
 pub fn roll(
     observed: &Observed,
     spec: &DeploymentSpec,
-    wishes: &Wishes,
+    desired: &Desired,
     revisions: &Revisions,
 ) -> Vec<Action> {
     let deployment = observed.deployment.as_ref();
     let stopped: Vec<Action> = revisions
         .old
         .iter()
-        .filter(|set| wanted(set) > 0)
-        .flat_map(|set| scaling::resize(deployment, wishes, set, 0))
+        .filter(|set| spec_replicas(set) > 0)
+        .flat_map(|set| scaling::resize(deployment, desired, set, 0))
         .collect();
     if !stopped.is_empty() {
         return stopped;
@@ -35,7 +35,7 @@ pub fn roll(
         return Vec::new();
     }
     match &revisions.new {
-        None => revision::create(observed, spec, wishes, revisions, wishes.replicas),
-        Some(new) => scaling::resize(deployment, wishes, new, wishes.replicas),
+        None => revision::create(observed, spec, desired, revisions, desired.replicas),
+        Some(new) => scaling::resize(deployment, desired, new, desired.replicas),
     }
 }

@@ -1,7 +1,7 @@
 //! Revision numbers, and the ReplicaSet of the current template.
 //! Source: `sync.go` `getNewReplicaSet`, `util/deployment_util.go` `SetNewReplicaSetAnnotations` (1.36).
 
-use super::observed::{Observed, Revisions, Wishes};
+use super::observed::{Desired, Observed, Revisions};
 use super::scaling;
 use crate::action::Action;
 use crate::object::{MetaView, controller_reference};
@@ -130,7 +130,7 @@ pub fn name(deployment: &Deployment, spec: &DeploymentSpec) -> String {
 pub fn create(
     observed: &Observed,
     spec: &DeploymentSpec,
-    wishes: &Wishes,
+    desired: &Desired,
     revisions: &Revisions,
     replicas: i32,
 ) -> Vec<Action> {
@@ -161,7 +161,7 @@ pub fn create(
         .insert(POD_TEMPLATE_HASH.to_owned(), hash);
     let mut annotations = BTreeMap::new();
     annotate(&mut annotations, deployment, next(&revisions.old));
-    scaling::annotate(&mut annotations, wishes);
+    scaling::annotate(&mut annotations, desired);
     let set = ReplicaSet {
         metadata: ObjectMeta {
             name: Some(name.clone()),

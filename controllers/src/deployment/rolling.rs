@@ -5,7 +5,7 @@
 //! - The total replica count never grows above `replicas + maxSurge`.
 //! - No step takes available pods below `replicas - maxUnavailable`.
 
-use super::observed::{Observed, Revisions, Wishes, available, wanted};
+use super::observed::{Desired, Observed, Revisions, available, spec_replicas};
 use super::{revision, scaling};
 use crate::action::Action;
 use crate::count::{saturated, sum};
@@ -15,54 +15,57 @@ use std::sync::Arc;
 pub fn roll(
     observed: &Observed,
     spec: &DeploymentSpec,
-    wishes: &Wishes,
+    desired: &Desired,
     revisions: &Revisions,
 ) -> Vec<Action> {
     let deployment = observed.deployment.as_ref();
     let Some(new) = &revisions.new else {
-        let size = new_size(wishes, revisions, 0);
-        return revision::create(observed, spec, wishes, revisions, size);
+        let size = new_size(desired, revisions, 0);
+        return revision::create(observed, spec, desired, revisions, size);
     };
-    let size = if wanted(new) > wishes.replicas {
-        wishes.replicas
+    let size = if spec_replicas(new) > desired.replicas {
+        desired.replicas
     } else {
-        new_size(wishes, revisions, wanted(new))
+        new_size(desired, revisions, spec_replicas(new))
     };
-    let grown = scaling::resize(deployment, wishes, new, size);
+    let grown = scaling::resize(deployment, desired, new, size);
     if !grown.is_empty() {
         return grown;
     }
-    shrunk_sizes(wishes, new, &revisions.old)
+    shrunk_sizes(desired, new, &revisions.old)
         .into_iter()
-        .flat_map(|(set, size)| scaling::resize(deployment, wishes, &set, size))
+        .flat_map(|(set, size)| scaling::resize(deployment, desired, &set, size))
         .collect()
 }
 
 /// The replica count to which the new ReplicaSet may be scaled up now. Source: `NewRSNewReplicas` (1.36).
-pub fn new_size(wishes: &Wishes, revisions: &Revisions, current: i32) -> i32 {
-    let total = sum(revisions.all().map(|set| wanted(set)));
-    let room = saturated(sum([wishes.replicas, wishes.max_surge]) - total);
+pub fn new_size(desired: &Desired, revisions: &Revisions, current: i32) -> i32 {
+    let total = sum(revisions.all().map(|set| spec_replicas(set)));
+    let room = saturated(sum([desired.replicas, desired.max_surge]) - total);
     if room <= 0 {
         return current;
     }
-    current + room.min(wishes.replicas - current)
+    current + room.min(desired.replicas - current)
 }
 
 /// Computes the replica counts of the old ReplicaSets. Unavailable pods are removed first, then available
 /// ones as far as `maxUnavailable` allows, oldest ReplicaSet first.
 pub fn shrunk_sizes(
-    wishes: &Wishes,
+    desired: &Desired,
     new: &ReplicaSet,
     old: &[Arc<ReplicaSet>],
 ) -> Vec<(Arc<ReplicaSet>, i32)> {
-    let total = sum(old.iter().map(|set| wanted(set)).chain([wanted(new)]));
-    let min_available = i64::from(wishes.replicas - wishes.max_unavailable);
-    let new_unavailable = i64::from(wanted(new) - staying(new));
+    let total = sum(old
+        .iter()
+        .map(|set| spec_replicas(set))
+        .chain([spec_replicas(new)]));
+    let min_available = i64::from(desired.replicas - desired.max_unavailable);
+    let new_unavailable = i64::from(spec_replicas(new) - staying(new));
     let removable = saturated(total - min_available - new_unavailable);
-    if removable <= 0 || old.iter().all(|set| wanted(set) == 0) {
+    if removable <= 0 || old.iter().all(|set| spec_replicas(set) == 0) {
         return Vec::new();
     }
-    let mut sizes: Vec<i32> = old.iter().map(|set| wanted(set)).collect();
+    let mut sizes: Vec<i32> = old.iter().map(|set| spec_replicas(set)).collect();
     let mut unhealthy = removable;
     for (set, size) in old.iter().zip(&mut sizes) {
         let broken = (*size - available(set)).max(0).min(unhealthy);
@@ -78,7 +81,7 @@ pub fn shrunk_sizes(
     }
     old.iter()
         .zip(sizes)
-        .filter(|(set, size)| wanted(set) != *size)
+        .filter(|(set, size)| spec_replicas(set) != *size)
         .map(|(set, size)| (Arc::clone(set), size))
         .collect()
 }
@@ -86,5 +89,5 @@ pub fn shrunk_sizes(
 /// The number of available pods that aren't about to be deleted. A ReplicaSet that was scaled down still counts the
 /// pods that it is about to delete. Upstream considers them available, and can remove one pod too many.
 pub fn staying(set: &ReplicaSet) -> i32 {
-    available(set).min(wanted(set))
+    available(set).min(spec_replicas(set))
 }

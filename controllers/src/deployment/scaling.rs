@@ -1,7 +1,7 @@
 //! Scales ReplicaSets, proportionally if several are active. Source: `sync.go` `scale`,
 //! `util/deployment_util.go` `GetReplicaSetProportion` (1.36).
 
-use super::observed::{Revisions, Wishes, available, wanted};
+use super::observed::{Desired, Revisions, available, spec_replicas};
 use super::revision::{DESIRED_REPLICAS, MAX_REPLICAS};
 use crate::action::Action;
 use crate::count::{saturated, sum};
@@ -17,36 +17,35 @@ fn number(meta: &ObjectMeta, annotation: &str) -> Option<i32> {
 }
 
 /// Records the Deployment's replica counts in a ReplicaSet's annotations, so that later scaling can be detected.
-pub fn annotate(annotations: &mut BTreeMap<String, String>, wishes: &Wishes) {
-    annotations.insert(DESIRED_REPLICAS.to_owned(), wishes.replicas.to_string());
-    annotations.insert(MAX_REPLICAS.to_owned(), wishes.max_total().to_string());
+pub fn annotate(annotations: &mut BTreeMap<String, String>, desired: &Desired) {
+    annotations.insert(DESIRED_REPLICAS.to_owned(), desired.replicas.to_string());
+    annotations.insert(MAX_REPLICAS.to_owned(), desired.max_total().to_string());
 }
 
 /// Whether the Deployment's replica count has changed since its active ReplicaSets were scaled.
-pub fn was_scaled(wishes: &Wishes, revisions: &Revisions) -> bool {
-    revisions
-        .all()
-        .filter(|set| wanted(set) > 0)
-        .any(|set| number(&set.metadata, DESIRED_REPLICAS).is_some_and(|desired| desired != wishes.replicas))
+pub fn was_scaled(desired: &Desired, revisions: &Revisions) -> bool {
+    revisions.all().filter(|set| spec_replicas(set) > 0).any(|set| {
+        number(&set.metadata, DESIRED_REPLICAS).is_some_and(|recorded| recorded != desired.replicas)
+    })
 }
 
 /// Scales `set` to `replicas`, with an event. Does nothing if it already has this size.
-pub fn resize(deployment: &Deployment, wishes: &Wishes, set: &ReplicaSet, replicas: i32) -> Vec<Action> {
-    if wanted(set) == replicas {
+pub fn resize(deployment: &Deployment, desired: &Desired, set: &ReplicaSet, replicas: i32) -> Vec<Action> {
+    if spec_replicas(set) == replicas {
         Vec::new()
     } else {
-        write(deployment, wishes, set, replicas)
+        write(deployment, desired, set, replicas)
     }
 }
 
-fn write(deployment: &Deployment, wishes: &Wishes, set: &ReplicaSet, replicas: i32) -> Vec<Action> {
+fn write(deployment: &Deployment, desired: &Desired, set: &ReplicaSet, replicas: i32) -> Vec<Action> {
     let mut sized = set.clone();
-    annotate(sized.metadata.annotations.get_or_insert_default(), wishes);
+    annotate(sized.metadata.annotations.get_or_insert_default(), desired);
     sized.spec.get_or_insert_default().replicas = Some(replicas);
     if sized == *set {
         return Vec::new();
     }
-    let before = wanted(set);
+    let before = spec_replicas(set);
     let mut actions = vec![Action::update(&sized)];
     if before != replicas {
         let direction = if before < replicas { "up" } else { "down" };
@@ -59,40 +58,40 @@ fn write(deployment: &Deployment, wishes: &Wishes, set: &ReplicaSet, replicas: i
 
 /// Handles a change of the Deployment's `replicas`. A single active ReplicaSet gets all replicas, as does the
 /// new one after a rollout. During a rollout, all active ones are scaled proportionally.
-pub fn scale(deployment: &Deployment, wishes: &Wishes, revisions: &Revisions) -> Vec<Action> {
+pub fn scale(deployment: &Deployment, desired: &Desired, revisions: &Revisions) -> Vec<Action> {
     if let Some(only) = active_or_latest(revisions) {
-        if wanted(only) == wishes.replicas {
+        if spec_replicas(only) == desired.replicas {
             // The replica count is right, but the annotation may be stale. `was_scaled` stays true until it is updated.
-            return if wanted(only) > 0 {
-                write(deployment, wishes, only, wishes.replicas)
+            return if spec_replicas(only) > 0 {
+                write(deployment, desired, only, desired.replicas)
             } else {
                 Vec::new()
             };
         }
-        return resize(deployment, wishes, only, wishes.replicas);
+        return resize(deployment, desired, only, desired.replicas);
     }
     if let Some(new) = &revisions.new
-        && is_saturated(wishes, new)
+        && is_saturated(desired, new)
     {
         return revisions
             .old
             .iter()
-            .filter(|set| wanted(set) > 0)
-            .flat_map(|set| resize(deployment, wishes, set, 0))
+            .filter(|set| spec_replicas(set) > 0)
+            .flat_map(|set| resize(deployment, desired, set, 0))
             .collect();
     }
-    if !wishes.rolling {
+    if !desired.rolling {
         return Vec::new();
     }
-    shares(deployment, wishes, revisions)
+    shares(deployment, desired, revisions)
         .into_iter()
-        .flat_map(|(set, size)| write(deployment, wishes, &set, size))
+        .flat_map(|(set, size)| write(deployment, desired, &set, size))
         .collect()
 }
 
 /// The only active ReplicaSet. If none is active, the current or else the newest one. `None` if there are several.
 fn active_or_latest(revisions: &Revisions) -> Option<&Arc<ReplicaSet>> {
-    let active: Vec<_> = revisions.all().filter(|set| wanted(set) > 0).collect();
+    let active: Vec<_> = revisions.all().filter(|set| spec_replicas(set) > 0).collect();
     match active.as_slice() {
         [] => revisions.new.as_ref().or(revisions.old.last()),
         [only] => Some(only),
@@ -100,34 +99,38 @@ fn active_or_latest(revisions: &Revisions) -> Option<&Arc<ReplicaSet>> {
     }
 }
 
-fn is_saturated(wishes: &Wishes, set: &ReplicaSet) -> bool {
-    number(&set.metadata, DESIRED_REPLICAS) == Some(wishes.replicas)
-        && wanted(set) == wishes.replicas
-        && available(set) == wishes.replicas
+fn is_saturated(desired: &Desired, set: &ReplicaSet) -> bool {
+    number(&set.metadata, DESIRED_REPLICAS) == Some(desired.replicas)
+        && spec_replicas(set) == desired.replicas
+        && available(set) == desired.replicas
 }
 
 /// Scales all active ReplicaSets proportionally. Returns them largest first; the largest gets the remainder.
-fn shares(deployment: &Deployment, wishes: &Wishes, revisions: &Revisions) -> Vec<(Arc<ReplicaSet>, i32)> {
-    let mut active: Vec<Arc<ReplicaSet>> = revisions.all().filter(|set| wanted(set) > 0).cloned().collect();
-    let total = sum(active.iter().map(|set| wanted(set)));
-    let allowed = if wishes.replicas > 0 {
-        wishes.max_total()
+fn shares(deployment: &Deployment, desired: &Desired, revisions: &Revisions) -> Vec<(Arc<ReplicaSet>, i32)> {
+    let mut active: Vec<Arc<ReplicaSet>> = revisions
+        .all()
+        .filter(|set| spec_replicas(set) > 0)
+        .cloned()
+        .collect();
+    let total = sum(active.iter().map(|set| spec_replicas(set)));
+    let allowed = if desired.replicas > 0 {
+        desired.max_total()
     } else {
         0
     };
     let to_add = i64::from(allowed) - total;
     // Among ReplicaSets of equal size, newer ones grow first and older ones shrink first.
     if to_add > 0 {
-        active.sort_by_key(|set| (Reverse(wanted(set)), Reverse(set.metadata.created_at())));
+        active.sort_by_key(|set| (Reverse(spec_replicas(set)), Reverse(set.metadata.created_at())));
     } else {
-        active.sort_by_key(|set| (Reverse(wanted(set)), set.metadata.created_at()));
+        active.sort_by_key(|set| (Reverse(spec_replicas(set)), set.metadata.created_at()));
     }
     let mut added = 0;
     let mut sized = Vec::new();
     for set in active {
-        let share = share(deployment, wishes, &set, to_add, added);
+        let share = share(deployment, desired, &set, to_add, added);
         added += share;
-        let size = saturated(i64::from(wanted(&set)) + share);
+        let size = saturated(i64::from(spec_replicas(&set)) + share);
         sized.push((set, size));
     }
     if let Some((_, size)) = sized.first_mut() {
@@ -136,12 +139,12 @@ fn shares(deployment: &Deployment, wishes: &Wishes, revisions: &Revisions) -> Ve
     sized
 }
 
-fn share(deployment: &Deployment, wishes: &Wishes, set: &ReplicaSet, to_add: i64, added: i64) -> i64 {
+fn share(deployment: &Deployment, desired: &Desired, set: &ReplicaSet, to_add: i64, added: i64) -> i64 {
     if to_add == 0 || to_add == added {
         return 0;
     }
-    let current = wanted(set);
-    let fraction = if wishes.replicas == 0 {
+    let current = spec_replicas(set);
+    let fraction = if desired.replicas == 0 {
         -current
     } else {
         let status_replicas = deployment.status.as_ref().and_then(|status| status.replicas);
@@ -150,7 +153,7 @@ fn share(deployment: &Deployment, wishes: &Wishes, set: &ReplicaSet, to_add: i64
             .or(status_replicas)
             .filter(|&max| max > 0)
             .unwrap_or(current);
-        let after = wishes.max_total();
+        let after = desired.max_total();
         rounded_share(current, after, before) - current
     };
     let left = to_add - added;

@@ -1,7 +1,7 @@
 //! The Deployment's status: counts, and the conditions Available, Progressing and ReplicaFailure.
 //! Source: `pkg/controller/deployment/progress.go`, `sync.go` `calculateStatus` (1.36).
 
-use super::observed::{Observed, Revisions, Wishes, actual, available, wanted};
+use super::observed::{Desired, Observed, Revisions, actual, available, spec_replicas};
 use super::revision;
 use crate::action::{Action, Plan};
 use crate::count::{saturated, sum};
@@ -16,14 +16,14 @@ const NOT_CREATED: &str = "ReplicaSetCreateError";
 const TIMED_OUT: &str = "ProgressDeadlineExceeded";
 
 /// Adds a status update to the plan if the status has changed, and requeues at the progress deadline.
-pub fn write(plan: &mut Plan, observed: &Observed, wishes: &Wishes, revisions: &Revisions) {
+pub fn write(plan: &mut Plan, observed: &Observed, desired: &Desired, revisions: &Revisions) {
     let deployment = observed.deployment.as_ref();
     let before = deployment.status.clone().unwrap_or_default();
-    let after = compute(observed, wishes, revisions);
-    if let Some(wait) = until_deadline(wishes, &after, observed.now) {
-        plan.look_again(wait);
+    let after = compute(observed, desired, revisions);
+    if let Some(wait) = until_deadline(desired, &after, observed.now) {
+        plan.schedule_requeue(wait);
     }
-    if normal(&before) != normal(&after) {
+    if normalized(&before) != normalized(&after) {
         let mut updated = deployment.clone();
         updated.status = Some(after);
         plan.push(Action::update_status(&updated));
@@ -31,21 +31,21 @@ pub fn write(plan: &mut Plan, observed: &Observed, wishes: &Wishes, revisions: &
 }
 
 /// Whether all replicas are updated and available. Source: `deployment/util.DeploymentComplete` (1.36).
-pub fn is_complete(deployment: &Deployment, wishes: &Wishes, revisions: &Revisions) -> bool {
-    let status = counts(deployment, wishes, revisions);
-    complete(wishes, &status)
+pub fn is_complete(deployment: &Deployment, desired: &Desired, revisions: &Revisions) -> bool {
+    let status = counts(deployment, desired, revisions);
+    complete(desired, &status)
 }
 
-fn complete(wishes: &Wishes, status: &DeploymentStatus) -> bool {
-    status.updated_replicas == Some(wishes.replicas)
-        && status.replicas == Some(wishes.replicas)
-        && status.available_replicas == Some(wishes.replicas)
+fn complete(desired: &Desired, status: &DeploymentStatus) -> bool {
+    status.updated_replicas == Some(desired.replicas)
+        && status.replicas == Some(desired.replicas)
+        && status.available_replicas == Some(desired.replicas)
 }
 
-fn counts(deployment: &Deployment, _wishes: &Wishes, revisions: &Revisions) -> DeploymentStatus {
+fn counts(deployment: &Deployment, _desired: &Desired, revisions: &Revisions) -> DeploymentStatus {
     let before = deployment.status.as_ref();
     let total = saturated(sum(revisions.all().map(|set| actual(set))));
-    let desired = saturated(sum(revisions.all().map(|set| wanted(set))));
+    let spec_total = saturated(sum(revisions.all().map(|set| spec_replicas(set))));
     let available_replicas = saturated(sum(revisions.all().map(|set| available(set))));
     let status_sum = |field: fn(&k8s_openapi::api::apps::v1::ReplicaSetStatus) -> Option<i32>| -> i32 {
         let sets = revisions.all();
@@ -57,28 +57,28 @@ fn counts(deployment: &Deployment, _wishes: &Wishes, revisions: &Revisions) -> D
         updated_replicas: Some(revisions.new.as_ref().map_or(0, |set| actual(set))),
         ready_replicas: Some(status_sum(|status| status.ready_replicas)),
         available_replicas: Some(available_replicas),
-        unavailable_replicas: Some((desired - available_replicas).max(0)),
+        unavailable_replicas: Some((spec_total - available_replicas).max(0)),
         terminating_replicas: Some(status_sum(|status| status.terminating_replicas)),
         collision_count: before.and_then(|status| status.collision_count),
         conditions: before.and_then(|status| status.conditions.clone()),
     }
 }
 
-fn compute(observed: &Observed, wishes: &Wishes, revisions: &Revisions) -> DeploymentStatus {
+fn compute(observed: &Observed, desired: &Desired, revisions: &Revisions) -> DeploymentStatus {
     let deployment = observed.deployment.as_ref();
-    let mut status = counts(deployment, wishes, revisions);
+    let mut status = counts(deployment, desired, revisions);
     let mut conditions = Conditions {
         all: status.conditions.take().unwrap_or_default(),
         now: observed.now,
     };
-    if status.available_replicas.unwrap_or(0) >= wishes.replicas - wishes.max_unavailable {
+    if status.available_replicas.unwrap_or(0) >= desired.replicas - desired.max_unavailable {
         let message = "Deployment has minimum availability.";
         conditions.set("Available", "True", "MinimumReplicasAvailable", message.into());
     } else {
         let message = "Deployment does not have minimum availability.";
         conditions.set("Available", "False", "MinimumReplicasUnavailable", message.into());
     }
-    progressing(observed, wishes, revisions, &status, &mut conditions);
+    progressing(observed, desired, revisions, &status, &mut conditions);
     match replica_failure(revisions) {
         Some((reason, message)) => conditions.set("ReplicaFailure", "True", &reason, message),
         None => conditions
@@ -91,14 +91,14 @@ fn compute(observed: &Observed, wishes: &Wishes, revisions: &Revisions) -> Deplo
 
 fn progressing(
     observed: &Observed,
-    wishes: &Wishes,
+    desired: &Desired,
     revisions: &Revisions,
     status: &DeploymentStatus,
     conditions: &mut Conditions,
 ) {
     let deployment = observed.deployment.as_ref();
     let current = conditions.find("Progressing").cloned();
-    if wishes.progress_deadline.is_none() {
+    if desired.progress_deadline.is_none() {
         conditions
             .all
             .retain(|condition| condition.type_ != "Progressing");
@@ -108,7 +108,7 @@ fn progressing(
         .as_ref()
         .and_then(|condition| condition.reason.as_deref())
         .unwrap_or_default();
-    if wishes.paused {
+    if desired.paused {
         // A roll-out that exceeded its deadline stays in that state.
         if reason != "DeploymentPaused" && reason != TIMED_OUT {
             conditions.set(
@@ -141,7 +141,7 @@ fn progressing(
         let name = revision::name(deployment, spec);
         let message = format!("Failed to create new replica set \"{name}\": {error}");
         conditions.set("Progressing", "False", NOT_CREATED, message);
-    } else if complete(wishes, status) {
+    } else if complete(desired, status) {
         let message = format!("{subject} has successfully progressed.");
         conditions.set("Progressing", "True", NEW_AVAILABLE, message);
     } else if made_progress(&before, status) || (current.is_none() && revisions.new.is_some()) {
@@ -151,7 +151,7 @@ fn progressing(
         // A new rollout begins, so the progress deadline restarts.
         let message = format!("{subject} is progressing.");
         conditions.touch("Progressing", "True", "ReplicaSetUpdated", message);
-    } else if timed_out(wishes, current.as_ref(), observed.now) {
+    } else if timed_out(desired, current.as_ref(), observed.now) {
         let message = format!("{subject} has timed out progressing.");
         conditions.set("Progressing", "False", TIMED_OUT, message);
     }
@@ -166,8 +166,8 @@ fn made_progress(before: &DeploymentStatus, after: &DeploymentStatus) -> bool {
         || n(after.available_replicas) > n(before.available_replicas)
 }
 
-fn timed_out(wishes: &Wishes, current: Option<&DeploymentCondition>, now: Timestamp) -> bool {
-    let (Some(deadline), Some(current)) = (wishes.progress_deadline, current) else {
+fn timed_out(desired: &Desired, current: Option<&DeploymentCondition>, now: Timestamp) -> bool {
+    let (Some(deadline), Some(current)) = (desired.progress_deadline, current) else {
         return false;
     };
     match current.reason.as_deref() {
@@ -181,15 +181,15 @@ fn timed_out(wishes: &Wishes, current: Option<&DeploymentCondition>, now: Timest
 }
 
 /// The time until the progress deadline, or `None` if no rollout is in progress.
-fn until_deadline(wishes: &Wishes, status: &DeploymentStatus, now: Timestamp) -> Option<Duration> {
-    let deadline = wishes.progress_deadline?;
+fn until_deadline(desired: &Desired, status: &DeploymentStatus, now: Timestamp) -> Option<Duration> {
+    let deadline = desired.progress_deadline?;
     let current = status
         .conditions
         .as_ref()?
         .iter()
         .find(|condition| condition.type_ == "Progressing")?;
     let reason = current.reason.as_deref().unwrap_or_default();
-    if wishes.paused || reason == NEW_AVAILABLE || reason == TIMED_OUT {
+    if desired.paused || reason == NEW_AVAILABLE || reason == TIMED_OUT {
         return None;
     }
     let since = current.last_update_time.as_ref()?.0;
@@ -251,7 +251,7 @@ impl Conditions {
 }
 
 /// Normalizes a status for comparison: an absent count equals zero.
-fn normal(status: &DeploymentStatus) -> DeploymentStatus {
+fn normalized(status: &DeploymentStatus) -> DeploymentStatus {
     let zero = |value: Option<i32>| Some(value.unwrap_or(0));
     DeploymentStatus {
         replicas: zero(status.replicas),

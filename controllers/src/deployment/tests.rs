@@ -93,10 +93,10 @@ impl World {
     /// Makes all desired pods available.
     fn run_pods(&mut self) {
         for set in self.sets.values_mut() {
-            let wanted = set.spec.as_ref().and_then(|spec| spec.replicas);
+            let spec_replicas = set.spec.as_ref().and_then(|spec| spec.replicas);
             let status = set.status.get_or_insert_default();
-            status.replicas = wanted.unwrap();
-            (status.ready_replicas, status.available_replicas) = (wanted, wanted);
+            status.replicas = spec_replicas.unwrap();
+            (status.ready_replicas, status.available_replicas) = (spec_replicas, spec_replicas);
         }
     }
 
@@ -375,7 +375,7 @@ fn a_refused_replica_set_is_told_in_the_condition() {
 }
 
 mod properties {
-    use super::super::observed::{Revisions, Wishes, wanted};
+    use super::super::observed::{Desired, Revisions, spec_replicas};
     use super::super::rolling::{new_size, shrunk_sizes, staying};
     use crate::testing::object;
     use k8s_openapi::api::apps::v1::ReplicaSet;
@@ -397,21 +397,21 @@ mod properties {
             old in proptest::collection::vec((0..20_i32, 0..20_i32), 0..4), new in (0..30_i32, 0..30_i32),
         ) {
             let max_unavailable = if max_surge == 0 { unavailable.max(1) } else { unavailable }.min(replicas);
-            let wishes = Wishes { replicas, rolling: true, max_surge, max_unavailable, progress_deadline: None, paused: false };
+            let desired = Desired { replicas, rolling: true, max_surge, max_unavailable, progress_deadline: None, paused: false };
             let old: Vec<_> = old.iter().enumerate().map(|(i, (size, up))| set(&format!("o{i}"), *size, *up)).collect();
             let new = set("new", new.0.min(replicas), new.1);
             let revisions = Revisions { new: Some(Arc::clone(&new)), old: old.clone() };
-            let before: i32 = revisions.all().map(|set| wanted(set)).sum();
+            let before: i32 = revisions.all().map(|set| spec_replicas(set)).sum();
 
-            let grown = new_size(&wishes, &revisions, wanted(&new));
-            prop_assert!(grown >= wanted(&new) && grown <= replicas);
-            let total = before + grown - wanted(&new);
+            let grown = new_size(&desired, &revisions, spec_replicas(&new));
+            prop_assert!(grown >= spec_replicas(&new) && grown <= replicas);
+            let total = before + grown - spec_replicas(&new);
             prop_assert!(total <= (replicas + max_surge).max(before));
 
             let up_before: i32 = revisions.all().map(|set| staying(set)).sum();
             // Unavailable pods are deleted first (see `ranking.rs`), so a smaller set keeps as many available ones as
             // possible.
-            let up_after: i32 = up_before - shrunk_sizes(&wishes, &new, &old).iter()
+            let up_after: i32 = up_before - shrunk_sizes(&desired, &new, &old).iter()
                 .map(|(set, size)| (staying(set) - size).max(0)).sum::<i32>();
             prop_assert!(up_after >= up_before.min(replicas - max_unavailable));
         }

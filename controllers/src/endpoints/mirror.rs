@@ -3,7 +3,7 @@
 
 use super::pods::{Port, is_ipv6};
 use super::service_slices::{MANAGED_BY, SERVICE_NAME};
-use super::slices::{Frame, Group, reconcile};
+use super::slices::{Group, SliceTemplate, reconcile};
 use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView, controller_reference};
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
@@ -47,7 +47,7 @@ pub fn plan(observed: &Observed) -> Plan {
     for subset in endpoints.subsets.iter().flatten() {
         mirror(subset, &mut groups);
     }
-    reconcile(&frame(endpoints), groups, &mine).into()
+    reconcile(&slice_template(endpoints), groups, &mine).into()
 }
 
 fn is_mirrored(observed: &Observed) -> bool {
@@ -112,14 +112,14 @@ fn endpoint(address: &EndpointAddress, ready: bool) -> Endpoint {
     }
 }
 
-fn frame(endpoints: &Endpoints) -> Frame {
+fn slice_template(endpoints: &Endpoints) -> SliceTemplate {
     let mut labels = endpoints.metadata.labels.clone().unwrap_or_default();
     labels.insert(SERVICE_NAME.into(), endpoints.metadata.name().into());
     labels.insert(MANAGED_BY.into(), MANAGER.into());
     let mut annotations = endpoints.metadata.annotations.clone().unwrap_or_default();
     annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
     annotations.remove("endpoints.kubernetes.io/last-change-trigger-time");
-    Frame {
+    SliceTemplate {
         namespace: endpoints.metadata.namespace().to_owned(),
         prefix: format!("{}-", endpoints.metadata.name()),
         labels,

@@ -4,7 +4,7 @@
 use super::pods::{
     MAX_LISTED_PORTS, addresses, hostname, is_headless, is_ipv6, is_offered, ports, reference,
 };
-use super::slices::{Frame, Group, reconcile};
+use super::slices::{Group, SliceTemplate, reconcile};
 use super::watch_pods;
 use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView, controller_reference};
@@ -95,7 +95,7 @@ pub fn plan(observed: &Observed) -> Plan {
         })
         .cloned()
         .collect();
-    let mut actions = reconcile(&frame(service), groups, &mine);
+    let mut actions = reconcile(&slice_template(service), groups, &mine);
     if listed_ports > MAX_LISTED_PORTS {
         let message =
             format!("Some pods are left out: their slices would list more than {MAX_LISTED_PORTS} ports");
@@ -104,7 +104,7 @@ pub fn plan(observed: &Observed) -> Plan {
     actions.into()
 }
 
-fn frame(service: &Service) -> Frame {
+fn slice_template(service: &Service) -> SliceTemplate {
     let mut labels = service.metadata.labels.clone().unwrap_or_default();
     labels.remove(HEADLESS);
     if is_headless(service) {
@@ -112,7 +112,7 @@ fn frame(service: &Service) -> Frame {
     }
     labels.insert(SERVICE_NAME.into(), service.metadata.name().into());
     labels.insert(MANAGED_BY.into(), MANAGER.into());
-    Frame {
+    SliceTemplate {
         namespace: service.metadata.namespace().to_owned(),
         prefix: format!("{}-", service.metadata.name()),
         labels,

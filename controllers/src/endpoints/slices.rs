@@ -25,7 +25,7 @@ pub struct Group {
 }
 
 /// The metadata that all slices of one owner share.
-pub struct Frame {
+pub struct SliceTemplate {
     pub namespace: String,
     pub prefix: String,
     pub labels: BTreeMap<String, String>,
@@ -35,7 +35,7 @@ pub struct Frame {
 
 /// The writes that turn `existing` into `wanted`.
 pub fn reconcile(
-    frame: &Frame,
+    slice_template: &SliceTemplate,
     wanted: BTreeMap<Group, Vec<Endpoint>>,
     existing: &[Arc<EndpointSlice>],
 ) -> Actions {
@@ -50,7 +50,7 @@ pub fn reconcile(
     let mut writes = Actions::default();
     for (group, endpoints) in wanted {
         let mine = by_group.remove(&group).unwrap_or_default();
-        one_group(frame, &group, endpoints, &mine, &mut gone, &mut writes);
+        one_group(slice_template, &group, endpoints, &mine, &mut gone, &mut writes);
     }
     // Add new addresses before removing old slices, so that the Service always has endpoints.
     writes.extend(gone.iter().map(|slice| Action::delete(slice.as_ref())));
@@ -58,7 +58,7 @@ pub fn reconcile(
 }
 
 fn one_group(
-    frame: &Frame,
+    slice_template: &SliceTemplate,
     group: &Group,
     endpoints: Vec<Endpoint>,
     mine: &[&Arc<EndpointSlice>],
@@ -96,7 +96,7 @@ fn one_group(
     }
     let mut nonempty = 0;
     for (slice, endpoints) in kept {
-        if actions.is_cut() {
+        if actions.is_truncated() {
             return;
         }
         if endpoints.is_empty() && !(placeholder && nonempty == 0) {
@@ -104,26 +104,26 @@ fn one_group(
             continue;
         }
         nonempty += 1;
-        actions.extend(update(frame, slice, endpoints));
+        actions.extend(update(slice_template, slice, endpoints));
     }
     let mut rest: Vec<Endpoint> = missing.into_values().collect();
-    while !actions.is_cut() && (!rest.is_empty() || (placeholder && nonempty == 0)) {
+    while !actions.is_truncated() && (!rest.is_empty() || (placeholder && nonempty == 0)) {
         let later = rest.split_off(rest.len().min(MAX_ENDPOINTS));
-        let new = new_slice(frame, group, std::mem::replace(&mut rest, later));
-        actions.push(put(frame, new, gone));
+        let new = new_slice(slice_template, group, std::mem::replace(&mut rest, later));
+        actions.push(put(slice_template, new, gone));
         nonempty += 1;
     }
 }
 
 /// Creates a slice, or reuses an empty one that would otherwise be deleted. Non-empty slices aren't reused,
 /// so that their endpoints stay until the new slices exist.
-fn put(frame: &Frame, new: EndpointSlice, gone: &mut Vec<Arc<EndpointSlice>>) -> Action {
+fn put(slice_template: &SliceTemplate, new: EndpointSlice, gone: &mut Vec<Arc<EndpointSlice>>) -> Action {
     let fits = |old: &Arc<EndpointSlice>| {
         let mut owners = old.metadata.owner_references.iter().flatten();
         let is_empty = old.endpoints.iter().flatten().next().is_none();
         is_empty
             && old.address_type == new.address_type
-            && owners.any(|owner| owner.uid == frame.reference.uid)
+            && owners.any(|owner| owner.uid == slice_template.reference.uid)
     };
     let Some(at) = gone.iter().position(fits) else {
         return Action::create(&new);
@@ -142,10 +142,10 @@ fn put(frame: &Frame, new: EndpointSlice, gone: &mut Vec<Arc<EndpointSlice>>) ->
     Action::update(&updated)
 }
 
-fn update(frame: &Frame, slice: &EndpointSlice, endpoints: Vec<Endpoint>) -> Option<Action> {
+fn update(slice_template: &SliceTemplate, slice: &EndpointSlice, endpoints: Vec<Endpoint>) -> Option<Action> {
     let mut updated = slice.clone();
     updated.endpoints = Some(endpoints).filter(|all| !all.is_empty());
-    updated.metadata.labels = Some(frame.labels.clone());
+    updated.metadata.labels = Some(slice_template.labels.clone());
     let same = updated.endpoints.as_deref().unwrap_or_default()
         == slice.endpoints.as_deref().unwrap_or_default()
         && updated.metadata.labels == slice.metadata.labels;
@@ -154,14 +154,14 @@ fn update(frame: &Frame, slice: &EndpointSlice, endpoints: Vec<Endpoint>) -> Opt
     (!same).then(|| Action::update(&updated))
 }
 
-fn new_slice(frame: &Frame, group: &Group, endpoints: Vec<Endpoint>) -> EndpointSlice {
+fn new_slice(slice_template: &SliceTemplate, group: &Group, endpoints: Vec<Endpoint>) -> EndpointSlice {
     EndpointSlice {
         metadata: ObjectMeta {
-            generate_name: Some(frame.prefix.clone()),
-            namespace: Some(frame.namespace.clone()),
-            labels: Some(frame.labels.clone()),
-            annotations: Some(frame.annotations.clone()).filter(|all| !all.is_empty()),
-            owner_references: Some(vec![frame.reference.clone()]),
+            generate_name: Some(slice_template.prefix.clone()),
+            namespace: Some(slice_template.namespace.clone()),
+            labels: Some(slice_template.labels.clone()),
+            annotations: Some(slice_template.annotations.clone()).filter(|all| !all.is_empty()),
+            owner_references: Some(vec![slice_template.reference.clone()]),
             ..ObjectMeta::default()
         },
         address_type: group.address_type.to_owned(),

@@ -97,7 +97,7 @@ impl Monitor {
     async fn refresh(&self, queue: &Queue<Key>) -> Duration {
         match discover(&self.client).await {
             Ok(resources) => {
-                self.follow(resources, queue);
+                self.sync_informers(resources, queue);
                 DISCOVERY
             }
             Err(error) => {
@@ -110,7 +110,7 @@ impl Monitor {
         }
     }
 
-    fn follow(&self, resources: Resources, queue: &Queue<Key>) {
+    fn sync_informers(&self, resources: Resources, queue: &Queue<Key>) {
         let wanted: Vec<&Discovered> = resources.all.iter().filter(|found| is_collected(found)).collect();
         let mut state = self.state();
         // A group that couldn't be read keeps its informers, because its resources may still exist.

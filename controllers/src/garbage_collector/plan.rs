@@ -30,14 +30,14 @@ pub enum OwnerState {
 
 pub struct Observed {
     pub item: Item,
-    /// The object's dependents: from the API server if [`frees_dependents`] is true, otherwise from the graph.
+    /// The object's dependents: from the API server if [`orphans_dependents`] is true, otherwise from the graph.
     pub dependents: Vec<Item>,
     /// The state of each of the object's owners, by uid.
     pub owners: BTreeMap<String, OwnerState>,
 }
 
 /// Whether the object is being deleted with the `orphan` finalizer. Its plan then needs all its dependents.
-pub fn frees_dependents(item: &Item) -> bool {
+pub fn orphans_dependents(item: &Item) -> bool {
     item.meta.is_terminating() && item.meta.has_finalizer(ORPHAN)
 }
 
@@ -55,7 +55,7 @@ pub fn needs_all_dependents(observed: &Observed) -> bool {
 pub fn plan(observed: &Observed) -> Plan {
     let item = &observed.item;
     if item.meta.is_terminating() {
-        return if frees_dependents(item) {
+        return if orphans_dependents(item) {
             orphan(observed).into()
         } else if item.meta.has_finalizer(FOREGROUND) {
             foreground(observed).into()

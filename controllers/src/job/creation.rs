@@ -2,7 +2,7 @@
 //! (1.36).
 
 use super::TRACKING;
-use super::failure_policy::{Verdict, judge};
+use super::failure_policy::{Verdict, apply_failure_policy};
 use super::indexes::{INDEX, index_of};
 use super::plan::{Observed, stop};
 use super::tally::{Tally, replaces_only_failed};
@@ -70,7 +70,7 @@ pub fn balance(plan: &mut Plan, observed: &Observed, spec: &JobSpec, tally: &Tal
     // With `backoffLimitPerIndex`, each index has its own backoff.
     let apart = spec.backoff_limit_per_index.is_some();
     if let Some(wait) = backoff(spec, tally, observed.now).filter(|_| !apart) {
-        plan.look_again(wait);
+        plan.schedule_requeue(wait);
         return;
     }
     if spec.completion_mode.as_deref() != Some("Indexed") {
@@ -88,7 +88,7 @@ pub fn balance(plan: &mut Plan, observed: &Observed, spec: &JobSpec, tally: &Tal
         .take(missing)
         .map(|index| indexed_pod(job, spec, tally, index));
     plan.actions.batch(pods.map(|pod| Action::create(&pod)));
-    waits.into_iter().for_each(|wait| plan.look_again(wait));
+    waits.into_iter().for_each(|wait| plan.schedule_requeue(wait));
 }
 
 /// Selects at least `count` running pods to remove: first those with unwanted or duplicate indexes, then those that aren't
@@ -128,7 +128,7 @@ fn backoff(spec: &JobSpec, tally: &Tally, now: Timestamp) -> Option<Duration> {
     let failures: Vec<Timestamp> = tally
         .failed_pods
         .iter()
-        .filter(|pod| judge(spec, pod) != Verdict::Ignore)
+        .filter(|pod| apply_failure_policy(spec, pod) != Verdict::Ignore)
         .filter_map(|pod| ended_at(pod))
         .filter(|at| last_success.is_none_or(|success| *at > success))
         .collect();
@@ -209,7 +209,7 @@ fn indexed_pod(job: &Job, spec: &JobSpec, tally: &Tally, index: i32) -> Pod {
     if spec.backoff_limit_per_index.is_some() {
         let (mut counted, mut ignored) = (0, 0);
         if let Some(last) = tally.last_failed(index) {
-            let ignores = judge(spec, last) == Verdict::Ignore;
+            let ignores = apply_failure_policy(spec, last) == Verdict::Ignore;
             counted = failures_of(last).saturating_add(i32::from(!ignores));
             ignored = number(last, INDEX_IGNORED).saturating_add(i32::from(ignores));
         }

@@ -13,13 +13,13 @@ use std::time::Duration;
 
 /// A decided outcome. It is first written as `FailureTarget` or `SuccessCriteriaMet`, and as `Failed` or `Complete`
 /// when nothing is running any more.
-pub struct Ending {
+pub struct Outcome {
     pub success: bool,
     pub reason: String,
     pub message: String,
 }
 
-impl Ending {
+impl Outcome {
     fn new(success: bool, reason: &str, message: impl Into<String>) -> Self {
         Self {
             success,
@@ -41,11 +41,11 @@ pub fn is_finished(status: &JobStatus) -> bool {
 }
 
 /// The outcome of the Job, if there is one. It never changes once it is decided.
-pub fn decide(observed: &Observed, spec: &JobSpec, status: &JobStatus, tally: &Tally) -> Option<Ending> {
+pub fn decide(observed: &Observed, spec: &JobSpec, status: &JobStatus, tally: &Tally) -> Option<Outcome> {
     for (kind, success) in [("FailureTarget", false), ("SuccessCriteriaMet", true)] {
         if let Some(decided) = condition(status, kind) {
             let reason = decided.reason.clone().unwrap_or_default();
-            return Some(Ending::new(
+            return Some(Outcome::new(
                 success,
                 &reason,
                 decided.message.clone().unwrap_or_default(),
@@ -55,13 +55,13 @@ pub fn decide(observed: &Observed, spec: &JobSpec, status: &JobStatus, tally: &T
     failure(observed, spec, status, tally).or_else(|| success(spec, tally))
 }
 
-fn failure(observed: &Observed, spec: &JobSpec, status: &JobStatus, tally: &Tally) -> Option<Ending> {
+fn failure(observed: &Observed, spec: &JobSpec, status: &JobStatus, tally: &Tally) -> Option<Outcome> {
     if let Some(message) = &tally.fail_job {
-        return Some(Ending::new(false, "PodFailurePolicy", message.clone()));
+        return Some(Outcome::new(false, "PodFailurePolicy", message.clone()));
     }
     let limit = spec.backoff_limit.unwrap_or(6);
     if tally.failed > limit || restarts_exceed(spec, tally, limit) {
-        return Some(Ending::new(
+        return Some(Outcome::new(
             false,
             "BackoffLimitExceeded",
             "Job has reached the specified backoff limit",
@@ -71,17 +71,17 @@ fn failure(observed: &Observed, spec: &JobSpec, status: &JobStatus, tally: &Tall
         && !spec.suspend.unwrap_or(false)
     {
         let message = "Job was active longer than specified deadline";
-        return Some(Ending::new(false, "DeadlineExceeded", message));
+        return Some(Outcome::new(false, "DeadlineExceeded", message));
     }
     let failed = tally.failed_indexes.as_ref()?;
     if spec.max_failed_indexes.is_some_and(|max| failed.len() > max) {
         let message = "Job has exceeded the specified maximal number of failed indexes";
-        return Some(Ending::new(false, "MaxFailedIndexesExceeded", message));
+        return Some(Outcome::new(false, "MaxFailedIndexesExceeded", message));
     }
     let all = spec
         .completions
         .is_some_and(|completions| failed.len().saturating_add(tally.completed.len()) >= completions);
-    (failed.len() > 0 && all).then(|| Ending::new(false, "FailedIndexes", "Job has failed indexes"))
+    (failed.len() > 0 && all).then(|| Outcome::new(false, "FailedIndexes", "Job has failed indexes"))
 }
 
 /// Whether container restarts have reached the backoff limit. This applies only to `restartPolicy: OnFailure`.
@@ -101,7 +101,7 @@ fn restarts_exceed(spec: &JobSpec, tally: &Tally, limit: i32) -> bool {
         }
 }
 
-fn success(spec: &JobSpec, tally: &Tally) -> Option<Ending> {
+fn success(spec: &JobSpec, tally: &Tally) -> Option<Outcome> {
     let rules = spec.success_policy.as_ref().map(|policy| policy.rules.as_slice());
     let completions = spec.completions;
     for (at, rule) in rules.unwrap_or_default().iter().enumerate() {
@@ -114,7 +114,7 @@ fn success(spec: &JobSpec, tally: &Tally) -> Option<Ending> {
         });
         let needed = rule.succeeded_count.or(wanted.map(|wanted| wanted.len()));
         if needed.is_some_and(|needed| matching >= needed) {
-            return Some(Ending::new(
+            return Some(Outcome::new(
                 true,
                 "SuccessPolicy",
                 format!("Matched rules at index {at}"),
@@ -127,7 +127,7 @@ fn success(spec: &JobSpec, tally: &Tally) -> Option<Ending> {
         None => tally.succeeded > 0 && tally.active.is_empty() && tally.terminating == 0,
     };
     enough.then(|| {
-        Ending::new(
+        Outcome::new(
             true,
             "CompletionsReached",
             "Reached expected number of succeeded pods",
@@ -136,7 +136,7 @@ fn success(spec: &JobSpec, tally: &Tally) -> Option<Ending> {
 }
 
 /// Sets the interim condition, and the final one once all pods have ended and are counted.
-pub fn write(ending: Ending, status: &mut JobStatus, tally: &Tally, now: Timestamp) {
+pub fn write(ending: Outcome, status: &mut JobStatus, tally: &Tally, now: Timestamp) {
     let (early, last) = if ending.success {
         ("SuccessCriteriaMet", "Complete")
     } else {
@@ -152,13 +152,13 @@ pub fn write(ending: Ending, status: &mut JobStatus, tally: &Tally, now: Timesta
 }
 
 /// Returns an event for each condition that has changed. Source: `recordJobFinished`, `syncJob` (1.36).
-pub fn news(job: &Job, before: &JobStatus, after: &JobStatus) -> Vec<Action> {
+pub fn condition_events(job: &Job, before: &JobStatus, after: &JobStatus) -> Vec<Action> {
     let value = |status: &JobStatus, kind: &str| {
         let all = status.conditions.iter().flatten();
         let mut found = all.filter(|condition| condition.type_ == kind);
         found.next().map(|condition| condition.status.clone())
     };
-    let mut told = Vec::new();
+    let mut events = Vec::new();
     for condition in after.conditions.iter().flatten() {
         if value(before, &condition.type_).as_ref() == Some(&condition.status) {
             continue;
@@ -171,15 +171,15 @@ pub fn news(job: &Job, before: &JobStatus, after: &JobStatus) -> Vec<Action> {
             ("Suspended", "False") => (false, "Resumed".to_owned(), "Job resumed".to_owned()),
             _ => continue,
         };
-        told.push(Action::record(job, warning, reason, message));
+        events.push(Action::record(job, warning, reason, message));
     }
-    told
+    events
 }
 
 /// Updates the `Suspended` condition and `startTime` when the Job is suspended or resumed.
 pub fn suspension(spec: &JobSpec, status: &mut JobStatus, now: Timestamp) {
     let is = condition(status, "Suspended").is_some();
-    let told = status
+    let events = status
         .conditions
         .iter()
         .flatten()
@@ -190,17 +190,17 @@ pub fn suspension(spec: &JobSpec, status: &mut JobStatus, now: Timestamp) {
                 status,
                 "Suspended",
                 "True",
-                &Ending::new(true, "JobSuspended", "Job suspended"),
+                &Outcome::new(true, "JobSuspended", "Job suspended"),
                 now,
             );
             status.start_time = None;
         }
-        false if is && told => {
+        false if is && events => {
             set(
                 status,
                 "Suspended",
                 "False",
-                &Ending::new(true, "JobResumed", "Job resumed"),
+                &Outcome::new(true, "JobResumed", "Job resumed"),
                 now,
             );
             // `activeDeadlineSeconds` restarts when the Job is resumed.
@@ -210,7 +210,7 @@ pub fn suspension(spec: &JobSpec, status: &mut JobStatus, now: Timestamp) {
     }
 }
 
-fn set(status: &mut JobStatus, kind: &str, value: &str, ending: &Ending, now: Timestamp) {
+fn set(status: &mut JobStatus, kind: &str, value: &str, ending: &Outcome, now: Timestamp) {
     let conditions = status.conditions.get_or_insert_default();
     if conditions
         .iter()

@@ -13,7 +13,7 @@ pub enum Verdict {
 }
 
 /// Applies the first rule of the `podFailurePolicy` that matches. If none does, the failure is counted.
-pub fn judge(spec: &JobSpec, pod: &Pod) -> Verdict {
+pub fn apply_failure_policy(spec: &JobSpec, pod: &Pod) -> Verdict {
     let rules = spec
         .pod_failure_policy
         .as_ref()

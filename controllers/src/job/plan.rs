@@ -6,7 +6,7 @@
 //!   it is added to the count only after that.
 //! - `Complete` and `Failed` are written only when no pod is running any more and nothing is left to count.
 
-use super::ending::{self, Ending};
+use super::ending::{self, Outcome};
 use super::tally::Tally;
 use super::{TRACKING, creation};
 use crate::action::{Action, Plan};
@@ -58,7 +58,7 @@ pub fn plan(observed: &Observed) -> Plan {
     }
     let mut status = before.clone();
     let mut tally = Tally::take(spec, &claimed.owned, &mut status);
-    let mut plan = Plan::nothing().telling(job);
+    let mut plan = Plan::nothing().with_event_owner(job);
     let suspended = spec.suspend.unwrap_or(false);
     if status.start_time.is_none() && !suspended {
         status.start_time = Some(Time(observed.now));
@@ -70,18 +70,18 @@ pub fn plan(observed: &Observed) -> Plan {
     }
     let stops = ending.is_some() || suspended;
     if ending.as_ref().is_some_and(|ending| !ending.success) {
-        tally.give_up(spec, &mut status);
+        tally.fail_active_pods(spec, &mut status);
     }
     describe(observed, spec, &mut status, &tally, ending);
     if let Some(wait) = ending::until_deadline(spec, &status, observed.now) {
-        plan.look_again(wait);
+        plan.schedule_requeue(wait);
     }
-    if normal(&status) != normal(&before) {
-        let told = ending::news(job, &before, &status);
+    if normalized(&status) != normalized(&before) {
+        let events = ending::condition_events(job, &before, &status);
         let mut updated = job.clone();
         updated.status = Some(status);
         plan.push(Action::update_status(&updated));
-        plan.actions.extend(told);
+        plan.actions.extend(events);
     }
     // Remove finalizers after the status update, because a pod must be recorded in the status first.
     plan.actions.batch(tally.to_release.iter().map(release));
@@ -132,7 +132,7 @@ fn describe(
     spec: &JobSpec,
     status: &mut JobStatus,
     tally: &Tally,
-    ending: Option<Ending>,
+    ending: Option<Outcome>,
 ) {
     let count = |n: usize| Some(i32::try_from(n).unwrap_or(i32::MAX));
     let ready = tally.active.iter().filter(|pod| pod_state::is_ready(pod)).count();
@@ -146,7 +146,7 @@ fn describe(
 }
 
 /// Normalizes a status for comparison: absent fields equal zero or empty ones.
-fn normal(status: &JobStatus) -> JobStatus {
+fn normalized(status: &JobStatus) -> JobStatus {
     let zero = |n: Option<i32>| Some(n.unwrap_or(0));
     JobStatus {
         active: zero(status.active),

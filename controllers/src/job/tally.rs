@@ -3,7 +3,7 @@
 
 use super::TRACKING;
 use super::creation::{all_failures_of, ended_at};
-use super::failure_policy::{Verdict, judge};
+use super::failure_policy::{Verdict, apply_failure_policy};
 use super::indexes::{Indexes, index_of};
 use crate::object::MetaView;
 use crate::pod_state;
@@ -116,7 +116,7 @@ impl Tally {
                     }
                     if is_held {
                         tally.to_release.push(Arc::clone(pod));
-                        match judge(spec, pod) {
+                        match apply_failure_policy(spec, pod) {
                             Verdict::Ignore => {}
                             Verdict::FailJob(message) => {
                                 tally.fail_job.get_or_insert(message);
@@ -143,7 +143,7 @@ impl Tally {
         tally.completed = completed;
         tally.failed_indexes = failed_indexes(spec, &tally, status);
         tally.last_failed = last_by_index(&tally.failed_pods);
-        tally.keep_for_heirs(spec);
+        tally.keep_until_replaced(spec);
         let list =
             |set: BTreeSet<String>| Some(set.into_iter().collect::<Vec<_>>()).filter(|all| !all.is_empty());
         uncounted.succeeded = list(succeeded);
@@ -161,7 +161,7 @@ impl Tally {
 
     /// Keeps the finalizer on the last failed pod of each index that still needs a replacement.
     /// Source: `getPodsWithDelayedDeletionPerIndex` (1.36).
-    fn keep_for_heirs(&mut self, spec: &JobSpec) {
+    fn keep_until_replaced(&mut self, spec: &JobSpec) {
         if spec.backoff_limit_per_index.is_none() {
             return;
         }
@@ -186,12 +186,12 @@ impl Tally {
     }
 
     /// Counts the active pods of a failed Job as failed. Source: `trackJobStatusAndRemoveFinalizers` (1.36).
-    pub fn give_up(&mut self, spec: &JobSpec, status: &mut JobStatus) {
+    pub fn fail_active_pods(&mut self, spec: &JobSpec, status: &mut JobStatus) {
         let held = self
             .active
             .iter()
             .filter(|pod| pod.metadata.has_finalizer(TRACKING));
-        let counted = held.filter(|pod| judge(spec, pod) != Verdict::Ignore);
+        let counted = held.filter(|pod| apply_failure_policy(spec, pod) != Verdict::Ignore);
         let uids: Vec<String> = counted.map(|pod| pod.metadata.uid().to_owned()).collect();
         if uids.is_empty() {
             return;
@@ -218,7 +218,7 @@ fn failed_indexes(spec: &JobSpec, tally: &Tally, status: &mut JobStatus) -> Opti
         let Some(index) = index_of(pod).filter(|&index| index < completions) else {
             continue;
         };
-        let verdict = judge(spec, pod);
+        let verdict = apply_failure_policy(spec, pod);
         let failures =
             super::creation::failures_of(pod).saturating_add(i32::from(verdict != Verdict::Ignore));
         if (verdict == Verdict::FailIndex || failures > limit) && !tally.completed.contains(index) {

@@ -136,12 +136,12 @@ fn failures_are_retried_with_a_growing_delay_until_the_limit() {
         )
     };
     let one = look(&job(json!({"status": {"failed": 1}})), &[failed("a", 4)]);
-    assert_eq!(one.again_after, Some(Duration::from_secs(6)));
+    assert_eq!(one.requeue_after, Some(Duration::from_secs(6)));
     let two = look(
         &job(json!({"status": {"failed": 2}})),
         &[failed("a", 30), failed("b", 4)],
     );
-    assert_eq!(two.again_after, Some(Duration::from_secs(16)));
+    assert_eq!(two.requeue_after, Some(Duration::from_secs(16)));
     let over = job(json!({"spec": {"backoffLimit": 1}, "status": {"failed": 2}}));
     let running = worker("c", "Running", json!({}));
     let stopped = look(&over, &[failed("a", 30), failed("b", 4), running]);
@@ -252,7 +252,7 @@ fn a_finished_job_is_deleted_after_its_time_to_live() {
         )
     };
     assert_eq!(
-        ttl::plan(&finished(5), now()).again_after,
+        ttl::plan(&finished(5), now()).requeue_after,
         Some(Duration::from_secs(15))
     );
     assert_eq!(
@@ -316,7 +316,7 @@ fn a_failing_index_waits_by_itself_and_hands_its_failures_on() {
     };
     let plan = look(&job(apart.clone()), &[failed(4)]);
     assert_eq!(moves(&plan), ["sum-1-", "sum-2-"], "the others go on");
-    assert_eq!(plan.again_after, Some(Duration::from_secs(16)));
+    assert_eq!(plan.requeue_after, Some(Duration::from_secs(16)));
     assert!(
         !story(&plan).contains(&"patch Pod default/a".to_owned()),
         "its count would be lost"

@@ -24,7 +24,7 @@ pub fn plan(job: &Job, now: Timestamp) -> Plan {
     let left = SignedDuration::from_secs(seconds.into()) - now.duration_since(ended);
     match Duration::try_from(left) {
         Ok(left) if !left.is_zero() => Plan {
-            again_after: Some(left),
+            requeue_after: Some(left),
             ..Plan::default()
         },
         // Delete only this version, because the TTL may have been extended.

@@ -68,13 +68,13 @@ pub fn node_matters(old: &Node, new: &Node) -> bool {
 pub fn plan(observed: &Observed) -> Plan {
     let service = observed.service.as_ref();
     let current = addresses(service);
-    if !current.is_empty() && mark(service).is_none_or(|mark| mark.message != told(&current)) {
+    if !current.is_empty() && mark(service).is_none_or(|mark| mark.message != served_message(&current)) {
         // Another load balancer controller has assigned the addresses.
         return withdraw(service);
     }
     let (chosen, conflicts) = choose(observed, &current);
     let (status, reason, message) = if !chosen.is_empty() {
-        ("True", "Assigned", told(&chosen))
+        ("True", "Assigned", served_message(&chosen))
     } else if !conflicts.is_empty() {
         ("False", "PortConflict", conflicts.join("; "))
     } else {
@@ -111,7 +111,7 @@ pub fn withdraw(service: &Service) -> Plan {
         return Plan::nothing();
     };
     let current = addresses(service);
-    let left = if mark.message == told(&current) {
+    let left = if mark.message == served_message(&current) {
         Vec::new()
     } else {
         current
@@ -144,7 +144,7 @@ fn choose(observed: &Observed, current: &[IpAddr]) -> (Vec<IpAddr>, Vec<String>)
     let ports = service_ports(service);
     if let Some((port, other)) = holder(observed, &ports) {
         let (namespace, name) = (other.metadata.namespace(), other.metadata.name());
-        let text = format!("port {} by Service {namespace}/{name}", shown(&port));
+        let text = format!("port {} by Service {namespace}/{name}", format_port(&port));
         return (Vec::new(), vec![text]);
     }
     let serving = is_local(service).then(|| nodes_with_endpoints(observed));
@@ -166,7 +166,7 @@ fn choose(observed: &Observed, current: &[IpAddr]) -> (Vec<IpAddr>, Vec<String>)
         match taken.first(node, &ports) {
             Some((port, who)) => {
                 let name = node.metadata.name();
-                conflicts.push(format!("port {} on node {name} by {who}", shown(&port)));
+                conflicts.push(format!("port {} on node {name} by {who}", format_port(&port)));
             }
             None => free.extend(address(node)),
         }
@@ -205,16 +205,16 @@ fn holder<'a>(observed: &'a Observed, ports: &BTreeSet<Port>) -> Option<(Port, &
                 number,
             ))
         });
-        let was_first = is_balanced(other) && !is_elsewhere(other) && rank(other) < own_rank;
+        let was_first = is_balanced(other) && !has_other_balancer(other) && rank(other) < own_rank;
         let served = was_first.then(|| service_ports(other)).into_iter().flatten();
         Some((node_ports.chain(served).find(|port| ports.contains(port))?, other))
     })
 }
 
 /// Whether another load balancer controller has assigned the Service's addresses.
-fn is_elsewhere(service: &Service) -> bool {
+fn has_other_balancer(service: &Service) -> bool {
     let current = addresses(service);
-    !current.is_empty() && mark(service).is_none_or(|mark| mark.message != told(&current))
+    !current.is_empty() && mark(service).is_none_or(|mark| mark.message != served_message(&current))
 }
 
 fn nodes_with_endpoints(observed: &Observed) -> BTreeSet<&str> {
@@ -262,7 +262,7 @@ fn addresses(service: &Service) -> Vec<IpAddr> {
     addresses
 }
 
-fn told(addresses: &[IpAddr]) -> String {
+fn served_message(addresses: &[IpAddr]) -> String {
     format!("served at {}", joined(addresses))
 }
 
@@ -271,6 +271,6 @@ fn joined(addresses: &[IpAddr]) -> String {
     texts.join(", ")
 }
 
-fn shown(port: &Port) -> String {
+fn format_port(port: &Port) -> String {
     format!("{}/{}", port.1, port.0.to_ascii_uppercase())
 }

@@ -81,7 +81,7 @@ pub fn plan(observed: &Observed) -> Plan {
     if described != *namespace {
         plan.push(Action::update_status(&described));
     }
-    plan.look_again(if deletions.is_empty() {
+    plan.schedule_requeue(if deletions.is_empty() {
         AGAIN_LATER
     } else {
         AGAIN_SOON
@@ -280,7 +280,7 @@ mod tests {
             some(pods, true, true),
         ]));
         assert_eq!(story(&waiting), ["status Namespace shop"]);
-        assert!(waiting.again_after.is_some());
+        assert!(waiting.requeue_after.is_some());
         let rest = plan(&observed(vec![some(maps, false, false)]));
         assert_eq!(story(&rest), ["status Namespace shop", "delete ConfigMap shop/x"]);
         let empty = plan(&observed(Vec::new()));

@@ -4,7 +4,7 @@
 //! Invariants:
 //! - A node counts as silent only after its grace period, measured by this process's own clock. It is tainted for
 //!   eviction only by a process that has itself seen no heartbeat for that long. A process that has just started, or
-//!   was partitioned, gives all nodes a new grace period (see [`SignsOfLife`](super::signs_of_life::SignsOfLife)).
+//!   was partitioned, gives all nodes a new grace period (see [`Heartbeats`](super::heartbeats::Heartbeats)).
 //! - No node is tainted for eviction while all zones are down, because then this process is probably the one
 //!   that is partitioned. When the first node returns, the others get a new grace period.
 //! - Nodes in a zone are tainted no faster than its eviction rate. The first one is tainted at once.
@@ -37,13 +37,13 @@ pub struct Observed {
     pub nodes: Vec<Arc<Node>>,
     pub pods: Vec<Arc<Pod>>,
     /// The time of each node's last heartbeat, measured from the start of the process.
-    pub heard: BTreeMap<String, Duration>,
+    pub last_seen: BTreeMap<String, Duration>,
     /// The duration of each node's lease. A node's grace period is at least this long.
     pub leased: BTreeMap<String, Duration>,
     /// The last eviction of each zone.
     pub evicted: BTreeMap<String, Eviction>,
     /// Whether all zones were down at the last plan.
-    pub was_dark: bool,
+    pub was_fully_disrupted: bool,
     pub config: NodeConfig,
     pub at: Duration,
     pub now: Timestamp,
@@ -61,7 +61,7 @@ pub struct Decision {
     /// By zone, the node that this plan taints for eviction.
     pub evicting: BTreeMap<String, Eviction>,
     /// Whether all zones are down. When that ends, all nodes get a new grace period.
-    pub dark: bool,
+    pub is_fully_disrupted: bool,
 }
 
 pub fn plan(observed: &Observed) -> Decision {
@@ -70,8 +70,9 @@ pub fn plan(observed: &Observed) -> Decision {
     let zones = zones(&observed.nodes, &observed.config, |node| {
         is_overdue(observed, node)
     });
-    let all_dark = !zones.is_empty() && zones.values().all(|state| *state == ZoneState::FullDisruption);
-    let fresh = observed.was_dark && !all_dark;
+    let fully_disrupted =
+        !zones.is_empty() && zones.values().all(|state| *state == ZoneState::FullDisruption);
+    let fresh = observed.was_fully_disrupted && !fully_disrupted;
     for node in observed
         .nodes
         .iter()
@@ -93,9 +94,9 @@ pub fn plan(observed: &Observed) -> Decision {
         let state = zones.get(&zone).copied().unwrap_or(ZoneState::Normal);
         let unreachable = ready(node).is_some_and(|ready| ready.status == "Unknown");
         let eviction = eviction(observed, node, &zone, state)
-            .filter(|_| !all_dark && (silent || !unreachable) && !evicting.contains_key(&zone));
+            .filter(|_| !fully_disrupted && (silent || !unreachable) && !evicting.contains_key(&zone));
         let may_evict = eviction.is_some();
-        let wanted = taints::wanted(node, may_evict, all_dark, observed.now);
+        let wanted = taints::wanted(node, may_evict, fully_disrupted, observed.now);
         let have = node
             .spec
             .as_ref()
@@ -114,11 +115,11 @@ pub fn plan(observed: &Observed) -> Decision {
     let mut plan = Plan::nothing();
     plan.actions
         .sweep(actions.into_iter().chain(unready_pods(observed)));
-    plan.look_again(observed.config.monitor_period);
+    plan.schedule_requeue(observed.config.monitor_period);
     Decision {
         plan,
         evicting,
-        dark: all_dark,
+        is_fully_disrupted: fully_disrupted,
     }
 }
 
@@ -169,8 +170,8 @@ fn grace(observed: &Observed, node: &Node) -> SignedDuration {
 }
 
 fn silence(observed: &Observed, node: &Node) -> SignedDuration {
-    let heard = observed.heard.get(node.metadata.name()).copied();
-    let silence = observed.at.saturating_sub(heard.unwrap_or(observed.at));
+    let last_seen = observed.last_seen.get(node.metadata.name()).copied();
+    let silence = observed.at.saturating_sub(last_seen.unwrap_or(observed.at));
     SignedDuration::try_from(silence).unwrap_or(SignedDuration::MAX)
 }
 

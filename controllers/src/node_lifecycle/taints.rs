@@ -25,8 +25,8 @@ const BY_CONDITION: [(&str, &str, &str); 6] = [
 ];
 
 /// Computes the node's taints. Those that this controller doesn't manage keep their values and positions.
-/// `may_evict` allows adding a `NoExecute` taint; `all_dark` removes existing ones.
-pub fn wanted(node: &Node, may_evict: bool, all_dark: bool, now: Timestamp) -> Vec<Taint> {
+/// `may_evict` allows adding a `NoExecute` taint; `fully_disrupted` removes existing ones.
+pub fn wanted(node: &Node, may_evict: bool, fully_disrupted: bool, now: Timestamp) -> Vec<Taint> {
     let have = node
         .spec
         .as_ref()
@@ -39,7 +39,7 @@ pub fn wanted(node: &Node, may_evict: bool, all_dark: bool, now: Timestamp) -> V
         Some("Unknown") => Some(UNREACHABLE),
         _ => None,
     };
-    let execute = execute.filter(|_| !all_dark);
+    let execute = execute.filter(|_| !fully_disrupted);
     let was_evicting = evicts(&have);
     let mut taints: Vec<Taint> = have
         .into_iter()

@@ -35,7 +35,7 @@ fn tainted(name: &str, ready: &str, keys: &[(&str, &str)]) -> Arc<Node> {
 fn observed(nodes: Vec<Arc<Node>>, silence: &[(&str, u64)]) -> Observed {
     let at = Duration::from_secs(1000);
     Observed {
-        heard: silence
+        last_seen: silence
             .iter()
             .map(|(name, s)| ((*name).to_owned(), at - Duration::from_secs(*s)))
             .collect(),
@@ -43,7 +43,7 @@ fn observed(nodes: Vec<Arc<Node>>, silence: &[(&str, u64)]) -> Observed {
         pods: Vec::new(),
         leased: BTreeMap::new(),
         evicted: BTreeMap::new(),
-        was_dark: false,
+        was_fully_disrupted: false,
         config: NodeConfig::default(),
         at,
         now: now(),
@@ -284,9 +284,9 @@ fn after_a_full_disruption_the_others_get_time_to_come_back() {
         ],
         &lost(&["late"]),
     );
-    world.was_dark = true;
+    world.was_fully_disrupted = true;
     let decision = plan(&world);
-    assert!(!decision.dark);
+    assert!(!decision.is_fully_disrupted);
     assert!(taints(&world).is_empty());
 }
 
@@ -298,7 +298,7 @@ fn nodes_that_fall_silent_together_are_a_disruption_before_the_first_is_given_up
         node("c", "True", json!({})),
     ];
     let world = observed(nodes.clone(), &[("a", 13), ("b", 11), ("c", 10)]);
-    assert!(taints(&world).is_empty() && plan(&world).dark);
+    assert!(taints(&world).is_empty() && plan(&world).is_fully_disrupted);
     let world = observed(nodes, &[("a", 13), ("b", 2), ("c", 1)]);
     assert_eq!(
         taints(&world),
@@ -323,7 +323,7 @@ fn nodes_that_take_no_pods_do_not_release_the_brakes() {
     let server = json!({"spec": {"taints": [{"key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule"}]}});
     let is_dark = |lost_one: Value, ready_one: Value| {
         let nodes = vec![node("a", "Unknown", lost_one), node("b", "True", ready_one)];
-        plan(&observed(nodes, &lost(&["a"]))).dark
+        plan(&observed(nodes, &lost(&["a"]))).is_fully_disrupted
     };
     assert!(is_dark(json!({}), server.clone()));
     assert!(is_dark(json!({}), json!({"spec": {"unschedulable": true}})));
@@ -342,7 +342,7 @@ fn excluded_nodes_say_nothing_about_their_zone() {
         ],
         &lost(&["a"]),
     );
-    assert!(plan(&world).dark);
+    assert!(plan(&world).is_fully_disrupted);
     let world = observed(
         vec![node("a", "True", json!({})), node("b", "Unknown", excluded)],
         &lost(&["b"]),
@@ -355,7 +355,7 @@ fn excluded_nodes_say_nothing_about_their_zone() {
 
 #[test]
 fn no_pod_is_evicted_while_all_zones_are_dark_or_a_small_zone_lost_most_nodes() {
-    let dark = observed(
+    let disrupted = observed(
         vec![tainted(
             "a",
             "Unknown",
@@ -363,7 +363,7 @@ fn no_pod_is_evicted_while_all_zones_are_dark_or_a_small_zone_lost_most_nodes() 
         )],
         &[],
     );
-    assert_eq!(taints(&dark), ["a: unreachable NoSchedule"]);
+    assert_eq!(taints(&disrupted), ["a: unreachable NoSchedule"]);
     let mut nodes: Vec<_> = ["a", "b", "c"]
         .map(|name| node(name, "Unknown", json!({})))
         .to_vec();
@@ -410,7 +410,7 @@ fn the_nodes_of_a_restored_cluster_get_time_to_report_before_their_pods_count_as
     world.pods = vec![pod("here", None, json!({}))];
     assert!(plan(&world).plan.actions.is_empty());
     world
-        .heard
+        .last_seen
         .insert("n1".to_owned(), world.at - Duration::from_secs(13));
     assert_eq!(
         story(&plan(&world).plan),

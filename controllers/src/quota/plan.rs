@@ -36,7 +36,7 @@ pub fn plan(observed: &Observed<'_>) -> Plan {
         if let Some(wait) =
             until.and_then(|until| Duration::try_from(until.duration_since(observed.now)).ok())
         {
-            plan.look_again(wait + Duration::from_secs(1));
+            plan.schedule_requeue(wait + Duration::from_secs(1));
         }
     }
     let scoped =

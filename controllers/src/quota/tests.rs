@@ -78,7 +78,7 @@ fn only_pods_in_scope_count_and_none_that_is_stuck_for_ever() {
         count: &|_| None,
         now: now(),
     });
-    assert_eq!(soon.again_after, Some(Duration::from_secs(21)));
+    assert_eq!(soon.requeue_after, Some(Duration::from_secs(21)));
 }
 
 /// Admission and this controller write the same field: they must agree.

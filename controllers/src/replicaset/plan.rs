@@ -77,7 +77,7 @@ pub fn decide(
         }
     }
     if let Some(delay) = next_availability(&active, replicas.min_ready_seconds, now) {
-        pods.look_again(delay);
+        pods.schedule_requeue(delay);
     }
     let status = observe(replicas, &active, owned, failed, wanted);
     let status = Status {

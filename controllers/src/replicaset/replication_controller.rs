@@ -53,7 +53,7 @@ pub fn plan(observed: &Observed) -> Plan {
         observed.failed.as_deref(),
         observed.now,
     );
-    let mut plan = decision.pods.telling(controller);
+    let mut plan = decision.pods.with_event_owner(controller);
     if let Some(update) = status_update(controller, &decision.status, observed.now) {
         plan.actions.prepend([update]);
     }

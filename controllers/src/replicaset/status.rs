@@ -32,11 +32,11 @@ pub fn next(before: &ReplicaSetStatus, observed: &Status, now: Timestamp) -> Opt
         observed_generation: Some(observed.observed_generation).filter(|&n| n != 0),
         conditions: Some(conditions).filter(|all| !all.is_empty()),
     };
-    (normal(before) != normal(&after)).then_some(after)
+    (normalized(before) != normalized(&after)).then_some(after)
 }
 
 /// Normalizes a status for comparison: an absent count equals zero.
-fn normal(status: &ReplicaSetStatus) -> ReplicaSetStatus {
+fn normalized(status: &ReplicaSetStatus) -> ReplicaSetStatus {
     ReplicaSetStatus {
         fully_labeled_replicas: Some(status.fully_labeled_replicas.unwrap_or(0)),
         ready_replicas: Some(status.ready_replicas.unwrap_or(0)),

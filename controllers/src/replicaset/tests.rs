@@ -174,7 +174,7 @@ fn a_pod_counts_as_available_only_after_min_ready_seconds_and_is_looked_at_then(
     };
     assert_eq!(body.value["status"]["readyReplicas"], 1);
     assert_eq!(body.value["status"]["availableReplicas"], Value::Null);
-    assert_eq!(plan.again_after, Some(Duration::from_secs(30)));
+    assert_eq!(plan.requeue_after, Some(Duration::from_secs(30)));
 }
 
 #[test]

@@ -19,7 +19,7 @@ const FINALIZER: &str = "resource.kubernetes.io/delete-protection";
 /// The maximum length of a `generateName` prefix, which leaves room for a hyphen and five random characters.
 const MAX_BASE: usize = 57;
 /// Interval between checks for a missing template.
-const AGAIN: Duration = Duration::from_secs(30);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Creates the claims of a pod, writes their names to the pod's status, and reserves claims with devices for a pod
 /// that was bound without the scheduler.
@@ -31,7 +31,7 @@ pub(super) fn of_pod(
     if !pod_state::is_active(pod) {
         return Plan::nothing();
     }
-    let mut plan = Plan::nothing().telling(pod);
+    let mut plan = Plan::nothing().with_event_owner(pod);
     let mut names = statuses(pod).to_vec();
     let positions = positions(pod);
     let own = claims
@@ -45,7 +45,7 @@ pub(super) fn of_pod(
             .or_insert(*claim);
     }
     for wanted in pod_claims(pod) {
-        if plan.actions.is_cut() {
+        if plan.actions.is_truncated() {
             return plan;
         }
         let Some(template_name) = &wanted.resource_claim_template_name else {
@@ -78,7 +78,7 @@ pub(super) fn of_pod(
                     wanted.name
                 );
                 plan.push(Action::record(pod, true, "FailedResourceClaimCreation", message));
-                plan.look_again(AGAIN);
+                plan.schedule_requeue(RECHECK_INTERVAL);
             }
         }
     }

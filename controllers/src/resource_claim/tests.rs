@@ -106,7 +106,7 @@ fn pods_that_end_get_none_and_a_missing_template_is_told() {
              resourceclaimtemplate.resource.k8s.io \"no\" not found"
         ]
     );
-    assert!(plan.again_after.is_some());
+    assert!(plan.requeue_after.is_some());
 }
 
 #[test]

@@ -106,7 +106,7 @@ pub(super) trait AnyCache: Send + Sync {
     /// Waits until the cache shows everything that was written before this call.
     fn refreshed(&self) -> BoxFuture<'static, ()>;
     /// Waits until the cache meets the expectation.
-    fn shows(&self, key: Key, expectation: Expectation) -> BoxFuture<'static, ()>;
+    fn wait_for(&self, key: Key, expectation: Expectation) -> BoxFuture<'static, ()>;
     /// Passes every object to the handlers again.
     fn replay(&self);
     fn trouble(&self) -> Option<Trouble>;
@@ -143,7 +143,7 @@ impl<K: Object> AnyCache for Cache<K> {
         })
     }
 
-    fn shows(&self, key: Key, expectation: Expectation) -> BoxFuture<'static, ()> {
+    fn wait_for(&self, key: Key, expectation: Expectation) -> BoxFuture<'static, ()> {
         let cache = self.clone();
         Box::pin(async move {
             let mut seen = cache.0.seen.subscribe();
@@ -216,7 +216,7 @@ mod tests {
         store.apply(pod.clone());
         let cache = Cache::new(store.clone(), None);
         tokio::spawn(cache.run());
-        let mut visible = cache.shows(Key::new("a", "p"), Expectation::VersionOrGone(6));
+        let mut visible = cache.wait_for(Key::new("a", "p"), Expectation::VersionOrGone(6));
         assert!(timeout(Duration::from_secs(1), &mut visible).await.is_err());
         store.delete(&pod);
         assert!(timeout(Duration::from_secs(1), visible).await.is_ok());

@@ -3,7 +3,7 @@
 use super::cache::{Expectation, version};
 use super::fence::Fence;
 use super::outcomes;
-use crate::action::{Action, Body, Deletion, Note, Propagation, Target};
+use crate::action::{Action, Body, Deletion, Event, Propagation, Target};
 use crate::object::{Key, MetaView, ResourceType};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
@@ -25,9 +25,9 @@ const FIELD_MANAGER: &str = "kube-controller-manager";
 const BATCH_MAX: usize = 64;
 /// Once a write was rejected, a sweep that has run this long starts no further batch. Each rejection may take
 /// as long as a webhook's timeout.
-const SWEEP_PATIENCE: Duration = Duration::from_secs(2);
+const SWEEP_TIME_LIMIT: Duration = Duration::from_secs(2);
 /// Event messages are truncated to this length. They may quote whole fields, and the recorder keeps thousands.
-const MESSAGE_CHARS: usize = 4096;
+const MAX_MESSAGE_CHARS: usize = 4096;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ExecuteError {
@@ -38,7 +38,7 @@ pub enum ExecuteError {
     #[error("namespace terminating")]
     NamespaceTerminating,
     #[error("{}", .0.message)]
-    Refused(Box<Status>),
+    Rejected(Box<Status>),
     #[error("request failed")]
     Transport(#[source] kube::Error),
     #[error("failed to build the API request")]
@@ -50,7 +50,7 @@ pub enum ExecuteError {
 impl ExecuteError {
     /// Whether the error affects only this object, so that writes to others may still succeed.
     fn concerns_one_object(&self) -> bool {
-        matches!(self, Self::Refused(status) if status.code != 429)
+        matches!(self, Self::Rejected(status) if status.code != 429)
     }
 }
 
@@ -58,7 +58,7 @@ pub(super) type Written = Vec<(ResourceType, Key, Expectation)>;
 
 /// The fence for the writes of a plan, and the owner that gets events about them.
 #[derive(Clone, Copy)]
-pub(super) struct Mandate<'a> {
+pub(super) struct WriteContext<'a> {
     pub fence: &'a Fence,
     /// The object that gets an event for each pod, claim and Job that is created or deleted.
     pub owner: Option<&'a ObjectReference>,
@@ -66,7 +66,7 @@ pub(super) struct Mandate<'a> {
 
 /// The fields of an API response that the executor needs.
 #[derive(Deserialize)]
-struct Answer {
+struct ObjectResponse {
     #[serde(default)]
     kind: String,
     #[serde(default)]
@@ -96,22 +96,24 @@ impl Executor {
     pub(super) fn perform<'a>(
         &'a self,
         action: &'a Action,
-        mandate: Mandate<'a>,
+        write_context: WriteContext<'a>,
         written: &'a mut Written,
     ) -> BoxFuture<'a, Result<(), ExecuteError>> {
         async move {
-            let fence = mandate.fence;
+            let fence = write_context.fence;
             match action {
-                Action::Record(note) => self.record(note),
-                Action::Batch(members) => return self.batch(members, |_| false, mandate, written).await,
+                Action::Record(event) => self.record(event),
+                Action::Batch(members) => {
+                    return self.batch(members, |_| false, write_context, written).await;
+                }
                 Action::Sweep(members) => {
-                    let goes_on = ExecuteError::concerns_one_object;
-                    return self.batch(members, goes_on, mandate, written).await;
+                    let is_tolerated = ExecuteError::concerns_one_object;
+                    return self.batch(members, is_tolerated, write_context, written).await;
                 }
                 Action::Verify(target) => self.verify(target).await?,
                 Action::Delete(deletion) => {
                     let done = self.delete(deletion, fence).await;
-                    self.tell(mandate.owner, action, &done);
+                    self.record_outcome(write_context.owner, action, &done);
                     written.extend(done?);
                 }
                 Action::DeletePath(path) => {
@@ -122,9 +124,9 @@ impl Executor {
                         // A 404 means that nothing was deleted here, so it is reported as a failure, not as
                         // an outdated plan.
                         Err(kube::Error::Api(status)) if status.code == 404 => {
-                            return Err(ExecuteError::Refused(status));
+                            return Err(ExecuteError::Rejected(status));
                         }
-                        Err(error) => return Err(refusal(error)),
+                        Err(error) => return Err(classify_error(error)),
                     }
                 }
                 Action::DeleteCollection { resource, namespace } => {
@@ -133,7 +135,7 @@ impl Executor {
                     match fence.write(self.client.request_text(request)).await? {
                         Ok(_) => {}
                         Err(kube::Error::Api(status)) if status.code == 404 => {}
-                        Err(error) => return Err(refusal(error)),
+                        Err(error) => return Err(classify_error(error)),
                     }
                 }
                 Action::Create(_)
@@ -142,7 +144,7 @@ impl Executor {
                 | Action::UpdateSubresource(..)
                 | Action::Patch { .. } => {
                     let done = self.write(action, fence).await;
-                    self.tell(mandate.owner, action, &done);
+                    self.record_outcome(write_context.owner, action, &done);
                     written.extend(done?);
                 }
             }
@@ -152,31 +154,35 @@ impl Executor {
     }
 
     /// Runs `members` in batches of 1, 2, 4, ..., so that a request that always fails is only tried once. An
-    /// error for which `goes_on` is true doesn't stop later batches, and is returned at the end.
+    /// error for which `is_tolerated` is true doesn't stop later batches, and is returned at the end.
     /// Source: `slowStartBatch` (1.36).
     async fn batch(
         &self,
         members: &[Action],
-        goes_on: fn(&ExecuteError) -> bool,
-        mandate: Mandate<'_>,
+        is_tolerated: fn(&ExecuteError) -> bool,
+        write_context: WriteContext<'_>,
         written: &mut Written,
     ) -> Result<(), ExecuteError> {
         let mut rest = members;
         let mut size = 1;
-        let mut passed = None;
+        let mut tolerated = None;
         let began = Instant::now();
-        while !rest.is_empty() && (passed.is_none() || began.elapsed() < SWEEP_PATIENCE) {
+        while !rest.is_empty() && (tolerated.is_none() || began.elapsed() < SWEEP_TIME_LIMIT) {
             let (now, later) = rest.split_at(size.min(rest.len()));
             let attempts = now.iter().map(|member| async move {
                 let mut wrote = Written::new();
-                let done = self.perform(member, mandate, &mut wrote).await;
+                let done = self.perform(member, write_context, &mut wrote).await;
                 (wrote, done)
             });
             let mut failed = None;
             for (wrote, done) in join_all(attempts).await {
                 written.extend(wrote);
                 if let Err(error) = done {
-                    let first = if goes_on(&error) { &mut passed } else { &mut failed };
+                    let first = if is_tolerated(&error) {
+                        &mut tolerated
+                    } else {
+                        &mut failed
+                    };
                     first.get_or_insert(error);
                 }
             }
@@ -186,7 +192,7 @@ impl Executor {
             rest = later;
             size = (size * 2).min(BATCH_MAX);
         }
-        passed.map_or(Ok(()), Err)
+        tolerated.map_or(Ok(()), Err)
     }
 
     async fn write(&self, action: &Action, fence: &Fence) -> Result<Written, ExecuteError> {
@@ -230,17 +236,17 @@ impl Executor {
             }
             _ => return Ok(Written::new()),
         };
-        let answer: Answer = fence
+        let response: ObjectResponse = fence
             .write(self.client.request(request))
             .await?
-            .map_err(refusal)?;
-        let key = Key::new(namespace, answer.metadata.name());
-        let expectation = if answer.metadata.is_terminating() {
+            .map_err(classify_error)?;
+        let key = Key::new(namespace, response.metadata.name());
+        let expectation = if response.metadata.is_terminating() {
             Expectation::VersionOrGone
         } else {
             Expectation::Version
         };
-        Ok(version(answer.metadata.resource_version())
+        Ok(version(response.metadata.resource_version())
             .map(|at| (resource.clone(), key, expectation(at)))
             .into_iter()
             .collect())
@@ -269,7 +275,7 @@ impl Executor {
         match fence.write(self.client.request_text(request)).await? {
             Ok(_) => {}
             Err(kube::Error::Api(status)) if status.code == 404 => {}
-            Err(error) => return Err(refusal(error)),
+            Err(error) => return Err(classify_error(error)),
         }
         let gone = Expectation::Deletion(target.uid.clone());
         Ok(vec![(target.resource.clone(), target.key.clone(), gone)])
@@ -278,19 +284,24 @@ impl Executor {
     async fn verify(&self, target: &Target) -> Result<(), ExecuteError> {
         let request =
             urls(&target.resource, &target.key.namespace).get(&target.key.name, &GetParams::default())?;
-        let answer: Answer = self.client.request(request).await.map_err(refusal)?;
-        if answer.metadata.uid() == target.uid && !answer.metadata.is_terminating() {
+        let response: ObjectResponse = self.client.request(request).await.map_err(classify_error)?;
+        if response.metadata.uid() == target.uid && !response.metadata.is_terminating() {
             return Ok(());
         }
         let (kind, key) = (&target.resource.kind, &target.key);
-        tracing::debug!(answer.kind, "the object was replaced or is being deleted");
+        tracing::debug!(response.kind, "the object was replaced or is being deleted");
         Err(ExecuteError::Stale(format!(
             "{kind} {key} was replaced or is being deleted"
         )))
     }
 
     /// Records the outcome of a write as an event of the owner.
-    fn tell(&self, owner: Option<&ObjectReference>, action: &Action, done: &Result<Written, ExecuteError>) {
+    fn record_outcome(
+        &self,
+        owner: Option<&ObjectReference>,
+        action: &Action,
+        done: &Result<Written, ExecuteError>,
+    ) {
         let failure = match done {
             Ok(_) => None,
             // These errors get no event: the key is requeued, or the object no longer matters.
@@ -299,24 +310,25 @@ impl Executor {
             ) => return,
             Err(error) => Some(error.to_string()),
         };
-        let made = done.as_ref().ok().and_then(|written| written.first());
-        let name = made.map(|(_, key, _)| key.name.as_str());
-        if let Some(note) = owner.and_then(|owner| outcomes::note(owner, action, name, failure.as_deref())) {
-            self.record(&note);
+        let created = done.as_ref().ok().and_then(|written| written.first());
+        let name = created.map(|(_, key, _)| key.name.as_str());
+        if let Some(event) = owner.and_then(|owner| outcomes::event(owner, action, name, failure.as_deref()))
+        {
+            self.record(&event);
         }
     }
 
-    fn record(&self, note: &Note) {
-        let kind = if note.warning {
+    fn record(&self, event: &Event) {
+        let kind = if event.warning {
             EventKind::Warning
         } else {
             EventKind::Normal
         };
         self.events.event(
-            note.regarding.clone(),
+            event.regarding.clone(),
             kind,
-            note.reason.clone(),
-            note.message.chars().take(MESSAGE_CHARS).collect::<String>(),
+            event.reason.clone(),
+            event.message.chars().take(MAX_MESSAGE_CHARS).collect::<String>(),
         );
     }
 }
@@ -334,13 +346,13 @@ fn urls(resource: &ResourceType, namespace: &str) -> Request {
     })
 }
 
-fn refusal(error: kube::Error) -> ExecuteError {
+fn classify_error(error: kube::Error) -> ExecuteError {
     match error {
         kube::Error::Api(status) if status.code == 409 || status.code == 404 => {
             ExecuteError::Stale(status.message.clone())
         }
         kube::Error::Api(status) if is_namespace_terminating(&status) => ExecuteError::NamespaceTerminating,
-        kube::Error::Api(status) => ExecuteError::Refused(status),
+        kube::Error::Api(status) => ExecuteError::Rejected(status),
         other => ExecuteError::Transport(other),
     }
 }

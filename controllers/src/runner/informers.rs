@@ -16,7 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// How long a plan waits until the caches show the writes of the previous one. Upstream's expectations last 5
 /// minutes. Here, a watch is resumed within seconds, or its kind is listed again.
-const CATCH_UP: Duration = Duration::from_secs(30);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub struct Informers {
     client: kube::Client,
@@ -115,7 +115,7 @@ impl Informers {
     }
 
     /// Waits until the caches show what was written.
-    pub(super) async fn show(&self, written: Vec<(ResourceType, Key, Expectation)>) {
+    pub(super) async fn wait_for_writes(&self, written: Vec<(ResourceType, Key, Expectation)>) {
         let mut waits = Vec::new();
         for (resource, key, expectation) in written {
             let entry = {
@@ -123,10 +123,13 @@ impl Informers {
                 caches.get(&(resource, String::new())).cloned()
             };
             if let Some(entry) = entry {
-                waits.push(entry.any.shows(key, expectation));
+                waits.push(entry.any.wait_for(key, expectation));
             }
         }
-        if tokio::time::timeout(CATCH_UP, join_all(waits)).await.is_err() {
+        if tokio::time::timeout(CATCH_UP_TIMEOUT, join_all(waits))
+            .await
+            .is_err()
+        {
             tracing::warn!("timed out waiting for the caches to show a write; continuing anyway");
         }
     }

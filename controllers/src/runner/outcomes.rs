@@ -2,16 +2,16 @@
 //! Source: `controller_utils.go` `RealPodControl`, `statefulset/stateful_pod_control.go` `recordPodEvent`,
 //! `recordClaimEvent`, `cronjob/cronjob_controllerv2.go` (1.36).
 
-use crate::action::{Action, Note};
+use crate::action::{Action, Event};
 use k8s_openapi::api::core::v1::ObjectReference;
 
 /// Builds the event for a creation or deletion. `name` is the name from the response; `failure` is the error, if any.
-pub(super) fn note(
+pub(super) fn event(
     owner: &ObjectReference,
     action: &Action,
     name: Option<&str>,
     failure: Option<&str>,
-) -> Option<Note> {
+) -> Option<Event> {
     let (resource, planned, creates) = match action {
         Action::Create(body) => (&body.resource, &body.key.name, true),
         Action::Delete(deletion) => (&deletion.target.resource, &deletion.target.key.name, false),
@@ -71,7 +71,7 @@ pub(super) fn note(
         }
         _ => return None,
     };
-    Some(Note {
+    Some(Event {
         regarding: owner.clone(),
         warning: failure.is_some(),
         reason: reason.into(),
@@ -81,7 +81,7 @@ pub(super) fn note(
 
 #[cfg(test)]
 mod tests {
-    use super::note;
+    use super::event;
     use crate::action::{Action, reference};
     use crate::testing::{object, pod};
     use k8s_openapi::api::apps::v1::{ReplicaSet, StatefulSet};
@@ -93,16 +93,16 @@ mod tests {
         let meta = json!({"metadata": {"name": "web", "namespace": "default"}});
         let set = reference(object::<ReplicaSet>(meta.clone()).as_ref());
         let stateful = reference(object::<StatefulSet>(meta).as_ref());
-        let made = Action::create(pod("web-0", None, json!({})).as_ref());
+        let created = Action::create(pod("web-0", None, json!({})).as_ref());
         let gone = Action::delete(pod("web-0", None, json!({})).as_ref());
         let claim = json!({"metadata": {"name": "data-web-0", "namespace": "default"}});
         let claim = Action::create(object::<PersistentVolumeClaim>(claim).as_ref());
         let refused = Some("exceeded quota");
         for (owner, action, failure, reason, message) in [
-            (&set, &made, None, "SuccessfulCreate", "Created pod: web-0"),
+            (&set, &created, None, "SuccessfulCreate", "Created pod: web-0"),
             (
                 &set,
-                &made,
+                &created,
                 refused,
                 "FailedCreate",
                 "Error creating: exceeded quota",
@@ -110,7 +110,7 @@ mod tests {
             (&set, &gone, None, "SuccessfulDelete", "Deleted pod: web-0"),
             (
                 &stateful,
-                &made,
+                &created,
                 refused,
                 "FailedCreate",
                 "Create Pod web-0 in StatefulSet web failed error: exceeded quota",
@@ -123,11 +123,11 @@ mod tests {
                 "Create Claim data-web-0 Pod web-0 in StatefulSet web success",
             ),
         ] {
-            let told = note(owner, action, None, failure).expect("an event");
+            let told = event(owner, action, None, failure).expect("an event");
             assert_eq!((told.reason.as_ref(), told.message.as_str()), (reason, message));
             assert_eq!(told.warning, failure.is_some());
         }
         let other = Action::create(&ConfigMap::default());
-        assert_eq!(note(&set, &other, None, None), None);
+        assert_eq!(event(&set, &other, None, None), None);
     }
 }

@@ -108,7 +108,7 @@ fn a_refused_write_neither_ends_a_sweep_nor_slows_its_period() {
         let refused = Action::DeletePath("/api/v1/namespaces/default/pods/missing".to_owned());
         let mut plan = Plan::nothing();
         plan.actions.sweep([refused].into_iter().chain(ensure(api, name)));
-        plan.look_again(Duration::from_secs(1));
+        plan.schedule_requeue(Duration::from_secs(1));
         plan
     });
     assert_eq!(api.list("secrets").len(), 1);
@@ -118,7 +118,7 @@ fn a_refused_write_neither_ends_a_sweep_nor_slows_its_period() {
 #[test]
 fn a_plan_may_ask_for_any_delay() {
     let (_, plans) = run(&["a", "b"], |_, _| Plan {
-        again_after: Some(Duration::MAX),
+        requeue_after: Some(Duration::MAX),
         ..Plan::default()
     });
     assert_eq!(plans, 2);

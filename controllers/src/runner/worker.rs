@@ -1,6 +1,6 @@
 //! Runs one controller.
 
-use super::executor::{ExecuteError, Executor, Mandate, Written};
+use super::executor::{ExecuteError, Executor, WriteContext, Written};
 use super::fence::Fence;
 use super::informers::Informers;
 use super::metrics::QueueMetrics;
@@ -91,11 +91,11 @@ impl Runner {
         let (name, key) = (self.controller.name(), work.key().clone());
         let mut written = Written::new();
         let outcome = panics::contained("plan", self.attempt(&key, fence, &mut written)).await;
-        self.informers.show(written).await;
+        self.informers.wait_for_writes(written).await;
         match outcome {
-            Ok(Ok(again_after)) => {
+            Ok(Ok(requeue_after)) => {
                 self.failures().remove(&key);
-                return match again_after {
+                return match requeue_after {
                     Some(delay) => work.again_after(delay),
                     None => work.succeeded(),
                 };
@@ -133,25 +133,25 @@ impl Runner {
         };
         let Plan {
             actions,
-            again_after,
+            requeue_after,
             owner,
         } = self
             .controller
             .sync(key, &context)
             .await
             .map_err(Failure::Planning)?;
-        let again_after = again_after.map(|delay| delay.min(DELAY_MAX));
-        let mandate = Mandate {
+        let requeue_after = requeue_after.map(|delay| delay.min(DELAY_MAX));
+        let write_context = WriteContext {
             fence,
             owner: owner.as_ref(),
         };
         for action in &actions {
             tracing::trace!(controller = self.controller.name(), %key, action = action.summary());
-            match self.executor.perform(action, mandate, written).await {
+            match self.executor.perform(action, write_context, written).await {
                 Ok(()) => {}
                 Err(ExecuteError::NamespaceTerminating) => return Ok(None),
                 Err(error) => {
-                    if let (Action::Sweep(_), Some(period)) = (action, again_after) {
+                    if let (Action::Sweep(_), Some(period)) = (action, requeue_after) {
                         // Keep the sweep's interval, so that the backoff caused by one object doesn't delay the others.
                         self.queue.add_after(key.clone(), period);
                     }
@@ -160,10 +160,10 @@ impl Runner {
             }
         }
         // If the plan was truncated, requeue the key at once, behind the other keys.
-        Ok(if actions.is_cut() {
+        Ok(if actions.is_truncated() {
             Some(Duration::ZERO)
         } else {
-            again_after
+            requeue_after
         })
     }
 

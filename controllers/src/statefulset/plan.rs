@@ -120,7 +120,7 @@ pub fn plan(observed: &Observed) -> Plan {
         update,
         min_ready: spec.min_ready_seconds.unwrap_or(0),
     };
-    let mut plan = Plan::nothing().telling(set);
+    let mut plan = Plan::nothing().with_event_owner(set);
     status::write(&mut plan, &view);
     if set.metadata.is_terminating() {
         return plan;
@@ -151,7 +151,7 @@ fn steps(view: &View<'_>, history: &History) -> Actions {
     // The loop is bounded even for a huge `replicas`: each ordinal has a pod or adds a write, and writes are limited.
     for ordinal in view.ordinals.clone() {
         let blocks = replica(view, history, ordinal, &mut actions);
-        if actions.is_cut() || (monotonic && (blocks || !actions.is_empty())) {
+        if actions.is_truncated() || (monotonic && (blocks || !actions.is_empty())) {
             return actions;
         }
     }

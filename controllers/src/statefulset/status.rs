@@ -23,7 +23,7 @@ pub fn write(plan: &mut Plan, view: &View<'_>) {
         ready += i32::from(pod_state::is_ready(pod));
         available += i32::from(pod_state::is_available(pod, view.min_ready, view.observed.now));
         if let Some(wait) = pod_state::available_in(pod, view.min_ready, view.observed.now) {
-            plan.look_again(wait);
+            plan.schedule_requeue(wait);
         }
         if !pod.metadata.is_terminating() {
             current += i32::from(view.revision(pod) == view.current);
@@ -42,7 +42,7 @@ pub fn write(plan: &mut Plan, view: &View<'_>) {
     after.available_replicas = Some(available);
     after.current_replicas = some(current);
     after.updated_replicas = some(updated);
-    let normal = |status: &StatefulSetStatus| StatefulSetStatus {
+    let normalized = |status: &StatefulSetStatus| StatefulSetStatus {
         ready_replicas: some(status.ready_replicas.unwrap_or(0)),
         available_replicas: some(status.available_replicas.unwrap_or(0)),
         current_replicas: some(status.current_replicas.unwrap_or(0)),
@@ -52,7 +52,7 @@ pub fn write(plan: &mut Plan, view: &View<'_>) {
         collision_count: some(status.collision_count.unwrap_or(0)),
         ..status.clone()
     };
-    if normal(&before) != normal(&after) {
+    if normalized(&before) != normalized(&after) {
         let mut updated = set.clone();
         updated.status = Some(after);
         plan.push(Action::update_status(&updated));

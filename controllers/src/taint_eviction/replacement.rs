@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The cluster state that the estimate needs.
-pub struct Surroundings<'a> {
+pub struct ReplacementContext<'a> {
     pub nodes: &'a [Arc<Node>],
     pub loads: &'a Loads,
     /// Looks up the PV that is bound to a PVC in the pod's namespace.
@@ -34,27 +34,27 @@ struct Load {
 }
 
 /// Whether `owner` would replace the pod, and some other ready node could take the replacement.
-pub fn is_possible(pod: &Pod, owner: &ReplicaSet, around: &Surroundings<'_>) -> bool {
+pub fn is_possible(pod: &Pod, owner: &ReplicaSet, cluster: &ReplacementContext<'_>) -> bool {
     let template = || owner.spec.as_ref()?.template.as_ref()?.spec.as_ref();
     let Some(spec) = pod.spec.as_ref().filter(|_| !owner.metadata.is_terminating()) else {
         return false;
     };
-    let Some(volumes) = movable_volumes(spec, around) else {
+    let Some(volumes) = movable_volumes(spec, cluster) else {
         return false;
     };
     let unbound = PodSpec {
         node_name: template().and_then(|spec| spec.node_name.clone()),
         ..spec.clone()
     };
-    let (taken, load) = (taken_domains(pod, spec, around), Load::of(pod, spec));
-    around.nodes.iter().any(|node| {
+    let (taken, load) = (taken_domains(pod, spec, cluster), Load::of(pod, spec));
+    cluster.nodes.iter().any(|node| {
         let is_taken = |(key, value): &(String, String)| node.metadata.label(key) == Some(value);
         node.metadata.name() != pod_state::node(pod)
             && is_open(node)
             && daemonset::place(&unbound, node).starts
             && volumes.iter().all(|volume| reaches(node, volume))
             && !taken.iter().any(is_taken)
-            && around.loads.has_room(node, spec, &load)
+            && cluster.loads.has_room(node, spec, &load)
     })
 }
 
@@ -65,7 +65,7 @@ fn is_open(node: &Node) -> bool {
 }
 
 /// The pod's PVs. Returns `None` if it mounts a writable `hostPath` volume, or if a PV isn't found.
-fn movable_volumes(spec: &PodSpec, around: &Surroundings<'_>) -> Option<Vec<Arc<PersistentVolume>>> {
+fn movable_volumes(spec: &PodSpec, cluster: &ReplacementContext<'_>) -> Option<Vec<Arc<PersistentVolume>>> {
     let is_written = |volume: &str| {
         let mut mounts = containers(spec).flat_map(|container| container.volume_mounts.iter().flatten());
         mounts.any(|mount| mount.name == volume && mount.read_only != Some(true))
@@ -76,7 +76,7 @@ fn movable_volumes(spec: &PodSpec, around: &Surroundings<'_>) -> Option<Vec<Arc<
     }
     volumes()
         .filter_map(|volume| volume.persistent_volume_claim.as_ref())
-        .map(|claim| (around.volume_of)(&claim.claim_name))
+        .map(|claim| (cluster.volume_of)(&claim.claim_name))
         .collect()
 }
 
@@ -96,15 +96,15 @@ fn reaches(node: &Node, volume: &PersistentVolume) -> bool {
 
 /// The topology domains that the pod's anti-affinity excludes. The pod itself counts too, because it exists
 /// until its node returns.
-fn taken_domains(pod: &Pod, spec: &PodSpec, around: &Surroundings<'_>) -> BTreeSet<(String, String)> {
+fn taken_domains(pod: &Pod, spec: &PodSpec, cluster: &ReplacementContext<'_>) -> BTreeSet<(String, String)> {
     let terms = || {
         let rules = spec.affinity.as_ref()?.pod_anti_affinity.as_ref()?;
         rules.required_during_scheduling_ignored_during_execution.as_ref()
     };
     let mut taken = BTreeSet::new();
     for term in terms().into_iter().flatten() {
-        let hosts = hosts_of(term, pod.metadata.namespace(), around);
-        let nodes = around
+        let hosts = hosts_of(term, pod.metadata.namespace(), cluster);
+        let nodes = cluster
             .nodes
             .iter()
             .filter(|node| hosts.contains(node.metadata.name()));
@@ -115,7 +115,7 @@ fn taken_domains(pod: &Pod, spec: &PodSpec, around: &Surroundings<'_>) -> BTreeS
 }
 
 /// The nodes with a pod that the term selects.
-fn hosts_of(term: &PodAffinityTerm, own: &str, around: &Surroundings<'_>) -> BTreeSet<String> {
+fn hosts_of(term: &PodAffinityTerm, own: &str, cluster: &ReplacementContext<'_>) -> BTreeSet<String> {
     let namespaces = term.namespaces.clone().filter(|named| !named.is_empty());
     let is_selected = |pod: &Arc<Pod>| {
         let wanted = term.label_selector.as_ref();
@@ -125,7 +125,7 @@ fn hosts_of(term: &PodAffinityTerm, own: &str, around: &Surroundings<'_>) -> BTr
     namespaces
         .unwrap_or_else(|| vec![own.to_owned()])
         .iter()
-        .flat_map(|namespace| (around.pods_in)(namespace))
+        .flat_map(|namespace| (cluster.pods_in)(namespace))
         .filter(is_selected)
         .map(|pod| pod_state::node(&pod).to_owned())
         .collect()

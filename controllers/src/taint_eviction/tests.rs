@@ -1,4 +1,4 @@
-use super::replacement::{Loads, Surroundings, is_possible};
+use super::replacement::{Loads, ReplacementContext, is_possible};
 use super::{Observed, RECHECK, defaults, plan};
 use crate::testing::{ago, merged, now, object, owned_by, pod, story};
 use k8s_openapi::api::apps::v1::ReplicaSet;
@@ -40,13 +40,13 @@ fn observed(tolerations: &Value, seconds: i64) -> Observed {
 fn a_pod_stays_as_long_as_it_tolerates() {
     assert_eq!(story(&plan(&observed(&json!([]), 20))), GONE);
     let waiting = plan(&observed(&json!([timed("unreachable", 30)]), 20));
-    assert_eq!(waiting.again_after, Some(Duration::from_secs(10)));
+    assert_eq!(waiting.requeue_after, Some(Duration::from_secs(10)));
     assert_eq!(
         story(&plan(&observed(&json!([timed("unreachable", 20)]), 20))),
         GONE
     );
     assert_eq!(
-        plan(&observed(&json!([{"operator": "Exists"}]), 20)).again_after,
+        plan(&observed(&json!([{"operator": "Exists"}]), 20)).requeue_after,
         None
     );
 }
@@ -55,7 +55,7 @@ fn a_pod_stays_as_long_as_it_tolerates() {
 fn a_pod_of_an_earlier_release_that_nobody_replaces_gets_upstreams_time() {
     let waiting = plan(&observed(&short_pair(), 20));
     assert!(waiting.actions.is_empty());
-    assert_eq!(waiting.again_after, Some(RECHECK));
+    assert_eq!(waiting.requeue_after, Some(RECHECK));
     assert!(plan(&observed(&short_pair(), 299)).actions.is_empty());
     assert_eq!(story(&plan(&observed(&short_pair(), 300))), GONE);
 }
@@ -137,13 +137,13 @@ fn is_replaced(case: Case) -> bool {
     let volume = case
         .volume
         .map(|spec| object::<PersistentVolume>(json!({"metadata": {}, "spec": spec})));
-    let around = Surroundings {
+    let cluster = ReplacementContext {
         nodes: &nodes,
         loads: &Loads::of(&pods),
         volume_of: &|_| volume.clone(),
         pods_in: &|_| pods.clone(),
     };
-    is_possible(&lost, &set(&or_empty(case.template)), &around)
+    is_possible(&lost, &set(&or_empty(case.template)), &cluster)
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The controller that binds PVCs to PVs and releases them. In its queue, PVC keys have a namespace and PV keys don't.
 
-use super::{BIND_COMPLETED, came, claims_of, folders, matching, named_volume, went};
+use super::{BIND_COMPLETED, claims_of, created_object, deleted_object, directories, matching, named_volume};
 use super::{claim, release};
 use crate::action::Plan;
 use crate::object::{Key, MetaView};
@@ -96,7 +96,7 @@ impl VolumeBinder {
                 claim = api.get_opt(&name).await?.filter(same).map(Arc::new);
             }
             if claim.is_none()
-                && let Some(node) = folders::node_of(&volume)
+                && let Some(node) = directories::node_of(&volume)
                 && self.nodes.get(&Key::cluster(node)).is_none()
             {
                 let api = Api::<Node>::all(context.client.clone());
@@ -134,7 +134,7 @@ impl Controller for VolumeBinder {
         let (claims, volumes) = (self.claims.clone(), self.volumes.clone());
         watches.on(&self.claims, move |change| {
             // A deleted claim releases the volumes that were reserved for it, even if it never named them.
-            let Some(claim) = went(change) else {
+            let Some(claim) = deleted_object(change) else {
                 return Vec::new();
             };
             let mine = volumes
@@ -181,7 +181,7 @@ impl Controller for VolumeBinder {
         });
         watches.on(&self.pods, |change| {
             // A new pod may be the first consumer that a `WaitForFirstConsumer` PVC waits for.
-            let Some(pod) = came(change) else {
+            let Some(pod) = created_object(change) else {
                 return Vec::new();
             };
             let namespace = pod.metadata.namespace();

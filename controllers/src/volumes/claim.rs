@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How often a pending claim repeats its event, because events expire after an hour. Upstream uses 15 s.
-const AGAIN: Duration = Duration::from_secs(15 * 60);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(15 * 60);
 
 pub struct Observed {
     pub claim: Arc<PersistentVolumeClaim>,
@@ -37,10 +37,10 @@ pub fn plan(observed: &Observed) -> Plan {
     let (actions, waits) = if named_volume(claim).is_empty() {
         unbound(observed)
     } else {
-        asked_for(observed)
+        prebound(observed)
     };
     Plan {
-        again_after: waits.then_some(AGAIN),
+        requeue_after: waits.then_some(RECHECK_INTERVAL),
         ..actions.into()
     }
 }
@@ -134,7 +134,7 @@ fn provision(claim: &PersistentVolumeClaim, class: &StorageClass) -> Vec<Action>
             json!({"metadata": {"annotations": annotations}}),
         ));
     }
-    if provisioner != super::folders::PROVISIONER {
+    if provisioner != super::directories::PROVISIONER {
         let message = format!(
             "Waiting for a volume to be created either by the external provisioner '{provisioner}' or manually by \
              the system administrator. If volume creation is delayed, please verify that the provisioner is running \
@@ -146,14 +146,14 @@ fn provision(claim: &PersistentVolumeClaim, class: &StorageClass) -> Vec<Action>
 }
 
 /// Plans for a claim with `spec.volumeName`. Also returns whether the claim is still waiting for that volume.
-fn asked_for(observed: &Observed) -> (Vec<Action>, bool) {
+fn prebound(observed: &Observed) -> (Vec<Action>, bool) {
     let claim = observed.claim.as_ref();
     let name = named_volume(claim);
     let volume = observed
         .volumes
         .iter()
         .find(|volume| volume.metadata.name() == name);
-    let refusal = match volume {
+    let rejection = match volume {
         None => None,
         Some(volume) if is_for(volume, claim) => return (bind(volume, claim), false),
         Some(volume) if is_claimed(volume) => {
@@ -168,8 +168,8 @@ fn asked_for(observed: &Observed) -> (Vec<Action>, bool) {
             }
         },
     };
-    let told = refusal.map(|(reason, message)| Action::record(claim, true, reason, message));
-    let actions = told.into_iter().chain(claim_phase_to(claim, "Pending"));
+    let event = rejection.map(|(reason, message)| Action::record(claim, true, reason, message));
+    let actions = event.into_iter().chain(claim_phase_to(claim, "Pending"));
     (actions.collect(), true)
 }
 

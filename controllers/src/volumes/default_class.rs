@@ -1,6 +1,6 @@
 //! Creates the default StorageClass of a new cluster. This happens only once, so that a user can change or delete it.
 
-use super::{DEFAULT_CLASS, folders};
+use super::{DEFAULT_CLASS, directories};
 use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView, labels};
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
@@ -40,7 +40,7 @@ fn class(default: bool) -> StorageClass {
             annotations: Some(labels([(DEFAULT_CLASS, if default { "true" } else { "false" })])),
             ..ObjectMeta::default()
         },
-        provisioner: folders::PROVISIONER.to_owned(),
+        provisioner: directories::PROVISIONER.to_owned(),
         reclaim_policy: Some("Delete".to_owned()),
         volume_binding_mode: Some("WaitForFirstConsumer".to_owned()),
         allow_volume_expansion: Some(true),

@@ -1,7 +1,7 @@
 //! Generic ephemeral volumes: creates the PVCs that live as long as their pod
 //! (`ephemeral.volumeClaimTemplate`). Source: `pkg/controller/volume/ephemeral/controller.go` (1.36).
 
-use super::{came, claims_of, went};
+use super::{claims_of, created_object, deleted_object};
 use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView, controller_reference};
 use crate::pod_state;
@@ -13,20 +13,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How often to recheck a pod whose PVC name is taken by a claim that it doesn't own.
-const AGAIN: Duration = Duration::from_secs(30);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 pub fn plan(pod: &Pod, claims: &[Arc<PersistentVolumeClaim>]) -> Plan {
     if pod.metadata.is_terminating() || pod_state::is_finished(pod) {
         return Plan::nothing();
     }
-    let mut plan = Plan::nothing().telling(pod);
+    let mut plan = Plan::nothing().with_event_owner(pod);
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     let claims: BTreeMap<_, _> = claims
         .iter()
         .map(|claim| (claim.metadata.name(), claim))
         .collect();
     for volume in volumes {
-        if plan.actions.is_cut() {
+        if plan.actions.is_truncated() {
             break;
         }
         let Some(template) = volume
@@ -47,7 +47,7 @@ pub fn plan(pod: &Pod, claims: &[Arc<PersistentVolumeClaim>]) -> Plan {
                     pod.metadata.name()
                 );
                 plan.push(Action::record(pod, true, "FailedBinding", message));
-                plan.look_again(AGAIN);
+                plan.schedule_requeue(RECHECK_INTERVAL);
             }
             None => {
                 let meta = template.metadata.clone().unwrap_or_default();
@@ -91,12 +91,12 @@ impl Controller for EphemeralVolumeController {
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.on(&self.pods, |change| {
             let has_claims = |pod: &&Arc<Pod>| claims_of(pod).any(|(_, ephemeral)| ephemeral);
-            let pod = came(change).filter(has_claims);
+            let pod = created_object(change).filter(has_claims);
             pod.map(|pod| Key::of(&pod.metadata)).into_iter().collect()
         });
         watches.on(&self.claims, |change| {
             // If a pod's PVC is deleted, requeue the pod so that the PVC is recreated.
-            let pod = went(change).and_then(|claim| Some((claim, claim.metadata.controller()?)));
+            let pod = deleted_object(change).and_then(|claim| Some((claim, claim.metadata.controller()?)));
             let pod = pod.filter(|(_, owner)| owner.kind == "Pod");
             pod.map(|(claim, owner)| Key::new(claim.metadata.namespace(), &owner.name))
                 .into_iter()

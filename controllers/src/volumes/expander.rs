@@ -1,7 +1,7 @@
 //! Volume expansion: handles PVCs that request more storage than their volume has. Source:
 //! `pkg/controller/volume/expand/expand_controller.go` (1.36). CSI drivers have their own resizers.
 
-use super::{bytes, capacity, claim_phase, folders, named_volume, requested, storage};
+use super::{bytes, capacity, claim_phase, directories, named_volume, requested, storage};
 use crate::action::{Action, Plan};
 use crate::object::Key;
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
@@ -15,7 +15,7 @@ pub fn plan(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Plan {
     if claim_phase(claim) != "Bound" || bytes(wanted) <= bytes(has) {
         return Plan::nothing();
     }
-    if !folders::is_folder(volume) {
+    if !directories::is_directory(volume) {
         let message = "waiting for an external controller to expand this PVC".to_owned();
         return vec![Action::record(claim, false, "ExternalExpanding", message)].into();
     }

@@ -42,7 +42,7 @@ pub fn protect<K: Object>(object: &K, finalizer: &str, in_use: bool) -> Plan {
     .into()
 }
 
-fn needs_look<K: Object>(object: &K, finalizer: &str) -> bool {
+fn needs_sync<K: Object>(object: &K, finalizer: &str) -> bool {
     let meta: &ObjectMeta = object.meta();
     meta.is_terminating() == meta.has_finalizer(finalizer)
 }
@@ -87,7 +87,7 @@ impl Controller for ClaimProtection {
             let claim = change
                 .new
                 .as_ref()
-                .filter(|claim| needs_look(claim.as_ref(), OF_CLAIMS));
+                .filter(|claim| needs_sync(claim.as_ref(), OF_CLAIMS));
             claim.map(|claim| Key::of(&claim.metadata)).into_iter().collect()
         });
         watches.on(&self.pods, |change| {
@@ -144,7 +144,7 @@ impl Controller for VolumeProtection {
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.on(&self.volumes, |change| {
             let volume = change.new.as_ref();
-            let volume = volume.filter(|volume| needs_look(volume.as_ref(), OF_VOLUMES));
+            let volume = volume.filter(|volume| needs_sync(volume.as_ref(), OF_VOLUMES));
             volume
                 .map(|volume| Key::of(&volume.metadata))
                 .into_iter()
@@ -208,7 +208,7 @@ impl Controller for AttributesClassProtection {
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.on(&self.classes, |change| {
             let class = change.new.as_ref();
-            let class = class.filter(|class| needs_look(class.as_ref(), OF_ATTRIBUTES));
+            let class = class.filter(|class| needs_sync(class.as_ref(), OF_ATTRIBUTES));
             class.map(|class| Key::of(&class.metadata)).into_iter().collect()
         });
         watches.on(&self.claims, |change| {

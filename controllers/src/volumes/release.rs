@@ -3,7 +3,7 @@
 
 use super::binding::{unbind, volume_phase_to};
 use super::matching::{is_claimed, modes_differ};
-use super::{PROVISIONED_BY, folders, named_volume, reclaim_policy, volume_phase};
+use super::{PROVISIONED_BY, directories, named_volume, reclaim_policy, volume_phase};
 use crate::action::{Action, Plan};
 use crate::object::MetaView;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
@@ -26,7 +26,7 @@ pub fn plan(observed: &Observed) -> Plan {
     if !is_claimed(volume) || reserved_only {
         let mut actions: Vec<Action> = volume_phase_to(volume, "Available", None).into_iter().collect();
         if volume.metadata.is_terminating() {
-            actions.extend(folders::let_go(volume));
+            actions.extend(directories::remove_finalizer(volume));
         }
         return actions.into();
     }
@@ -76,11 +76,11 @@ fn released(observed: &Observed) -> Vec<Action> {
     let failure = match reclaim_policy(volume) {
         "Retain" => {
             if volume.metadata.is_terminating() {
-                actions.extend(folders::let_go(volume));
+                actions.extend(directories::remove_finalizer(volume));
             }
             return actions;
         }
-        "Delete" if provisioner == Some(folders::PROVISIONER) => {
+        "Delete" if provisioner == Some(directories::PROVISIONER) => {
             if let Some(error) = &observed.failed
                 && phase != "Failed"
             {
@@ -88,7 +88,7 @@ fn released(observed: &Observed) -> Vec<Action> {
                 actions.push(Action::record(volume, true, "VolumeFailedDelete", error.clone()));
                 return actions;
             }
-            actions.extend(folders::delete(volume, observed.has_node));
+            actions.extend(directories::delete(volume, observed.has_node));
             return actions;
         }
         "Delete" => {

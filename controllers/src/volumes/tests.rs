@@ -1,6 +1,6 @@
 //! Tests of claims and volumes with all controllers, which run until nothing changes.
 
-use super::{claim, default_class, ephemeral, expander, folders, named_volume, protection, release};
+use super::{claim, default_class, directories, ephemeral, expander, named_volume, protection, release};
 use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView, Object};
 use crate::staleness::fake_api::FakeApi;
@@ -87,7 +87,7 @@ impl World {
                 classes: classes.clone(),
                 waiting: Vec::new(),
             }));
-            plans.push(folders::plan(&folders::Observed {
+            plans.push(directories::plan(&directories::Observed {
                 claim: Arc::clone(claim),
                 class: self.one(super::claim_class(claim)),
                 nodes: nodes.clone(),

@@ -68,7 +68,7 @@ fn measure_preemption() -> f64 {
             panic!("a full cluster has room");
         };
         let found = preempt(&mut cluster, &volumes, pod, &[], &no_fit.candidates).expect("victims");
-        cluster.promise(pod, &found.node);
+        cluster.nominate(pod, &found.node);
     }
     (busy_us() - start) / URGENT as f64
 }

@@ -5,12 +5,12 @@
 //! - A pod is on at most one node. An older version of a pod never replaces a newer one.
 //! - Slots of nodes and pods are reused, so a slot is only valid until the next change.
 
-mod kinds;
+mod accounting;
+mod classes;
 mod node_info;
-mod places;
 mod topology;
 
-pub(crate) use kinds::{Kind, Kinds};
+pub(crate) use classes::{PodClass, PodClasses};
 pub use node_info::NodeInfo;
 pub use topology::{NO_VALUE, Topology};
 
@@ -18,7 +18,7 @@ use crate::devices::Devices;
 use crate::pod_info::PodInfo;
 use crate::resources::{Amounts, Total};
 use crate::selector::Labels;
-use kinds::KindId;
+use classes::ClassId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -45,10 +45,10 @@ pub struct Cluster {
     pod_slots: BTreeMap<String, PodSlot>,
     free_pods: Vec<PodSlot>,
     /// The slots that reserve resources for nominated pods, by pod key. A pod that is placed on a node has none.
-    promises: BTreeMap<String, PodSlot>,
+    nominations: BTreeMap<String, PodSlot>,
     /// The slots of nominated pods, ordered by priority.
-    promise_ranks: BTreeSet<(i32, PodSlot)>,
-    kinds: Kinds,
+    nomination_ranks: BTreeSet<(i32, PodSlot)>,
+    classes: PodClasses,
 
     /// Topology indexes by label key. Only keys that some node has are indexed, because pods can name any number.
     topologies: BTreeMap<String, Topology>,
@@ -74,7 +74,7 @@ pub(crate) struct Node {
 pub(crate) struct PlacedPod {
     pub(crate) info: Arc<PodInfo>,
     node: NodeSlot,
-    kind: KindId,
+    class: ClassId,
     /// The pod was assigned to the node here, but hasn't been seen bound yet.
     pub(crate) assumed: bool,
 }
@@ -125,7 +125,7 @@ impl Cluster {
             *self.image_nodes.entry(image.clone()).or_insert(0) += 1;
         }
         self.allocatable[slot] = info.allocatable;
-        self.balances[slot] = places::evenness(&info.allocatable, &self.requested[slot]);
+        self.balances[slot] = accounting::evenness(&info.allocatable, &self.requested[slot]);
         for (key, topology) in &mut self.topologies {
             topology.set(slot, info.labels.get(key).map(String::as_str));
         }
@@ -140,11 +140,11 @@ impl Cluster {
         }
         if has_new_label {
             let placed: Vec<_> = self
-                .kinds
+                .classes
                 .with_affinity()
-                .map(|kind| Arc::clone(&kind.like))
+                .map(|class| Arc::clone(&class.key))
                 .collect();
-            for key in placed.iter().flat_map(|like| like.affinity.topology_keys()) {
+            for key in placed.iter().flat_map(|class| class.affinity.topology_keys()) {
                 self.index_topology(key);
             }
         }
@@ -239,8 +239,8 @@ impl Cluster {
         self.pods.get(slot)?.as_ref()
     }
 
-    pub(crate) fn kinds(&self) -> &Kinds {
-        &self.kinds
+    pub(crate) fn classes(&self) -> &PodClasses {
+        &self.classes
     }
 
     pub(crate) fn pods_on(&self, node: NodeSlot) -> impl Iterator<Item = &PlacedPod> {
@@ -261,7 +261,7 @@ impl Cluster {
     }
 
     fn place(&mut self, info: Arc<PodInfo>, node: &str, assumed: bool) {
-        self.break_promise(&info.key);
+        self.clear_nomination(&info.key);
         let key = info.key.clone();
         let slot = self.occupy(info, node, assumed);
         self.pod_slots.insert(key, slot);

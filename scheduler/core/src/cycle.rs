@@ -45,13 +45,13 @@ pub fn schedule(
     let defaults = defaults(cluster, group);
     // Nominated pods may never be scheduled, so required affinity must also hold without them. Source:
     // `RunFilterPluginsWithNominatedPods` (1.36).
-    let company = if pod.affinity.required.is_empty() {
+    let without_nominated = if pod.affinity.required.is_empty() {
         None
     } else {
-        cluster.without_promises(|cluster| AffinityState::new(cluster, pod))
+        cluster.without_nominations(|cluster| AffinityState::new(cluster, pod))
     };
-    cluster.with_promises_to_others(pod, |cluster| {
-        decide(cluster, volumes, pod, &defaults, company.as_ref(), pick)
+    cluster.with_other_nominations(pod, |cluster| {
+        decide(cluster, volumes, pod, &defaults, without_nominated.as_ref(), pick)
     })
 }
 
@@ -60,14 +60,14 @@ fn decide(
     volumes: &Volumes,
     pod: &PodInfo,
     defaults: &[SpreadConstraint],
-    company: Option<&AffinityState>,
+    without_nominated: Option<&AffinityState>,
     pick: impl FnOnce(u64) -> u64,
 ) -> Result<String, NoFit> {
-    let refused = |diagnosis| NoFit {
+    let rejected = |diagnosis| NoFit {
         diagnosis,
         candidates: Vec::new(),
     };
-    let state = PreFiltered::new(cluster, volumes, pod).map_err(refused)?;
+    let state = PreFiltered::new(cluster, volumes, pod).map_err(rejected)?;
     let mut diagnosis = Diagnosis::of_nodes(cluster.node_count());
     let mut candidates: Vec<NodeSlot> = Vec::new();
     let mut feasible: Vec<NodeSlot> = Vec::new();
@@ -75,7 +75,7 @@ fn decide(
     let mut run: Option<(Reason, usize)> = None;
     let check = |slot: NodeSlot, info: &NodeInfo| {
         state.check(cluster, slot, info)?;
-        company.map_or(Ok(()), |company| company.check(cluster, slot))
+        without_nominated.map_or(Ok(()), |without_nominated| without_nominated.check(cluster, slot))
     };
     let mut look = |slot: NodeSlot, info: &NodeInfo| match check(slot, info) {
         Ok(()) => feasible.push(slot),
@@ -87,7 +87,7 @@ fn decide(
                 Some((same, count)) if *same == reason => *count += 1,
                 _ => {
                     if let Some((reason, count)) = run.replace((reason, 1)) {
-                        diagnosis.refuse(reason, count);
+                        diagnosis.reject(reason, count);
                     }
                 }
             }
@@ -114,9 +114,9 @@ fn decide(
         }
     }
     if let Some((reason, count)) = run {
-        diagnosis.refuse(reason, count);
+        diagnosis.reject(reason, count);
     }
-    diagnosis.refuse(Reason::Preselected("NodeAffinity"), others);
+    diagnosis.reject(Reason::Preselected("NodeAffinity"), others);
     match feasible.as_slice() {
         [] => Err(NoFit {
             diagnosis,

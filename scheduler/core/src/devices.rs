@@ -15,9 +15,9 @@
 
 mod allocation;
 mod pools;
+mod requests;
 mod search;
 mod selectors;
-mod wants;
 mod writing;
 
 pub use writing::{ClaimAction, ClaimWrite};
@@ -28,12 +28,12 @@ use crate::pod_info::{DeviceClaim, PodInfo};
 use crate::selector::NodeTerms;
 use k8s_openapi::api::resource::v1::{AllocationResult, DeviceClass, ResourceClaim, ResourceSlice};
 use pools::{PoolId, Pools};
+use requests::PendingClaim;
 use search::{SHARED_EFFORT, Search};
 use selectors::Selectors;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use wants::Wanted;
 
 /// The finalizer that keeps an allocated claim from being deleted.
 pub(crate) const DEVICE_FINALIZER: &str = "resource.kubernetes.io/delete-protection";
@@ -60,14 +60,14 @@ pub struct Devices {
 pub(crate) struct NotReady {
     pub(crate) message: String,
     /// Whether this is a normal transient state of a new pod, which isn't reported.
-    pub(crate) is_usual: bool,
+    pub(crate) is_transient: bool,
 }
 
 impl NotReady {
     fn because(message: String) -> Self {
         Self {
             message,
-            is_usual: false,
+            is_transient: false,
         }
     }
 }
@@ -77,8 +77,8 @@ impl NotReady {
 pub(crate) struct DeviceNeeds<'a> {
     devices: &'a Devices,
     /// The node selectors of the pod's already allocated claims.
-    places: Vec<NodeTerms>,
-    wanted: Vec<Wanted<'a>>,
+    node_selectors: Vec<NodeTerms>,
+    pending: Vec<PendingClaim<'a>>,
     /// The remaining search budget, which all nodes share.
     effort: Cell<usize>,
 }
@@ -140,7 +140,10 @@ impl Devices {
             ..
         } = self;
         let open = claims_of(claims, pod).filter(|claim| allocation_of(claim).is_none());
-        selectors.judge(open.flat_map(|claim| wants::expressions(claim, classes)), pools);
+        selectors.judge(
+            open.flat_map(|claim| requests::expressions(claim, classes)),
+            pools,
+        );
     }
 
     /// Resolves the pod's claims.
@@ -150,8 +153,8 @@ impl Devices {
     pub(crate) fn needs(&self, pod: &PodInfo) -> Result<DeviceNeeds<'_>, NotReady> {
         let mut needs = DeviceNeeds {
             devices: self,
-            places: Vec::new(),
-            wanted: Vec::new(),
+            node_selectors: Vec::new(),
+            pending: Vec::new(),
             effort: Cell::new(SHARED_EFFORT),
         };
         let mut requests = 0;
@@ -162,7 +165,7 @@ impl Devices {
                 DeviceClaim::Missing => {
                     return Err(NotReady {
                         message: format!("pod \"{}\": ResourceClaim not created yet", pod.key),
-                        is_usual: true,
+                        is_transient: true,
                     });
                 }
             };
@@ -171,7 +174,7 @@ impl Devices {
                 return Err(NotReady {
                     message: format!("resourceclaim \"{name}\" not found"),
                     // The pod's status may name a generated claim before the claim informer has seen it.
-                    is_usual: is_generated,
+                    is_transient: is_generated,
                 });
             };
             if claim.metadata.deletion_timestamp.is_some() {
@@ -187,7 +190,7 @@ impl Devices {
             if let Some(allocation) = allocation_of(claim) {
                 let selector = allocation.node_selector.as_ref();
                 needs
-                    .places
+                    .node_selectors
                     .extend(selector.map(|selector| NodeTerms::compile(&selector.node_selector_terms)));
                 continue;
             }
@@ -195,13 +198,13 @@ impl Devices {
                 let message = format!("resource claim {key} is in the process of being allocated");
                 return Err(NotReady::because(message));
             }
-            let wanted = Wanted::new(key, claim, &self.classes).map_err(NotReady::because)?;
-            requests += 1 + wanted.requests.len();
+            let pending = PendingClaim::new(key, claim, &self.classes).map_err(NotReady::because)?;
+            requests += 1 + pending.requests.len();
             if requests > MAX_REQUESTS {
                 let message = format!("pod has more than {MAX_REQUESTS} resource claims and device requests");
                 return Err(NotReady::because(message));
             }
-            needs.wanted.push(wanted);
+            needs.pending.push(pending);
         }
         Ok(needs)
     }
@@ -213,7 +216,7 @@ impl Devices {
         }
         let found = self.needs(pod).ok().and_then(|needs| {
             let allocations = needs.allocate(node, info).ok()?;
-            let keys = needs.wanted.iter().map(|wanted| wanted.key.clone());
+            let keys = needs.pending.iter().map(|pending| pending.key.clone());
             Some(keys.zip(allocations).collect())
         });
         let mut allocations: BTreeMap<String, AllocationResult> = found.unwrap_or_default();
@@ -282,10 +285,14 @@ impl DeviceNeeds<'_> {
     /// # Errors
     /// Returns the reason why the claims can't be used on the node.
     pub(crate) fn check(&self, name: &str, node: &NodeInfo) -> Result<(), Reason> {
-        if !self.places.iter().all(|place| place.matches(name, &node.labels)) {
+        if !self
+            .node_selectors
+            .iter()
+            .all(|terms| terms.matches(name, &node.labels))
+        {
             return Err(Reason::ClaimElsewhere);
         }
-        if self.wanted.is_empty() {
+        if self.pending.is_empty() {
             return Ok(());
         }
         self.allocate(name, node).map(drop)
@@ -293,20 +300,22 @@ impl DeviceNeeds<'_> {
 
     /// Searches the node for devices for all unallocated claims. Returns one allocation per claim, in order.
     fn allocate(&self, name: &str, node: &NodeInfo) -> Result<Vec<AllocationResult>, Reason> {
-        Search::new(self.devices, &self.wanted, &self.effort, name, &node.labels).run()
+        Search::new(self.devices, &self.pending, &self.effort, name, &node.labels).run()
     }
 
     /// Whether one of the claims has a request with alternatives in order of preference.
     pub(crate) fn has_preferences(&self) -> bool {
-        self.wanted.iter().any(Wanted::has_preferences)
+        self.pending.iter().any(PendingClaim::has_preferences)
     }
 
     /// Scores the node by how early its devices come in the claims' `firstAvailable` lists. Source:
     /// `computeScore` (1.36).
     pub(crate) fn score(&self, name: &str, node: &NodeInfo) -> i64 {
         let allocations = self.allocate(name, node).unwrap_or_default();
-        let scores = self.wanted.iter().zip(&allocations);
-        scores.map(|(wanted, allocation)| wanted.score(allocation)).sum()
+        let scores = self.pending.iter().zip(&allocations);
+        scores
+            .map(|(pending, allocation)| pending.score(allocation))
+            .sum()
     }
 }
 

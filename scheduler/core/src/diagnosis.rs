@@ -169,11 +169,11 @@ impl Reason {
 #[derive(Debug, Clone, Default)]
 pub struct Diagnosis {
     pub(crate) nodes: usize,
-    pub(crate) refusals: BTreeMap<Reason, usize>,
+    pub(crate) rejections: BTreeMap<Reason, usize>,
     /// The reason why the pod can't be scheduled on any node, if it doesn't depend on nodes.
     pub(crate) pod: Option<String>,
     /// Whether this is a normal transient state of a new pod, which isn't reported.
-    pub is_usual: bool,
+    pub is_transient: bool,
     plugins: Plugins,
 }
 
@@ -194,16 +194,16 @@ impl Diagnosis {
         }
     }
 
-    pub(crate) fn refuse(&mut self, reason: Reason, count: usize) {
+    pub(crate) fn reject(&mut self, reason: Reason, count: usize) {
         if count > 0 {
             self.plugins = self.plugins.with(reason.plugin());
-            *self.refusals.entry(reason).or_insert(0) += count;
+            *self.rejections.entry(reason).or_insert(0) += count;
         }
     }
 
     /// Whether a node was rejected because it can't access the devices of an allocated claim.
     pub fn names_misplaced_claims(&self) -> bool {
-        self.refusals.contains_key(&Reason::ClaimElsewhere)
+        self.rejections.contains_key(&Reason::ClaimElsewhere)
     }
 
     /// The plugins whose result must change before another attempt is worthwhile.
@@ -252,7 +252,7 @@ impl Diagnosis {
         }
         let mut counts: BTreeMap<String, usize> = BTreeMap::new();
         let mut texts = Vec::new();
-        for (reason, count) in &self.refusals {
+        for (reason, count) in &self.rejections {
             reason.texts(&mut texts);
             for text in texts.drain(..) {
                 *counts.entry(text).or_insert(0) += count;

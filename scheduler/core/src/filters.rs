@@ -44,7 +44,7 @@ impl<'a> PreFiltered<'a> {
             let needs = cluster.devices.needs(pod).map_err(|why| {
                 let nodes = cluster.node_count();
                 let mut diagnosis = Diagnosis::of_pod(nodes, why.message, Plugins::DYNAMIC_RESOURCES);
-                diagnosis.is_usual = why.is_usual;
+                diagnosis.is_transient = why.is_transient;
                 diagnosis
             });
             Some(needs?)

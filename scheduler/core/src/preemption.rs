@@ -50,7 +50,7 @@ pub fn preempt(
     if pod.never_preempts || waits_for_victims(cluster, pod) {
         return None;
     }
-    cluster.with_promises_to_others(pod, |cluster| {
+    cluster.with_other_nominations(pod, |cluster| {
         least_harmful(cluster, volumes, pod, budgets, candidates)
     })
 }
@@ -111,7 +111,7 @@ fn with_devices(cluster: &Cluster, pod: &PodInfo, candidates: &[NodeSlot]) -> Ve
 pub fn waits_for_victims(cluster: &Cluster, pod: &PodInfo) -> bool {
     // Prefer the scheduler's own nomination, because the pod's status may not show it yet.
     let node = cluster
-        .promised_node(&pod.key)
+        .nominated_slot(&pod.key)
         .or_else(|| cluster.slot(&pod.nominated_node));
     node.is_some_and(|node| {
         cluster
@@ -150,7 +150,7 @@ fn on_node(
     node: NodeSlot,
     passes: &mut usize,
 ) -> Option<Preemption> {
-    let mut lesser: Vec<Lesser> = cluster.nodes[node]
+    let mut lesser: Vec<PotentialVictim> = cluster.nodes[node]
         .pods
         .iter()
         .filter_map(|&slot| Some((slot, Arc::clone(&cluster.pod(slot)?.info))))
@@ -198,10 +198,13 @@ fn on_node(
 }
 
 /// A pod that may have to be evicted.
-type Lesser = (PodSlot, Arc<PodInfo>);
+type PotentialVictim = (PodSlot, Arc<PodInfo>);
 
 /// Splits pods into those whose eviction would violate a PDB, and the others.
-fn split_by_budget(pods: Vec<Lesser>, budgets: &[Budget]) -> (Vec<Lesser>, Vec<Lesser>) {
+fn split_by_budget(
+    pods: Vec<PotentialVictim>,
+    budgets: &[Budget],
+) -> (Vec<PotentialVictim>, Vec<PotentialVictim>) {
     let mut left: Vec<i64> = budgets.iter().map(|budget| budget.allowed).collect();
     pods.into_iter().partition(|(_, pod)| {
         let mut violates = false;

@@ -36,7 +36,7 @@ pub struct SchedulingQueue {
     if_idle: BTreeSet<(Duration, String)>,
     unschedulable: BTreeSet<(Duration, String)>,
     /// The unschedulable pods by the plugins that rejected them, so that an event touches only the pods it can help.
-    refused_by: BTreeMap<Plugins, BTreeSet<String>>,
+    rejected_by: BTreeMap<Plugins, BTreeSet<String>>,
     sequence: u64,
     /// The number of cluster events so far. `latest` holds, for each plugin, that number at its last event.
     events: u64,
@@ -46,14 +46,14 @@ pub struct SchedulingQueue {
 #[derive(Debug)]
 struct Entry {
     pod: Arc<PodInfo>,
-    place: Place,
+    state: State,
     added: Duration,
     sequence: u64,
     attempts: u32,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum State {
     Ready,
     BackingOff { until: Duration, if_idle: Duration },
     Unschedulable { since: Duration, plugins: Plugins },
@@ -78,14 +78,14 @@ impl SchedulingQueue {
         {
             let gated = !pod.gates.is_empty();
             let old = std::mem::replace(&mut entry.pod, pod);
-            let (place, new) = (entry.place, Arc::clone(&entry.pod));
-            match place {
+            let (state, new) = (entry.state, Arc::clone(&entry.pod));
+            match state {
                 // The current attempt continues with the old pod. The changed pod is tried again afterwards.
-                Place::InAttempt { .. } => self.note(Plugins::ALL),
-                Place::Gated if gated => {}
-                Place::Gated => self.make_ready(&key),
-                Place::Ready | Place::BackingOff { .. } if !gated && old.priority == new.priority => {}
-                Place::Unschedulable { .. } if !changes_scheduling(&old, &new) => {}
+                State::InAttempt { .. } => self.note(Plugins::ALL),
+                State::Gated if gated => {}
+                State::Gated => self.make_ready(&key),
+                State::Ready | State::BackingOff { .. } if !gated && old.priority == new.priority => {}
+                State::Unschedulable { .. } if !changes_scheduling(&old, &new) => {}
                 _ => {
                     self.leave(&key, &old);
                     self.enter(&key);
@@ -99,7 +99,7 @@ impl SchedulingQueue {
             key.clone(),
             Entry {
                 pod,
-                place: Place::Gated,
+                state: State::Gated,
                 added: now,
                 sequence: self.sequence,
                 attempts: 0,
@@ -129,7 +129,7 @@ impl SchedulingQueue {
         let (_, key) = self.ready.pop_first()?;
         let events = self.events;
         let entry = self.entries.get_mut(&key)?;
-        entry.place = Place::InAttempt { events };
+        entry.state = State::InAttempt { events };
         entry.attempts = entry.attempts.saturating_add(1);
         Some(Attempt {
             pod: Arc::clone(&entry.pod),
@@ -138,11 +138,11 @@ impl SchedulingQueue {
     }
 
     /// Ends an attempt that found no node. The pod waits until an event may change the result of one of `plugins`.
-    pub fn refused(&mut self, key: &str, plugins: Plugins, now: Duration) {
+    pub fn mark_unschedulable(&mut self, key: &str, plugins: Plugins, now: Duration) {
         let Some(entry) = self.entries.get_mut(key) else {
             return;
         };
-        let Place::InAttempt { events } = entry.place else {
+        let State::InAttempt { events } = entry.state else {
             return;
         };
         // Reset the pod's queue time, or a few old pods with slow attempts would always be ahead of all newer
@@ -151,9 +151,12 @@ impl SchedulingQueue {
         if plugins.bits().any(|bit| self.latest[bit] > events) {
             self.back_off(key, now, self.idle_backoff());
         } else {
-            entry.place = Place::Unschedulable { since: now, plugins };
+            entry.state = State::Unschedulable { since: now, plugins };
             self.unschedulable.insert((now, key.to_owned()));
-            self.refused_by.entry(plugins).or_default().insert(key.to_owned());
+            self.rejected_by
+                .entry(plugins)
+                .or_default()
+                .insert(key.to_owned());
         }
     }
 
@@ -162,7 +165,7 @@ impl SchedulingQueue {
         if self
             .entries
             .get(key)
-            .is_some_and(|entry| matches!(entry.place, Place::InAttempt { .. }))
+            .is_some_and(|entry| matches!(entry.state, State::InAttempt { .. }))
         {
             self.back_off(key, now, MAX_BACKOFF);
         }
@@ -171,10 +174,10 @@ impl SchedulingQueue {
     /// Reports an event that may change the results of `plugins`, and requeues the pods that they rejected.
     pub fn wake(&mut self, plugins: Plugins, now: Duration) {
         self.note(plugins);
-        let (woken, asleep) = std::mem::take(&mut self.refused_by)
+        let (woken, asleep) = std::mem::take(&mut self.rejected_by)
             .into_iter()
             .partition(|(by, _)| by.intersects(plugins));
-        self.refused_by = asleep;
+        self.rejected_by = asleep;
         for key in woken.values().flatten() {
             self.wake_one(key, now);
         }
@@ -247,7 +250,7 @@ impl SchedulingQueue {
         let Some(entry) = self.entries.get(key) else {
             return;
         };
-        let Place::Unschedulable { since, plugins } = entry.place else {
+        let State::Unschedulable { since, plugins } = entry.state else {
             return;
         };
         let until = since + backoff(entry.attempts);
@@ -261,10 +264,10 @@ impl SchedulingQueue {
 
     fn end_sleep(&mut self, key: &str, since: Duration, plugins: Plugins) {
         self.unschedulable.remove(&(since, key.to_owned()));
-        if let Some(keys) = self.refused_by.get_mut(&plugins) {
+        if let Some(keys) = self.rejected_by.get_mut(&plugins) {
             keys.remove(key);
             if keys.is_empty() {
-                self.refused_by.remove(&plugins);
+                self.rejected_by.remove(&plugins);
             }
         }
     }
@@ -279,14 +282,14 @@ impl SchedulingQueue {
         if let Some(entry) = self.entries.get_mut(key) {
             let until = since + backoff(entry.attempts);
             let if_idle = until.min(since + least);
-            entry.place = Place::BackingOff { until, if_idle };
+            entry.state = State::BackingOff { until, if_idle };
             self.backing_off.insert((until, key.to_owned()));
             self.if_idle.insert((if_idle, key.to_owned()));
         }
     }
 
     fn end_back_off(&mut self, key: &str) {
-        if let Some(Place::BackingOff { until, if_idle }) = self.entries.get(key).map(|entry| entry.place) {
+        if let Some(State::BackingOff { until, if_idle }) = self.entries.get(key).map(|entry| entry.state) {
             self.backing_off.remove(&(until, key.to_owned()));
             self.if_idle.remove(&(if_idle, key.to_owned()));
         }
@@ -297,14 +300,14 @@ impl SchedulingQueue {
             if entry.pod.gates.is_empty() {
                 self.make_ready(key);
             } else {
-                entry.place = Place::Gated;
+                entry.state = State::Gated;
             }
         }
     }
 
     fn make_ready(&mut self, key: &str) {
         if let Some(entry) = self.entries.get_mut(key) {
-            entry.place = Place::Ready;
+            entry.state = State::Ready;
             let rank = rank(entry, &entry.pod);
             self.ready.insert(rank, key.to_owned());
         }
@@ -315,13 +318,13 @@ impl SchedulingQueue {
         let Some(entry) = self.entries.get(key) else {
             return;
         };
-        match entry.place {
-            Place::Ready => {
+        match entry.state {
+            State::Ready => {
                 self.ready.remove(&rank(entry, pod));
             }
-            Place::BackingOff { .. } => self.end_back_off(key),
-            Place::Unschedulable { since, plugins } => self.end_sleep(key, since, plugins),
-            Place::Gated | Place::InAttempt { .. } => {}
+            State::BackingOff { .. } => self.end_back_off(key),
+            State::Unschedulable { since, plugins } => self.end_sleep(key, since, plugins),
+            State::Gated | State::InAttempt { .. } => {}
         }
     }
 }
@@ -392,12 +395,12 @@ mod tests {
         let mut queue = SchedulingQueue::default();
         queue.add(pod("a", 0), at(0));
         assert!(pop(&mut queue, 0).is_some());
-        queue.refused("default/a", Plugins::NODE_RESOURCES_FIT, at(0));
+        queue.mark_unschedulable("default/a", Plugins::NODE_RESOURCES_FIT, at(0));
         queue.wake(Plugins::TAINT_TOLERATION, at(2000));
         assert!(pop(&mut queue, 2000).is_none(), "woken by somebody else's event");
         queue.wake(Plugins::NODE_RESOURCES_FIT, at(2000));
         assert!(pop(&mut queue, 2000).is_some(), "its back-off is over");
-        queue.refused("default/a", Plugins::NODE_RESOURCES_FIT, at(2000));
+        queue.mark_unschedulable("default/a", Plugins::NODE_RESOURCES_FIT, at(2000));
         queue.wake(Plugins::NODE_RESOURCES_FIT, at(2001));
         assert!(pop(&mut queue, 2004).is_none(), "tried again at once");
         assert_eq!(queue.next_at(), Some(at(2005)));
@@ -415,7 +418,7 @@ mod tests {
         queue.add(pod("a", 0), at(0));
         for now in [0, 5] {
             assert!(pop(&mut queue, now).is_some());
-            queue.refused("default/a", Plugins::NODE_RESOURCES_FIT, at(now));
+            queue.mark_unschedulable("default/a", Plugins::NODE_RESOURCES_FIT, at(now));
             queue.wake(Plugins::NODE_RESOURCES_FIT, at(now));
         }
         // Two attempts: 2 s.
@@ -435,7 +438,7 @@ mod tests {
         let mut now = 0;
         for _ in 0..5 {
             assert!(pop(&mut queue, now).is_some());
-            queue.refused("default/a", Plugins::NODE_AFFINITY, at(now));
+            queue.mark_unschedulable("default/a", Plugins::NODE_AFFINITY, at(now));
             queue.wake(Plugins::NODE_AFFINITY, at(now));
             now += 5;
         }
@@ -451,7 +454,7 @@ mod tests {
         queue.add(pod("a", 0), at(0));
         assert!(pop(&mut queue, 0).is_some());
         queue.wake(Plugins::NODE_RESOURCES_FIT, at(1));
-        queue.refused("default/a", Plugins::NODE_RESOURCES_FIT, at(2));
+        queue.mark_unschedulable("default/a", Plugins::NODE_RESOURCES_FIT, at(2));
         assert_eq!(queue.next_at(), Some(at(7)));
     }
 
@@ -472,7 +475,7 @@ mod tests {
         let mut queue = SchedulingQueue::default();
         queue.add(pod("a", 0), at(0));
         assert!(pop(&mut queue, 0).is_some());
-        queue.refused("default/a", Plugins::NODE_AFFINITY, at(0));
+        queue.mark_unschedulable("default/a", Plugins::NODE_AFFINITY, at(0));
         assert!(pop(&mut queue, 299_999).is_none());
         assert!(pop(&mut queue, 300_000).is_some());
     }
@@ -483,7 +486,7 @@ mod tests {
         queue.add(pod("slow", 0), at(0));
         pop(&mut queue, 0);
         queue.add(pod("new", 0), at(1));
-        queue.refused("default/slow", Plugins::ALL, at(2));
+        queue.mark_unschedulable("default/slow", Plugins::ALL, at(2));
         queue.wake(Plugins::ALL, at(5000));
         assert_eq!(pop(&mut queue, 5000).as_deref(), Some("new"));
     }

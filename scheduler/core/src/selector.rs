@@ -65,7 +65,7 @@ impl Selector {
     }
 
     /// Adds the requirement `key != value`.
-    pub fn refuse(&mut self, key: &str, value: &str) {
+    pub fn exclude(&mut self, key: &str, value: &str) {
         self.0.push(Requirement {
             key: key.to_owned(),
             test: Test::NotIn(vec![value.to_owned()]),

@@ -581,7 +581,7 @@ fn many_urgent_pods_each_find_victims_of_their_own() {
             &no_fit.candidates,
         );
         if let Some(found) = found {
-            cluster.promise(&urgent, &found.node);
+            cluster.nominate(&urgent, &found.node);
             chosen.push(found.node);
         }
     }
@@ -595,7 +595,7 @@ fn room_made_for_one_pod_is_not_given_to_another() {
     let large =
         json!({"priority": 5, "containers": [{"name": "c", "resources": {"requests": {"cpu": "4"}}}]});
     let promised = info(pod("promised", large));
-    cluster.promise(&promised, "n1");
+    cluster.nominate(&promised, "n1");
     let mut try_one =
         |pod: &Arc<PodInfo>| schedule(&mut cluster, &Volumes::default(), pod, None, |_| 0).is_ok();
     assert!(!try_one(&info(pod("other", json!({})))));
@@ -684,7 +684,7 @@ fn nobody_follows_a_pod_that_room_is_only_kept_for() {
     let mut leader = pod("leader", json!({}));
     leader["metadata"]["labels"]["app"] = json!("leader");
     let leader = info(leader);
-    cluster.promise(&leader, "n1");
+    cluster.nominate(&leader, "n1");
     let term =
         json!({"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"app": "leader"}}});
     let follower = pod(

@@ -222,7 +222,7 @@ fn claims_that_are_not_ready_keep_the_pod_waiting() {
     let volumes = Volumes::default();
     let no_fit = schedule(&mut cluster, &volumes, &templated(json!({})), None, |_| 0);
     let diagnosis = no_fit.expect_err("no claim").diagnosis;
-    assert!(diagnosis.is_usual, "every such pod begins like this");
+    assert!(diagnosis.is_transient, "every such pod begins like this");
     assert!(diagnosis.plugins().intersects(Plugins::DYNAMIC_RESOURCES));
     // Somebody else's claim.
     ask(&mut cluster, "made", exactly(json!({})));

@@ -37,7 +37,7 @@ pub(crate) struct Binding {
 pub(crate) enum Outcome {
     Bound,
     /// The binding definitely failed, with this message.
-    Refused(String),
+    Failed(String),
     /// Leadership was lost before the outcome was known. The new leader takes over.
     Unknown,
 }
@@ -51,24 +51,28 @@ pub(crate) struct Binder {
     pub(crate) claims: Store<PersistentVolumeClaim>,
     pub(crate) device_claims: Store<ResourceClaim>,
     /// Limits concurrent bindings. A binding releases its permit while it waits for volumes.
-    pub(crate) places: Arc<Semaphore>,
+    pub(crate) permits: Arc<Semaphore>,
 }
 
 impl Binder {
     /// Binds a pod. Returns only when it is known whether the pod is bound, or when the lease is lost. Also returns
     /// the written device claims.
-    pub(crate) async fn bind(self, binding: Arc<Binding>, place: OwnedSemaphorePermit) -> (Outcome, Written) {
+    pub(crate) async fn bind(
+        self,
+        binding: Arc<Binding>,
+        permit: OwnedSemaphorePermit,
+    ) -> (Outcome, Written) {
         let mut written = Written::new();
         if binding.devices.is_empty() {
-            return (self.bind_pod(binding, place).await, written);
+            return (self.bind_pod(binding, permit).await, written);
         }
         let reserve = self.reserve_devices(&binding, &mut written);
         let outcome = match self.leadership.fenced(reserve).await {
-            Ok(Ok(())) => self.bind_pod(Arc::clone(&binding), place).await,
-            Ok(Err(message)) => Outcome::Refused(message),
+            Ok(Ok(())) => self.bind_pod(Arc::clone(&binding), permit).await,
+            Ok(Err(message)) => Outcome::Failed(message),
             Err(_) => Outcome::Unknown,
         };
-        if matches!(outcome, Outcome::Refused(_)) {
+        if matches!(outcome, Outcome::Failed(_)) {
             let release = self.release_devices(&binding, &mut written);
             if self.leadership.fenced(release).await.is_err() {
                 return (Outcome::Unknown, written);
@@ -77,22 +81,22 @@ impl Binder {
         (outcome, written)
     }
 
-    async fn bind_pod(&self, binding: Arc<Binding>, place: OwnedSemaphorePermit) -> Outcome {
-        let place = if binding.volumes.is_empty() {
-            Ok(place)
+    async fn bind_pod(&self, binding: Arc<Binding>, permit: OwnedSemaphorePermit) -> Outcome {
+        let permit = if binding.volumes.is_empty() {
+            Ok(permit)
         } else {
             match self
                 .leadership
-                .fenced(self.prepare_volumes(&binding, place))
+                .fenced(self.prepare_volumes(&binding, permit))
                 .await
             {
                 Ok(prepared) => prepared,
                 Err(_) => return Outcome::Unknown,
             }
         };
-        let _place = match place {
-            Ok(place) => place,
-            Err(message) => return Outcome::Refused(message),
+        let _permit = match permit {
+            Ok(permit) => permit,
+            Err(message) => return Outcome::Failed(message),
         };
         let pod = &binding.pod;
         let api: Api<Pod> = Api::namespaced(self.client.clone(), &pod.namespace);
@@ -114,7 +118,7 @@ impl Binder {
             Ok(Ok(Err(kube::Error::Api(status))))
                 if (400..500).contains(&status.code) && status.code != 409 =>
             {
-                Outcome::Refused(status.message.clone())
+                Outcome::Failed(status.message.clone())
             }
             Ok(Ok(Err(error))) => self.read_back(&api, &binding, error.to_string()).await,
             Ok(Err(_)) => {
@@ -129,14 +133,14 @@ impl Binder {
         loop {
             let read = tokio::time::timeout(BIND_TIMEOUT, api.get_opt(&binding.pod.name));
             match self.leadership.fenced(read).await {
-                Ok(Ok(Ok(None))) => return Outcome::Refused(message),
+                Ok(Ok(Ok(None))) => return Outcome::Failed(message),
                 Ok(Ok(Ok(Some(pod)))) => {
                     let same = pod.metadata.uid.as_deref() == Some(&binding.pod.uid);
                     let node = pod.spec.and_then(|spec| spec.node_name).unwrap_or_default();
                     return if same && node == binding.node {
                         Outcome::Bound
                     } else {
-                        Outcome::Refused(message)
+                        Outcome::Failed(message)
                     };
                 }
                 Ok(_) => tokio::time::sleep(READ_RETRY).await,
@@ -150,7 +154,7 @@ impl Binder {
     async fn prepare_volumes(
         &self,
         binding: &Binding,
-        place: OwnedSemaphorePermit,
+        permit: OwnedSemaphorePermit,
     ) -> Result<OwnedSemaphorePermit, String> {
         let mut asked = BTreeMap::new();
         for action in &binding.volumes {
@@ -162,7 +166,7 @@ impl Binder {
                 VolumeAction::Reserve { claim, volume } => self.reserve(claim, volume).await?,
             }
         }
-        drop(place);
+        drop(permit);
         let mut pause = VOLUME_POLL_FIRST;
         let bound = async {
             while !self.claims_are_bound(binding, &asked)? {
@@ -174,8 +178,8 @@ impl Binder {
         tokio::time::timeout(VOLUME_TIMEOUT, bound)
             .await
             .unwrap_or_else(|_| Err("binding volumes: timed out waiting for the condition".to_owned()))?;
-        let place = Arc::clone(&self.places).acquire_owned().await;
-        place.map_err(|_| "the scheduler is shutting down".to_owned())
+        let permit = Arc::clone(&self.permits).acquire_owned().await;
+        permit.map_err(|_| "the scheduler is shutting down".to_owned())
     }
 
     /// Whether all of the pod's claims are bound. `asked` holds each claim's resourceVersion after its node

@@ -10,7 +10,7 @@ use crate::binding::{Binder, Binding, Outcome};
 use crate::device_claims::{self, Written};
 use crate::metrics::Metrics;
 use crate::pod_status::{self, StatusChange};
-use crate::pulse::Pulse;
+use crate::progress::Progress;
 use crate::scheduler::SchedulerConfig;
 use crate::watches::Watches;
 use crate::{groups, preempting};
@@ -61,16 +61,16 @@ pub(crate) struct Leading {
     /// The compiled PodDisruptionBudgets. The cache is cleared when one of them changes.
     budgets: Option<Vec<Budget>>,
     bindings: JoinSet<Bound>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     reports: JoinSet<Result<(), Panicked>>,
     /// Status changes that are still to be written, the latest for each pod.
-    untold: BTreeMap<String, (Arc<PodInfo>, StatusChange)>,
+    pending_statuses: BTreeMap<String, (Arc<PodInfo>, StatusChange)>,
     /// The running preemptions. Each returns the preemptor's key, and whether all victims were seen terminating.
     evictions: JoinSet<(String, bool)>,
     /// The pods whose victims haven't been seen terminating yet.
     evicting: BTreeSet<String>,
     /// Limits concurrent eviction requests.
-    eviction_places: Arc<Semaphore>,
+    eviction_permits: Arc<Semaphore>,
     metrics: Option<Metrics>,
     suspects: Suspects,
 }
@@ -97,12 +97,12 @@ impl Leading {
             nominated: BTreeMap::new(),
             budgets: None,
             bindings: JoinSet::new(),
-            places: Arc::new(Semaphore::new(MAX_BINDINGS)),
+            permits: Arc::new(Semaphore::new(MAX_BINDINGS)),
             reports: JoinSet::new(),
-            untold: BTreeMap::new(),
+            pending_statuses: BTreeMap::new(),
             evictions: JoinSet::new(),
             evicting: BTreeSet::new(),
-            eviction_places: Arc::new(Semaphore::new(MAX_REPORTS)),
+            eviction_permits: Arc::new(Semaphore::new(MAX_REPORTS)),
             metrics: None,
             suspects: Suspects::default(),
         }
@@ -113,7 +113,7 @@ impl Leading {
     }
 
     /// Runs until dropped, or until a binding panics, which leaves its outcome unknown.
-    async fn run(&mut self, pulse: &Pulse) -> Result<Infallible, Panicked> {
+    async fn run(&mut self, progress: &Progress) -> Result<Infallible, Panicked> {
         if self.env.sabotage.is(support::Bug::TrustsWarmCaches) {
             self.watches.synced().await;
         } else {
@@ -122,7 +122,7 @@ impl Leading {
         }
         let mut changes = Subscriptions::new(&self.watches);
         loop {
-            pulse.has_work();
+            progress.has_work();
             while let Some(done) = self.bindings.try_join_next() {
                 self.finish(done)?;
             }
@@ -131,11 +131,11 @@ impl Leading {
             }
             // Apply watch events after collecting finished bindings and evictions, so that the next decision
             // sees their writes.
-            self.take_in(&mut changes);
+            self.apply_changes(&mut changes);
             while self.reports.try_join_next().is_some() {}
-            self.tell();
+            self.flush_statuses();
             for _ in 0..DECISIONS_PER_TURN {
-                let Ok(place) = Arc::clone(&self.places).try_acquire_owned() else {
+                let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
                     break;
                 };
                 let now = self.now();
@@ -143,18 +143,18 @@ impl Leading {
                     break;
                 };
                 self.suspects.current = Some(Subject::pod(&attempt.pod));
-                self.attempt(attempt, place);
+                self.attempt(attempt, permit);
                 self.suspects.current = None;
-                pulse.made_progress();
+                progress.made_progress();
             }
             if let Some(metrics) = &self.metrics {
                 metrics.set_pending(self.queue.len());
             }
-            let full = self.places.available_permits() == 0;
+            let full = self.permits.available_permits() == 0;
             if full {
-                pulse.has_work();
+                progress.has_work();
             } else {
-                pulse.made_progress();
+                progress.made_progress();
             }
             if self.queue.has_ready() && !full {
                 // Yield, so that bindings and informers can run.
@@ -168,10 +168,10 @@ impl Leading {
             tokio::select! {
                 biased;
                 Some(done) = self.bindings.join_next(), if !self.bindings.is_empty() => self.finish(done)?,
-                Some(_) = self.reports.join_next(), if !self.untold.is_empty() => {}
+                Some(_) = self.reports.join_next(), if !self.pending_statuses.is_empty() => {}
                 Some(done) = self.evictions.join_next(), if !self.evictions.is_empty() => self.evicted(done),
                 () = changes.ready() => {}
-                () = a_free_place(&self.places), if full => {}
+                () = wait_for_permit(&self.permits), if full => {}
                 () = tokio::time::sleep_until(wake_at), if !full => {}
             }
         }
@@ -181,7 +181,7 @@ impl Leading {
         self.started.elapsed()
     }
 
-    fn attempt(&mut self, attempt: Attempt, place: OwnedSemaphorePermit) {
+    fn attempt(&mut self, attempt: Attempt, permit: OwnedSemaphorePermit) {
         let pod = attempt.pod;
         if self.suspects.has_pod(&pod.uid) {
             let (message, now) = ("internal error: the scheduler panicked on this pod", self.now());
@@ -203,12 +203,12 @@ impl Leading {
             metrics.attempted(decision.is_ok(), began.elapsed());
         }
         match decision {
-            Ok(node) => self.start_binding(pod, node, place),
-            Err(no_fit) => self.refuse(&pod, &no_fit),
+            Ok(node) => self.start_binding(pod, node, permit),
+            Err(no_fit) => self.handle_no_fit(&pod, &no_fit),
         }
     }
 
-    fn start_binding(&mut self, pod: Arc<PodInfo>, node: String, place: OwnedSemaphorePermit) {
+    fn start_binding(&mut self, pod: Arc<PodInfo>, node: String, permit: OwnedSemaphorePermit) {
         let info = self.cluster.node(&node);
         let volumes = info.map(|info| self.volumes.actions(&pod, &node, info));
         let devices = info.map(|info| self.cluster.devices.actions(&pod, &node, info));
@@ -232,10 +232,10 @@ impl Leading {
             pods: self.watches.pods.store().clone(),
             claims: self.watches.claims.store().clone(),
             device_claims: self.watches.device_claims.store().clone(),
-            places: Arc::clone(&self.places),
+            permits: Arc::clone(&self.permits),
         };
         self.bindings.spawn(async move {
-            let result = panics::contained("binding", binder.bind(Arc::clone(&binding), place)).await;
+            let result = panics::contained("binding", binder.bind(Arc::clone(&binding), permit)).await;
             (binding, result)
         });
     }
@@ -280,7 +280,7 @@ impl Leading {
                 self.events
                     .event(reference(pod), EventKind::Normal, "Scheduled", message);
             }
-            Outcome::Refused(message) => {
+            Outcome::Failed(message) => {
                 tracing::debug!(
                     pod = pod.key,
                     node = binding.node,
@@ -292,7 +292,7 @@ impl Leading {
                 }
                 self.cluster.forget(&pod.key);
                 if let Some((pod, node)) = self.nominated.get(&pod.key) {
-                    self.cluster.promise(pod, node);
+                    self.cluster.nominate(pod, node);
                 }
                 self.queue.failed(&pod.key, now);
                 self.queue.wake(freed_by_pod(), now);
@@ -303,11 +303,11 @@ impl Leading {
         }
     }
 
-    fn refuse(&mut self, pod: &Arc<PodInfo>, no_fit: &NoFit) {
+    fn handle_no_fit(&mut self, pod: &Arc<PodInfo>, no_fit: &NoFit) {
         let mut plugins = no_fit.diagnosis.plugins();
-        if no_fit.diagnosis.is_usual {
+        if no_fit.diagnosis.is_transient {
             let now = self.now();
-            return self.queue.refused(&pod.key, plugins, now);
+            return self.queue.mark_unschedulable(&pod.key, plugins, now);
         }
         let mut message = no_fit.diagnosis.message();
         let mut change = StatusChange::default();
@@ -356,7 +356,7 @@ impl Leading {
                     self.env.clone(),
                     self.leadership.clone(),
                     self.watches.pods.store().clone(),
-                    Arc::clone(&self.eviction_places),
+                    Arc::clone(&self.eviction_permits),
                     Arc::clone(pod),
                     preemption.victims,
                 );
@@ -384,7 +384,7 @@ impl Leading {
         change.message = Some(message);
         self.report(pod, change);
         let now = self.now();
-        self.queue.refused(&pod.key, plugins, now);
+        self.queue.mark_unschedulable(&pod.key, plugins, now);
     }
 
     /// Deallocates an otherwise unused claim that keeps the pod off some nodes, so that it can get devices there.
@@ -417,28 +417,28 @@ impl Leading {
 
     /// Reserves resources on `node` for a pod that waits for its victims to terminate.
     fn nominate(&mut self, pod: &Arc<PodInfo>, node: &str) {
-        self.cluster.promise(pod, node);
+        self.cluster.nominate(pod, node);
         self.nominated
             .insert(pod.key.clone(), (Arc::clone(pod), node.to_owned()));
     }
 
     /// Clears the pod's nomination. Returns whether it had one.
     fn withdraw(&mut self, key: &str) -> bool {
-        self.cluster.break_promise(key);
+        self.cluster.clear_nomination(key);
         self.nominated.remove(key).is_some()
     }
 
     /// Queues `change` for the pod's status. It is written as soon as the concurrency limit allows.
     fn report(&mut self, pod: &Arc<PodInfo>, change: StatusChange) {
-        let told = self.untold.entry(pod.key.clone()).or_default();
-        told.0 = Arc::clone(pod);
-        told.1.update(change);
-        self.tell();
+        let pending = self.pending_statuses.entry(pod.key.clone()).or_default();
+        pending.0 = Arc::clone(pod);
+        pending.1.update(change);
+        self.flush_statuses();
     }
 
-    fn tell(&mut self) {
+    fn flush_statuses(&mut self) {
         while self.reports.len() < MAX_REPORTS
-            && let Some((_, (pod, change))) = self.untold.pop_first()
+            && let Some((_, (pod, change))) = self.pending_statuses.pop_first()
         {
             self.write_status(pod, change);
         }
@@ -494,9 +494,9 @@ fn budgets(watches: &Watches) -> Vec<Budget> {
     compiled.collect()
 }
 
-async fn a_free_place(places: &Semaphore) {
+async fn wait_for_permit(permits: &Semaphore) {
     // The semaphore is never closed.
-    let _ = places.acquire().await;
+    let _ = permits.acquire().await;
 }
 
 /// The plugins whose result may change when a pod leaves its node.

@@ -14,7 +14,7 @@ mod leading;
 mod metrics;
 mod pod_status;
 mod preempting;
-mod pulse;
+mod progress;
 mod scheduler;
 mod watches;
 

@@ -22,12 +22,12 @@ pub(crate) async fn evict(
     env: Env,
     leadership: Leadership,
     pods: Store<Pod>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     pod: Arc<PodInfo>,
     victims: Vec<Arc<PodInfo>>,
 ) -> bool {
     for victim in &victims {
-        let Ok(_place) = places.acquire().await else {
+        let Ok(_permit) = permits.acquire().await else {
             return false;
         };
         let write = remove(&client, &env, &pod, victim);

@@ -2,7 +2,7 @@
 
 use crate::leading::{Leading, lead};
 use crate::metrics::Metrics;
-use crate::pulse::Pulse;
+use crate::progress::Progress;
 use crate::watches::Watches;
 use futures::future::BoxFuture;
 use kubeclient::{EventRecorder, LeaderElection, LeaderElectionConfig, Trouble};
@@ -60,10 +60,10 @@ impl Scheduler {
     /// Waits for the lease and schedules while it leads, until cancelled; then releases the lease. The future
     /// is boxed so that it is compiled once, not in every crate that runs it.
     pub fn run(self, cancel: CancellationToken) -> BoxFuture<'static, ()> {
-        Box::pin(self.stand_by(cancel))
+        Box::pin(self.run_until_cancelled(cancel))
     }
 
-    async fn stand_by(self, cancel: CancellationToken) {
+    async fn run_until_cancelled(self, cancel: CancellationToken) {
         let Self { config, env, metrics } = self;
         let watches = Watches::start(&config.client, &env);
         let events = EventRecorder::new(config.client.clone(), &env, &config.scheduler_name, None);
@@ -72,13 +72,13 @@ impl Scheduler {
             LeaderElectionConfig::new("kube-scheduler", &config.identity),
             &env,
         );
-        let pulse = Pulse::default();
+        let progress = Progress::default();
         let election = election.with_check({
-            let (watches, pulse) = (watches.clone(), pulse.clone());
+            let (watches, progress) = (watches.clone(), progress.clone());
             move |led_for| {
                 watches
                     .trouble()
-                    .or_else(|| Trouble::of_loop("scheduling", pulse.stalled_for().min(led_for)))
+                    .or_else(|| Trouble::of_loop("scheduling", progress.stalled_for().min(led_for)))
             }
         });
         let start = &|leadership| {
@@ -86,7 +86,7 @@ impl Scheduler {
         };
         election
             .run(&cancel, |leadership| {
-                lead(move || start(leadership.clone()), &pulse)
+                lead(move || start(leadership.clone()), &progress)
             })
             .await;
     }

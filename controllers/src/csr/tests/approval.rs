@@ -85,7 +85,7 @@ fn a_client_certificate_needs_the_permission_of_its_requester() {
     );
     assert_eq!(story(&plan(&other, &verdict, Some(AnyNode), now())), [APPROVED]);
     let refused = plan(&other, &verdict, None, now());
-    assert!(refused.actions.is_empty() && refused.again_after.is_some());
+    assert!(refused.actions.is_empty() && refused.requeue_after.is_some());
 }
 
 #[test]

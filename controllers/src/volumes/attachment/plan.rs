@@ -20,8 +20,8 @@ use std::time::Duration;
 /// The taint that an administrator sets on a node that is known to be shut down.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// Volumes are force-detached from a node that hasn't been ready for this long (`maxWaitForUnmountDuration`).
-const GIVEN_UP_AFTER: SignedDuration = SignedDuration::from_mins(6);
-const LOOK_AGAIN: Duration = Duration::from_secs(60);
+const FORCE_DETACH_AFTER: SignedDuration = SignedDuration::from_mins(6);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 pub struct Observed<'a> {
     pub volume: Option<Arc<PersistentVolume>>,
@@ -56,7 +56,7 @@ pub fn node_matters(old: &Node, new: &Node) -> bool {
             .status
             .as_ref()
             .and_then(|status| status.volumes_in_use.clone());
-        (in_use, silent_since(node), is_out_of_service(node))
+        (in_use, not_ready_since(node), is_out_of_service(node))
     };
     seen(old) != seen(new)
 }
@@ -71,7 +71,7 @@ pub fn plan(observed: &Observed<'_>) -> Plan {
         }
         match held(observed, attachment) {
             None => plan.push(Action::delete_seen(attachment.as_ref())),
-            Some(wait) => plan.look_again(wait),
+            Some(wait) => plan.schedule_requeue(wait),
         }
     }
     let Some(volume) = &observed.volume else {
@@ -120,8 +120,8 @@ fn users<'a>(observed: &'a Observed<'_>) -> BTreeMap<&'a str, &'a Pod> {
 /// How long to wait before rechecking an unused attachment, or `None` if it can be deleted now.
 fn held(observed: &Observed<'_>, attachment: &VolumeAttachment) -> Option<Duration> {
     let node = (observed.nodes)(&attachment.spec.node_name)?;
-    let silence = silent_since(&node).map(|since| observed.now.duration_since(since));
-    if is_out_of_service(&node) || silence.is_some_and(|silence| silence >= GIVEN_UP_AFTER) {
+    let silence = not_ready_since(&node).map(|since| observed.now.duration_since(since));
+    if is_out_of_service(&node) || silence.is_some_and(|silence| silence >= FORCE_DETACH_AFTER) {
         return None;
     }
     let name = observed.volume.as_ref().and_then(|volume| unique_name(volume));
@@ -129,11 +129,11 @@ fn held(observed: &Observed<'_>, attachment: &VolumeAttachment) -> Option<Durati
     let mut in_use = status.flat_map(|status| status.volumes_in_use.iter().flatten());
     // A node lists a volume in `volumesInUse` from before it is mounted until it is unmounted.
     let is_in_use = name.is_some_and(|name| in_use.any(|used| *used == name));
-    is_in_use.then_some(LOOK_AGAIN)
+    is_in_use.then_some(RECHECK_INTERVAL)
 }
 
 /// When the node stopped being ready, or `None` if it is ready.
-fn silent_since(node: &Node) -> Option<Timestamp> {
+fn not_ready_since(node: &Node) -> Option<Timestamp> {
     let conditions = node
         .status
         .iter()

@@ -1,27 +1,27 @@
 //! Builds a claim's `AllocationResult` from the devices that the search chose.
 
+use super::requests::{Alternative, PendingClaim, base};
 use super::search::Chosen;
-use super::wants::{Want, Wanted, base};
 use k8s_openapi::api::core::v1::{NodeSelector, NodeSelectorRequirement, NodeSelectorTerm};
 use k8s_openapi::api::resource::v1::{
     AllocationResult, DeviceAllocationConfiguration, DeviceAllocationResult, DeviceRequestAllocationResult,
 };
 use std::collections::BTreeSet;
 
-pub(super) fn result(wanted: &Wanted<'_>, chosen: &[Chosen<'_>]) -> AllocationResult {
+pub(super) fn result(pending: &PendingClaim<'_>, chosen: &[Chosen<'_>]) -> AllocationResult {
     let results = chosen.iter().map(|chosen| DeviceRequestAllocationResult {
-        request: chosen.want.name.clone(),
+        request: chosen.alternative.name.clone(),
         driver: chosen.candidate.pool.driver.clone(),
         pool: chosen.candidate.pool.pool.clone(),
         device: chosen.candidate.device.name.clone(),
-        admin_access: chosen.want.admin.then_some(true),
-        tolerations: Some(chosen.want.tolerations.to_vec()).filter(|all| !all.is_empty()),
+        admin_access: chosen.alternative.admin.then_some(true),
+        tolerations: Some(chosen.alternative.tolerations.to_vec()).filter(|all| !all.is_empty()),
         ..DeviceRequestAllocationResult::default()
     });
     AllocationResult {
         allocation_timestamp: None,
         devices: Some(DeviceAllocationResult {
-            config: Some(configurations(wanted, chosen)).filter(|all| !all.is_empty()),
+            config: Some(configurations(pending, chosen)).filter(|all| !all.is_empty()),
             results: Some(results.collect()),
         }),
         node_selector: node_selector(chosen),
@@ -29,41 +29,47 @@ pub(super) fn result(wanted: &Wanted<'_>, chosen: &[Chosen<'_>]) -> AllocationRe
 }
 
 /// Collects the device configuration: first that of each class, then the claim's entries for the chosen requests.
-fn configurations(wanted: &Wanted<'_>, chosen: &[Chosen<'_>]) -> Vec<DeviceAllocationConfiguration> {
-    let mut wants: Vec<&Want<'_>> = Vec::new();
+fn configurations(pending: &PendingClaim<'_>, chosen: &[Chosen<'_>]) -> Vec<DeviceAllocationConfiguration> {
+    let mut alternatives: Vec<&Alternative<'_>> = Vec::new();
     for chosen in chosen {
-        if wants.iter().all(|want| want.name != chosen.want.name) {
-            wants.push(chosen.want);
+        if alternatives
+            .iter()
+            .all(|alternative| alternative.name != chosen.alternative.name)
+        {
+            alternatives.push(chosen.alternative);
         }
     }
     let mut all = Vec::new();
-    for (index, want) in wants.iter().enumerate() {
-        let name = &want.class.metadata.name;
-        let is_same = |other: &&&Want<'_>| other.class.metadata.name == *name;
-        if wants[..index].iter().any(|other| is_same(&other)) {
+    for (index, alternative) in alternatives.iter().enumerate() {
+        let name = &alternative.class.metadata.name;
+        let is_same = |other: &&&Alternative<'_>| other.class.metadata.name == *name;
+        if alternatives[..index].iter().any(|other| is_same(&other)) {
             continue;
         }
-        let requests = wants.iter().filter(is_same).map(|want| want.name.clone());
+        let requests = alternatives
+            .iter()
+            .filter(is_same)
+            .map(|alternative| alternative.name.clone());
         let requests: Vec<String> = requests.collect();
-        let of_class = want.class.spec.config.iter().flatten();
+        let of_class = alternative.class.spec.config.iter().flatten();
         all.extend(of_class.map(|config| DeviceAllocationConfiguration {
             source: "FromClass".to_owned(),
             requests: Some(requests.clone()),
             opaque: config.opaque.clone(),
         }));
     }
-    let devices = wanted.claim.spec.devices.as_ref();
+    let devices = pending.claim.spec.devices.as_ref();
     let of_claim = devices
         .and_then(|devices| devices.config.as_ref())
         .into_iter()
         .flatten();
     let of_claim = of_claim.filter(|config| {
         let requests = config.requests.as_deref().unwrap_or_default();
-        let concerns = |want: &&Want<'_>| {
+        let concerns = |alternative: &&Alternative<'_>| {
             let mut requests = requests.iter();
-            requests.any(|request| *request == want.name || request == base(&want.name))
+            requests.any(|request| *request == alternative.name || request == base(&alternative.name))
         };
-        requests.is_empty() || wants.iter().any(concerns)
+        requests.is_empty() || alternatives.iter().any(concerns)
     });
     all.extend(of_claim.map(|config| DeviceAllocationConfiguration {
         source: "FromClaim".to_owned(),

@@ -39,20 +39,20 @@ pub(super) struct Pools {
 #[derive(Debug)]
 pub(super) struct Slice {
     pub(super) object: Arc<ResourceSlice>,
-    place: Place,
+    scope: NodeScope,
     /// The nodes that can access each device, if the slice uses `perDeviceNodeSelection`.
-    places: Vec<Place>,
+    device_scopes: Vec<NodeScope>,
 }
 
 #[derive(Debug)]
-enum Place {
+enum NodeScope {
     Node(String),
     Nodes(NodeTerms),
     Everywhere,
     Nowhere,
 }
 
-impl Place {
+impl NodeScope {
     fn new(name: Option<&String>, selector: Option<&NodeSelector>, everywhere: Option<bool>) -> Self {
         match (name.filter(|name| !name.is_empty()), selector, everywhere) {
             (Some(name), ..) => Self::Node(name.clone()),
@@ -75,23 +75,23 @@ impl Place {
 impl Slice {
     fn new(object: Arc<ResourceSlice>) -> Self {
         let spec = &object.spec;
-        let place = Place::new(
+        let scope = NodeScope::new(
             spec.node_name.as_ref(),
             spec.node_selector.as_ref(),
             spec.all_nodes,
         );
         let by_device = spec.per_device_node_selection == Some(true);
         let devices = spec.devices.iter().flatten().filter(|_| by_device);
-        let places = devices.map(|device| {
-            Place::new(
+        let device_scopes = devices.map(|device| {
+            NodeScope::new(
                 device.node_name.as_ref(),
                 device.node_selector.as_ref(),
                 device.all_nodes,
             )
         });
         Self {
-            places: places.collect(),
-            place,
+            device_scopes: device_scopes.collect(),
+            scope,
             object,
         }
     }
@@ -101,9 +101,9 @@ impl Slice {
     }
 
     fn reaches(&self, index: usize, node: &str, labels: &Labels) -> bool {
-        self.places
+        self.device_scopes
             .get(index)
-            .unwrap_or(&self.place)
+            .unwrap_or(&self.scope)
             .reaches(node, labels)
     }
 }
@@ -146,7 +146,7 @@ impl Pools {
                 self.pools.remove(&id);
             }
             if let Some(old) = old {
-                self.count(&id, &old.place, false);
+                self.count(&id, &old.scope, false);
             }
         }
         let Some(object) = object else {
@@ -154,14 +154,14 @@ impl Pools {
         };
         let id = PoolId::new(&object.spec.driver, &object.spec.pool.name);
         let slice = Slice::new(object);
-        self.count(&id, &slice.place, true);
+        self.count(&id, &slice.scope, true);
         self.pool_of.insert(name.to_owned(), id.clone());
         self.pools.entry(id).or_default().insert(name.to_owned(), slice);
     }
 
-    fn count(&mut self, id: &PoolId, place: &Place, more: bool) {
-        let (counts, node) = match place {
-            Place::Node(node) => (self.of_node.entry(node.clone()).or_default(), Some(node)),
+    fn count(&mut self, id: &PoolId, scope: &NodeScope, more: bool) {
+        let (counts, node) = match scope {
+            NodeScope::Node(node) => (self.of_node.entry(node.clone()).or_default(), Some(node)),
             _ => (&mut self.elsewhere, None),
         };
         let count = counts.entry(id.clone()).or_default();

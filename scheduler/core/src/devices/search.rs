@@ -6,7 +6,7 @@
 
 use super::allocation;
 use super::pools::{Candidate, NodePool, PoolState, Slice};
-use super::wants::{Amount, Want, Wanted, base};
+use super::requests::{Alternative, Amount, PendingClaim, base};
 use super::{Devices, PoolId};
 use crate::diagnosis::Reason;
 use crate::selector::Labels;
@@ -31,7 +31,7 @@ pub(super) const SHARED_EFFORT: usize = 2_000_000;
 
 pub(super) struct Search<'a> {
     devices: &'a Devices,
-    wanted: &'a [Wanted<'a>],
+    pending: &'a [PendingClaim<'a>],
     pools: Vec<NodePool<'a>>,
     chosen: Vec<Chosen<'a>>,
     steps: u32,
@@ -42,7 +42,7 @@ pub(super) struct Search<'a> {
 #[derive(Clone, Copy)]
 pub(super) struct Chosen<'a> {
     pub(super) claim: usize,
-    pub(super) want: &'a Want<'a>,
+    pub(super) alternative: &'a Alternative<'a>,
     pub(super) candidate: Candidate<'a>,
 }
 
@@ -56,14 +56,14 @@ struct At {
 impl<'a> Search<'a> {
     pub(super) fn new(
         devices: &'a Devices,
-        wanted: &'a [Wanted<'a>],
+        pending: &'a [PendingClaim<'a>],
         effort: &'a Cell<usize>,
         node: &str,
         labels: &Labels,
     ) -> Self {
         Self {
             devices,
-            wanted,
+            pending,
             pools: devices.pools.of_node(node, labels),
             chosen: Vec::new(),
             steps: 0,
@@ -77,11 +77,11 @@ impl<'a> Search<'a> {
     /// Returns the reason why the node can't satisfy the claims.
     pub(super) fn run(mut self) -> Result<Vec<AllocationResult>, Reason> {
         if self.next(At { claim: 0, request: 0 })? {
-            let claims = self.wanted.iter().enumerate();
+            let claims = self.pending.iter().enumerate();
             return Ok(claims
-                .map(|(index, wanted)| {
+                .map(|(index, pending)| {
                     let own = self.chosen.iter().filter(|chosen| chosen.claim == index);
-                    allocation::result(wanted, &own.copied().collect::<Vec<_>>())
+                    allocation::result(pending, &own.copied().collect::<Vec<_>>())
                 })
                 .collect());
         }
@@ -93,20 +93,22 @@ impl<'a> Search<'a> {
     }
 
     fn next(&mut self, at: At) -> Result<bool, Reason> {
-        let Some(wanted) = self.wanted.get(at.claim) else {
+        let Some(pending) = self.pending.get(at.claim) else {
             return Ok(true);
         };
-        let Some(request) = wanted.requests.get(at.request) else {
+        let Some(request) = pending.requests.get(at.request) else {
             return self.next(At {
                 claim: at.claim + 1,
                 request: 0,
             });
         };
-        for want in &request.options {
+        for alternative in &request.options {
             self.step()?;
-            let found = match want.amount {
-                Amount::All => self.take_all(at, want)?,
-                Amount::Exactly(count) if self.has_space(at, count) => self.pick(at, want, count, 0)?,
+            let found = match alternative.amount {
+                Amount::All => self.take_all(at, alternative)?,
+                Amount::Exactly(count) if self.has_space(at, count) => {
+                    self.pick(at, alternative, count, 0)?
+                }
                 Amount::Exactly(_) => false,
             };
             if found {
@@ -136,7 +138,13 @@ impl<'a> Search<'a> {
     }
 
     /// Chooses `left` devices, beginning with the one at `from`, and continues with the next request.
-    fn pick(&mut self, at: At, want: &'a Want<'a>, left: usize, from: usize) -> Result<bool, Reason> {
+    fn pick(
+        &mut self,
+        at: At,
+        alternative: &'a Alternative<'a>,
+        left: usize,
+        from: usize,
+    ) -> Result<bool, Reason> {
         if left == 0 {
             return self.next(At {
                 request: at.request + 1,
@@ -147,7 +155,7 @@ impl<'a> Search<'a> {
         let complete = self.pools.iter().filter(|pool| pool.state == PoolState::Complete);
         let candidates = complete.flat_map(|pool| &pool.devices).enumerate().skip(from);
         for (index, candidate) in candidates {
-            if self.is_free(at, want, candidate) && self.selects(at, want, candidate)? {
+            if self.is_free(at, alternative, candidate) && self.selects(at, alternative, candidate)? {
                 possible.push((index, *candidate));
             }
         }
@@ -158,10 +166,10 @@ impl<'a> Search<'a> {
             self.step()?;
             self.chosen.push(Chosen {
                 claim: at.claim,
-                want,
+                alternative,
                 candidate,
             });
-            if self.pick(at, want, left - 1, index + 1)? {
+            if self.pick(at, alternative, left - 1, index + 1)? {
                 return Ok(true);
             }
             self.chosen.pop();
@@ -169,7 +177,7 @@ impl<'a> Search<'a> {
         Ok(false)
     }
 
-    fn take_all(&mut self, at: At, want: &'a Want<'a>) -> Result<bool, Reason> {
+    fn take_all(&mut self, at: At, alternative: &'a Alternative<'a>) -> Result<bool, Reason> {
         let doubtful = self.pools.iter().find(|pool| pool.state != PoolState::Complete);
         if let Some(pool) = doubtful {
             let what = match pool.state {
@@ -179,12 +187,12 @@ impl<'a> Search<'a> {
             let PoolId { driver, pool } = pool.id;
             return Err(Reason::Devices(format!(
                 "claim {}, request {}: asks for all devices, but resource pool {driver}/{pool} is currently {what}",
-                self.wanted[at.claim].key, want.name
+                self.pending[at.claim].key, alternative.name
             )));
         }
         let mut all = Vec::new();
         for candidate in self.pools.iter().flat_map(|pool| &pool.devices) {
-            if self.selects(at, want, candidate)? {
+            if self.selects(at, alternative, candidate)? {
                 all.push(*candidate);
             }
         }
@@ -193,13 +201,13 @@ impl<'a> Search<'a> {
         }
         let before = self.chosen.len();
         for candidate in all {
-            if !self.is_free(at, want, &candidate) {
+            if !self.is_free(at, alternative, &candidate) {
                 self.chosen.truncate(before);
                 return Ok(false);
             }
             self.chosen.push(Chosen {
                 claim: at.claim,
-                want,
+                alternative,
                 candidate,
             });
         }
@@ -215,8 +223,13 @@ impl<'a> Search<'a> {
     }
 
     /// Whether the class and the request select the device, even if it is in use.
-    fn selects(&self, at: At, want: &Want<'_>, candidate: &Candidate<'_>) -> Result<bool, Reason> {
-        for (class, index, expression) in want.selectors() {
+    fn selects(
+        &self,
+        at: At,
+        alternative: &Alternative<'_>,
+        candidate: &Candidate<'_>,
+    ) -> Result<bool, Reason> {
+        for (class, index, expression) in alternative.selectors() {
             match self.devices.selectors.selects(expression, candidate.at) {
                 Ok(true) => {}
                 Ok(false) => return Ok(false),
@@ -225,7 +238,7 @@ impl<'a> Search<'a> {
                         Some(class) => {
                             format!("class {}", class.metadata.name.as_deref().unwrap_or_default())
                         }
-                        None => format!("claim {}", self.wanted[at.claim].key),
+                        None => format!("claim {}", self.pending[at.claim].key),
                     };
                     return Err(Reason::Devices(format!("{whose}: selector #{index}: {error}")));
                 }
@@ -235,12 +248,12 @@ impl<'a> Search<'a> {
     }
 
     /// Whether the device can be used for the request in addition to everything that was already chosen.
-    fn is_free(&self, at: At, want: &Want<'_>, candidate: &Candidate<'_>) -> bool {
+    fn is_free(&self, at: At, alternative: &Alternative<'_>, candidate: &Candidate<'_>) -> bool {
         let device = candidate.device;
         let is_chosen = |chosen: &Chosen<'_>| {
             chosen.candidate.pool == candidate.pool && chosen.candidate.device.name == device.name
         };
-        let is_taken = if want.admin {
+        let is_taken = if alternative.admin {
             let mut own = self.chosen.iter().filter(|chosen| chosen.claim == at.claim);
             own.any(is_chosen)
         } else {
@@ -252,10 +265,10 @@ impl<'a> Search<'a> {
                 .taints
                 .iter()
                 .flatten()
-                .all(|taint| is_harmless(taint, want.tolerations))
-            && has_capacity(device, candidate.pool, want)
-            && (want.admin || self.has_counters(candidate))
-            && self.meets_constraints(at, want, candidate)
+                .all(|taint| is_harmless(taint, alternative.tolerations))
+            && has_capacity(device, candidate.pool, alternative)
+            && (alternative.admin || self.has_counters(candidate))
+            && self.meets_constraints(at, alternative, candidate)
     }
 
     fn is_in_use(&self, pool: &PoolId, device: &str) -> bool {
@@ -279,7 +292,7 @@ impl<'a> Search<'a> {
                 left.insert((&set.name, name), amount(&counter.value.0));
             }
         }
-        let chosen = self.chosen.iter().filter(|chosen| !chosen.want.admin);
+        let chosen = self.chosen.iter().filter(|chosen| !chosen.alternative.admin);
         let chosen = chosen.map(|chosen| &chosen.candidate);
         let chosen = chosen.filter(|chosen| chosen.pool == candidate.pool);
         let in_use = pool.slices.iter().copied().flat_map(Slice::devices);
@@ -302,8 +315,8 @@ impl<'a> Search<'a> {
         counters.all(|counter| left.get(&counter).is_some_and(|left| !left.is_negative()))
     }
 
-    fn meets_constraints(&self, at: At, want: &Want<'_>, candidate: &Candidate<'_>) -> bool {
-        self.wanted[at.claim].constraints().iter().all(|constraint| {
+    fn meets_constraints(&self, at: At, alternative: &Alternative<'_>, candidate: &Candidate<'_>) -> bool {
+        self.pending[at.claim].constraints().iter().all(|constraint| {
             let concerns = |name: &str| {
                 let requests = constraint.requests.as_deref().unwrap_or_default();
                 requests.is_empty()
@@ -311,7 +324,7 @@ impl<'a> Search<'a> {
                         .iter()
                         .any(|request| request == name || request == base(name))
             };
-            if !concerns(&want.name) {
+            if !concerns(&alternative.name) {
                 return true;
             }
             let (name, same) = match (&constraint.match_attribute, &constraint.distinct_attribute) {
@@ -324,7 +337,7 @@ impl<'a> Search<'a> {
                 return false;
             };
             let others = self.chosen.iter().filter(|chosen| chosen.claim == at.claim);
-            let mut others = others.filter(|chosen| concerns(&chosen.want.name));
+            let mut others = others.filter(|chosen| concerns(&chosen.alternative.name));
             others.all(|chosen| (attribute(&chosen.candidate, name) == Some(value)) == same)
         })
     }
@@ -346,10 +359,10 @@ fn attribute<'a>(candidate: &Candidate<'a>, name: &str) -> Option<&'a DeviceAttr
 /// Whether a taint permits allocating the device: its effect doesn't forbid that, or it is tolerated.
 fn is_harmless(taint: &DeviceTaint, tolerations: &[DeviceToleration]) -> bool {
     let tolerates = |toleration: &DeviceToleration| {
-        let same = |wanted: &Option<String>, has: &str| {
-            wanted
+        let same = |pending: &Option<String>, has: &str| {
+            pending
                 .as_deref()
-                .is_none_or(|wanted| wanted.is_empty() || wanted == has)
+                .is_none_or(|pending| pending.is_empty() || pending == has)
         };
         let value = toleration.value.as_deref().unwrap_or_default();
         same(&toleration.effect, &taint.effect)
@@ -363,8 +376,8 @@ fn is_harmless(taint: &DeviceTaint, tolerations: &[DeviceToleration]) -> bool {
     !matches!(taint.effect.as_str(), "NoSchedule" | "NoExecute") || tolerations.iter().any(tolerates)
 }
 
-fn has_capacity(device: &Device, pool: &PoolId, want: &Want<'_>) -> bool {
-    let asked = want.capacity.iter();
+fn has_capacity(device: &Device, pool: &PoolId, alternative: &Alternative<'_>) -> bool {
+    let asked = alternative.capacity.iter();
     let mut asked = asked.flat_map(|capacity| capacity.requests.iter().flatten());
     asked.all(|(name, least)| {
         let capacity = device.capacity.as_ref();

@@ -19,11 +19,11 @@ const NOT_EVALUATED: &str = "not evaluated, because the pod's selectors are too 
 #[derive(Debug, Default)]
 pub(super) struct Selectors {
     env: Option<Env>,
-    by_expression: BTreeMap<String, Judge>,
+    by_expression: BTreeMap<String, CachedSelector>,
 }
 
 #[derive(Debug)]
-struct Judge {
+struct CachedSelector {
     program: Result<Program, String>,
     /// The results by slice name, in the order of the slice's devices.
     verdicts: BTreeMap<String, Vec<Verdict>>,
@@ -47,7 +47,7 @@ impl Selectors {
             self.by_expression
                 .retain(|expression, _| wanted.contains(expression.as_str()));
         }
-        let mut judges: Vec<_> = self
+        let mut selectors: Vec<_> = self
             .by_expression
             .iter_mut()
             .filter(|(expression, _)| wanted.contains(expression.as_str()))
@@ -55,7 +55,7 @@ impl Selectors {
         let mut spent = 0;
         // Evaluate slice by slice, so that some nodes have complete results even if the budget runs out.
         for (name, slice) in pools.slices() {
-            for (_, judge) in &mut judges {
+            for (_, judge) in &mut selectors {
                 let Ok(program) = &judge.program else { continue };
                 let done = judge.verdicts.get(name).map_or(0, Vec::len);
                 for device in slice.devices().iter().skip(done) {
@@ -75,7 +75,7 @@ impl Selectors {
             return;
         }
         let program = self.env.get_or_insert_with(device_env).compile(expression);
-        let judge = Judge {
+        let judge = CachedSelector {
             program: program.map_err(|error| format!("CEL compile error: {error}")),
             verdicts: BTreeMap::new(),
         };

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 pub(crate) struct AffinityState {
     /// For each topology key, the domains from which an existing pod's anti-affinity excludes the new pod.
-    refused: BTreeMap<String, Vec<bool>>,
+    rejected: BTreeMap<String, Vec<bool>>,
     /// For each required affinity term, its topology key and, per domain, the number of pods that match all terms.
     required: Vec<(String, Vec<i64>)>,
     /// For each required anti-affinity term, its topology key and, per domain, whether a matching pod is there.
@@ -26,7 +26,7 @@ impl AffinityState {
             .iter()
             .any(|(_, counts)| counts.iter().any(|&count| count > 0));
         Self {
-            refused: refused(cluster, pod),
+            rejected: rejected(cluster, pod),
             starts_group: !required.is_empty()
                 && !matched
                 && matches_all(cluster, &pod.affinity.required, &pod.namespace, &pod.labels),
@@ -53,8 +53,8 @@ impl AffinityState {
                 return Err(Reason::AntiAffinity);
             }
         }
-        for (key, refused) in &self.refused {
-            if refused.get(value(key) as usize) == Some(&true) {
+        for (key, rejected) in &self.rejected {
+            if rejected.get(value(key) as usize) == Some(&true) {
                 return Err(Reason::ExistingAntiAffinity);
             }
         }
@@ -62,27 +62,27 @@ impl AffinityState {
     }
 }
 
-fn refused(cluster: &Cluster, pod: &PodInfo) -> BTreeMap<String, Vec<bool>> {
-    let mut refused: BTreeMap<String, Vec<bool>> = BTreeMap::new();
-    for kind in cluster.kinds().with_affinity() {
-        for term in &kind.like.affinity.required_anti {
+fn rejected(cluster: &Cluster, pod: &PodInfo) -> BTreeMap<String, Vec<bool>> {
+    let mut rejected: BTreeMap<String, Vec<bool>> = BTreeMap::new();
+    for class in cluster.classes().with_affinity() {
+        for term in &class.key.affinity.required_anti {
             let Some(topology) = cluster.topology(&term.topology_key) else {
                 continue;
             };
             if !term.matches(&pod.namespace, &pod.labels, &cluster.namespaces) {
                 continue;
             }
-            let values = refused
+            let values = rejected
                 .entry(term.topology_key.clone())
                 .or_insert_with(|| vec![false; topology.len()]);
-            for on in kind.nodes() {
-                if let Some(refused) = values.get_mut(topology.of(on.node) as usize) {
-                    *refused = true;
+            for on in class.nodes() {
+                if let Some(rejected) = values.get_mut(topology.of(on.node) as usize) {
+                    *rejected = true;
                 }
             }
         }
     }
-    refused
+    rejected
 }
 
 fn required(cluster: &Cluster, pod: &PodInfo) -> Vec<(String, Vec<i64>)> {
@@ -97,17 +97,17 @@ fn required(cluster: &Cluster, pod: &PodInfo) -> Vec<(String, Vec<i64>)> {
     if terms.is_empty() {
         return counts;
     }
-    for kind in cluster.kinds().all() {
+    for class in cluster.classes().all() {
         // A pod counts for every term's topology, but only if it matches them all.
-        let like = &kind.like;
-        if !matches_all(cluster, terms, &like.namespace, &like.labels) {
+        let shared = &class.key;
+        if !matches_all(cluster, terms, &shared.namespace, &shared.labels) {
             continue;
         }
         for (term, (_, counts)) in terms.iter().zip(&mut counts) {
             let Some(topology) = cluster.topology(&term.topology_key) else {
                 continue;
             };
-            for on in kind.nodes() {
+            for on in class.nodes() {
                 if let Some(count) = counts.get_mut(topology.of(on.node) as usize) {
                     *count += i64::from(on.pods);
                 }
@@ -124,12 +124,12 @@ fn anti(cluster: &Cluster, pod: &PodInfo) -> Vec<(String, Vec<bool>)> {
         .map(|term| {
             let topology = cluster.topology(&term.topology_key);
             let mut taken = vec![false; topology.map_or(0, |t| t.len())];
-            for kind in cluster.kinds().all() {
-                let like = &kind.like;
-                if !term.matches(&like.namespace, &like.labels, &cluster.namespaces) {
+            for class in cluster.classes().all() {
+                let shared = &class.key;
+                if !term.matches(&shared.namespace, &shared.labels, &cluster.namespaces) {
                     continue;
                 }
-                for on in kind.nodes() {
+                for on in class.nodes() {
                     let value = topology.map_or(NO_VALUE, |topology| topology.of(on.node));
                     if let Some(taken) = taken.get_mut(value as usize) {
                         *taken = true;

@@ -46,11 +46,11 @@ impl SpreadState {
                         counts[value as usize].get_or_insert(0);
                     }
                 }
-                for kind in cluster.kinds().in_namespace(&pod.namespace) {
-                    if !constraint.selects(&kind.like.labels) {
+                for class in cluster.classes().in_namespace(&pod.namespace) {
+                    if !constraint.selects(&class.key.labels) {
                         continue;
                     }
-                    for on in kind.nodes() {
+                    for on in class.nodes() {
                         if nodes[on.node]
                             && let Some(count) = &mut counts[topology.of(on.node) as usize]
                         {

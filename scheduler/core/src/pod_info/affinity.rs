@@ -82,7 +82,7 @@ impl AffinityTerm {
             }
             for key in term.mismatch_label_keys.iter().flatten() {
                 if let Some(value) = labels.get(key) {
-                    selector.refuse(key, value);
+                    selector.exclude(key, value);
                 }
             }
         }

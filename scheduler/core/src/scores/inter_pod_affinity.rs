@@ -3,7 +3,7 @@
 //! Follows upstream's `interpodaffinity/scoring.go`.
 
 use super::MAX_SCORE;
-use crate::cluster::{Cluster, Kind, NodeSlot};
+use crate::cluster::{Cluster, NodeSlot, PodClass};
 use crate::pod_info::{AffinityTerm, PodInfo};
 use std::collections::BTreeMap;
 
@@ -14,20 +14,20 @@ const HARD_AFFINITY_WEIGHT: i64 = 1;
 pub(super) fn score(cluster: &Cluster, pod: &PodInfo, nodes: &[NodeSlot]) -> Option<Vec<i64>> {
     let mut values: BTreeMap<&str, Vec<i64>> = BTreeMap::new();
     for (weight, term) in &pod.affinity.preferred {
-        for kind in cluster.kinds().all() {
-            let like = &kind.like;
-            if term.matches(&like.namespace, &like.labels, &cluster.namespaces) {
-                count(cluster, &mut values, term, kind, *weight);
+        for class in cluster.classes().all() {
+            let shared = &class.key;
+            if term.matches(&shared.namespace, &shared.labels, &cluster.namespaces) {
+                count(cluster, &mut values, term, class, *weight);
             }
         }
     }
-    for kind in cluster.kinds().with_affinity() {
-        let affinity = &kind.like.affinity;
+    for class in cluster.classes().with_affinity() {
+        let affinity = &class.key.affinity;
         let required = affinity.required.iter().map(|term| (HARD_AFFINITY_WEIGHT, term));
         let preferred = affinity.preferred.iter().map(|(weight, term)| (*weight, term));
         for (weight, term) in required.chain(preferred) {
             if term.matches(&pod.namespace, &pod.labels, &cluster.namespaces) {
-                count(cluster, &mut values, term, kind, weight);
+                count(cluster, &mut values, term, class, weight);
             }
         }
     }
@@ -58,7 +58,7 @@ fn count<'a>(
     cluster: &Cluster,
     values: &mut BTreeMap<&'a str, Vec<i64>>,
     term: &'a AffinityTerm,
-    kind: &Kind,
+    class: &PodClass,
     weight: i64,
 ) {
     let Some(topology) = cluster.topology(&term.topology_key) else {
@@ -67,7 +67,7 @@ fn count<'a>(
     let counts = values
         .entry(&term.topology_key)
         .or_insert_with(|| vec![0; topology.len()]);
-    for on in kind.nodes() {
+    for on in class.nodes() {
         if let Some(count) = counts.get_mut(topology.of(on.node) as usize) {
             *count += weight * i64::from(on.pods);
         }

@@ -80,11 +80,11 @@ fn counts(cluster: &Cluster, constraint: &SpreadConstraint, pod: &PodInfo) -> Ve
         return Vec::new();
     };
     let mut counts = vec![0_i64; topology.len()];
-    for kind in cluster.kinds().in_namespace(&pod.namespace) {
-        if !constraint.selects(&kind.like.labels) {
+    for class in cluster.classes().in_namespace(&pod.namespace) {
+        if !constraint.selects(&class.key.labels) {
             continue;
         }
-        for on in kind.nodes() {
+        for on in class.nodes() {
             let counted = cluster.nodes[on.node]
                 .info
                 .as_ref()

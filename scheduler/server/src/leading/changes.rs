@@ -63,7 +63,7 @@ impl Subscriptions {
 
 impl Leading {
     /// Applies all pending watch events. Nodes and volumes come before the pods that may need them.
-    pub(super) fn take_in(&mut self, changes: &mut Subscriptions) {
+    pub(super) fn apply_changes(&mut self, changes: &mut Subscriptions) {
         while let Some(change) = self.suspects.next(&mut changes.namespaces) {
             let labels = change
                 .new
@@ -101,7 +101,7 @@ impl Leading {
             keep(&mut self.volumes.claims, change.key, claim);
             self.wake(Plugins::VOLUME_BINDING);
         }
-        self.take_in_devices(changes);
+        self.apply_device_changes(changes);
         while changes.budgets.try_recv().is_some() {
             self.budgets = None;
         }
@@ -110,7 +110,7 @@ impl Leading {
         }
     }
 
-    fn take_in_devices(&mut self, changes: &mut Subscriptions) {
+    fn apply_device_changes(&mut self, changes: &mut Subscriptions) {
         let devices = &mut self.cluster.devices;
         let mut changed = false;
         while let Some(change) = self.suspects.next(&mut changes.device_classes) {

@@ -3,7 +3,7 @@
 use super::suspects::Suspects;
 use super::{Leading, MAX_BINDINGS};
 use crate::binding::BIND_TIMEOUT;
-use crate::pulse::Pulse;
+use crate::progress::Progress;
 use std::time::Duration;
 use support::panics;
 
@@ -11,17 +11,17 @@ use support::panics;
 const PAUSE: Duration = Duration::from_millis(250);
 
 /// Schedules pods until dropped. `start` creates a scheduling loop with an empty cache.
-pub(crate) async fn lead(start: impl Fn() -> Leading, pulse: &Pulse) {
+pub(crate) async fn lead(start: impl Fn() -> Leading, progress: &Progress) {
     let mut suspects = Suspects::default();
     loop {
         let mut leading = Leading { suspects, ..start() };
         // The loop only ends with a panic, in itself or in one of its bindings.
-        let _panicked = panics::contained("scheduling cycle", leading.run(pulse)).await;
+        let _panicked = panics::contained("scheduling cycle", leading.run(progress)).await;
         suspects = std::mem::take(&mut leading.suspects);
         suspects.blame();
         // Wait for in-flight bindings before listing pods again, or their resources could be assigned twice.
-        let places = leading.places.clone();
-        let _all = tokio::time::timeout(BIND_TIMEOUT, places.acquire_many(MAX_BINDINGS as u32)).await;
+        let permits = leading.permits.clone();
+        let _all = tokio::time::timeout(BIND_TIMEOUT, permits.acquire_many(MAX_BINDINGS as u32)).await;
         drop(leading);
         tokio::time::sleep(PAUSE).await;
     }

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 /// A pod that caused a panic is retried after this time, because another object may have been at fault. The
 /// delay is long because each panic forces a relist of all objects.
-const SET_ASIDE: Duration = Duration::from_secs(300);
+const SKIP_DURATION: Duration = Duration::from_secs(300);
 
 /// What the scheduler is working on.
 pub(super) enum Subject {
@@ -61,7 +61,7 @@ impl Suspects {
 
     /// Sets the current subject aside after a panic.
     pub(super) fn blame(&mut self) {
-        self.pods.retain(|_, since| since.elapsed() < SET_ASIDE);
+        self.pods.retain(|_, since| since.elapsed() < SKIP_DURATION);
         match self.current.take() {
             Some(Subject::Change { key, uid, version }) => {
                 tracing::error!(
@@ -74,7 +74,7 @@ impl Suspects {
             Some(Subject::Pod { key, uid }) => {
                 tracing::error!(
                     pod = key,
-                    "failed to schedule a pod; skipping it for {SET_ASIDE:?}"
+                    "failed to schedule a pod; skipping it for {SKIP_DURATION:?}"
                 );
                 self.pods.insert(uid, Instant::now());
             }
@@ -85,6 +85,6 @@ impl Suspects {
     pub(super) fn has_pod(&self, uid: &str) -> bool {
         self.pods
             .get(uid)
-            .is_some_and(|since| since.elapsed() < SET_ASIDE)
+            .is_some_and(|since| since.elapsed() < SKIP_DURATION)
     }
 }

@@ -8,36 +8,36 @@ use std::sync::Arc;
 
 impl Cluster {
     /// Reserves resources on `node` for a nominated pod. Pods of lower or equal priority can't use them.
-    pub fn promise(&mut self, pod: &Arc<PodInfo>, node: &str) {
-        self.break_promise(&pod.key);
+    pub fn nominate(&mut self, pod: &Arc<PodInfo>, node: &str) {
+        self.clear_nomination(&pod.key);
         let slot = self.occupy(Arc::clone(pod), node, true);
-        self.promises.insert(pod.key.clone(), slot);
-        self.promise_ranks.insert((pod.priority, slot));
+        self.nominations.insert(pod.key.clone(), slot);
+        self.nomination_ranks.insert((pod.priority, slot));
     }
 
     /// Releases the resources reserved for a nominated pod. Does nothing if the pod isn't nominated.
-    pub fn break_promise(&mut self, key: &str) {
-        if let Some(slot) = self.promises.remove(key)
+    pub fn clear_nomination(&mut self, key: &str) {
+        if let Some(slot) = self.nominations.remove(key)
             && let Some(pod) = self.vacate(slot)
         {
-            self.promise_ranks.remove(&(pod.priority, slot));
+            self.nomination_ranks.remove(&(pod.priority, slot));
         }
     }
 
-    pub(crate) fn promised_node(&self, key: &str) -> Option<NodeSlot> {
-        let promise = self.pod(*self.promises.get(key)?)?;
-        Some(promise.node)
+    pub(crate) fn nominated_slot(&self, key: &str) -> Option<NodeSlot> {
+        let nominate = self.pod(*self.nominations.get(key)?)?;
+        Some(nominate.node)
     }
 
     /// Runs `decide` without the nominations that don't apply to `pod`: its own, and those of lower-priority pods.
-    pub(crate) fn with_promises_to_others<T>(
+    pub(crate) fn with_other_nominations<T>(
         &mut self,
         pod: &PodInfo,
         decide: impl FnOnce(&mut Self) -> T,
     ) -> T {
-        let lesser = self.promise_ranks.range(..(pod.priority, 0));
+        let lesser = self.nomination_ranks.range(..(pod.priority, 0));
         let mut lifted: Vec<PodSlot> = lesser.map(|(_, slot)| *slot).collect();
-        lifted.extend(self.promises.get(&pod.key));
+        lifted.extend(self.nominations.get(&pod.key));
         lifted.retain(|&slot| self.lift(slot));
         let decision = decide(self);
         for slot in lifted {
@@ -47,8 +47,8 @@ impl Cluster {
     }
 
     /// Runs `look` on the cluster without any nominated pods. Returns `None` if there are none.
-    pub(crate) fn without_promises<T>(&mut self, look: impl FnOnce(&Self) -> T) -> Option<T> {
-        let mut lifted: Vec<PodSlot> = self.promises.values().copied().collect();
+    pub(crate) fn without_nominations<T>(&mut self, look: impl FnOnce(&Self) -> T) -> Option<T> {
+        let mut lifted: Vec<PodSlot> = self.nominations.values().copied().collect();
         lifted.retain(|&slot| self.lift(slot));
         let seen = (!lifted.is_empty()).then(|| look(self));
         for slot in lifted {
@@ -67,7 +67,7 @@ impl Cluster {
         if !node.pods.remove(&slot) {
             return false;
         }
-        self.kinds.subtract(placed.kind, placed.node, info.terminating);
+        self.classes.subtract(placed.class, placed.node, info.terminating);
         let (total, score_total) = &mut self.totals[placed.node];
         self.requested[placed.node] = total.add(&info.requests, -1);
         self.score_requested[placed.node] = score_total.add(&info.score_requests, -1);
@@ -101,7 +101,7 @@ impl Cluster {
         if !node.pods.insert(slot) {
             return;
         }
-        self.kinds.add(placed.kind, placed.node, info.terminating);
+        self.classes.add(placed.class, placed.node, info.terminating);
         let (total, score_total) = &mut self.totals[placed.node];
         self.requested[placed.node] = total.add(&info.requests, 1);
         self.score_requested[placed.node] = score_total.add(&info.score_requests, 1);
@@ -121,7 +121,7 @@ impl Cluster {
             self.index_topology(key);
         }
         let node = self.slot_of(node);
-        let kind = self.kinds.of(&info);
+        let class = self.classes.of(&info);
         let slot = self.free_pods.pop().unwrap_or(self.pods.len());
         if slot == self.pods.len() {
             self.pods.push(None);
@@ -129,7 +129,7 @@ impl Cluster {
         self.pods[slot] = Some(PlacedPod {
             info,
             node,
-            kind,
+            class,
             assumed,
         });
         self.put_back(slot);
@@ -141,7 +141,7 @@ impl Cluster {
         self.lift(slot);
         let placed = self.pods[slot].take()?;
         self.free_pods.push(slot);
-        self.kinds.clean_up(placed.kind, placed.node);
+        self.classes.clean_up(placed.class, placed.node);
         self.release_if_unused(placed.node);
         Some(placed.info)
     }

@@ -1,7 +1,7 @@
 //! Marks a PV once a pod has run with its directory. From then on, the agent doesn't create the directory: if
 //! it is missing, data was lost, and an empty directory would hide that.
 
-use super::is_folder;
+use super::is_directory;
 use crate::action::{Action, Plan};
 use crate::object::MetaView;
 use crate::pod_state;
@@ -15,7 +15,7 @@ const USED: &str = "trireme.io/folder-used";
 
 /// Whether this is a directory volume that isn't marked as used yet.
 pub fn is_unused(volume: &PersistentVolume) -> bool {
-    is_folder(volume) && volume.metadata.annotation(USED).is_none()
+    is_directory(volume) && volume.metadata.annotation(USED).is_none()
 }
 
 /// The names of the PVCs that a running or succeeded pod has mounted.

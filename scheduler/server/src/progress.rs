@@ -6,9 +6,9 @@ use tokio::time::Instant;
 
 /// Tracks since when the scheduling loop has had work without making progress.
 #[derive(Clone, Default)]
-pub(crate) struct Pulse(Arc<Mutex<Option<Instant>>>);
+pub(crate) struct Progress(Arc<Mutex<Option<Instant>>>);
 
-impl Pulse {
+impl Progress {
     pub(crate) fn has_work(&self) {
         self.since().get_or_insert_with(Instant::now);
     }

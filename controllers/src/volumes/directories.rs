@@ -24,7 +24,7 @@ use std::sync::Arc;
 /// The provisioner's name in StorageClasses.
 pub const PROVISIONER: &str = "trireme.io/folder";
 /// The node annotation that names the parent directory of the node's volumes.
-const VOLUMES_FOLDER: &str = "trireme.io/volumes-folder";
+const VOLUMES_DIRECTORY: &str = "trireme.io/volumes-folder";
 /// The PV annotation that names the node with the volume's directory.
 const NODE: &str = "trireme.io/node";
 /// The finalizer that keeps a PV until its directory is deleted.
@@ -40,7 +40,7 @@ pub struct Observed {
 
 pub fn plan(observed: &Observed) -> Plan {
     let claim = observed.claim.as_ref();
-    let Some(class) = observed.class.as_ref().filter(|_| wants_folder(claim)) else {
+    let Some(class) = observed.class.as_ref().filter(|_| wants_directory(claim)) else {
         return Plan::nothing();
     };
     let name = format!("pvc-{}", claim.metadata.uid());
@@ -75,8 +75,8 @@ pub fn plan(observed: &Observed) -> Plan {
             .find(|node| node.metadata.name() == selected),
         None => emptiest(observed),
     };
-    let folder = node.and_then(|node| Some((node, node.metadata.annotation(VOLUMES_FOLDER)?)));
-    let Some((node, folder)) = folder else {
+    let directory = node.and_then(|node| Some((node, node.metadata.annotation(VOLUMES_DIRECTORY)?)));
+    let Some((node, directory)) = directory else {
         let elsewhere = observed.nodes.iter().any(|node| is_usable(node));
         let why = match claim.metadata.annotation(SELECTED_NODE) {
             Some(selected) => format!("node \"{selected}\" has no directory for volumes"),
@@ -90,7 +90,7 @@ pub fn plan(observed: &Observed) -> Plan {
         }
         return actions.into();
     };
-    let volume = volume(claim, class, node, &name, &format!("{folder}/{name}"));
+    let volume = volume(claim, class, node, &name, &format!("{directory}/{name}"));
     vec![
         Action::create(&volume),
         Action::record(
@@ -103,7 +103,7 @@ pub fn plan(observed: &Observed) -> Plan {
     .into()
 }
 
-fn wants_folder(claim: &PersistentVolumeClaim) -> bool {
+fn wants_directory(claim: &PersistentVolumeClaim) -> bool {
     claim.metadata.annotation(super::PROVISIONER) == Some(PROVISIONER)
         && claim.metadata.annotation(BIND_COMPLETED).is_none()
         && named_volume(claim).is_empty()
@@ -117,19 +117,19 @@ fn is_usable(node: &Node) -> bool {
         .flatten()
         .any(|condition| condition.type_ == "Ready" && condition.status == "True");
     let unschedulable = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
-    ready && !unschedulable && node.metadata.annotation(VOLUMES_FOLDER).is_some()
+    ready && !unschedulable && node.metadata.annotation(VOLUMES_DIRECTORY).is_some()
 }
 
 /// The usable node with the fewest directory volumes. It is chosen for a class with `Immediate` binding.
 fn emptiest(observed: &Observed) -> Option<&Arc<Node>> {
-    let mut folders: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut directories: BTreeMap<&str, usize> = BTreeMap::new();
     for node in observed.volumes.iter().filter_map(|volume| node_of(volume)) {
-        *folders.entry(node).or_default() += 1;
+        *directories.entry(node).or_default() += 1;
     }
     let usable = observed.nodes.iter().filter(|node| is_usable(node));
     usable.min_by_key(|node| {
         let name = node.metadata.name();
-        (folders.get(name).copied().unwrap_or(0), name.to_owned())
+        (directories.get(name).copied().unwrap_or(0), name.to_owned())
     })
 }
 
@@ -186,10 +186,10 @@ fn volume(
 
 /// The node that holds a volume's directory.
 pub fn node_of(volume: &PersistentVolume) -> Option<&str> {
-    volume.metadata.annotation(NODE).filter(|_| is_folder(volume))
+    volume.metadata.annotation(NODE).filter(|_| is_directory(volume))
 }
 
-pub fn is_folder(volume: &PersistentVolume) -> bool {
+pub fn is_directory(volume: &PersistentVolume) -> bool {
     volume.metadata.annotation(PROVISIONED_BY) == Some(PROVISIONER)
 }
 
@@ -197,8 +197,8 @@ pub fn is_folder(volume: &PersistentVolume) -> bool {
 pub fn delete(volume: &PersistentVolume, has_node: bool) -> Vec<Action> {
     let name = volume.metadata.name();
     let node = node_of(volume).filter(|_| has_node);
-    let folder = node.map(|node| Action::DeletePath(format!("/api/v1/nodes/{node}/proxy/volumes/{name}")));
-    let mut actions: Vec<Action> = folder.into_iter().chain(let_go(volume)).collect();
+    let directory = node.map(|node| Action::DeletePath(format!("/api/v1/nodes/{node}/proxy/volumes/{name}")));
+    let mut actions: Vec<Action> = directory.into_iter().chain(remove_finalizer(volume)).collect();
     if !volume.metadata.is_terminating() {
         actions.push(Action::delete(volume));
     }
@@ -206,7 +206,7 @@ pub fn delete(volume: &PersistentVolume, has_node: bool) -> Vec<Action> {
 }
 
 /// Removes the provisioner's finalizer from a PV, if it has it.
-pub fn let_go(volume: &PersistentVolume) -> Option<Action> {
+pub fn remove_finalizer(volume: &PersistentVolume) -> Option<Action> {
     volume.metadata.has_finalizer(FINALIZER).then(|| {
         let mut finalizers = volume.metadata.finalizers.clone().unwrap_or_default();
         finalizers.retain(|finalizer| finalizer != FINALIZER);
@@ -214,7 +214,7 @@ pub fn let_go(volume: &PersistentVolume) -> Option<Action> {
     })
 }
 
-pub struct FolderProvisioner {
+pub struct DirectoryProvisioner {
     claims: Cache<PersistentVolumeClaim>,
     volumes: Cache<PersistentVolume>,
     classes: Cache<StorageClass>,
@@ -222,7 +222,7 @@ pub struct FolderProvisioner {
     pods: Cache<Pod>,
 }
 
-impl FolderProvisioner {
+impl DirectoryProvisioner {
     pub fn new(informers: &Informers) -> Self {
         Self {
             claims: informers.of(),
@@ -234,7 +234,7 @@ impl FolderProvisioner {
     }
 }
 
-impl Controller for FolderProvisioner {
+impl Controller for DirectoryProvisioner {
     fn name(&self) -> &'static str {
         "folder-provisioner-controller"
     }
@@ -263,14 +263,14 @@ impl Controller for FolderProvisioner {
         });
         let claims = self.claims.clone();
         watches.on(&self.nodes, move |change| {
-            let folder = |node: &Option<Arc<Node>>| {
+            let directory = |node: &Option<Arc<Node>>| {
                 let node = node.as_ref()?;
-                Some(node.metadata.annotation(VOLUMES_FOLDER)?.to_owned())
+                Some(node.metadata.annotation(VOLUMES_DIRECTORY)?.to_owned())
             };
-            if folder(&change.old) == folder(&change.new) {
+            if directory(&change.old) == directory(&change.new) {
                 return Vec::new();
             }
-            let waiting = claims.list().into_iter().filter(|claim| wants_folder(claim));
+            let waiting = claims.list().into_iter().filter(|claim| wants_directory(claim));
             waiting.map(|claim| Key::of(&claim.metadata)).collect()
         });
     }

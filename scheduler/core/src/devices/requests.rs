@@ -12,7 +12,7 @@ const MOST_PREFERRED: usize = 8;
 
 /// A claim that isn't allocated yet.
 #[derive(Debug)]
-pub(super) struct Wanted<'a> {
+pub(super) struct PendingClaim<'a> {
     /// The claim's `namespace/name`.
     pub(super) key: String,
     pub(super) claim: &'a ResourceClaim,
@@ -22,11 +22,11 @@ pub(super) struct Wanted<'a> {
 /// A device request with its alternatives in order of preference. Most requests have only one.
 #[derive(Debug)]
 pub(super) struct Request<'a> {
-    pub(super) options: Vec<Want<'a>>,
+    pub(super) options: Vec<Alternative<'a>>,
 }
 
 #[derive(Debug)]
-pub(super) struct Want<'a> {
+pub(super) struct Alternative<'a> {
     /// The name in allocation results: `gpu`, or `gpu/large` for a subrequest.
     pub(super) name: String,
     pub(super) class: &'a DeviceClass,
@@ -44,7 +44,7 @@ pub(super) enum Amount {
     Exactly(usize),
 }
 
-impl<'a> Wanted<'a> {
+impl<'a> PendingClaim<'a> {
     /// # Errors
     /// Fails if a request names a missing device class, or has an unknown type or allocation mode.
     pub(super) fn new(
@@ -73,7 +73,7 @@ impl<'a> Wanted<'a> {
                         ));
                     }
                 };
-                Ok(Want {
+                Ok(Alternative {
                     name: option.name,
                     class,
                     selectors: option.selectors,
@@ -83,7 +83,7 @@ impl<'a> Wanted<'a> {
                     capacity: option.capacity,
                 })
             });
-            let options: Vec<Want<'_>> = options.collect::<Result<_, _>>()?;
+            let options: Vec<Alternative<'_>> = options.collect::<Result<_, _>>()?;
             if options.is_empty() {
                 return Err(format!(
                     "resource claim {key}, request {}: unknown request type",
@@ -126,7 +126,7 @@ impl<'a> Wanted<'a> {
     }
 }
 
-impl<'a> Want<'a> {
+impl<'a> Alternative<'a> {
     /// The CEL expressions of the class, then of the request. Each comes with its class, if any, and its
     /// index, for error messages.
     pub(super) fn selectors(&self) -> impl Iterator<Item = (Option<&'a DeviceClass>, usize, &'a str)> {
@@ -172,7 +172,7 @@ fn requests(claim: &ResourceClaim) -> impl Iterator<Item = &DeviceRequest> {
 }
 
 /// The fields that an exact request and a subrequest have in common.
-struct Asked<'a> {
+struct RequestFields<'a> {
     name: String,
     class: &'a str,
     mode: Option<&'a str>,
@@ -183,8 +183,8 @@ struct Asked<'a> {
     capacity: Option<&'a CapacityRequirements>,
 }
 
-fn options(request: &DeviceRequest) -> impl Iterator<Item = Asked<'_>> {
-    let exact = request.exactly.iter().map(|exact| Asked {
+fn options(request: &DeviceRequest) -> impl Iterator<Item = RequestFields<'_>> {
+    let exact = request.exactly.iter().map(|exact| RequestFields {
         name: request.name.clone(),
         class: &exact.device_class_name,
         mode: exact.allocation_mode.as_deref(),
@@ -195,7 +195,7 @@ fn options(request: &DeviceRequest) -> impl Iterator<Item = Asked<'_>> {
         capacity: exact.capacity.as_ref(),
     });
     let alternatives = request.first_available.iter().flatten();
-    exact.chain(alternatives.map(|one| Asked {
+    exact.chain(alternatives.map(|one| RequestFields {
         name: format!("{}/{}", request.name, one.name),
         class: &one.device_class_name,
         mode: one.allocation_mode.as_deref(),

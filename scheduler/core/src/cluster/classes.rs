@@ -9,29 +9,29 @@ use crate::selector::Labels;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub(crate) type KindId = usize;
+pub(crate) type ClassId = usize;
 
 #[derive(Debug, Default)]
-pub(crate) struct Kinds {
-    kinds: Vec<Kind>,
-    ids: BTreeMap<Arc<Likeness>, KindId>,
-    free: Vec<KindId>,
-    by_namespace: BTreeMap<String, BTreeSet<KindId>>,
+pub(crate) struct PodClasses {
+    classes: Vec<PodClass>,
+    ids: BTreeMap<Arc<ClassKey>, ClassId>,
+    free: Vec<ClassId>,
+    by_namespace: BTreeMap<String, BTreeSet<ClassId>>,
     /// The classes that have inter-pod affinity terms. Only these affect a new pod without terms of its own.
-    with_affinity: BTreeSet<KindId>,
+    with_affinity: BTreeSet<ClassId>,
 }
 
 /// The properties that all pods of an equivalence class share.
 #[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Likeness {
+pub(crate) struct ClassKey {
     pub(crate) namespace: String,
     pub(crate) labels: Labels,
     pub(crate) affinity: PodAffinity,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Kind {
-    pub(crate) like: Arc<Likeness>,
+pub(crate) struct PodClass {
+    pub(crate) key: Arc<ClassKey>,
     /// The class's pod counts per node, sorted by slot. An entry stays at zero while its pods are temporarily removed.
     nodes: Vec<OnNode>,
 }
@@ -50,29 +50,29 @@ impl OnNode {
     }
 }
 
-impl Kind {
+impl PodClass {
     /// The nodes that have pods of this class.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = &OnNode> {
         self.nodes.iter().filter(|on| on.pods > 0)
     }
 }
 
-impl Kinds {
+impl PodClasses {
     /// Returns the pod's equivalence class, creating an empty one if needed.
-    pub(super) fn of(&mut self, pod: &PodInfo) -> KindId {
-        let like = Likeness {
+    pub(super) fn of(&mut self, pod: &PodInfo) -> ClassId {
+        let key = ClassKey {
             namespace: pod.namespace.clone(),
             labels: pod.labels.clone(),
             affinity: pod.affinity.clone(),
         };
-        match self.ids.get(&like) {
+        match self.ids.get(&key) {
             Some(&id) => id,
-            None => self.insert(like),
+            None => self.insert(key),
         }
     }
 
-    pub(super) fn add(&mut self, id: KindId, node: NodeSlot, terminating: bool) {
-        let nodes = &mut self.kinds[id].nodes;
+    pub(super) fn add(&mut self, id: ClassId, node: NodeSlot, terminating: bool) {
+        let nodes = &mut self.classes[id].nodes;
         let terminating = u32::from(terminating);
         match nodes.binary_search_by_key(&node, |on| on.node) {
             Ok(index) => {
@@ -90,8 +90,8 @@ impl Kinds {
         }
     }
 
-    pub(super) fn subtract(&mut self, id: KindId, node: NodeSlot, terminating: bool) {
-        let nodes = &mut self.kinds[id].nodes;
+    pub(super) fn subtract(&mut self, id: ClassId, node: NodeSlot, terminating: bool) {
+        let nodes = &mut self.classes[id].nodes;
         if let Ok(index) = nodes.binary_search_by_key(&node, |on| on.node) {
             nodes[index].pods -= 1;
             nodes[index].terminating -= u32::from(terminating);
@@ -99,20 +99,20 @@ impl Kinds {
     }
 
     /// Removes the class's entry for `node` if it has no pods left, and the class itself if that was its last entry.
-    pub(super) fn clean_up(&mut self, id: KindId, node: NodeSlot) {
-        let nodes = &mut self.kinds[id].nodes;
+    pub(super) fn clean_up(&mut self, id: ClassId, node: NodeSlot) {
+        let nodes = &mut self.classes[id].nodes;
         if let Ok(index) = nodes.binary_search_by_key(&node, |on| on.node)
             && nodes[index].pods == 0
         {
             nodes.remove(index);
         }
         if nodes.is_empty() {
-            let kind = std::mem::take(&mut self.kinds[id]);
-            self.ids.remove(&kind.like);
-            if let Some(ids) = self.by_namespace.get_mut(&kind.like.namespace) {
+            let class = std::mem::take(&mut self.classes[id]);
+            self.ids.remove(&class.key);
+            if let Some(ids) = self.by_namespace.get_mut(&class.key.namespace) {
                 ids.remove(&id);
                 if ids.is_empty() {
-                    self.by_namespace.remove(&kind.like.namespace);
+                    self.by_namespace.remove(&class.key.namespace);
                 }
             }
             self.with_affinity.remove(&id);
@@ -120,34 +120,34 @@ impl Kinds {
         }
     }
 
-    pub(crate) fn in_namespace(&self, namespace: &str) -> impl Iterator<Item = &Kind> {
+    pub(crate) fn in_namespace(&self, namespace: &str) -> impl Iterator<Item = &PodClass> {
         let ids = self.by_namespace.get(namespace);
-        ids.into_iter().flatten().map(|&id| &self.kinds[id])
+        ids.into_iter().flatten().map(|&id| &self.classes[id])
     }
 
-    pub(crate) fn all(&self) -> impl Iterator<Item = &Kind> {
-        self.ids.values().map(|&id| &self.kinds[id])
+    pub(crate) fn all(&self) -> impl Iterator<Item = &PodClass> {
+        self.ids.values().map(|&id| &self.classes[id])
     }
 
-    pub(crate) fn with_affinity(&self) -> impl Iterator<Item = &Kind> {
-        self.with_affinity.iter().map(|&id| &self.kinds[id])
+    pub(crate) fn with_affinity(&self) -> impl Iterator<Item = &PodClass> {
+        self.with_affinity.iter().map(|&id| &self.classes[id])
     }
 
-    fn insert(&mut self, like: Likeness) -> KindId {
-        let id = self.free.pop().unwrap_or(self.kinds.len());
-        if id == self.kinds.len() {
-            self.kinds.push(Kind::default());
+    fn insert(&mut self, key: ClassKey) -> ClassId {
+        let id = self.free.pop().unwrap_or(self.classes.len());
+        if id == self.classes.len() {
+            self.classes.push(PodClass::default());
         }
         self.by_namespace
-            .entry(like.namespace.clone())
+            .entry(key.namespace.clone())
             .or_default()
             .insert(id);
-        if !like.affinity.is_empty() {
+        if !key.affinity.is_empty() {
             self.with_affinity.insert(id);
         }
-        let like = Arc::new(like);
-        self.kinds[id].like = Arc::clone(&like);
-        self.ids.insert(like, id);
+        let key = Arc::new(key);
+        self.classes[id].key = Arc::clone(&key);
+        self.ids.insert(key, id);
         id
     }
 }

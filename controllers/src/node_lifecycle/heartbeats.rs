@@ -1,0 +1,248 @@
+//! Tracks when each node last sent a heartbeat.
+//!
+//! Invariants:
+//! - Times come from this process's monotonic clock, so that a jump of the wall clock makes no node look dead.
+//! - Only a new heartbeat counts. Seeing the same lease again, as a new leader does, changes nothing.
+//! - Silence only counts while this process could have received heartbeats. After a gap without any from any node, the
+//!   first heartbeat gives all nodes a new grace period. Upstream applies this rule at the end of a full disruption
+//!   (`handleDisruption`, 1.36). Here it also covers a paused process and interrupted watches.
+//! - Leases have their own watch. While it delivers no node lease, a status update of one node counts for all.
+//! - Leaders renew leases too. While no lease at all changes, the store may be unwritable, so no node counts as silent.
+
+use jiff::Timestamp;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// If no lease changes for this long, the store is assumed to be stalled. Leaders renew theirs at least twice
+/// in this time.
+const STALL_THRESHOLD: Duration = Duration::from_secs(6);
+
+/// A lease renewal or status update from a node's agent, with the agent's timestamp.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Heartbeat {
+    Lease(Option<Timestamp>),
+    Status(Option<Timestamp>),
+}
+
+#[derive(Default)]
+struct NodeRecord {
+    at: Duration,
+    /// The duration of the node's lease.
+    lease_duration: Duration,
+    lease: Option<Heartbeat>,
+    status: Option<Heartbeat>,
+}
+
+pub struct Heartbeats {
+    last_seen: BTreeMap<String, NodeRecord>,
+    /// When the last heartbeat from any node arrived.
+    last: Duration,
+    /// When any node last renewed its lease, and when any last wrote its status.
+    lease: Option<Duration>,
+    status: Duration,
+    /// When a lease that isn't a node's was last renewed.
+    other_lease: Option<Duration>,
+    /// When the nodes were last checked.
+    checked: Option<Duration>,
+    /// The longest expected time without a heartbeat from any node in a healthy cluster.
+    gap: Duration,
+}
+
+impl Heartbeats {
+    /// `gap` should be several renewal intervals, and shorter than the grace period.
+    pub fn new(gap: Duration) -> Self {
+        Self {
+            last_seen: BTreeMap::new(),
+            last: Duration::ZERO,
+            lease: None,
+            status: Duration::ZERO,
+            other_lease: None,
+            checked: None,
+            gap,
+        }
+    }
+
+    /// Records a heartbeat, unless it repeats the node's last one. `at` is the time since the process started.
+    pub fn observe(&mut self, node: &str, heartbeat: Heartbeat, at: Duration) {
+        let last_seen = self.last_seen.entry(node.to_owned()).or_default();
+        let slot = match heartbeat {
+            Heartbeat::Lease(_) => &mut last_seen.lease,
+            Heartbeat::Status(_) => &mut last_seen.status,
+        };
+        if slot.replace(heartbeat) == Some(heartbeat) {
+            return;
+        }
+        last_seen.at = at;
+        match heartbeat {
+            Heartbeat::Lease(_) => self.lease = Some(at),
+            Heartbeat::Status(_) => self.status = at,
+        }
+        // A node with a long lease renews it rarely, so such a pause doesn't mean that this process missed heartbeats.
+        if at.saturating_sub(self.last) > self.gap.max(last_seen.lease_duration / 2) {
+            self.reset_grace_periods(at);
+        }
+        self.last = at;
+    }
+
+    /// Records the duration of a node's lease.
+    pub fn set_lease_duration(&mut self, node: &str, duration: Duration) {
+        self.last_seen.entry(node.to_owned()).or_default().lease_duration = duration;
+    }
+
+    /// Records the renewal of a lease other than a node's, which proves that the store accepts writes.
+    pub fn observe_other_lease(&mut self, at: Duration) {
+        self.reset_after_stall(at);
+        self.other_lease = Some(at);
+    }
+
+    fn reset_after_stall(&mut self, at: Duration) {
+        let written = self.other_lease.map(|other_lease| other_lease.max(self.last));
+        if written.is_some_and(|written| at.saturating_sub(written) > self.gap.max(STALL_THRESHOLD)) {
+            self.reset_grace_periods(at);
+        }
+    }
+
+    /// Gives every known node a new grace period.
+    pub fn reset_grace_periods(&mut self, at: Duration) {
+        for last_seen in self.last_seen.values_mut() {
+            last_seen.at = at;
+        }
+    }
+
+    pub fn forget(&mut self, node: &str) {
+        self.last_seen.remove(node);
+    }
+
+    /// Returns the time of each node's last heartbeat. If this process hasn't been checking continuously (it
+    /// was a standby, or the API server was down) and no heartbeats arrive, all nodes get a new grace period.
+    pub fn check(&mut self, at: Duration) -> BTreeMap<String, Duration> {
+        let away = self
+            .checked
+            .is_none_or(|checked| at.saturating_sub(checked) > self.gap / 2);
+        if away && at.saturating_sub(self.last) > self.gap {
+            self.reset_grace_periods(at);
+        }
+        self.checked = Some(at);
+        self.reset_after_stall(at);
+        if self
+            .lease
+            .is_some_and(|lease| at.saturating_sub(lease) > self.gap)
+        {
+            for last_seen in self.last_seen.values_mut() {
+                last_seen.at = last_seen.at.max(self.status);
+            }
+        }
+        let last_seen = self.last_seen.iter();
+        last_seen
+            .map(|(node, last_seen)| (node.clone(), last_seen.at))
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Heartbeat, Heartbeats};
+    use jiff::Timestamp;
+    use std::time::Duration;
+
+    const GAP: Duration = Duration::from_secs(6);
+
+    fn at(seconds: u64) -> Duration {
+        Duration::from_secs(seconds)
+    }
+
+    fn renewed(seconds: i64) -> Heartbeat {
+        Heartbeat::Lease(Timestamp::from_second(seconds).ok())
+    }
+
+    #[test]
+    fn a_node_is_silent_while_others_are_heard() {
+        let mut heartbeats = Heartbeats::new(GAP);
+        heartbeats.observe("lost", renewed(0), at(0));
+        for second in (0..30).step_by(3) {
+            heartbeats.observe("well", renewed(second.try_into().unwrap()), at(second));
+        }
+        // A new leader receives everything again.
+        heartbeats.observe("lost", renewed(0), at(28));
+        let last_seen = heartbeats.check(at(28));
+        assert_eq!((last_seen["lost"], last_seen["well"]), (at(0), at(27)));
+    }
+
+    #[test]
+    fn status_and_lease_are_signs_of_their_own() {
+        let mut heartbeats = Heartbeats::new(GAP);
+        heartbeats.observe("a", renewed(1), at(1));
+        heartbeats.observe("a", Heartbeat::Status(None), at(2));
+        assert_eq!(heartbeats.check(at(2))["a"], at(2));
+        heartbeats.observe("a", Heartbeat::Status(None), at(3));
+        assert_eq!(heartbeats.check(at(3))["a"], at(2));
+    }
+
+    #[test]
+    fn a_status_counts_for_all_while_the_watch_of_leases_stands_still() {
+        let mut heartbeats = Heartbeats::new(GAP);
+        heartbeats.observe("a", renewed(0), at(0));
+        heartbeats.observe("b", Heartbeat::Status(None), at(5));
+        assert_eq!(heartbeats.check(at(6))["a"], at(0));
+        heartbeats.observe("b", Heartbeat::Status(Timestamp::from_second(9).ok()), at(9));
+        assert_eq!(heartbeats.check(at(10))["a"], at(9));
+    }
+
+    #[test]
+    fn after_a_time_without_any_sign_all_nodes_count_as_heard_of() {
+        let mut heartbeats = Heartbeats::new(GAP);
+        for node in ["a", "b", "c"] {
+            heartbeats.observe(node, renewed(1), at(1));
+        }
+        // The process was paused, or the API server was away.
+        heartbeats.observe("a", renewed(40), at(40));
+        assert!(
+            heartbeats
+                .check(at(40))
+                .values()
+                .all(|last_seen| *last_seen == at(40))
+        );
+        // From here on, silence counts again.
+        heartbeats.observe("a", renewed(43), at(43));
+        assert_eq!(heartbeats.check(at(43))["b"], at(40));
+    }
+
+    #[test]
+    fn nobody_is_silent_while_the_store_takes_no_writes() {
+        let silence = |store_works: bool| {
+            let mut heartbeats = Heartbeats::new(GAP);
+            heartbeats.observe("a", renewed(0), at(0));
+            let silences = (0..30).map(|second| {
+                if second % 3 == 0 && (store_works || second <= 3) {
+                    heartbeats.observe_other_lease(at(second));
+                }
+                at(second) - heartbeats.check(at(second))["a"]
+            });
+            silences.max()
+        };
+        assert_eq!((silence(true), silence(false)), (Some(at(29)), Some(at(9))));
+    }
+
+    #[test]
+    fn the_pauses_of_a_kubelet_do_not_hide_the_silence_of_another_node() {
+        let mut heartbeats = Heartbeats::new(GAP);
+        heartbeats.observe("lost", renewed(0), at(0));
+        heartbeats.set_lease_duration("kubelet", at(40));
+        for second in [10, 20, 30] {
+            heartbeats.observe("kubelet", renewed(second.try_into().unwrap()), at(second));
+        }
+        assert_eq!(heartbeats.check(at(30))["lost"], at(0));
+    }
+
+    #[test]
+    fn a_leader_that_was_away_and_heard_nothing_grants_fresh_grace_before_the_first_sign() {
+        let mut heartbeats = Heartbeats::new(GAP);
+        heartbeats.observe("a", renewed(1), at(1));
+        assert_eq!(heartbeats.check(at(2))["a"], at(1));
+        assert_eq!(heartbeats.check(at(30))["a"], at(30));
+        // A process that has checked continuously knows that the nodes are silent.
+        for second in 31..60 {
+            assert_eq!(heartbeats.check(at(second))["a"], at(30));
+        }
+    }
+}
