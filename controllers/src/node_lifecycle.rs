@@ -162,6 +162,12 @@ impl Controller for NodeLifecycleController {
             lock(&self.heartbeats).reset_grace_periods(at);
         }
         state.was_fully_disrupted = decision.is_fully_disrupted;
+        for eviction in decision.evicting.values() {
+            tracing::warn!(
+                node = eviction.node,
+                "giving up on a node that isn't ready; tainting it to evict its pods"
+            );
+        }
         state.evicted.extend(decision.evicting);
         let mut plan = decision.plan;
         // Record these events first, because they aren't generated again if a later action fails.

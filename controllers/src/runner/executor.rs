@@ -319,6 +319,7 @@ impl Executor {
     }
 
     fn record(&self, event: &Event) {
+        log_disruption(event);
         let kind = if event.warning {
             EventKind::Warning
         } else {
@@ -330,6 +331,27 @@ impl Executor {
             event.reason.clone(),
             event.message.chars().take(MAX_MESSAGE_CHARS).collect::<String>(),
         );
+    }
+}
+
+/// Logs the events about lost nodes and evicted pods, because operators need them after the events have expired.
+fn log_disruption(event: &Event) {
+    let object = &event.regarding;
+    let key = Key::new(
+        object.namespace.as_deref().unwrap_or_default(),
+        object.name.as_deref().unwrap_or_default(),
+    );
+    match (object.kind.as_deref(), &*event.reason) {
+        (Some("Node"), "NodeNotReady") => {
+            tracing::warn!(node = %key, "a node stopped sending heartbeats; marked it as unreachable");
+        }
+        (Some("Pod"), "TaintManagerEviction") => {
+            tracing::info!(pod = %key, "evicting a pod because its node has a NoExecute taint");
+        }
+        (Some("Pod"), "DeviceTaintManagerEviction") => {
+            tracing::info!(pod = %key, "evicting a pod because its device has a NoExecute taint");
+        }
+        _ => {}
     }
 }
 

@@ -281,15 +281,20 @@ impl Leading {
                     .event(reference(pod), EventKind::Normal, "Scheduled", message);
             }
             Outcome::Failed(message) => {
-                tracing::debug!(
-                    pod = pod.key,
-                    node = binding.node,
-                    message,
-                    "failed to bind a pod"
-                );
                 if !waits {
+                    tracing::debug!(
+                        pod = pod.key,
+                        error = message,
+                        "failed to bind a pod that no longer waits"
+                    );
                     return;
                 }
+                tracing::warn!(
+                    pod = pod.key,
+                    node = binding.node,
+                    error = message,
+                    "failed to bind a pod; it will be scheduled again"
+                );
                 self.cluster.forget(&pod.key);
                 if let Some((pod, node)) = self.nominated.get(&pod.key) {
                     self.cluster.nominate(pod, node);
