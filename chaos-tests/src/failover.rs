@@ -18,12 +18,12 @@ use std::time::Duration;
 
 /// A fault that ended this long ago no longer has any effect.
 const SETTLED: Duration = Duration::from_secs(5);
-/// After a fault that counts, nothing else happens to the control plane for this long. The goal is 2 s.
+/// A fault is only measured if no other one hits the control plane for this long afterwards. The failover goal is 2 s.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How long a machine must be away: longer than a lease lasts, so that another leader takes over, and longer than a
-/// restart takes, so that clients notice.
+/// How long a machine must be down for its fault to be measured: longer than a lease lasts, so that another
+/// leader takes over, and longer than a restart takes, so that clients notice.
 const AWAY: Duration = Duration::from_secs(3);
-/// How long a node must be away, with everything else working: longer than the goal of 20 s.
+/// How long a node must be down, with everything else working, to be measured. This exceeds the goal of 20 s.
 const NODE_AWAY: Duration = Duration::from_secs(22);
 /// Changes that the store had accepted just before a fault are reported within this time after it.
 const ON_ITS_WAY: Duration = Duration::from_millis(50);
@@ -45,7 +45,7 @@ impl Lost<'_> {
     }
 }
 
-/// The failover times of a world, by what was lost.
+/// The failover times of a simulation run, by what was lost.
 pub(crate) fn measure(changes: &[Change], incidents: &[Incident], machines: &[Machine]) -> Failovers {
     let mut found = Failovers::default();
     let nodes = machines.iter().filter(|machine| machine.roles == [Role::Agent]);

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 /// How long a container takes to stop. Shorter than the grace period that users specify.
 const STOP: Duration = Duration::from_millis(600);
-/// If a role can't start yet, because another one on the machine doesn't answer, it is started again after this time.
+/// A role that can't start, because another one on the machine doesn't respond yet, is restarted after this time.
 const RESTART: Duration = Duration::from_millis(500);
 
 /// All nodes together have at least this many CPUs: what three Deployments of five pods during a roll-out and two
@@ -35,7 +35,7 @@ const FEW_PROCESSORS: u32 = 4;
 pub(crate) struct NodeHardware {
     pub(crate) runtime: Arc<FakeRuntime>,
     host: Arc<FakeHost>,
-    /// Deviation of the whole machine's clock.
+    /// The skew of the machine's clock.
     pub(crate) skew: Skew,
     pub(crate) terminator: Terminator,
 }
@@ -67,9 +67,9 @@ pub(crate) struct Hardware {
     pub(crate) machine: Machine,
     pub(crate) directory: Arc<Directory>,
     pub(crate) disk: MemoryDisk,
-    /// The duration of a sync.
+    /// The simulated duration of an fsync.
     pub(crate) sync: Duration,
-    /// The cluster of the member on this machine, if it had one at its start. The API server uses no other.
+    /// The cluster id of this machine's store member, if it had one at startup. The API server is pinned to it.
     pub(crate) store_cluster: Rc<Cell<Option<u64>>>,
     pub(crate) node: NodeHardware,
     pub(crate) signing_key_pem: Arc<str>,

@@ -25,8 +25,8 @@ impl Directory {
         }
     }
 
-    /// Everyone has the same rights as in an installation: only those given by the objects that the API server
-    /// creates at start-up.
+    /// Everyone has the same permissions as in an installation: only those given by the objects that the API
+    /// server creates at start-up.
     pub(crate) fn static_tokens(&self) -> BTreeMap<String, StaticUser> {
         let user = |name: &str, group: &str| StaticUser {
             name: name.to_owned(),
@@ -77,7 +77,7 @@ impl Directory {
         self.apis.iter().map(|api| format!("{api}:6443")).collect()
     }
 
-    /// For the API server on `machine`. It asks the member in its own process first, if there is one.
+    /// The store addresses for the API server on `machine`. The member in its own process, if any, comes first.
     pub(crate) fn store_addresses(&self, machine: &str) -> Vec<String> {
         let mut stores = self.stores.clone();
         stores.sort_by_key(|store| *store != machine);

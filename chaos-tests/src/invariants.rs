@@ -1,4 +1,4 @@
-//! What must hold at every revision of the cluster's state. Each promise has a file that names its source.
+//! The invariants that must hold at every revision of the cluster's state. Each one has a file that names its source.
 //!
 //! The state is read from the store's history, revision by revision.
 
@@ -25,7 +25,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Where the store keeps the objects of each kind.
+/// The store's key prefixes for each kind.
 pub const PODS: &str = "/registry/pods/";
 pub const NODES: &str = "/registry/nodes/";
 pub const CONFIG_MAPS: &str = "/registry/configmaps/";
@@ -73,19 +73,19 @@ pub fn changes(chronicle: &Chronicle) -> Vec<Change> {
     changes
 }
 
-/// Faults that excuse a cluster from some promises.
+/// Faults that exempt a cluster from some invariants.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Excuses {
     /// When pods may first have been lost with their nodes.
     pub nodes_hit_at: Option<Duration>,
     /// When the first fault happened.
     pub troubled_at: Option<Duration>,
-    /// Timestamps in objects can't be compared.
+    /// Whether clocks were skewed, so that timestamps in objects can't be compared.
     pub clocks_were_wrong: bool,
 }
 
 /// # Errors
-/// The first broken promise.
+/// Returns the first violated invariant.
 pub fn check(changes: &[Change], sessions: &[Session], excuses: Excuses) -> Result<(), Violation> {
     identity::check(changes)?;
     binding::check(changes)?;
@@ -102,12 +102,12 @@ pub fn check(changes: &[Change], sessions: &[Session], excuses: Excuses) -> Resu
     Ok(())
 }
 
-/// The objects of a folder, updated change by change.
+/// The objects under a key prefix, updated change by change.
 #[derive(Default)]
 pub(crate) struct Objects(pub(crate) BTreeMap<String, Value>);
 
 impl Objects {
-    /// The objects of `folder` after `changes`.
+    /// The objects under the key prefix `folder` after `changes`.
     pub(crate) fn of<'a>(changes: impl IntoIterator<Item = &'a Change>, folder: &str) -> Self {
         let mut objects = Self::default();
         for change in changes.into_iter().filter(|change| change.is_of(folder)) {

@@ -1,12 +1,12 @@
-//! Simulations of whole clusters in every topology: the components are real, while network, clock, disk, randomness
-//! and container runtime are simulated. The store alone has its own, cheaper simulation in `chaos-store`, whose
-//! faults, recorders and runner are also used here.
+//! Simulations of whole clusters in every topology: the components are real, while network, clock, disk,
+//! randomness and container runtime are simulated. The store alone has its own, cheaper simulation in
+//! `chaos-store`, whose faults, recorders and runner are also used here.
 //!
-//! Users, observer and invariants know nothing about the simulation. `chaos-processes` uses them with clusters of
-//! real processes.
+//! Users, observer and invariants know nothing about the simulation. `chaos-processes` uses them with
+//! clusters of real processes.
 //!
-//! One seed determines everything. A world must run in its own process, because tokio's task ids are global and
-//! determine the order of drops in a crash.
+//! One seed determines everything. A simulation run (a "world") must run in its own process, because tokio's
+//! task ids are global and determine the order of drops in a crash.
 //!
 //! Simulated clusters use plain TCP and static tokens, because TLS takes randomness from the operating system.
 

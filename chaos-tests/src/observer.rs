@@ -1,5 +1,5 @@
-//! An outside observer of the cluster. It records what the store contains, revision by revision, and checks at the end
-//! whether everything is as the users want it.
+//! An outside observer of the cluster. It records what the store contains, revision by revision, and checks
+//! at the end whether the cluster has reached the users' desired state.
 
 use crate::users::{DesiredStates, Wanted};
 use anyhow::{Context as _, ensure};
@@ -20,8 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 const LOOK: Duration = Duration::from_millis(400);
 const CALL: Duration = Duration::from_secs(5);
-/// A condition that isn't met by then counts as broken. Longer than any failover and any back-off that faults of this
-/// length can cause.
+/// The time within which a condition must be met. It exceeds any failover and backoff that these faults can cause.
 const BOUND: Duration = Duration::from_secs(150);
 
 /// How to reach the cluster.

@@ -1,4 +1,4 @@
-//! The options of a world. The seed determines all of them, and each can be set by hand.
+//! The options of a simulation run. The seed determines all of them, and each can be overridden.
 
 use crate::recovery::{self, Recovery};
 use crate::topology::{Machine, Topology};
@@ -37,13 +37,13 @@ pub struct Options {
     pub workload: Workload,
     /// Users whose calls are all compared with what was stored.
     pub editors: usize,
-    /// Replaces faults and users. No seed has one.
+    /// A disaster recovery scenario that replaces faults and users. It is never chosen by a seed.
     pub recovery: Option<Recovery>,
 }
 
 impl Options {
-    /// What `seed` determines for a topology. Some worlds leave out whole kinds of faults, because a frequent fault
-    /// can hide the effects of another one (swarm testing).
+    /// Derives the options for a topology from `seed`. Some worlds leave out whole kinds of faults, because a
+    /// frequent fault can hide the effects of another one (swarm testing).
     pub fn of_seed(seed: u64, topology: Topology, nodes: usize) -> Self {
         let random = Random::seeded(seed ^ 0x517c_c1b7_2722_0a95);
         let one_of = |choices: &[u64]| one_of(&random, choices);

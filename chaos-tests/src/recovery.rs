@@ -19,7 +19,7 @@ use std::time::Duration;
 use support::Random;
 use support::sim::Skew;
 
-/// Longer than all steps of the operator together. A world that takes longer hangs.
+/// The time limit of a run, longer than all steps of the operator together. A run that exceeds it has hung.
 const LIMIT: Duration = Duration::from_secs(1_800);
 const OPERATOR: &str = "operator";
 
@@ -51,7 +51,7 @@ pub(crate) fn run(options: &Options, recovery: Recovery) -> Summary {
     let (directory, exits) = (Arc::new(Directory::new(&machines)), Exits::default());
     let hardware = populate(&mut sim, (&seeds, &terrain), &machines, &directory, &exits);
     let site = Rc::new(Site::new(hardware, directory, exits));
-    // The operator runs the recovery, so it has the world's bug.
+    // The operator runs the recovery code, so its environment has the injected bug too.
     let env = seeds.boots(&Skew::default())();
     let operator = Operator::new(env, Random::seeded(options.seed), Rc::clone(&site));
     let (sender, mut outcome) = tokio::sync::oneshot::channel();

@@ -59,7 +59,7 @@ impl DesiredStates {
     }
 }
 
-/// A user before it enters the world.
+/// A user's configuration, before its client is created.
 pub struct Identity {
     pub name: String,
     pub env: Env,
@@ -70,7 +70,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Clients can only be created inside the world, whether it is simulated or not.
+    /// Creates the user's client. This must happen inside the simulation, if there is one.
     pub fn enter(self) -> User {
         User {
             name: self.name,
@@ -101,7 +101,7 @@ impl User {
         }
     }
 
-    /// Repeats a request until it succeeds or nobody looks any more. The request must be idempotent, because a
+    /// Repeats a request until it succeeds or the run ends. The request must be idempotent, because a
     /// response may have been lost.
     async fn retry(&self, what: &str, ask: impl AsyncFn() -> anyhow::Result<()>) {
         while self.board.stage() < Stage::Done {
@@ -115,7 +115,7 @@ impl User {
     }
 }
 
-/// A call that takes longer is given up.
+/// The timeout of one call.
 fn call_limit() -> Duration {
     chaos_store::patience(Duration::from_secs(4), 3)
 }

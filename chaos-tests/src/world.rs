@@ -1,4 +1,4 @@
-//! Builds a world from its options, runs it through faults and recovery, and checks its history.
+//! Builds a simulated cluster from its options, runs it through faults and recovery, and checks its history.
 
 use crate::failover;
 use crate::final_state;
@@ -25,14 +25,14 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use turmoil::Sim;
 
-/// A new cluster must be up by then.
+/// The time within which a new cluster must be up.
 const COMES_UP: Duration = Duration::from_secs(60);
 /// Users continue for this long after the last fault.
 const AFTERMATH: Duration = Duration::from_secs(5);
-/// Longer than all conditions of the observer together. A world that takes longer hangs.
+/// The time limit of a run, longer than all waits of the observer together. A run that exceeds it has hung.
 const LIMIT: Duration = Duration::from_secs(1_800);
-/// After slow answers, an API server waits up to 24 s instead of 8 s before it gives up the store (`ARCHITECTURE.md`, "A
-/// cache without its source serves nothing").
+/// After slow responses, an API server waits up to 24 s instead of 8 s before it gives up on the store
+/// (`ARCHITECTURE.md`, "A cache without its source serves nothing").
 const AFTER_SLOW_ANSWERS: Duration = Duration::from_secs(16);
 /// The nodes' runtimes are compared every so many steps.
 const COMPARE_EVERY: u64 = 50;
@@ -324,7 +324,7 @@ fn faults_of(
             .iter()
             .map(|(name, hardware)| (*name, hardware.node.terminator.clone()))
             .collect(),
-        // The store's own worlds replace members.
+        // Members aren't replaced here; the store's own simulation covers that.
         replacements: Replacements::default(),
         // A node without power also loses its containers.
         on_crash: Some(Box::new(move |host| {

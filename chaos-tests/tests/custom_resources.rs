@@ -1,4 +1,4 @@
-//! Custom resources, webhooks that never answer and a quota under contention, in a whole control plane.
+//! Custom resources, webhooks that never respond and a quota under contention, in a whole control plane.
 
 #![allow(clippy::unwrap_used)]
 

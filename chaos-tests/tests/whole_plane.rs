@@ -1,4 +1,4 @@
-//! Every topology keeps its promises through faults, one seed is one trace, and a known bug is found.
+//! Every topology keeps its invariants under faults, a seed always gives the same trace, and injected bugs are found.
 
 #![allow(clippy::unwrap_used)]
 

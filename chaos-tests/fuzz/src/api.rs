@@ -1,4 +1,4 @@
-//! What clients send to the API server.
+//! Fuzz targets for what clients send to the API server.
 
 use crate::Target;
 use apiserver_cel::{Env, Run, Type};

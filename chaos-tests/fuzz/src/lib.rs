@@ -9,7 +9,7 @@ mod streams;
 /// A parser, and the code that uses what it has parsed.
 pub struct Target {
     pub name: &'static str,
-    /// `None` if the input is refused.
+    /// Parses and uses one input. Returns `None` if the input is rejected.
     pub run: fn(&[u8]) -> Option<()>,
     /// Valid inputs from which the fuzzer starts.
     pub seeds: fn() -> Vec<Vec<u8>>,

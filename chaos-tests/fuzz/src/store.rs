@@ -1,4 +1,4 @@
-//! The files that the store reads.
+//! Fuzz targets for the files that the store reads.
 
 #[allow(dead_code, reason = "only used to write frames with valid checksums")]
 #[path = "../../../kvstore/storage/src/raft_log/frame.rs"]
@@ -101,7 +101,7 @@ pub const SNAPSHOT_FILES: Target = Target {
         ];
         (results == [true; 3]).then_some(())
     },
-    // With one page for each bucket, and with a branch page.
+    // One seed has a single page per bucket; the other is large enough for a branch page.
     seeds: || vec![snapshot(3), snapshot(120)],
 };
 

@@ -1,4 +1,4 @@
-//! What clients and plugins send to the node agent.
+//! Fuzz targets for what clients and plugins send to the node agent.
 
 /// Private modules of the agent.
 #[allow(dead_code, unused_imports, reason = "only the receiving side is used")]

@@ -1,13 +1,14 @@
 //! A machine on which systemd runs, as process 1 of a process namespace.
 //!
-//! It sees the host's files through an overlay that is discarded at the end. The data folder of containers is on a real disk.
+//! It sees the host's files through an overlay that is discarded at the end. The data directory of containers
+//! is on a real disk.
 
 use crate::lan::quietly;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
-/// Creates control groups for the machine and starts it. Arguments: a folder, the host name, the data folder of its
-/// nodes.
+/// The script that creates the machine's cgroups and starts it. Its arguments are a directory, the host name,
+/// and the data directory of its nodes.
 const ENTER: &str = r#"
 set -e
 for folder in $(findmnt -rno TARGET -t cgroup,cgroup2); do
@@ -102,7 +103,7 @@ impl Booted {
     /// Runs a shell command that must succeed. Returns its output.
     ///
     /// # Panics
-    /// When it doesn't.
+    /// If the command fails.
     pub fn run(&self, line: &str) -> String {
         let output = self.output(line);
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -128,7 +129,7 @@ impl Drop for Booted {
     }
 }
 
-/// If a mount still exists for a moment, its contents must not be deleted.
+/// Removes a directory without entering other file systems, because a mount may linger for a moment.
 fn remove(folder: &Path) {
     quietly("rm", &["-rf", "--one-file-system", &folder.to_string_lossy()]);
 }

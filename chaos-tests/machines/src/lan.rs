@@ -1,4 +1,4 @@
-//! A switch with the machines that are connected to it. It has no connection to other networks.
+//! An isolated LAN: a virtual switch and the machines that are connected to it.
 
 use crate::booted::Booted;
 use crate::machine::Machine;
@@ -43,7 +43,7 @@ impl Lan {
         lan
     }
 
-    /// Creates the machine with this number, with which its address ends.
+    /// Creates a machine whose IP address ends in `number`.
     ///
     /// # Panics
     /// When a system command fails.
@@ -52,8 +52,8 @@ impl Lan {
         Machine::new(self.folder_of(number), namespace, address, &self.program)
     }
 
-    /// Like [`Lan::machine`], but with systemd, which manages what `trireme init` and `trireme join` set up. `data`
-    /// is a separate folder on a real disk.
+    /// Like [`Lan::machine`], but with systemd, which manages what `trireme init` and `trireme join` set up.
+    /// `data` is a separate directory on a real disk.
     ///
     /// # Panics
     /// When a system command fails.
@@ -102,8 +102,10 @@ impl Drop for Lan {
     }
 }
 
+/// Runs a command and returns its output.
+///
 /// # Panics
-/// When the command fails, with its output.
+/// If the command fails. The panic message contains its output.
 pub fn run(program: &str, args: &[&str]) -> String {
     let output = Command::new(program)
         .args(args)
@@ -122,12 +124,12 @@ fn run_words(line: &str) {
     run(words[0], &words[1..]);
 }
 
-/// For cleaning up: errors are ignored, because the object may already be gone.
+/// Runs a cleanup command. Errors are ignored, because the object may already be gone.
 pub fn quietly(program: &str, args: &[&str]) {
     let _output = Command::new(program).args(args).output();
 }
 
-/// Creates a folder and returns it.
+/// Creates a directory and returns its path.
 pub fn folder(path: &Path) -> PathBuf {
     std::fs::create_dir_all(path).expect("a folder");
     path.to_owned()

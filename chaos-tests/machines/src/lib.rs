@@ -1,8 +1,8 @@
 //! Machines for tests. Each is a set of namespaces (network, mounts, host name) with its own copy of the program and
-//! its own folders such as `/etc/trireme`. Tests run the same commands on them as operators do.
+//! its own directories such as `/etc/trireme`. Tests run the same commands on them as operators do.
 //!
-//! Needs root and the packages that `cargo xtask setup` installs. All functions panic if something fails, which ends
-//! the test.
+//! Needs root and the packages that `cargo xtask setup` installs. All functions panic if something fails,
+//! which ends the test.
 
 mod booted;
 mod lan;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-/// The folders that each machine has for itself.
+/// The directories of which each machine has its own copy.
 const FOLDERS: [&str; 8] = [
     "/etc/trireme",
     "/var/lib/trireme-server",
@@ -18,7 +18,7 @@ const FOLDERS: [&str; 8] = [
     "/var/lib/cni",
     "/var/backups",
 ];
-/// Enough for unoptimised code on a busy machine with two cores.
+/// The timeout for waits. It allows for unoptimised code on a busy machine with two cores.
 const PATIENCE: Duration = Duration::from_secs(180);
 
 pub struct Machine {
@@ -71,10 +71,10 @@ impl Machine {
         std::fs::rename(&fresh, &self.program).expect("replaced");
     }
 
-    /// The path of a file on the machine, such as `/etc/trireme/admin.conf`, as other machines see it.
+    /// The path of a file on the machine, such as `/etc/trireme/admin.conf`, as the test process sees it.
     ///
     /// # Panics
-    /// When the file isn't in one of the machine's own folders.
+    /// When the file isn't in one of the machine's own directories.
     pub fn path(&self, file: &str) -> PathBuf {
         let (number, rest) = FOLDERS
             .iter()
@@ -187,7 +187,7 @@ impl Machine {
         )
     }
 
-    /// Runs `trireme` with arguments that it must refuse. Returns all of its output.
+    /// Runs `trireme` with arguments that it must reject. Returns all of its output.
     pub fn refuses(&self, line: &str) -> String {
         let words: Vec<&str> = line.split(' ').collect();
         let output = self.output(&self.program.to_string_lossy(), &words);
@@ -255,7 +255,7 @@ impl Machine {
         }
     }
 
-    /// Removes everything in a folder of the machine.
+    /// Removes everything in a directory of the machine.
     pub fn wipe(&self, place: &str) {
         for entry in std::fs::read_dir(self.path(place)).expect("a folder").flatten() {
             let path = entry.path();
@@ -279,7 +279,7 @@ impl Drop for Machine {
             quietly("umount", &["-l", &self.folder.join(name).to_string_lossy()]);
         }
         quietly("ip", &["netns", "delete", &self.namespace]);
-        // The control groups of its pods. Only empty ones can be removed, so the innermost come first.
+        // Remove the cgroups of the machine's pods, innermost first, because only empty ones can be removed.
         let groups = format!("*/trireme-{}*", self.namespace);
         let find = ["/sys/fs/cgroup", "-depth", "-type", "d", "-path", &groups];
         quietly("find", &[&find[..], &["-exec", "rmdir", "{}", ";"]].concat());
@@ -297,7 +297,7 @@ fn unshare(args: &[&str]) {
         command.output().expect("taskset").status.success()
     });
     if !tried {
-        // Once more, for its error message.
+        // Run it once more, to panic with its error message.
         run("unshare", args);
     }
 }

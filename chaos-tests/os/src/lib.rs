@@ -22,7 +22,7 @@ use std::time::{Duration, SystemTime};
 
 /// What all clocks show at the beginning: 2026-01-01T00:00:00Z, like the wall clock of `support::sim`.
 const EPOCH: Duration = Duration::from_secs(1_767_225_600);
-/// Unoptimised futures are large.
+/// The thread's stack size. It is large because unoptimised futures are.
 const STACK: usize = 64 << 20;
 
 thread_local! {
@@ -99,7 +99,7 @@ pub unsafe extern "C" fn getrandom(buffer: *mut c_void, length: size_t, flags: c
     length.cast_signed()
 }
 
-/// The address of the function that this program's own one hides.
+/// Looks up the C library's function that this crate's function of the same name overrides.
 fn next(name: &CStr) -> *mut c_void {
     // SAFETY: `name` ends with a zero byte.
     let address = unsafe { libc::dlsym(libc::RTLD_NEXT, name.as_ptr()) };

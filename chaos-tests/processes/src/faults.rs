@@ -1,4 +1,4 @@
-//! Lets the engine of `trireme chaos` cause its faults on these machines, and notices processes that end by themselves.
+//! Lets the engine of `trireme chaos` inject faults into these machines, and detects processes that exit unexpectedly.
 
 use crate::places::Places;
 use crate::processes::Processes;
@@ -14,21 +14,21 @@ use tokio::time::{Instant, sleep};
 
 /// How long a fault lasts. The longest ones outlast a leader's lease.
 const LASTS: std::ops::Range<Duration> = Duration::from_millis(200)..Duration::from_secs(4);
-/// A process may still stop this long after its disk was full.
+/// For this long after its disk was full, a process may exit without that counting as a crash.
 const AFTER_FULL: Duration = Duration::from_secs(2);
 /// A process that doesn't stop within this time is killed. systemd waits for 90 s (`TimeoutStopSec`); a control plane
 /// gives each of its four roles 4 s.
 const STOPS: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(20);
 
-/// The faults that a run asks for.
+/// The fault schedule of a run.
 #[derive(Debug, Clone)]
 pub struct Trouble {
     /// Faults happen for this long.
     pub duration: Duration,
     /// The mean time between the beginnings of two faults.
     pub pace: Duration,
-    /// `None`: all that are possible.
+    /// The kinds of faults to inject; `None` means all that are possible.
     pub kinds: Option<Vec<Kind>>,
 }
 
@@ -80,7 +80,7 @@ pub struct Faults<'a> {
     leaders: &'a dyn Fn() -> Leaders,
     journal: Journal,
     effects: RefCell<BTreeSet<Effect>>,
-    /// When each disk had room again.
+    /// When each full disk was freed again.
     cleared: RefCell<BTreeMap<usize, Duration>>,
 }
 
@@ -90,7 +90,7 @@ impl<'a> Faults<'a> {
             places,
             processes: RefCell::new(processes),
             leaders,
-            // The clock of the history.
+            // Use the same clock as the history.
             journal: Journal::new(Instant::now() - now(), |_| {}),
             effects: RefCell::default(),
             cleared: RefCell::default(),
@@ -112,10 +112,10 @@ impl<'a> Faults<'a> {
         self.journal.record().incidents
     }
 
-    /// Finds a process that has ended by itself although no fault explains it.
+    /// Finds a process that has exited although no fault explains it.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// Fails if a system call fails.
     pub fn crash(&self) -> anyhow::Result<Option<Violation>> {
         let (mut processes, effects) = (self.processes.borrow_mut(), self.effects.borrow());
         for ended in processes.ended()? {
@@ -135,7 +135,7 @@ impl<'a> Faults<'a> {
                     format!("{} at {:.3?}", ended.what, now()),
                 )));
             }
-            // It failed to write before there was room again.
+            // The process exited because a write failed while its disk was full, so restart it.
             processes.boot(place)?;
         }
         Ok(None)
@@ -205,7 +205,7 @@ impl Machines for Faults<'_> {
         (self.leaders)()
     }
 
-    /// Faults don't wait for the cluster here. The oracles judge its recovery.
+    /// Always succeeds: faults don't wait for the cluster here. The oracles check its recovery.
     async fn health(&self) -> Result<(), String> {
         Ok(())
     }

@@ -20,7 +20,7 @@ pub struct Figures {
 }
 
 impl Figures {
-    /// Computes the figures of the time of `trouble`.
+    /// Computes the figures for the period `trouble`, during which faults were injected.
     pub fn of(operations: &[Operation], past: &[Incident], layout: &Layout, trouble: Period) -> Self {
         let writes = operations
             .iter()

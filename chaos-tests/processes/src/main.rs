@@ -1,8 +1,8 @@
-//! Runs a store or a whole control plane once, as real processes under faults. Needs root, iproute2, nftables and
-//! util-linux.
+//! Runs a store or a whole control plane once, as real processes under faults. Needs root, iproute2, nftables
+//! and util-linux.
 //!
-//! Exits with 0 if every promise was kept, 1 after a safety violation, 2 after a liveness violation, 3 after a crash
-//! and 4 if the run wasn't possible.
+//! Exits with 0 if every guarantee held, 1 after a safety violation, 2 after a liveness violation, 3 after a
+//! crash and 4 if the run wasn't possible.
 
 use anyhow::Context as _;
 use chaos_processes::faults::Trouble;

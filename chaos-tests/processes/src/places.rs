@@ -61,7 +61,7 @@ impl Places {
     /// When a command of the system fails.
     pub fn make(base: &Path, names: &[&'static str]) -> anyhow::Result<Self> {
         fs::create_dir_all("/run/netns")?;
-        // Only visible in this mount namespace.
+        // This mount is only visible in the current mount namespace.
         run("mount -t tmpfs none /run/netns")?;
         run("ip link set lo up")?;
         run("ip link add stores type bridge")?;
@@ -105,7 +105,7 @@ impl Places {
         self.base.join(self.names[place])
     }
 
-    /// The data folder on the disk of a machine.
+    /// The data directory on a machine's disk.
     pub fn data(&self, place: usize) -> PathBuf {
         self.disk(place).join("data")
     }

@@ -1,11 +1,11 @@
 //! Whole control planes as real `trireme` processes, machine by machine, in every topology.
 //!
-//! Users, watchers, observer and invariants are those of the simulated clusters. This module adds what only real
-//! processes can show: whether acknowledged writes are in the store's history, how long nobody acts after each fault,
-//! and what stock `kubectl` reports in the meantime.
+//! Users, watchers, observer and invariants are those of the simulated clusters. This module adds what only
+//! real processes can show: whether acknowledged writes are in the store's history, how long no scheduler or
+//! controller works after each fault, and what stock `kubectl` reports in the meantime.
 //!
-//! Nodes are agents inside this program with a simulated container runtime. Faults only hit the machines of the control
-//! plane.
+//! Nodes are agents inside this program with a simulated container runtime. Faults only hit the machines of
+//! the control plane.
 
 mod acting;
 mod balancer;
@@ -23,5 +23,5 @@ mod writers;
 
 pub use world::{Plan, Report, run};
 
-/// The namespace of the beats. The observer ignores it.
+/// The namespace of the probe workloads (see `beats`). The observer ignores it.
 const NAMESPACE: &str = "beats";

@@ -103,7 +103,7 @@ impl<'p> Processes<'p> {
     /// Sends a signal to all processes of a machine.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// Fails if a system call fails.
     pub fn signal(&self, place: usize, signal: Signal) -> anyhow::Result<()> {
         for child in self.children[place].iter().flatten() {
             let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
@@ -117,7 +117,7 @@ impl<'p> Processes<'p> {
     /// Kills all processes of a machine, and waits until they have ended.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// Fails if a system call fails.
     pub fn kill(&mut self, place: usize) -> anyhow::Result<()> {
         let mut killed: Vec<Child> = self.children[place].iter_mut().filter_map(Option::take).collect();
         for child in &mut killed {
@@ -132,7 +132,7 @@ impl<'p> Processes<'p> {
     /// The processes that have ended by themselves since the last call.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// Fails if a system call fails.
     pub fn ended(&mut self) -> anyhow::Result<Vec<Ended>> {
         let mut ended = Vec::new();
         for (place, children) in self.children.iter_mut().enumerate() {

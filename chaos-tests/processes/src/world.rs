@@ -29,7 +29,7 @@ pub struct Plan {
     pub members: usize,
     pub trouble: Trouble,
     pub workload: Workload,
-    /// The folder for data and logs of the members.
+    /// The directory for the members' data and logs.
     pub base: PathBuf,
 }
 
@@ -72,11 +72,11 @@ impl fmt::Display for Report {
 
 /// Clients continue for this long after the last fault.
 const AFTERMATH: Duration = Duration::from_secs(2);
-/// How often the processes are looked at.
+/// How often the processes are polled.
 const STEP: Duration = Duration::from_millis(20);
 /// A healthy majority that accepts no write for this long is stuck. Much longer than elections and reconnections.
 const BOUND: Duration = Duration::from_secs(15);
-/// Members must be up by then.
+/// The time within which the members must be up.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Runs to the end.

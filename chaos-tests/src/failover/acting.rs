@@ -65,7 +65,7 @@ fn is_of(holder: &str, machine: &str) -> bool {
     holder.split_once('_').is_some_and(|(name, _)| name == machine)
 }
 
-/// What `wanted` finds in the objects of a folder at this change after the loss.
+/// Applies `wanted` to the objects under a key prefix, as they were at this change after the loss.
 fn objects<T>(
     lost: &Lost,
     folder: &str,

@@ -1,9 +1,9 @@
-//! The API's answers are linearizable with what was stored: a success is exactly one revision, a refusal is none and
-//! fits a state of the object during the call, and a call with an unknown outcome is at most one.
+//! The API's responses are linearizable with what was stored: a success is exactly one revision, a rejection
+//! is none and fits a state of the object during the call, and a call with an unknown outcome is at most one.
 //!
-//! Source: `docs/reference/using-api/api-concepts` of Kubernetes, "updates to existing resources" and "resource
-//! versions". kube-apiserver never repeats a write that may have been sent (`isSafeRetryMutableRPC` in etcd's
-//! `client/v3/retry.go`).
+//! Source: `docs/reference/using-api/api-concepts` of Kubernetes, "updates to existing resources" and
+//! "resource versions". kube-apiserver never repeats a write that may have been sent (`isSafeRetryMutableRPC`
+//! in etcd's `client/v3/retry.go`).
 
 use super::{CONFIG_MAPS, Change, text};
 use crate::users::{Call, Edit, LIST, Reply, TALLY};
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 const PROMISE: &str = "the API's answers agree with what was stored";
 
-/// `changes` must include everything that `calls` were told about.
+/// Checks the calls against the history. `changes` must include every revision that a call returned.
 pub(crate) fn check(changes: &[Change], calls: &[Call]) -> Result<(), Violation> {
     for name in [TALLY, LIST] {
         let key = format!("{CONFIG_MAPS}default/{name}");
@@ -117,7 +117,7 @@ impl Object<'_> {
         (1..=self.changes.len()).map(maker).collect()
     }
 
-    /// Whether `call` asked for the change that led to this state, and early enough.
+    /// Whether `call` requested the change that led to this state, and began early enough to cause it.
     fn can_make(&self, call: &Call, state: usize) -> bool {
         let change = self.changes[state - 1];
         call.called <= change.at
@@ -129,7 +129,7 @@ impl Object<'_> {
             }
     }
 
-    /// The state that a successful answer shows, if it was ever stored.
+    /// The state that a successful response shows, if it was ever stored.
     fn state_told(&self, call: &Call) -> Option<usize> {
         let shows = |change: &&Change| match (&call.reply, &change.before, &change.after) {
             (Reply::Object(told), _, Some(stored)) => {

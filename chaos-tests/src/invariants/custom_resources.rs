@@ -1,10 +1,10 @@
-//! Custom resources: each object matches its schema, no object is created while its webhook doesn't answer, and
-//! concurrent requests don't exceed a quota.
+//! Custom resources: each object matches its schema, no object is created while its webhook doesn't respond,
+//! and concurrent requests don't exceed a quota.
 //!
 //! Source: `docs/reference/access-authn-authz/extensible-admission-controllers` (`failurePolicy`),
 //! `docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions` (pruning, defaulting) and
-//! `docs/concepts/policy/resource-quotas` of Kubernetes. After a fault, a quota can be exceeded, upstream too: usage
-//! may be counted again before an object that was just charged exists.
+//! `docs/concepts/policy/resource-quotas` of Kubernetes. After a fault, a quota can be exceeded, upstream
+//! too: usage may be counted again before an object that was just charged exists.
 
 use super::{Change, text};
 use crate::users::{BERTHS, FLAG, INSPECTED, PLACES};
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 const BOATS: &str = "/registry/sea.example.com/boats/";
 const HARBOUR: &str = "/registry/admissionregistration.k8s.io/validatingwebhookconfigurations/harbour";
-/// By then, every API server knows a new webhook.
+/// The time within which every API server knows a new webhook.
 const KNOWN: Duration = Duration::from_secs(3);
 
 /// `troubled_at`: when the first fault happened.

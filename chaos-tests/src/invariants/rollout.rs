@@ -33,7 +33,7 @@ pub(super) fn check<'a>(changes: impl Iterator<Item = &'a Change>) -> Result<(),
     Ok(())
 }
 
-/// Ready and not being deleted.
+/// Whether the pod is ready and not being deleted.
 fn is_available(pod: &Value) -> bool {
     let ready =
         |condition: &Value| text(condition, "/type") == "Ready" && text(condition, "/status") == "True";

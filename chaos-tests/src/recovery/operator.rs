@@ -1,5 +1,5 @@
-//! The operator of such a world: makes changes that will be lost, recovers the store, switches the old servers on again,
-//! and checks that
+//! The simulated operator in a recovery run: makes changes that will be lost, recovers the store, switches
+//! the old servers on again, and checks that
 //! - no revision is reused,
 //! - the recovered member keeps running, and the old ones stop,
 //! - no API server shows changes from both histories, and in the end none shows the lost one,
@@ -29,7 +29,7 @@ use tokio::time::{sleep, timeout};
 
 const LOOK: Duration = Duration::from_millis(250);
 const CALL: Duration = Duration::from_secs(2);
-/// A condition that isn't met by then counts as broken. Longer than the back-off of any client.
+/// The time within which a condition must be met. It exceeds the backoff of any client.
 const BOUND: Duration = Duration::from_secs(90);
 /// The names of objects begin with the history that they belong to.
 const KEPT: &str = "kept";
@@ -128,11 +128,11 @@ impl Operator {
     }
 
     /// # Errors
-    /// The first broken promise.
+    /// Returns the first violated invariant.
     pub(super) async fn run(self, recovery: Recovery) -> Result<(), Violation> {
         self.start_pod(None, KEPT).await?;
         self.pods_are(&[KEPT]).await?;
-        // Enough for the survivor to store what a majority has.
+        // Wait until the survivor has stored what a majority has.
         sleep(patience(Duration::from_secs(1), 2)).await;
         let disk = &self.site.hardware[self.survivor].disk;
         let backup = disk.copy();
@@ -165,7 +165,8 @@ impl Operator {
             }
             self.recover()?;
             if round > 0 && !self.is_stacked() {
-                // This store doesn't descend from the one that the API servers use, so they refuse it until they restart.
+                // This store doesn't descend from the one that the API servers use, so they reject it until
+                // they restart.
                 self.site.switch_off(&self.site.directory.apis).await;
                 self.site.switch_on(&self.site.directory.apis);
             }
@@ -250,7 +251,7 @@ impl Operator {
             .await
     }
 
-    /// The ConfigMaps of every API server that answers, from the store and from its cache.
+    /// The ConfigMaps of every API server that responds, from the store and from its cache.
     async fn lists(&self) -> Vec<(&'static str, Vec<String>)> {
         let ways = [ListParams::default(), ListParams::default().match_any()];
         let apis = self.site.directory.apis.iter();
@@ -268,7 +269,7 @@ impl Operator {
             .collect()
     }
 
-    /// Returns the revision.
+    /// Writes a ConfigMap and returns its revision.
     async fn write(&self, through: Option<&'static str>, name: &str) -> Result<i64, Violation> {
         let map = Patch::Apply(json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}}));
         self.eventually("the cluster accepts writes", async || {

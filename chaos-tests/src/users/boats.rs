@@ -1,7 +1,7 @@
-//! Users who compete for a custom resource, with a quota on its objects and two webhooks that never answer.
+//! Users who compete for a custom resource, with a quota on its objects and two webhooks that never respond.
 //!
-//! One webhook is called for every boat, and its failures are ignored. The other is called only for inspected boats,
-//! which therefore can't be created.
+//! One webhook is called for every boat, and its failures are ignored. The other is called only for inspected
+//! boats, which therefore can't be created.
 
 use super::{User, unless};
 use anyhow::{Context as _, ensure};
@@ -20,7 +20,7 @@ pub(crate) const INSPECTED: &str = "inspected";
 /// The default value in the schema.
 pub(crate) const FLAG: &str = "white";
 const COUNTED: &str = "count/boats.sea.example.com";
-/// By then, every API server knows the quota and the webhooks, unless something goes wrong.
+/// The time within which every API server knows the quota and the webhooks, if there are no faults.
 const KNOWN_MS: u64 = 3_000;
 
 fn resource() -> ApiResource {

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 /// The name of the ConfigMap, and of its field.
 pub(crate) const COUNTER: &str = "counter";
 
-/// Counts until the faults are over. No write is repeated: without an answer, the user reads again.
+/// Counts until the faults are over. No write is repeated: without a response, the user reads again.
 pub async fn count(user: User) {
     let api: Api<ConfigMap> = Api::default_namespaced(user.client.clone());
     while user.board.working() {

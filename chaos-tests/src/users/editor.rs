@@ -1,7 +1,7 @@
-//! Users who record every call and its answer, so that both can be compared with what was stored.
+//! Users who record every call and its response, so that both can be compared with what was stored.
 //!
-//! They share two ConfigMaps. One is created, counted up and deleted, with writes that are equal on purpose. The other
-//! gets JSON patches that must not be applied twice.
+//! They share two ConfigMaps. One is created, counted up and deleted, with writes that are equal on purpose.
+//! The other gets JSON patches that must not be applied twice.
 
 use super::{User, call_limit};
 use chaos_store::history::now;
@@ -17,7 +17,7 @@ use tokio::time::timeout;
 pub(crate) const TALLY: &str = "tally";
 pub(crate) const LIST: &str = "list";
 
-/// What a user asks for.
+/// A user's request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Edit {
     Get,
@@ -29,13 +29,13 @@ pub(crate) enum Edit {
     Delete,
 }
 
-/// What a user is told.
+/// The response to a user's request.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Reply {
     Object(Value),
     /// The UID of the object that is gone.
     Deleted(String),
-    /// A code below 500: nothing was changed.
+    /// The request was rejected with a status code below 500, so nothing was changed.
     Refused(u16),
     Unknown,
 }
@@ -83,7 +83,7 @@ impl Editor {
                 let number = |pointer| crate::invariants::text(&tally, pointer).parse().unwrap_or(0_i64);
                 let (version, count) = (number("/metadata/resourceVersion"), number("/data/count"));
                 tally["data"]["count"] = (count + 1).to_string().into();
-                // Others read the same version meanwhile.
+                // Pause, so that other users read the same version.
                 self.user.think(0, 200).await;
                 let (parameters, tally) = (PostParams::default(), config_map(tally));
                 let replacing = self.api.replace(TALLY, &parameters, &tally);

@@ -20,13 +20,13 @@ const PAUSE: Duration = Duration::from_millis(300);
 #[derive(Debug, Clone)]
 pub struct Session {
     pub api: &'static str,
-    /// The folder in the store that contains the resource.
+    /// The resource's key prefix in the store.
     pub folder: &'static str,
     /// The version after which the watch started.
     pub from: i64,
     /// Version, name, and whether the object was deleted, in order.
     pub events: Vec<(i64, String, bool)>,
-    /// The version up to which the watch reported to be complete.
+    /// The resourceVersion of the watch's last bookmark.
     pub bookmark: i64,
 }
 

@@ -50,7 +50,7 @@ fn conditions(kinds: &[&str]) -> Value {
     json!({"status": {"conditions": kinds.iter().map(condition).collect::<Vec<_>>()}})
 }
 
-/// A request for each refusal of the signers, with its message.
+/// An invalid CSR for each validation error of the signers, with its message.
 fn invalid_requests() -> Vec<(CertificateSigningRequest, String)> {
     let mut all = Vec::new();
     let mut add = |request, message: &str| all.push((request, message.to_owned()));

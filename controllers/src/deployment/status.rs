@@ -109,7 +109,7 @@ fn progressing(
         .and_then(|condition| condition.reason.as_deref())
         .unwrap_or_default();
     if desired.paused {
-        // A roll-out that exceeded its deadline stays in that state.
+        // A rollout that exceeded its deadline stays in that state.
         if reason != "DeploymentPaused" && reason != TIMED_OUT {
             conditions.set(
                 "Progressing",

@@ -189,7 +189,7 @@ fn a_claim_made_for_a_pod_goes_when_the_pod_has_ended() {
     let unused = claim(json!({}));
     let running = claimant("web", json!({"status": {"phase": "Running"}}));
     assert_eq!(released(&unused, &[], Some(&running), true), Plan::nothing());
-    // Without its pod it's garbage, which is another controller's.
+    // Without its pod, the claim is left to the garbage collector.
     assert_eq!(released(&unused, &[], None, true), Plan::nothing());
     let ended = claimant("web", json!({"status": {"phase": "Succeeded"}}));
     assert_eq!(

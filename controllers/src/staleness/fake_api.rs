@@ -67,7 +67,7 @@ impl FakeApi {
         self.store(place, object);
     }
 
-    /// Executes a write or refuses it. For a batch, executes its members.
+    /// Executes a write or rejects it. For a batch, executes its members.
     pub fn perform(&mut self, action: &Action) -> Result<(), Refused> {
         match action {
             Action::Record(_) | Action::DeletePath(_) => Ok(()),

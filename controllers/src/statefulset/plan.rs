@@ -227,7 +227,7 @@ fn replica(view: &View<'_>, history: &History, ordinal: i32, actions: &mut Actio
     !view.is_healthy(present)
 }
 
-/// Ordinals below the partition keep the revision of the last completed roll-out.
+/// Ordinals below the partition keep the revision of the last completed rollout.
 fn revision_for<'h>(view: &View<'_>, history: &'h History, ordinal: i32) -> &'h ControllerRevision {
     let below = ordinal - view.ordinals.start() < partition(view.spec);
     let current = history

@@ -30,7 +30,7 @@ pub fn write(plan: &mut Plan, view: &View<'_>) {
             updated += i32::from(view.revision(pod) == view.update);
         }
     }
-    // A roll-out is complete when every pod has the new revision and is ready.
+    // A rollout is complete when every pod has the new revision and is ready.
     let wanted = view.spec.replicas.unwrap_or(1);
     if updated == wanted && after.replicas == wanted && ready == wanted {
         after.current_revision = Some(view.update.clone());

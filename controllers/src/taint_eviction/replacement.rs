@@ -2,7 +2,7 @@
 //!
 //! This is an estimate of the scheduler's decision. It considers taints, node affinity, volumes, requests,
 //! host ports and the pod's own anti-affinity. It evaluates each pod alone, and ignores spread constraints
-//! and ResourceClaims. In doubt, the answer is no: the pod then merely stays as long as it would upstream.
+//! and ResourceClaims. If in doubt it says no, and the pod merely stays as long as it would upstream.
 
 use crate::object::MetaView;
 use crate::quota::{Usage, requests};

@@ -278,7 +278,7 @@ fn a_claim_whose_volume_is_gone_is_lost() {
     world.claim("a", json!({"storageClassName": ""}));
     world.settle();
     assert_eq!(world.state("a"), "Bound disk");
-    // By force.
+    // Force the deletion by removing the finalizers.
     let nothing = json!({"metadata": {"finalizers": null}});
     world
         .api

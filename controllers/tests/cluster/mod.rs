@@ -34,7 +34,7 @@ impl Drop for Cluster {
 }
 
 impl Cluster {
-    /// Writes to the store, past the API server.
+    /// Writes to the store directly, bypassing the API server.
     pub fn put(&self, key: &str, value: &str) {
         let endpoint = format!("--endpoints=127.0.0.1:{}", self.store_port);
         assert!(
@@ -157,7 +157,7 @@ fn start_etcd(folder: &std::path::Path, client: u16, peer: u16) -> Child {
         .expect("etcd is installed (Debian package etcd-server)")
 }
 
-/// Asks until there is an answer.
+/// Polls `ask` until it returns a value.
 pub async fn wait<T, F: Future<Output = Option<T>>>(what: &str, mut ask: impl FnMut() -> F) -> T {
     let started = Instant::now();
     loop {

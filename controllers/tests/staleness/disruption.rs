@@ -1,4 +1,4 @@
-//! Budgets: what is granted.
+//! PodDisruptionBudgets: which evictions are allowed.
 
 use crate::scene::{Scene, running, so, text};
 use serde_json::{Value, json};

@@ -72,7 +72,7 @@ fn story(seed: u64) {
         scene.trouble(0..3000).await;
         scene
             .heals(|api| {
-                // What waits for its dependents is deleted as far as this is about.
+                // A Job that only waits for its dependents counts as deleted here.
                 let jobs = api
                     .list("jobs")
                     .into_iter()

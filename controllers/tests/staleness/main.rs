@@ -1,8 +1,8 @@
-//! Whole controller managers on outdated views, through crashes between two writes, lost answers and cuts: two candidates
-//! for one lease, at an API server in memory (see `test_api`). For each controller a plain promise that holds at every
-//! write, and an end that is reached.
+//! Runs whole controller managers with stale caches, crashes between two writes, lost responses and
+//! partitions. Two candidates compete for one lease on an in-memory API server (see `test_api`). Each
+//! controller has an invariant that holds at every write, and a final state that it must reach.
 //!
-//! A seed decides everything: `TRIREME_SEEDS=60..600` runs others than the first 60.
+//! A seed determines everything: `TRIREME_SEEDS=60..600` runs other seeds than the first 60.
 
 mod disruption;
 mod endpoints;

@@ -12,7 +12,7 @@ const ALL: &[&str] = &[
     "serviceaccount-controller",
     "root-ca-certificate-publisher-controller",
 ];
-/// Then a namespace and the next of its name can have just the same contents.
+/// Without other controllers, a namespace and its successor of the same name can have identical contents.
 const ALONE: &[&str] = &["namespace-controller"];
 
 fn look(write: &Write<'_>) -> Result<(), String> {
@@ -105,13 +105,13 @@ fn is_whole(api: &Api, alone: bool) -> Result<(), String> {
 
 #[test]
 fn a_namespace_takes_its_contents_along_and_nothing_of_the_next_of_its_name() {
-    // Half of them, and those in which a watch lags by minutes.
+    // Run half of the seeds, and those in which a watch lags by minutes.
     seeds()
         .filter(|seed| seed.is_multiple_of(2) || lags(*seed))
         .for_each(story);
 }
 
-/// The namespace controller still saw the namespace that was gone, and deleted what stood in the next of its name.
+/// Guards against deleting the contents of a new namespace because the cache still shows its deleted predecessor.
 #[test]
 fn the_contents_of_a_namespace_made_anew_are_left_alone() {
     story(15);

@@ -105,7 +105,7 @@ fn story(seed: u64) {
         let alive = Alive::default();
         let judged = Arc::clone(&alive);
         world.api.judge(move |write| look(write, &judged));
-        // Silence of a watch is what must not be taken for silence of nodes.
+        // A silent watch must not be mistaken for silent nodes.
         let faults = |random: &Random| match random.below(0..2) {
             0 => Faults::lagging(random),
             _ => Faults::drawn(random),
@@ -174,7 +174,7 @@ fn is_settled(api: &Api) -> Result<(), String> {
 
 #[test]
 fn no_living_node_is_given_up_no_addresses_are_given_twice_and_lost_pods_go() {
-    // A third of them: a node takes its time to be given up, and so does its story.
+    // Run a third of the seeds, because waiting for a node to time out makes each run slow.
     seeds().step_by(3).for_each(story);
 }
 
@@ -202,7 +202,7 @@ fn a_node_that_the_watch_does_not_show_yet_keeps_its_pods() {
     seeds().step_by(6).for_each(late);
 }
 
-/// Pod garbage collection trusted its copy of the nodes, and removed a pod from a node that lived.
+/// Guards against pod garbage collection removing a pod from a live node that its cache doesn't show yet.
 #[test]
 fn a_node_that_joined_a_minute_ago_unseen_keeps_its_pod() {
     late(8);

@@ -23,7 +23,7 @@ impl Scene {
         Self::start_with(world, controllers, Faults::drawn)
     }
 
-    /// As [`Scene::start`], with these faults in each of their lives.
+    /// Like [`Scene::start`], with these faults for each start of a candidate.
     pub fn start_with(
         world: &World,
         controllers: &'static [&'static str],
@@ -49,12 +49,12 @@ impl Scene {
         self.tasks.push(AbortOnDropHandle::new(tokio::spawn(actor)));
     }
 
-    /// Time for things to go wrong.
+    /// Lets faults happen for a random time in this range.
     pub async fn trouble(&self, milliseconds: Range<u64>) {
         sleep(Duration::from_millis(self.world.random.below(milliseconds))).await;
     }
 
-    /// No more faults; waits until the end is reached.
+    /// Ends the faults and waits until `done` succeeds.
     pub async fn heals(&self, done: impl FnMut(&Api) -> Result<(), String>) {
         self.healed.cancel();
         self.world.settles(done).await;
@@ -75,7 +75,7 @@ fn config(identity: &str, controllers: &[&str]) -> Config {
     config
 }
 
-/// Scheduler and node agents: new pods start, those of Jobs end, those that are deleted go.
+/// Simulates the scheduler and node agents: starts new pods, completes those of Jobs, and removes deleted ones.
 pub async fn agents(world: World) {
     loop {
         sleep(Duration::from_millis(world.random.below(20..400))).await;

@@ -39,7 +39,7 @@ fn faults(random: &support::Random) -> Faults {
 
 #[test]
 fn each_minute_has_one_start_even_if_the_leader_changes() {
-    // A tenth of them: minutes are long.
+    // Run a tenth of the seeds, because each one simulates several minutes.
     for seed in seeds().step_by(10) {
         World::run(seed, &[], None, |world| async move {
             let starts: Arc<Mutex<BTreeMap<i64, usize>>> = Arc::default();

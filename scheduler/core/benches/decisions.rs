@@ -1,4 +1,4 @@
-//! Decisions a second at 5,000 nodes, and what each kind of rule costs beside a plain pod.
+//! Scheduling decisions per second at 5,000 nodes, and the cost of each kind of rule relative to a plain pod.
 //!
 //! The ratios are the point: they hold on any machine. `cargo bench -p scheduler-core [-- PART-OF-A-NAME]`.
 
@@ -39,14 +39,14 @@ fn pod(name: &str, spec: &Value) -> Arc<PodInfo> {
     Arc::new(PodInfo::new(&pod))
 }
 
-/// Processor time that this thread took: what else runs on the machine matters little.
+/// This thread's CPU time, which depends little on what else runs on the machine.
 fn busy_us() -> f64 {
     let times = std::fs::read_to_string("/proc/thread-self/schedstat").expect("Linux");
     let nanoseconds = times.split_whitespace().next().expect("a time");
     nanoseconds.parse::<f64>().expect("a number") / 1e3
 }
 
-/// Microseconds a preemption when urgent pods come all at once, each with room made for those before it.
+/// Microseconds per preemption when many high-priority pods arrive at once and each is nominated in turn.
 fn measure_preemption() -> f64 {
     let (mut cluster, volumes) = (cluster(), Volumes::default());
     for index in 0..NODES * 4 {
@@ -73,7 +73,7 @@ fn measure_preemption() -> f64 {
     (busy_us() - start) / URGENT as f64
 }
 
-/// Microseconds a decision.
+/// Microseconds per decision.
 fn measure(spec: &Value, group: Option<&Selector>) -> f64 {
     let (mut cluster, volumes, mut turn) = (cluster(), Volumes::default(), 0_u64);
     let pick = move |count: u64| {

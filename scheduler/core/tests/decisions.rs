@@ -67,7 +67,7 @@ fn decide(cluster: &mut Cluster, pod: Value) -> Result<String, String> {
 fn each_filter_refuses_with_upstreams_words() {
     let plain = || vec![node("n1", json!({}))];
     let refused = |what: &str| Err(format!("0/1 nodes are available: 1 {what}."));
-    /// Name, nodes, pods there, the pod, where it goes or why not.
+    /// A case's name, its nodes, the existing pods, the incoming pod, and the expected node or error.
     type Case<'a> = (&'a str, Vec<Value>, Vec<Value>, Value, Result<String, String>);
     let cases: Vec<Case<'_>> = vec![
         ("fits", plain(), vec![], json!({}), Ok("n1".to_owned())),
@@ -558,7 +558,7 @@ fn preemption_takes_the_least_important_and_spares_whom_it_can() {
     assert!(preempt(&mut cluster, &Volumes::default(), &equal, &[], &no_fit.candidates,).is_none());
 }
 
-/// Found by reading: they all chose the same node, and took turns there, one a grace period.
+/// Guards against all preemptors choosing the same node and then taking one grace period each.
 #[test]
 fn many_urgent_pods_each_find_victims_of_their_own() {
     let sized = |priority: i32| json!({"priority": priority, "containers": [{"name": "c", "resources": {"requests": {"cpu": "4"}}}]});

@@ -1,7 +1,7 @@
-//! Pods bound a second at 5,000 nodes by a real scheduler, API server and store, each a process of its own.
+//! Pods bound per second at 5,000 nodes by a real scheduler, API server and store, each a process of its own.
 //!
-//! `cargo bench -p scheduler-server --bench binds -- PATH/TO/trireme [NODES [PODS]]`. Only the speed of that binary counts,
-//! so this client may be a debug build. Compare two binaries in one go, on a quiet machine.
+//! `cargo bench -p scheduler-server --bench binds -- PATH/TO/trireme [NODES [PODS]]`. Only the speed of that
+//! binary counts, so this client may be a debug build. Compare two binaries in one go, on a quiet machine.
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use k8s_openapi::api::core::v1::{Namespace, Node, Pod, ServiceAccount};
@@ -17,7 +17,7 @@ use support::tls::Identity;
 use test_ports::free_port;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Requests of the client under way at once.
+/// The number of concurrent client requests.
 const CALLERS: usize = 64;
 const PATIENCE: Duration = Duration::from_secs(120);
 const NAMESPACE: &str = "default";
@@ -67,7 +67,7 @@ fn report(what: &str, pods: usize, elapsed: Duration, ticks: u64) {
     );
 }
 
-/// A store, an API server and a scheduler, in a folder that goes with them.
+/// A store, an API server and a scheduler, with a temporary directory.
 struct ControlPlane {
     binary: PathBuf,
     folder: PathBuf,
@@ -148,7 +148,7 @@ impl ControlPlane {
         Ok(())
     }
 
-    /// Processor time that all processes took.
+    /// The CPU time that all processes have used, in clock ticks.
     fn ticks(&self) -> u64 {
         self.processes.iter().map(ticks).sum()
     }

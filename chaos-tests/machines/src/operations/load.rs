@@ -14,7 +14,7 @@ const WRITERS: usize = 2;
 /// Address of the balancer on the operator's machine.
 const BALANCER: &str = "https://127.0.0.1:6443";
 
-/// The writes during one task.
+/// Statistics of the writes during one task.
 #[derive(Debug, Default, Clone)]
 pub struct Lap {
     pub written: usize,

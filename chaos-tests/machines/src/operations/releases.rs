@@ -6,7 +6,7 @@ use super::tasks::{Work, names};
 use crate::{Lan, Machine, run, wait};
 use std::path::Path;
 
-/// Pods that the controllers must keep, whichever release leads. There are no nodes, so they stay pending.
+/// How many pods the controllers must maintain, whichever release leads. There are no nodes, so they stay pending.
 const REPLICAS: usize = 3;
 
 /// Starts a cluster with the program `old` and upgrades it to `new`.
@@ -111,7 +111,7 @@ fn ready(server: &Machine) {
     server.kubectl_until(&at(server, "get --raw /readyz"), |answer| answer.contains("ok"));
 }
 
-/// Asks this very server: the old release's kubeconfig always names the first one.
+/// Runs `kubectl` against this server. The old release's kubeconfig always names the first one.
 fn ask(server: &Machine, line: &str) -> String {
     server.kubectl(&at(server, line))
 }

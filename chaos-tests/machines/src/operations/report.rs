@@ -8,7 +8,7 @@ use std::time::Duration;
 pub struct Row {
     pub task: &'static str,
     pub command: &'static str,
-    /// Planned work must not fail any write.
+    /// Whether the task is planned maintenance, during which no write may fail.
     pub planned: bool,
     pub took: Duration,
     pub lap: Lap,

@@ -42,7 +42,7 @@ impl Work {
     pub fn upgrade(&mut self, program: &Path, machines: &[&Machine]) {
         let folder = tempfile::tempdir().expect("a folder");
         let release = folder.path().join("trireme");
-        // The same program in another file takes the place of another release.
+        // A different file with the same program stands in for another release.
         run(
             "strip",
             &["-o", &release.to_string_lossy(), &program.to_string_lossy()],

@@ -1,4 +1,4 @@
-//! The acting scheduler and controllers, according to their leases.
+//! Tracks the leaders of the scheduler and the controllers by reading their leases.
 
 use chaos_engine::{Duty, Leaders};
 use chaos_store::stage::{Board, Stage};

@@ -1,7 +1,7 @@
-//! Small tasks for scheduler and controllers at short intervals. When they are completed, somebody is acting.
+//! Probe workloads, created at short intervals. Their completion shows that scheduler and controllers work.
 //!
-//! A beat is a pod, which the scheduler binds, and a ReplicaSet with one gated pod, which the controllers create and
-//! nobody binds.
+//! A beat is a pod, which the scheduler binds, and a ReplicaSet with one gated pod, which the controllers
+//! create and nobody binds.
 
 use super::NAMESPACE;
 use chaos_store::history::now;
@@ -20,7 +20,7 @@ const PAUSE: Duration = Duration::from_millis(150);
 /// The number of beats that are kept. Older ones are deleted.
 const KEPT: usize = 8;
 
-/// An acknowledged request for work.
+/// A probe pod or ReplicaSet whose creation was acknowledged.
 #[derive(Debug, Clone)]
 pub struct Beat {
     pub name: String,
@@ -80,7 +80,7 @@ pub async fn beat(client: Client, board: Board, beats: Beats) {
             let oldest = kept.remove(0);
             let at_once = DeleteParams::default().grace_period(0);
             let background = DeleteParams::background();
-            // Beats that remain do no harm.
+            // Errors are ignored, because leftover beats do no harm.
             let _ = tokio::join!(
                 timeout(CALL, pods.delete(&oldest, &at_once)),
                 timeout(CALL, sets.delete(&oldest, &background))

@@ -6,7 +6,7 @@ use chaos_store::Violation;
 use chaos_tests::invariants::{Change, text};
 use std::collections::BTreeMap;
 
-/// No acknowledged write is lost: it is in the store's history, with the version in the response.
+/// Checks that every acknowledged write is in the store's history, with the version in the response.
 ///
 /// Source: promise 1 of `ARCHITECTURE.md`, section 9.
 ///
@@ -37,8 +37,8 @@ pub fn acknowledged(changes: &[Change], writes: &[Written]) -> Result<(), Violat
     Ok(())
 }
 
-/// A client that has created an object finds it, whichever API server answers. `kubectl` only reads objects that it
-/// has created and not deleted.
+/// Checks that a client finds the objects it has created, whichever API server responds. `kubectl` only reads
+/// objects that it has created and not deleted.
 ///
 /// Source: `ARCHITECTURE.md`, section 5: a client moves between replicas without noticing.
 ///

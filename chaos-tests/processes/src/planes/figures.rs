@@ -13,13 +13,13 @@ use std::time::Duration;
 /// A time that is measured after a fault that hit a machine while nothing else was wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Figure {
-    /// Until the first write that was requested after the fault is acknowledged.
+    /// The time until the first write that was requested after the fault is acknowledged.
     Write,
-    /// Until every writer has had such a write.
+    /// The time until every writer has had a write acknowledged that it requested after the fault.
     AllWrite,
-    /// Until a pod that was requested after the fault is bound.
+    /// The time until a pod that was created after the fault is bound.
     Bound,
-    /// Until a ReplicaSet that was requested after the fault has its pod.
+    /// The time until a ReplicaSet that was created after the fault has its pod.
     Controlled,
 }
 
@@ -58,7 +58,7 @@ pub struct Material<'a> {
     pub kubectl: &'a [Call],
     pub past: &'a [Incident],
     pub layout: &'a Layout,
-    /// When faults began and ended.
+    /// The period during which faults were injected.
     pub trouble: Period,
 }
 
@@ -173,7 +173,7 @@ fn made_at(changes: &[Change]) -> BTreeMap<String, Duration> {
     made
 }
 
-/// Writes must succeed while a majority of the store and an API server are healthy.
+/// The longest time without an acknowledged write while a majority of the store and an API server were healthy.
 fn longest_refusal(material: &Material<'_>) -> (Duration, Duration) {
     let times = material.writes.iter().map(|write| write.returned);
     let stall = longest_stall(material.layout, material.past, times, material.trouble);

@@ -12,12 +12,12 @@ use std::process::Command;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Enough for a first start on a slow, busy machine.
+/// The startup timeout. It allows for a first start on a slow, busy machine.
 const PATIENCE: Duration = Duration::from_secs(180);
 const LOOK: Duration = Duration::from_millis(50);
 
-/// The folder with a machine's keys and configuration. It is on the machine's disk, but not in the data folder that
-/// the fault `wipe` removes.
+/// The directory with a machine's keys and configuration. It is on the machine's disk, but not in the data
+/// directory that the fault `wipe` removes.
 pub fn keys(places: &Places, place: usize) -> PathBuf {
     places.disk(place).join("keys")
 }

@@ -8,10 +8,10 @@ use std::time::Duration;
 use support::Env;
 use support::tls::{CertificateAuthority, CertificateRequest, ClientTls, Identity, Usage};
 
-/// Longer than any run.
+/// The validity of certificates, which is longer than any run.
 const VALIDITY: Duration = Duration::from_secs(24 * 3600);
 
-/// The folder with all keys.
+/// The directory with all keys.
 pub struct Keys {
     folder: PathBuf,
 }
@@ -104,7 +104,7 @@ impl Keys {
     /// The certificate of a node that has joined.
     ///
     /// # Errors
-    /// When the authority's files can't be read or used.
+    /// When the CA's files can't be read or used.
     pub fn node(&self, name: &str, env: &Env) -> anyhow::Result<Identity> {
         let authority = CertificateAuthority::from_pem(&self.ca()?, &self.read("ca.key")?)?;
         let request = CertificateRequest {

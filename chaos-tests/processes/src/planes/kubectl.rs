@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-/// A command that takes this long hangs.
+/// A command that takes longer than this is considered hung.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// One command.
@@ -38,7 +38,7 @@ impl Calls {
 #[derive(Debug, Clone)]
 pub struct Kubectl {
     kubeconfig: PathBuf,
-    /// The folder for its cache.
+    /// The directory for kubectl's cache.
     home: PathBuf,
     calls: Calls,
 }
@@ -52,7 +52,7 @@ impl Kubectl {
         }
     }
 
-    /// Works until the faults are over.
+    /// Runs commands until the faults are over.
     pub async fn work(self, board: Board) {
         let mut number = 0;
         while board.working() {

@@ -64,7 +64,7 @@ impl Nodes {
     /// Checks that every agent is still running, and that no pod runs twice.
     ///
     /// # Errors
-    /// A violation if not.
+    /// Returns the violation if either check fails.
     pub fn look(&mut self) -> Result<(), Violation> {
         let ended = self.agents.try_join_next();
         if let Some(Ok((name, why))) = ended {

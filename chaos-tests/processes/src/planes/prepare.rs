@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Enough for a first start on a slow, busy machine.
+/// The startup timeout. It allows for a first start on a slow, busy machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 const CALL: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(200);

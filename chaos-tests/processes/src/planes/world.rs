@@ -49,7 +49,7 @@ pub struct Plan {
     pub writers: usize,
     /// Whether a user works with `kubectl`.
     pub kubectl: bool,
-    /// The folder for data, keys and logs.
+    /// The directory for data, keys and logs.
     pub base: PathBuf,
 }
 
@@ -92,14 +92,14 @@ impl fmt::Display for Report {
 
 /// Users continue for this long after the last fault.
 const AFTERMATH: Duration = Duration::from_secs(3);
-/// How often the processes are looked at.
+/// How often the processes are polled.
 const STEP: Duration = Duration::from_millis(20);
 /// How often to compare the pods of all nodes.
 const COMPARE: Duration = Duration::from_millis(500);
 /// A healthy control plane that accepts no write for this long is stuck. Longer than a restart takes on a slow, busy
 /// machine.
 const BOUND: Duration = Duration::from_secs(30);
-/// By then, the cluster must exist and its nodes must be ready.
+/// The time within which the cluster must be up and its nodes ready.
 const COMES_UP: Duration = Duration::from_secs(300);
 
 /// Runs to the end. Must be called inside a `LocalSet`.

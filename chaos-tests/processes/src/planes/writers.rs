@@ -11,8 +11,7 @@ use std::time::Duration;
 use support::Random;
 use tokio::time::{sleep, timeout};
 
-/// After this time, a write counts as unanswered: it may or may not have happened. The next one goes to another
-/// server.
+/// The timeout of a write, after which its outcome is unknown. The next write goes to another server.
 const CALL: Duration = Duration::from_secs(1);
 const FIELD: &str = "value";
 

@@ -1,5 +1,5 @@
-//! The same with claims on devices: no device has two claims, and a pod is bound only where its claim has devices, and only
-//! while the claim is reserved for it.
+//! The staleness test with ResourceClaims: no device has two claims, and a pod is bound only where its claim
+//! has devices, and only while the claim is reserved for it.
 
 use super::{NODES, agents, all_are_bound, node, pod, text};
 use scheduler_server::{Scheduler, SchedulerConfig};
@@ -59,7 +59,7 @@ fn look(write: &Write<'_>) -> Result<(), String> {
     }
 }
 
-/// A pod with a claim of its own; no claim's name comes again.
+/// Creates a pod with its own claim. Claim names are never reused.
 fn create(world: &World, name: &str, step: u64) {
     let claim = format!("{name}-{step}");
     let exactly = json!({"deviceClassName": "gpu", "allocationMode": "ExactCount", "count": 1});
@@ -74,7 +74,7 @@ fn create(world: &World, name: &str, step: u64) {
     world.api.create("pods", pod);
 }
 
-/// What the controller of claims does for pods that are gone.
+/// Simulates the ResourceClaim controller, which releases the claims of deleted pods.
 async fn release(world: World) {
     loop {
         sleep(Duration::from_millis(world.random.below(20..400))).await;
@@ -155,7 +155,7 @@ fn no_device_has_two_claims_and_every_pod_gets_its_own() {
     seeds().for_each(|seed| story(seed, None));
 }
 
-/// Otherwise the promise above is no proof that decisions count before they are written.
+/// Shows that the test above fails if the scheduler doesn't assume allocations before they are written.
 #[test]
 #[should_panic(expected = "have one device")]
 fn devices_are_given_twice_when_a_decision_is_forgotten() {

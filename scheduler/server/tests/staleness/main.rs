@@ -1,7 +1,7 @@
-//! Two schedulers on outdated views, through crashes between decision and binding, lost answers and cuts, at an API server
-//! in memory (see `test_api`): no node holds more than it can, no pod moves, and in the end every pod has its place.
+//! Runs two schedulers with stale caches, crashes between decision and binding, lost responses and partitions, on an
+//! in-memory API server (see `test_api`). No node is overcommitted, no pod moves, and in the end every pod is bound.
 //!
-//! A seed decides everything: `TRIREME_SEEDS=60..600` runs others than the first 60.
+//! A seed determines everything: `TRIREME_SEEDS=60..600` runs other seeds than the first 60.
 
 mod devices;
 
@@ -122,7 +122,7 @@ fn story(seed: u64, bug: Option<&'static str>) {
             );
             tasks.push(AbortOnDropHandle::new(tokio::spawn(candidate)));
         }
-        // With more than one priority pods make room for others.
+        // With more than one priority, pods are preempted.
         users(&world, if seed.is_multiple_of(3) { 3 } else { 1 }).await;
         healed.cancel();
         world.settles(all_are_bound).await;
@@ -134,7 +134,7 @@ fn no_node_is_over_committed_and_every_pod_finds_its_place() {
     seeds().for_each(|seed| story(seed, None));
 }
 
-/// Otherwise the promise above is no proof that a new leader waits for its copies.
+/// Shows that the test above fails if a new leader doesn't refresh its caches.
 #[test]
 #[should_panic(expected = "pods on")]
 fn nodes_are_over_committed_when_a_new_leader_trusts_its_copies() {
