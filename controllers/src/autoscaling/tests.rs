@@ -243,7 +243,7 @@ fn policies_limit_how_fast_a_target_changes() {
     assert_eq!((up.replicas, up.limited.1.0), (15, "ScaleUpLimit"));
     // Pods that were added within this minute count.
     history.written = Some((10, 15));
-    history.see(15, now());
+    history.observe(15, now());
     assert_eq!(bounds(15).apply(50, &mut history).replicas, 15);
     let down = bounds(10).apply(2, &mut History::default());
     assert_eq!((down.replicas, down.limited.1.0), (9, "ScaleDownLimit"));
