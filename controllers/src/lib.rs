@@ -58,6 +58,7 @@ mod taint_eviction;
 #[cfg(test)]
 mod testing;
 mod token_cleaner;
+mod toleration;
 mod volumes;
 
 pub use action::{Action, Actions, Plan};

@@ -13,6 +13,7 @@ use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView};
 use crate::pod_state;
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
+use crate::toleration::tolerates;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{
@@ -102,20 +103,6 @@ fn scheduled_at(pod: &Pod) -> Option<Timestamp> {
         .last_transition_time
         .as_ref()
         .map(|time| time.0)
-}
-
-/// Whether the toleration matches the taint. Source: `v1.Toleration.ToleratesTaint` (1.36).
-pub fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
-    let text = |value: &Option<String>| value.clone().unwrap_or_default();
-    let (effect, key) = (text(&toleration.effect), text(&toleration.key));
-    if (!effect.is_empty() && effect != taint.effect) || (!key.is_empty() && key != taint.key) {
-        return false;
-    }
-    match toleration.operator.as_deref().unwrap_or_default() {
-        "" | "Equal" => text(&toleration.value) == text(&taint.value) && !key.is_empty(),
-        "Exists" => true,
-        _ => false,
-    }
 }
 
 /// The texts of the event and the `DisruptionTarget` condition that an eviction records.

@@ -5,7 +5,7 @@ use crate::history::REVISION_HASH;
 use crate::node_affinity;
 use crate::object::{MetaView, controller_reference};
 use crate::pod_template::pod_from_template;
-use crate::taint_eviction::tolerates;
+use crate::toleration::tolerates;
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::{
     Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Pod, PodSpec, PodTemplateSpec, Taint,

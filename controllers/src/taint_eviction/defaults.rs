@@ -4,7 +4,7 @@
 //! them as defaults. For a ReplicaSet's pod, the template shows which tolerations the user wrote. For other
 //! pods, only the exact pair that admission appended counts as default.
 
-use super::tolerates;
+use crate::toleration::tolerates;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Pod, Taint, Toleration};
 

@@ -7,14 +7,13 @@
 
 mod accounting;
 mod classes;
-mod node_info;
 mod topology;
 
 pub(crate) use classes::{PodClass, PodClasses};
-pub use node_info::NodeInfo;
 pub use topology::{NO_VALUE, Topology};
 
 use crate::devices::Devices;
+use crate::node_info::NodeInfo;
 use crate::pod_info::PodInfo;
 use crate::resources::{Amounts, Total};
 use crate::selector::Labels;

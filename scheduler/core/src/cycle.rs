@@ -1,9 +1,10 @@
 //! The scheduling cycle: filters and scores nodes for one pod, and returns the best node or why none fits.
 
-use crate::cluster::{Cluster, NodeInfo, NodeSlot};
+use crate::cluster::{Cluster, NodeSlot};
 use crate::diagnosis::{Diagnosis, Plugins, Reason};
 use crate::effort::{MAX_COMPARISONS, allowed_passes};
 use crate::filters::{AffinityState, PreFiltered};
+use crate::node_info::NodeInfo;
 use crate::pod_info::{PodInfo, SpreadConstraint};
 use crate::scores;
 use crate::selector::Selector;

@@ -22,8 +22,8 @@ mod writing;
 
 pub use writing::{ClaimAction, ClaimWrite};
 
-use crate::cluster::NodeInfo;
 use crate::diagnosis::Reason;
+use crate::node_info::NodeInfo;
 use crate::pod_info::{DeviceClaim, PodInfo};
 use crate::selector::NodeTerms;
 use k8s_openapi::api::resource::v1::{AllocationResult, DeviceClass, ResourceClaim, ResourceSlice};

@@ -4,9 +4,10 @@ mod inter_pod_affinity;
 mod resources;
 mod topology_spread;
 
-use crate::cluster::{Cluster, NodeInfo, NodeSlot};
+use crate::cluster::{Cluster, NodeSlot};
 use crate::devices::DeviceNeeds;
 use crate::diagnosis::{Diagnosis, Plugins, Reason};
+use crate::node_info::NodeInfo;
 use crate::pod_info::PodInfo;
 use crate::taints::{NO_SCHEDULE, UNSCHEDULABLE};
 use crate::volumes::{VolumeNeeds, Volumes};

@@ -3,12 +3,14 @@
 //! Plain functions over data: no clock, no randomness, no I/O. Plugins have upstream's names, order, weights
 //! and texts (kube-scheduler 1.36); unlike upstream, which samples nodes, it evaluates all of them.
 
+mod balance;
 mod cluster;
 mod cycle;
 mod devices;
 mod diagnosis;
 mod effort;
 mod filters;
+mod node_info;
 mod pod_info;
 mod preemption;
 mod queue;
@@ -18,10 +20,11 @@ mod selector;
 mod taints;
 mod volumes;
 
-pub use cluster::{Cluster, NodeInfo};
+pub use cluster::Cluster;
 pub use cycle::{NoFit, schedule};
 pub use devices::{ClaimAction, ClaimWrite, Devices};
 pub use diagnosis::{Diagnosis, Plugins, Reason};
+pub use node_info::NodeInfo;
 pub use pod_info::{DeviceClaim, PodInfo};
 pub use preemption::{Budget, Preemption, preempt, waits_for_victims};
 pub use queue::{Attempt, SchedulingQueue};

@@ -7,8 +7,6 @@ mod inter_pod_affinity;
 mod resources;
 mod topology_spread;
 
-pub(crate) use resources::balance;
-
 use crate::cluster::{Cluster, NodeSlot};
 use crate::devices::DeviceNeeds;
 use crate::pod_info::{PodInfo, SpreadConstraint};

@@ -8,8 +8,8 @@ mod limits;
 
 pub use limits::Limits;
 
-use crate::cluster::NodeInfo;
 use crate::diagnosis::Reason;
+use crate::node_info::NodeInfo;
 use crate::pod_info::PodInfo;
 use crate::selector::{Labels, NodeTerms, Selector};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};

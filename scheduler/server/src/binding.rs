@@ -1,6 +1,9 @@
 //! The binding cycle: reserves a pod's devices, binds its volumes, then binds the pod to its node.
 
-use crate::device_claims::Written;
+mod device_claims;
+
+pub(crate) use device_claims::{Written, deallocate};
+
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use kube::api::{Patch, PatchParams, PostParams};

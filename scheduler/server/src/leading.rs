@@ -6,12 +6,11 @@ mod suspects;
 
 pub(crate) use recovery::lead;
 
-use crate::binding::{Binder, Binding, Outcome};
-use crate::device_claims::{self, Written};
+use crate::binding::{Binder, Binding, Outcome, Written, deallocate};
+use crate::config::SchedulerConfig;
 use crate::metrics::Metrics;
 use crate::pod_status::{self, StatusChange};
 use crate::progress::Progress;
-use crate::scheduler::SchedulerConfig;
 use crate::watches::Watches;
 use crate::{groups, preempting};
 use changes::Subscriptions;
@@ -398,8 +397,7 @@ impl Leading {
             return;
         }
         if let Some(claim) = self.cluster.devices.misplaced(pod) {
-            let deallocation =
-                device_claims::deallocate(self.client.clone(), Arc::clone(claim), Arc::clone(pod));
+            let deallocation = deallocate(self.client.clone(), Arc::clone(claim), Arc::clone(pod));
             let leadership = self.leadership.clone();
             self.reports.spawn(panics::contained("status write", async move {
                 // Loss of leadership can be ignored: the new leader decides again.

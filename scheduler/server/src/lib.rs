@@ -8,7 +8,7 @@
 //! - After a panic, the object that caused it is skipped, and the cache is rebuilt as for a new leader.
 
 mod binding;
-mod device_claims;
+mod config;
 mod groups;
 mod leading;
 mod metrics;
@@ -18,4 +18,5 @@ mod progress;
 mod scheduler;
 mod watches;
 
-pub use scheduler::{Scheduler, SchedulerConfig};
+pub use config::SchedulerConfig;
+pub use scheduler::Scheduler;

@@ -1,5 +1,6 @@
 //! The scheduler component. It runs its informers from the start, and schedules pods while it is the leader.
 
+use crate::config::SchedulerConfig;
 use crate::leading::{Leading, lead};
 use crate::metrics::Metrics;
 use crate::progress::Progress;
@@ -9,27 +10,6 @@ use kubeclient::{EventRecorder, LeaderElection, LeaderElectionConfig, Trouble};
 use prometheus::Registry;
 use support::Env;
 use tokio_util::sync::CancellationToken;
-
-/// The configuration of a scheduler.
-#[derive(Clone)]
-pub struct SchedulerConfig {
-    pub client: kube::Client,
-    /// This instance's identity in the leader election, such as its node's name.
-    pub identity: String,
-    /// Only pods with this `spec.schedulerName` are scheduled.
-    pub scheduler_name: String,
-}
-
-impl SchedulerConfig {
-    /// Creates the configuration for `default-scheduler`.
-    pub fn new(client: kube::Client, identity: &str) -> Self {
-        Self {
-            client,
-            identity: identity.to_owned(),
-            scheduler_name: "default-scheduler".to_owned(),
-        }
-    }
-}
 
 pub struct Scheduler {
     config: SchedulerConfig,

@@ -1,9 +1,9 @@
 //! Accounts for the resources that pods use on nodes, and for those reserved for nominated pods.
 
 use super::{Cluster, NodeSlot, PlacedPod, PodSlot};
+use crate::balance::balance;
 use crate::pod_info::PodInfo;
 use crate::resources::Amounts;
-use crate::scores::balance;
 use std::sync::Arc;
 
 impl Cluster {

@@ -1,7 +1,8 @@
 //! The NodeResourcesFit filter: checks that a node's free resources cover the pod's requests.
 
-use crate::cluster::{Cluster, NodeInfo, NodeSlot};
+use crate::cluster::{Cluster, NodeSlot};
 use crate::diagnosis::{Reason, Shortage};
+use crate::node_info::NodeInfo;
 use crate::pod_info::PodInfo;
 
 pub(super) fn check(cluster: &Cluster, slot: NodeSlot, node: &NodeInfo, pod: &PodInfo) -> Result<(), Reason> {

@@ -2,8 +2,9 @@
 //!
 //! Follows upstream's `podtopologyspread/filtering.go`.
 
-use crate::cluster::{Cluster, NO_VALUE, NodeInfo, NodeSlot, Topology};
+use crate::cluster::{Cluster, NO_VALUE, NodeSlot, Topology};
 use crate::diagnosis::Reason;
+use crate::node_info::NodeInfo;
 use crate::pod_info::{NodePolicy, PodInfo, SpreadConstraint};
 
 pub(super) struct SpreadState(Vec<Constraint>);

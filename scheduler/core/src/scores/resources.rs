@@ -1,9 +1,9 @@
 //! NodeResourcesFit (LeastAllocated) and NodeResourcesBalancedAllocation, both over cpu and memory.
 
 use super::MAX_SCORE;
+use crate::balance::balance;
 use crate::cluster::{Cluster, NodeSlot};
 use crate::pod_info::PodInfo;
-use crate::resources::Amounts;
 
 /// The more resources are left, the higher the score.
 pub(super) fn least_allocated(cluster: &Cluster, slot: NodeSlot, pod: &PodInfo) -> i64 {
@@ -42,34 +42,4 @@ pub(super) fn balanced(cluster: &Cluster, slot: NodeSlot, pod: &PodInfo) -> i64 
         used.memory.saturating_add(pod.requests.memory),
     );
     MAX_SCORE / 2 + (MAX_SCORE / 2 + after - cluster.balances[slot]) / 2
-}
-
-/// 100 if the same fraction of CPU and memory is used, 50 if all of one and nothing of the other is.
-pub(crate) fn balance(has: &Amounts, cpu: i64, memory: i64) -> i64 {
-    if has.milli_cpu == 0 || has.memory == 0 {
-        return MAX_SCORE;
-    }
-    let cpu = (cpu as f64 / has.milli_cpu as f64).min(1.0);
-    let memory = (memory as f64 / has.memory as f64).min(1.0);
-    // The standard deviation of two numbers is half their distance.
-    ((1.0 - (cpu - memory).abs() / 2.0) * MAX_SCORE as f64) as i64
-}
-
-#[cfg(test)]
-mod tests {
-    use super::balance;
-    use crate::resources::Amounts;
-
-    #[test]
-    fn balance_is_best_when_the_same_part_of_both_is_used() {
-        let has = Amounts {
-            milli_cpu: 4000,
-            memory: 8 << 30,
-            ..Amounts::default()
-        };
-        assert_eq!(balance(&has, 0, 0), 100);
-        assert_eq!(balance(&has, 2000, 4 << 30), 100);
-        assert_eq!(balance(&has, 4000, 0), 50);
-        assert_eq!(balance(&has, 1000, 4 << 30), 87);
-    }
 }

@@ -1,6 +1,6 @@
 //! Writes ResourceClaims: allocates and reserves them before a binding, and releases them if it fails.
 
-use crate::binding::{BIND_TIMEOUT, Binder, Binding, READ_RETRY};
+use super::{BIND_TIMEOUT, Binder, Binding, READ_RETRY};
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use kube::api::PostParams;
 use kube::{Api, Client};
