@@ -34,7 +34,7 @@ struct NodeRecord {
 }
 
 pub struct Heartbeats {
-    last_seen: BTreeMap<String, NodeRecord>,
+    nodes: BTreeMap<String, NodeRecord>,
     /// When the last heartbeat from any node arrived.
     last: Duration,
     /// When any node last renewed its lease, and when any last wrote its status.
@@ -52,7 +52,7 @@ impl Heartbeats {
     /// `gap` should be several renewal intervals, and shorter than the grace period.
     pub fn new(gap: Duration) -> Self {
         Self {
-            last_seen: BTreeMap::new(),
+            nodes: BTreeMap::new(),
             last: Duration::ZERO,
             lease: None,
             status: Duration::ZERO,
@@ -64,21 +64,21 @@ impl Heartbeats {
 
     /// Records a heartbeat, unless it repeats the node's last one. `at` is the time since the process started.
     pub fn observe(&mut self, node: &str, heartbeat: Heartbeat, at: Duration) {
-        let last_seen = self.last_seen.entry(node.to_owned()).or_default();
+        let record = self.nodes.entry(node.to_owned()).or_default();
         let slot = match heartbeat {
-            Heartbeat::Lease(_) => &mut last_seen.lease,
-            Heartbeat::Status(_) => &mut last_seen.status,
+            Heartbeat::Lease(_) => &mut record.lease,
+            Heartbeat::Status(_) => &mut record.status,
         };
         if slot.replace(heartbeat) == Some(heartbeat) {
             return;
         }
-        last_seen.at = at;
+        record.at = at;
         match heartbeat {
             Heartbeat::Lease(_) => self.lease = Some(at),
             Heartbeat::Status(_) => self.status = at,
         }
         // A node with a long lease renews it rarely, so such a pause doesn't mean that this process missed heartbeats.
-        if at.saturating_sub(self.last) > self.gap.max(last_seen.lease_duration / 2) {
+        if at.saturating_sub(self.last) > self.gap.max(record.lease_duration / 2) {
             self.reset_grace_periods(at);
         }
         self.last = at;
@@ -86,7 +86,7 @@ impl Heartbeats {
 
     /// Records the duration of a node's lease.
     pub fn set_lease_duration(&mut self, node: &str, duration: Duration) {
-        self.last_seen.entry(node.to_owned()).or_default().lease_duration = duration;
+        self.nodes.entry(node.to_owned()).or_default().lease_duration = duration;
     }
 
     /// Records the renewal of a lease other than a node's, which proves that the store accepts writes.
@@ -104,13 +104,13 @@ impl Heartbeats {
 
     /// Gives every known node a new grace period.
     pub fn reset_grace_periods(&mut self, at: Duration) {
-        for last_seen in self.last_seen.values_mut() {
-            last_seen.at = at;
+        for record in self.nodes.values_mut() {
+            record.at = at;
         }
     }
 
     pub fn forget(&mut self, node: &str) {
-        self.last_seen.remove(node);
+        self.nodes.remove(node);
     }
 
     /// Returns the time of each node's last heartbeat. If this process hasn't been checking continuously (it
@@ -128,14 +128,12 @@ impl Heartbeats {
             .lease
             .is_some_and(|lease| at.saturating_sub(lease) > self.gap)
         {
-            for last_seen in self.last_seen.values_mut() {
-                last_seen.at = last_seen.at.max(self.status);
+            for record in self.nodes.values_mut() {
+                record.at = record.at.max(self.status);
             }
         }
-        let last_seen = self.last_seen.iter();
-        last_seen
-            .map(|(node, last_seen)| (node.clone(), last_seen.at))
-            .collect()
+        let nodes = self.nodes.iter();
+        nodes.map(|(node, record)| (node.clone(), record.at)).collect()
     }
 }
 
