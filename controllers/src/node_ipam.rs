@@ -1,5 +1,5 @@
-//! Node IPAM: assigns a range of pod addresses to every node. Source:
-//! `pkg/controller/nodeipam/ipam/range_allocator.go`, `cidrset` (1.36).
+//! Node IPAM: assigns a pod CIDR to every node. Source: `pkg/controller/nodeipam/ipam/range_allocator.go`,
+//! `cidrset` (1.36).
 
 use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView};
@@ -13,31 +13,33 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// The prefix length of a node's IPv6 range, as upstream (`--node-cidr-mask-size-ipv6`).
 const V6_PREFIX: u8 = 64;
 
-/// The cluster's IPv4 range, divided into equal parts. With IPv6, each part has a corresponding /64.
+/// The cluster CIDR, divided into equal IPv4 subnets for nodes. With dual stack, each has a corresponding /64.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterRange {
     base: u32,
-    /// Prefix length of the whole.
+    /// The prefix length of the cluster CIDR.
     prefix: u8,
-    /// Prefix length of one node's part.
+    /// The prefix length of a node's subnet.
     node_prefix: u8,
     base_v6: Option<u128>,
 }
 
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "not an IPv4 range that holds parts of /{node_prefix}, perhaps with an IPv6 range that holds as many of /64: {text}"
+    "invalid cluster CIDR {text}: expected an IPv4 CIDR with 1 to 65536 /{node_prefix} subnets, \
+     optionally followed by a comma and an IPv6 CIDR with at least as many /64 subnets"
 )]
-pub struct BadRange {
+pub struct InvalidClusterCidr {
     text: String,
     node_prefix: u8,
 }
 
 impl ClusterRange {
     /// # Errors
-    /// When `text` isn't `a.b.c.d/n`, alone or with an IPv6 range behind a comma, or has too little room.
-    pub fn parse(text: &str, node_prefix: u8) -> Result<Self, BadRange> {
-        let bad = || BadRange {
+    /// Fails if `text` isn't an IPv4 CIDR, optionally followed by a comma and an IPv6 CIDR, or if a range
+    /// can't be divided into the nodes' subnets.
+    pub fn parse(text: &str, node_prefix: u8) -> Result<Self, InvalidClusterCidr> {
+        let bad = || InvalidClusterCidr {
             text: text.to_owned(),
             node_prefix,
         };
@@ -62,7 +64,7 @@ impl ClusterRange {
         })
     }
 
-    /// The IPv6 range that belongs to an IPv4 one.
+    /// The IPv6 subnet that corresponds to a node's IPv4 subnet.
     fn counterpart(self, range: &str) -> Option<String> {
         let index = self.indices(range).next()?;
         let address = self.base_v6? + (u128::from(index) << (128 - u32::from(V6_PREFIX)));
@@ -79,7 +81,7 @@ impl ClusterRange {
         format!("{}/{}", Ipv4Addr::from(base), self.node_prefix)
     }
 
-    /// The parts that a range overlaps.
+    /// The indices of the node subnets that `range` overlaps.
     fn indices(self, range: &str) -> std::ops::Range<u32> {
         let Some((base, prefix)) = parse(range) else {
             return 0..0;
@@ -97,7 +99,7 @@ impl ClusterRange {
     }
 }
 
-/// Address and prefix length, host bits cleared.
+/// Parses an IPv4 CIDR into its network address and prefix length.
 fn parse(text: &str) -> Option<(u32, u8)> {
     let (address, prefix) = text.split_once('/')?;
     let (address, prefix): (Ipv4Addr, u8) = (address.parse().ok()?, prefix.parse().ok()?);
@@ -117,13 +119,13 @@ fn parse_v6(text: &str) -> Option<(u128, u8)> {
     Some((u128::from(address) & mask, prefix))
 }
 
-/// Ranges that were assigned but aren't visible on a node yet, by uid of the node. The write may have succeeded
-/// although its response was lost.
-pub type Given = BTreeMap<String, String>;
+/// Pod CIDRs that were assigned but aren't visible in the cache yet, by node uid. They stay reserved because
+/// a write may have succeeded although its response was lost.
+pub type PendingCidrs = BTreeMap<String, String>;
 
-/// Assigns a range to every node without one: the one that it was assigned before, or else the lowest free one, in
-/// the order of names. Upstream's `cidrset` also remembers its assignments (`range_allocator.go`, 1.36).
-pub fn plan(nodes: &[Arc<Node>], range: ClusterRange, given: &mut Given) -> Plan {
+/// Assigns a pod CIDR to every node that has none, in name order. A node gets its pending assignment again, or else the
+/// lowest free subnet. Upstream's `cidrset` also remembers its assignments (`range_allocator.go`, 1.36).
+pub fn plan(nodes: &[Arc<Node>], range: ClusterRange, pending: &mut PendingCidrs) -> Plan {
     let mut used = BTreeSet::new();
     let has_range = |node: &Node| {
         node.spec
@@ -146,8 +148,8 @@ pub fn plan(nodes: &[Arc<Node>], range: ClusterRange, given: &mut Given) -> Plan
         .filter(|node| has_range(node).is_none())
         .map(|node| node.metadata.uid())
         .collect();
-    given.retain(|uid, _| bare.contains(uid.as_str()));
-    for cidr in given.values() {
+    pending.retain(|uid, _| bare.contains(uid.as_str()));
+    for cidr in pending.values() {
         used.extend(range.indices(cidr));
     }
     let mut free = (0..range.parts()).filter(|index| !used.contains(index));
@@ -157,10 +159,10 @@ pub fn plan(nodes: &[Arc<Node>], range: ClusterRange, given: &mut Given) -> Plan
             continue;
         }
         let uid = node.metadata.uid();
-        let before = given.get(uid).cloned();
+        let before = pending.get(uid).cloned();
         match before.or_else(|| free.next().map(|index| range.part(index))) {
             Some(cidr) => {
-                given.insert(uid.to_owned(), cidr.clone());
+                pending.insert(uid.to_owned(), cidr.clone());
                 let both: Vec<String> = [Some(cidr.clone()), range.counterpart(&cidr)]
                     .into_iter()
                     .flatten()
@@ -182,7 +184,7 @@ pub fn plan(nodes: &[Arc<Node>], range: ClusterRange, given: &mut Given) -> Plan
 pub struct NodeIpamController {
     nodes: Cache<Node>,
     range: ClusterRange,
-    given: Mutex<Given>,
+    pending: Mutex<PendingCidrs>,
 }
 
 impl NodeIpamController {
@@ -190,7 +192,7 @@ impl NodeIpamController {
         Self {
             nodes: informers.of(),
             range,
-            given: Mutex::default(),
+            pending: Mutex::default(),
         }
     }
 }
@@ -214,14 +216,14 @@ impl Controller for NodeIpamController {
     }
 
     fn plan(&self, _key: &Key, _context: &Context) -> Plan {
-        let mut given = self.given.lock().unwrap_or_else(PoisonError::into_inner);
-        plan(&self.nodes.list(), self.range, &mut given)
+        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        plan(&self.nodes.list(), self.range, &mut pending)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{ClusterRange, Given, plan};
+    use super::{ClusterRange, PendingCidrs, plan};
     use crate::action::Action;
     use crate::testing::{flat, object};
     use k8s_openapi::api::core::v1::Node;
@@ -232,7 +234,7 @@ mod tests {
         object(json!({"metadata": {"name": name, "uid": name}, "spec": {"podCIDR": cidr}}))
     }
 
-    fn given(nodes: &[Arc<Node>], range: ClusterRange, remembered: &mut Given) -> Vec<String> {
+    fn pending(nodes: &[Arc<Node>], range: ClusterRange, remembered: &mut PendingCidrs) -> Vec<String> {
         let cidr = |action: &Action| match action {
             Action::Patch { target, patch, .. } => {
                 format!("{} {}", target.key, patch["spec"]["podCIDR"].as_str().unwrap())
@@ -246,19 +248,19 @@ mod tests {
     #[test]
     fn a_range_with_an_unanswered_assignment_is_not_assigned_again() {
         let range = ClusterRange::parse("10.244.0.0/16", 24).unwrap();
-        let mut remembered = Given::new();
+        let mut remembered = PendingCidrs::new();
         assert_eq!(
-            given(&[node("b", None)], range, &mut remembered),
+            pending(&[node("b", None)], range, &mut remembered),
             ["b 10.244.0.0/24"]
         );
         // Another node joins before the first is seen with its range.
         let both = [node("a", None), node("b", None)];
         assert_eq!(
-            given(&both, range, &mut remembered),
+            pending(&both, range, &mut remembered),
             ["a 10.244.1.0/24", "b 10.244.0.0/24"]
         );
         let seen = [node("a", Some("10.244.1.0/24")), node("b", Some("10.244.0.0/24"))];
-        assert!(given(&seen, range, &mut remembered).is_empty() && remembered.is_empty());
+        assert!(pending(&seen, range, &mut remembered).is_empty() && remembered.is_empty());
     }
 
     #[test]
@@ -272,7 +274,7 @@ mod tests {
             node("e", None),
         ];
         assert_eq!(
-            given(&nodes, range, &mut Given::new()),
+            pending(&nodes, range, &mut PendingCidrs::new()),
             ["a 10.244.1.0/24", "d 10.244.4.0/24", "e 10.244.5.0/24"]
         );
     }
@@ -283,7 +285,7 @@ mod tests {
         let plan = plan(
             &[node("a", Some("10.244.0.0/24")), node("b", None)],
             range,
-            &mut Given::new(),
+            &mut PendingCidrs::new(),
         );
         let Action::Patch { patch, .. } = flat(&plan.actions)[0] else {
             panic!("{plan:?}");
@@ -301,7 +303,11 @@ mod tests {
     #[test]
     fn an_exhausted_cluster_range_is_told() {
         let range = ClusterRange::parse("10.0.0.0/24", 24).unwrap();
-        let told = given(&[node("a", None), node("b", None)], range, &mut Given::new());
+        let told = pending(
+            &[node("a", None), node("b", None)],
+            range,
+            &mut PendingCidrs::new(),
+        );
         assert_eq!(
             told,
             [

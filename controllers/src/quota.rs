@@ -1,8 +1,7 @@
-//! ResourceQuota: the limits of a namespace and its usage.
+//! ResourceQuota: keeps each quota's `status.hard` and `status.used` up to date.
 //!
-//! Admission adds to `status.used` before it accepts an object. This controller sets the limits and counts again when
-//! something has changed. It only counts objects that it sees, and an object that was just admitted may not be
-//! visible yet. So it waits until the quota hasn't changed for a moment.
+//! Admission adds to `status.used` before it accepts an object. This controller recounts usage from its caches, which
+//! may not show a newly admitted object yet. So it waits until the quota hasn't changed for a moment.
 
 mod plan;
 #[cfg(test)]
@@ -24,10 +23,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Much longer than it takes until a new object is stored and visible.
-const SETTLED: Duration = Duration::from_millis(300);
-/// In a namespace that is never idle, usage is counted this often anyway. Upstream: every 5 minutes.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long a quota must stay unchanged before it is recounted. A new object reaches the caches much sooner.
+const QUIET_PERIOD: Duration = Duration::from_millis(300);
+/// A quota that keeps changing is recounted this often anyway. Upstream recounts every 5 minutes.
+const MAX_RECOUNT_DELAY: Duration = Duration::from_secs(5);
 
 pub struct QuotaController {
     quotas: Cache<ResourceQuota>,
@@ -36,11 +35,11 @@ pub struct QuotaController {
     claims: Cache<PersistentVolumeClaim>,
     device_claims: Cache<ResourceClaim>,
     monitor: Arc<Monitor>,
-    memory: Arc<Mutex<BTreeMap<Key, Restless>>>,
+    recounts: Arc<Mutex<BTreeMap<Key, PendingRecount>>>,
 }
 
-/// A quota whose usage has changed recently.
-struct Restless {
+/// When a quota that awaits a recount first changed, and when it last did.
+struct PendingRecount {
     since: Instant,
     changed: Instant,
 }
@@ -54,17 +53,17 @@ impl QuotaController {
             claims: informers.of(),
             device_claims: informers.of(),
             monitor: Arc::clone(monitor),
-            memory: Arc::default(),
+            recounts: Arc::default(),
         }
     }
 
-    /// The time until usage can be counted.
-    fn unrest(&self, key: &Key) -> Option<Duration> {
-        let mut memory = lock(&self.memory);
-        let restless = memory.get(key)?;
-        let wait = SETTLED.saturating_sub(restless.changed.elapsed());
-        if wait.is_zero() || restless.since.elapsed() >= PATIENCE {
-            memory.remove(key);
+    /// How long to wait before recounting the quota, or `None` if it can be recounted now.
+    fn recount_delay(&self, key: &Key) -> Option<Duration> {
+        let mut recounts = lock(&self.recounts);
+        let pending = recounts.get(key)?;
+        let wait = QUIET_PERIOD.saturating_sub(pending.changed.elapsed());
+        if wait.is_zero() || pending.since.elapsed() >= MAX_RECOUNT_DELAY {
+            recounts.remove(key);
             return None;
         }
         Some(wait)
@@ -75,7 +74,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Whether the limits in the spec don't apply yet.
+/// Whether `spec.hard` differs from `status.hard`.
 fn is_new(quota: &ResourceQuota) -> bool {
     let wanted = quota.spec.as_ref().and_then(|spec| spec.hard.as_ref());
     let have = quota.status.as_ref().and_then(|status| status.hard.as_ref());
@@ -93,7 +92,7 @@ impl Controller for QuotaController {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
-        let memory = Arc::clone(&self.memory);
+        let recounts = Arc::clone(&self.recounts);
         watches.on(&self.quotas, move |change| {
             let Some(quota) = &change.new else {
                 return Vec::new();
@@ -101,16 +100,16 @@ impl Controller for QuotaController {
             let key = Key::of(&quota.metadata);
             let now = Instant::now();
             if change.old.is_some() && !is_new(quota) {
-                let mut memory = lock(&memory);
-                let restless = memory.entry(key.clone()).or_insert(Restless {
+                let mut recounts = lock(&recounts);
+                let pending = recounts.entry(key.clone()).or_insert(PendingRecount {
                     since: now,
                     changed: now,
                 });
-                restless.changed = now;
+                pending.changed = now;
             }
             vec![key]
         });
-        // Changes that reduce usage. Admission has already counted those that increase it.
+        // Only changes that may reduce usage trigger a recount. Admission has already counted increases.
         let quotas = self.quotas.clone();
         watches.on(&self.pods, move |change| {
             let Some(old) = &change.old else {
@@ -146,7 +145,7 @@ impl Controller for QuotaController {
         });
         let quotas = self.quotas.clone();
         watches.on(&self.device_claims, move |change| {
-            // Their specs never change.
+            // A ResourceClaim's spec is immutable, so only its deletion reduces usage.
             let gone = change.old.as_ref().filter(|_| change.new.is_none());
             gone.map(|claim| of_namespace(&quotas, claim.metadata.namespace()))
                 .unwrap_or_default()
@@ -168,14 +167,14 @@ impl Controller for QuotaController {
 
     fn plan(&self, key: &Key, context: &Context) -> Plan {
         let Some(quota) = self.quotas.get(key) else {
-            lock(&self.memory).remove(key);
+            lock(&self.recounts).remove(key);
             return Plan::nothing();
         };
         if !is_new(&quota)
-            && let Some(wait) = self.unrest(key)
+            && let Some(wait) = self.recount_delay(key)
         {
             return Plan {
-                again_after: Some(wait),
+                requeue_after: Some(wait),
                 ..Plan::default()
             };
         }

@@ -17,12 +17,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use serde_json::json;
 use std::sync::Arc;
 
-/// An annotation of Jobs: the time for which they were started.
+/// The annotation that holds the time for which a Job was scheduled.
 const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 
 pub struct Observed {
     pub cron: Arc<CronJob>,
-    /// All Jobs of the namespace, and in any case those in the status that still exist.
+    /// All cached Jobs of the namespace, plus those in `status.active` that only a live read found.
     pub jobs: Vec<Arc<Job>>,
     pub now: Timestamp,
 }
@@ -30,7 +30,7 @@ pub struct Observed {
 pub fn plan(observed: &Observed) -> Plan {
     let cron = observed.cron.as_ref();
     let spec = &cron.spec;
-    let mut plan = Plan::nothing().telling(cron);
+    let mut plan = Plan::nothing().with_event_owner(cron);
     let uid = cron.metadata.uid();
     let mine: Vec<&Arc<Job>> = observed
         .jobs
@@ -39,18 +39,18 @@ pub fn plan(observed: &Observed) -> Plan {
         .collect();
     let before = cron.status.clone().unwrap_or_default();
     let mut status = before.clone();
-    let told = account(cron, &mine, &mut status);
+    let events = account(cron, &mine, &mut status);
     let start = if cron.metadata.is_terminating() {
         Vec::new()
     } else {
         start(&mut plan, observed, spec, &mut status)
     };
-    if normal(&status) != normal(&before) {
+    if normalized(&status) != normalized(&before) {
         let mut updated = cron.clone();
         updated.status = Some(status);
         plan.push(Action::update_status(&updated));
     }
-    plan.actions.extend(told);
+    plan.actions.extend(events);
     plan.actions.extend(start);
     plan.actions.extend(history(spec, &mine));
     plan
@@ -58,9 +58,9 @@ pub fn plan(observed: &Observed) -> Plan {
 
 /// Updates the status from the state of the Jobs.
 fn account(cron: &CronJob, mine: &[&Arc<Job>], status: &mut CronJobStatus) -> Vec<Action> {
-    let mut told = Vec::new();
-    let mut tell = |warning: bool, reason: &'static str, message: String| {
-        told.push(Action::record(cron, warning, reason, message));
+    let mut events = Vec::new();
+    let mut record_event = |warning: bool, reason: &'static str, message: String| {
+        events.push(Action::record(cron, warning, reason, message));
     };
     let mut active = status.active.take().unwrap_or_default();
     for job in mine {
@@ -73,7 +73,7 @@ fn account(cron: &CronJob, mine: &[&Arc<Job>], status: &mut CronJobStatus) -> Ve
         match finished(job) {
             None if listed => {}
             None if started.is_some() => active.push(reference::<Job>(job)),
-            None => tell(
+            None => record_event(
                 true,
                 "UnexpectedJob",
                 format!("Saw a job that the controller did not create or forgot: {name}"),
@@ -82,7 +82,7 @@ fn account(cron: &CronJob, mine: &[&Arc<Job>], status: &mut CronJobStatus) -> Ve
                 if listed {
                     active.retain(|known| known.uid != job.metadata.uid);
                     let message = format!("Saw completed job: {name}, condition: {condition}");
-                    tell(false, "SawCompletedJob", message);
+                    record_event(false, "SawCompletedJob", message);
                 }
                 let completed = job
                     .status
@@ -99,12 +99,12 @@ fn account(cron: &CronJob, mine: &[&Arc<Job>], status: &mut CronJobStatus) -> Ve
         let there = mine.iter().any(|job| job.metadata.uid == known.uid);
         if !there {
             let name = known.name.as_deref().unwrap_or_default();
-            tell(false, "MissingJob", format!("Active job went missing: {name}"));
+            record_event(false, "MissingJob", format!("Active job went missing: {name}"));
         }
         there
     });
     status.active = Some(active).filter(|active| !active.is_empty());
-    told
+    events
 }
 
 /// Starts the Job that is due, if it may start now.
@@ -132,9 +132,9 @@ fn start(
         }
     };
     if let Some(wait) = wait(&schedule, observed.now) {
-        plan.look_again(wait);
+        plan.schedule_requeue(wait);
     }
-    // The status as it will be: a start that it doesn't contain yet isn't due any more.
+    // Use the updated status, so that a run whose Job exists but wasn't recorded yet isn't due again.
     let mut current = cron.clone();
     current.status = Some(status.clone());
     let due = match due(&current, &schedule, observed.now) {
@@ -164,7 +164,7 @@ fn start(
     }
     let name = format!("{}-{}", cron.metadata.name(), time.as_second().div_euclid(60));
     if observed.jobs.iter().any(|job| job.metadata.name() == name) {
-        // The Job isn't ours, because ours have an annotation with their time.
+        // Someone else's Job has this name. If it were ours, its annotation would have marked this run as started.
         return actions;
     }
     let running = status.active.clone().unwrap_or_default();
@@ -187,7 +187,7 @@ fn start(
         _ => {}
     }
     actions.push(Action::create(&job(cron, spec, name, time, zone)));
-    // Part of the same plan, because the Job may have finished and been deleted before the next one.
+    // Record the run in the same plan, because the Job may finish and be deleted before the next plan.
     actions.push(Action::patch_status_after(
         cron,
         json!({"status": {"lastScheduleTime": Time(time)}}),
@@ -220,12 +220,12 @@ fn job(cron: &CronJob, spec: &CronJobSpec, name: String, time: Timestamp, zone: 
     }
 }
 
-/// The time for which a Job was started.
+/// The time for which a Job was scheduled.
 fn scheduled(job: &Job) -> Option<Timestamp> {
     job.metadata.annotation(SCHEDULED)?.parse().ok()
 }
 
-/// `Complete` or `Failed`.
+/// The condition with which the Job finished, `Complete` or `Failed`, or `None` if it hasn't finished.
 fn finished(job: &Job) -> Option<&str> {
     let conditions = job.status.as_ref()?.conditions.as_ref()?;
     let ended = conditions.iter().find(|condition| {
@@ -275,8 +275,8 @@ fn delete(job: &Job) -> Action {
     })
 }
 
-/// Absent and empty are the same list.
-fn normal(status: &CronJobStatus) -> CronJobStatus {
+/// Normalizes a status for comparison: an empty `active` list equals an absent one.
+fn normalized(status: &CronJobStatus) -> CronJobStatus {
     CronJobStatus {
         active: status.active.clone().filter(|active| !active.is_empty()),
         ..status.clone()

@@ -50,7 +50,7 @@ fn conditions(kinds: &[&str]) -> Value {
     json!({"status": {"conditions": kinds.iter().map(condition).collect::<Vec<_>>()}})
 }
 
-/// A request for each refusal of the signers, with its message.
+/// An invalid CSR for each validation error of the signers, with its message.
 fn invalid_requests() -> Vec<(CertificateSigningRequest, String)> {
     let mut all = Vec::new();
     let mut add = |request, message: &str| all.push((request, message.to_owned()));
@@ -162,5 +162,5 @@ fn old_requests_are_removed() {
         story(&cleaner::plan(&denied, now())),
         ["delete CertificateSigningRequest r"]
     );
-    assert!(cleaner::plan(&pending, now()).again_after.is_some());
+    assert!(cleaner::plan(&pending, now()).requeue_after.is_some());
 }

@@ -5,14 +5,14 @@ use crate::history::REVISION_HASH;
 use crate::node_affinity;
 use crate::object::{MetaView, controller_reference};
 use crate::pod_template::pod_from_template;
-use crate::taint_eviction::tolerates;
+use crate::toleration::tolerates;
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::{
     Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Pod, PodSpec, PodTemplateSpec, Taint,
     Toleration,
 };
 
-/// The taints that every daemon pod tolerates, because it belongs to the node whatever its state is.
+/// The taints that every daemon pod tolerates, because it must run regardless of the node's condition.
 const TOLERATED: [(&str, &str); 6] = [
     ("node.kubernetes.io/not-ready", "NoExecute"),
     ("node.kubernetes.io/unreachable", "NoExecute"),
@@ -31,7 +31,7 @@ pub struct Placement {
     pub stays: bool,
 }
 
-/// Whether pods of this spec (with tolerations added) belong on the node.
+/// Whether a pod with this spec, including the daemon tolerations, may start and stay on the node.
 pub fn place(spec: &PodSpec, node: &Node) -> Placement {
     let named = spec.node_name.as_deref().filter(|name| !name.is_empty());
     let matches = named.is_none_or(|name| name == node.metadata.name()) && node_affinity::matches(spec, node);
@@ -77,7 +77,7 @@ pub fn daemon_spec(template: &PodTemplateSpec) -> PodSpec {
     spec
 }
 
-/// A pod of the revision `hash` for `node`. It still has to be bound by the scheduler.
+/// Builds the pod of revision `hash` for `node`. It is pinned by node affinity and bound by the scheduler.
 pub fn pod_for(set: &DaemonSet, template: &PodTemplateSpec, node: &str, hash: &str) -> Pod {
     let mut pod = pod_from_template(
         template,

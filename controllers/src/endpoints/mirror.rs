@@ -1,9 +1,9 @@
-//! EndpointSlice mirroring: slices for Endpoints that people write by hand.
+//! EndpointSlice mirroring: creates slices for the Endpoints of Services without a selector.
 //! Source: `pkg/controller/endpointslicemirroring` (1.36).
 
 use super::pods::{Port, is_ipv6};
 use super::service_slices::{MANAGED_BY, SERVICE_NAME};
-use super::slices::{Frame, Group, reconcile};
+use super::slices::{Group, SliceTemplate, reconcile};
 use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView, controller_reference};
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
@@ -15,7 +15,7 @@ use std::sync::Arc;
 const MANAGER: &str = "endpointslicemirroring-controller.k8s.io";
 const SKIP: &str = "endpointslice.kubernetes.io/skip-mirror";
 const LEADER: &str = "control-plane.alpha.kubernetes.io/leader";
-/// Addresses of one subset that are mirrored. Upstream's `--mirroring-max-endpoints-per-subset`.
+/// The most addresses that are mirrored per subset. Upstream's `--mirroring-max-endpoints-per-subset`.
 const CAPACITY: usize = 1000;
 
 pub struct Observed {
@@ -47,7 +47,7 @@ pub fn plan(observed: &Observed) -> Plan {
     for subset in endpoints.subsets.iter().flatten() {
         mirror(subset, &mut groups);
     }
-    reconcile(&frame(endpoints), groups, &mine).into()
+    reconcile(&slice_template(endpoints), groups, &mine).into()
 }
 
 fn is_mirrored(observed: &Observed) -> bool {
@@ -112,14 +112,14 @@ fn endpoint(address: &EndpointAddress, ready: bool) -> Endpoint {
     }
 }
 
-fn frame(endpoints: &Endpoints) -> Frame {
+fn slice_template(endpoints: &Endpoints) -> SliceTemplate {
     let mut labels = endpoints.metadata.labels.clone().unwrap_or_default();
     labels.insert(SERVICE_NAME.into(), endpoints.metadata.name().into());
     labels.insert(MANAGED_BY.into(), MANAGER.into());
     let mut annotations = endpoints.metadata.annotations.clone().unwrap_or_default();
     annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
     annotations.remove("endpoints.kubernetes.io/last-change-trigger-time");
-    Frame {
+    SliceTemplate {
         namespace: endpoints.metadata.namespace().to_owned(),
         prefix: format!("{}-", endpoints.metadata.name()),
         labels,

@@ -2,7 +2,7 @@
 //! (1.36).
 
 use super::TRACKING;
-use super::failure_policy::{Verdict, judge};
+use super::failure_policy::{Verdict, apply_failure_policy};
 use super::indexes::{INDEX, index_of};
 use super::plan::{Observed, stop};
 use super::tally::{Tally, replaces_only_failed};
@@ -67,10 +67,10 @@ pub fn balance(plan: &mut Plan, observed: &Observed, spec: &JobSpec, tally: &Tal
     if missing == 0 {
         return;
     }
-    // With a limit for each index, the indexes also have separate back-offs.
+    // With `backoffLimitPerIndex`, each index has its own backoff.
     let apart = spec.backoff_limit_per_index.is_some();
     if let Some(wait) = backoff(spec, tally, observed.now).filter(|_| !apart) {
-        plan.look_again(wait);
+        plan.schedule_requeue(wait);
         return;
     }
     if spec.completion_mode.as_deref() != Some("Indexed") {
@@ -88,7 +88,7 @@ pub fn balance(plan: &mut Plan, observed: &Observed, spec: &JobSpec, tally: &Tal
         .take(missing)
         .map(|index| indexed_pod(job, spec, tally, index));
     plan.actions.batch(pods.map(|pod| Action::create(&pod)));
-    waits.into_iter().for_each(|wait| plan.look_again(wait));
+    waits.into_iter().for_each(|wait| plan.schedule_requeue(wait));
 }
 
 /// Selects at least `count` running pods to remove: first those with unwanted or duplicate indexes, then those that aren't
@@ -109,7 +109,7 @@ fn surplus(spec: &JobSpec, active: &[Arc<Pod>], count: usize) -> Vec<Arc<Pod>> {
     if spec.completion_mode.as_deref() == Some("Indexed") {
         let mut taken = BTreeSet::new();
         let completions = spec.completions.unwrap_or(0);
-        // The last pod in this order would stay longest, so it stays for its index.
+        // Iterate from the best pod to the worst, so that each index keeps its best pod.
         for at in (0..ranked.len()).rev() {
             let index = index_of(&ranked[at]).filter(|&index| index < completions);
             if !index.is_some_and(|index| taken.insert(index)) {
@@ -122,13 +122,13 @@ fn surplus(spec: &JobSpec, active: &[Arc<Pod>], count: usize) -> Vec<Arc<Pod>> {
     gone
 }
 
-/// How long to wait after failures in a row before the next try.
+/// The remaining backoff after consecutive pod failures, or `None` if a pod may be created now.
 fn backoff(spec: &JobSpec, tally: &Tally, now: Timestamp) -> Option<Duration> {
     let last_success = tally.succeeded_pods.iter().filter_map(|pod| ended_at(pod)).max();
     let failures: Vec<Timestamp> = tally
         .failed_pods
         .iter()
-        .filter(|pod| judge(spec, pod) != Verdict::Ignore)
+        .filter(|pod| apply_failure_policy(spec, pod) != Verdict::Ignore)
         .filter_map(|pod| ended_at(pod))
         .filter(|at| last_success.is_none_or(|success| *at > success))
         .collect();
@@ -142,7 +142,7 @@ fn index_backoff(tally: &Tally, index: i32, now: Timestamp) -> Option<Duration> 
     wait(all_failures_of(last).saturating_add(1), ended_at(last)?, now)
 }
 
-/// The rest of the back-off delay after this number of consecutive failures, the last one at `last`.
+/// The remaining backoff after `failures` consecutive failures, the latest of them at `last`.
 fn wait(failures: i32, last: Timestamp, now: Timestamp) -> Option<Duration> {
     let doublings = u32::try_from(failures - 1).unwrap_or(0).min(6);
     let delay = (BACKOFF * 2_i32.pow(doublings)).min(BACKOFF_MAX);
@@ -163,7 +163,7 @@ pub fn ended_at(pod: &Pod) -> Option<Timestamp> {
     })
 }
 
-/// Indexes that are neither complete nor running, beginning with the lowest.
+/// The indexes that have neither completed nor failed and have no active pod, in ascending order.
 fn free_indexes(spec: &JobSpec, tally: &Tally) -> impl Iterator<Item = i32> {
     let mut taken = tally
         .completed
@@ -209,7 +209,7 @@ fn indexed_pod(job: &Job, spec: &JobSpec, tally: &Tally, index: i32) -> Pod {
     if spec.backoff_limit_per_index.is_some() {
         let (mut counted, mut ignored) = (0, 0);
         if let Some(last) = tally.last_failed(index) {
-            let ignores = judge(spec, last) == Verdict::Ignore;
+            let ignores = apply_failure_policy(spec, last) == Verdict::Ignore;
             counted = failures_of(last).saturating_add(i32::from(!ignores));
             ignored = number(last, INDEX_IGNORED).saturating_add(i32::from(ignores));
         }

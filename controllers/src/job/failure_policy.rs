@@ -12,8 +12,8 @@ pub enum Verdict {
     FailJob(String),
 }
 
-/// The first matching rule decides. Without one, the failure counts.
-pub fn judge(spec: &JobSpec, pod: &Pod) -> Verdict {
+/// Applies the first rule of the `podFailurePolicy` that matches. If none does, the failure is counted.
+pub fn apply_failure_policy(spec: &JobSpec, pod: &Pod) -> Verdict {
     let rules = spec
         .pod_failure_policy
         .as_ref()

@@ -6,7 +6,7 @@
 //!   it is added to the count only after that.
 //! - `Complete` and `Failed` are written only when no pod is running any more and nothing is left to count.
 
-use super::ending::{self, Ending};
+use super::ending::{self, Outcome};
 use super::tally::Tally;
 use super::{TRACKING, creation};
 use crate::action::{Action, Plan};
@@ -53,12 +53,12 @@ pub fn plan(observed: &Observed) -> Plan {
     }
     let before = job.status.clone().unwrap_or_default();
     if ending::is_finished(&before) {
-        // Pods that still have a finalizer weren't counted in time. Nothing depends on them any more.
+        // The Job has finished, so pods that weren't counted in time only need their finalizers removed.
         return orphans(claimed.owned.into_iter());
     }
     let mut status = before.clone();
     let mut tally = Tally::take(spec, &claimed.owned, &mut status);
-    let mut plan = Plan::nothing().telling(job);
+    let mut plan = Plan::nothing().with_event_owner(job);
     let suspended = spec.suspend.unwrap_or(false);
     if status.start_time.is_none() && !suspended {
         status.start_time = Some(Time(observed.now));
@@ -70,20 +70,20 @@ pub fn plan(observed: &Observed) -> Plan {
     }
     let stops = ending.is_some() || suspended;
     if ending.as_ref().is_some_and(|ending| !ending.success) {
-        tally.give_up(spec, &mut status);
+        tally.fail_active_pods(spec, &mut status);
     }
     describe(observed, spec, &mut status, &tally, ending);
     if let Some(wait) = ending::until_deadline(spec, &status, observed.now) {
-        plan.look_again(wait);
+        plan.schedule_requeue(wait);
     }
-    if normal(&status) != normal(&before) {
-        let told = ending::news(job, &before, &status);
+    if normalized(&status) != normalized(&before) {
+        let events = ending::condition_events(job, &before, &status);
         let mut updated = job.clone();
         updated.status = Some(status);
         plan.push(Action::update_status(&updated));
-        plan.actions.extend(told);
+        plan.actions.extend(events);
     }
-    // After the status, because a finalizer may only be removed when the status contains its pod.
+    // Remove finalizers after the status update, because a pod must be recorded in the status first.
     plan.actions.batch(tally.to_release.iter().map(release));
     if job.metadata.is_terminating() {
         return plan;
@@ -96,7 +96,7 @@ pub fn plan(observed: &Observed) -> Plan {
     plan
 }
 
-/// Removes the finalizers of pods whose Job is gone or has ended.
+/// Removes the tracking finalizer from pods whose Job is gone or has ended.
 pub fn orphans(pods: impl Iterator<Item = Arc<Pod>>) -> Plan {
     let held = pods.filter(|pod| pod.metadata.has_finalizer(TRACKING));
     let mut plan = Plan::nothing();
@@ -104,7 +104,7 @@ pub fn orphans(pods: impl Iterator<Item = Arc<Pod>>) -> Plan {
     plan
 }
 
-/// Removes the finalizer of a pod.
+/// Removes the tracking finalizer from a pod.
 fn release(pod: &Arc<Pod>) -> Action {
     let mut finalizers = pod.metadata.finalizers.clone().unwrap_or_default();
     finalizers.retain(|finalizer| finalizer != TRACKING);
@@ -118,7 +118,8 @@ fn release(pod: &Arc<Pod>) -> Action {
 
 /// Deletes running pods without counting them. Their finalizers are removed first.
 pub fn stop(plan: &mut Plan, pods: &[Arc<Pod>]) {
-    // Both writes for a pod belong in one plan, because the next one may choose other pods. The deletions trigger it.
+    // Both writes for a pod must fit into one plan, because the next plan may choose other pods. The
+    // deletions trigger that plan.
     let pods = &pods[..pods.len().min((plan.actions.room() / 2).max(1))];
     let held = pods.iter().filter(|pod| pod.metadata.has_finalizer(TRACKING));
     plan.actions.batch(held.map(release));
@@ -131,7 +132,7 @@ fn describe(
     spec: &JobSpec,
     status: &mut JobStatus,
     tally: &Tally,
-    ending: Option<Ending>,
+    ending: Option<Outcome>,
 ) {
     let count = |n: usize| Some(i32::try_from(n).unwrap_or(i32::MAX));
     let ready = tally.active.iter().filter(|pod| pod_state::is_ready(pod)).count();
@@ -144,8 +145,8 @@ fn describe(
     }
 }
 
-/// Absent and zero are the same number.
-fn normal(status: &JobStatus) -> JobStatus {
+/// Normalizes a status for comparison: absent fields equal zero or empty ones.
+fn normalized(status: &JobStatus) -> JobStatus {
     let zero = |n: Option<i32>| Some(n.unwrap_or(0));
     JobStatus {
         active: zero(status.active),

@@ -24,10 +24,10 @@ pub fn plan(job: &Job, now: Timestamp) -> Plan {
     let left = SignedDuration::from_secs(seconds.into()) - now.duration_since(ended);
     match Duration::try_from(left) {
         Ok(left) if !left.is_zero() => Plan {
-            again_after: Some(left),
+            requeue_after: Some(left),
             ..Plan::default()
         },
-        // Only if it is unchanged: its time may have been extended.
+        // Delete only this version, because the TTL may have been extended.
         _ => vec![Action::delete_seen_with(job, Propagation::Foreground)].into(),
     }
 }

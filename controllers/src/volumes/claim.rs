@@ -15,8 +15,8 @@ use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Events last for an hour, so a claim that waits longer reports the reason again. Upstream does this every 15 s.
-const AGAIN: Duration = Duration::from_secs(15 * 60);
+/// How often a pending claim repeats its event, because events expire after an hour. Upstream uses 15 s.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(15 * 60);
 
 pub struct Observed {
     pub claim: Arc<PersistentVolumeClaim>,
@@ -37,15 +37,15 @@ pub fn plan(observed: &Observed) -> Plan {
     let (actions, waits) = if named_volume(claim).is_empty() {
         unbound(observed)
     } else {
-        asked_for(observed)
+        prebound(observed)
     };
     Plan {
-        again_after: waits.then_some(AGAIN),
+        requeue_after: waits.then_some(RECHECK_INTERVAL),
         ..actions.into()
     }
 }
 
-/// A claim without a volume name. Also returns whether it waits for a volume.
+/// Plans for a claim without `spec.volumeName`. Also returns whether the claim is still waiting for a volume.
 fn unbound(observed: &Observed) -> (Vec<Action>, bool) {
     let claim = observed.claim.as_ref();
     let name = claim_class(claim);
@@ -96,7 +96,7 @@ fn unbound(observed: &Observed) -> (Vec<Action>, bool) {
     (actions, true)
 }
 
-/// The class for a claim that was created before there was a default class. The newest default counts.
+/// The default StorageClass for a claim that names none. If there are several defaults, the newest wins.
 fn default_class(observed: &Observed) -> Option<&Arc<StorageClass>> {
     let claim = observed.claim.as_ref();
     let named = claim
@@ -122,7 +122,7 @@ fn default_class(observed: &Observed) -> Option<&Arc<StorageClass>> {
 fn provision(claim: &PersistentVolumeClaim, class: &StorageClass) -> Vec<Action> {
     let provisioner = class.provisioner.as_str();
     if provisioner.starts_with("kubernetes.io/") {
-        // There are no built-in volume plugins any more.
+        // In-tree volume plugins aren't supported.
         let message = "no volume plugin matched".to_owned();
         return vec![Action::record(claim, true, "ProvisioningFailed", message)];
     }
@@ -134,7 +134,7 @@ fn provision(claim: &PersistentVolumeClaim, class: &StorageClass) -> Vec<Action>
             json!({"metadata": {"annotations": annotations}}),
         ));
     }
-    if provisioner != super::folders::PROVISIONER {
+    if provisioner != super::directories::PROVISIONER {
         let message = format!(
             "Waiting for a volume to be created either by the external provisioner '{provisioner}' or manually by \
              the system administrator. If volume creation is delayed, please verify that the provisioner is running \
@@ -145,15 +145,15 @@ fn provision(claim: &PersistentVolumeClaim, class: &StorageClass) -> Vec<Action>
     actions
 }
 
-/// A claim that names its volume. Also returns whether it waits for the volume.
-fn asked_for(observed: &Observed) -> (Vec<Action>, bool) {
+/// Plans for a claim with `spec.volumeName`. Also returns whether the claim is still waiting for that volume.
+fn prebound(observed: &Observed) -> (Vec<Action>, bool) {
     let claim = observed.claim.as_ref();
     let name = named_volume(claim);
     let volume = observed
         .volumes
         .iter()
         .find(|volume| volume.metadata.name() == name);
-    let refusal = match volume {
+    let rejection = match volume {
         None => None,
         Some(volume) if is_for(volume, claim) => return (bind(volume, claim), false),
         Some(volume) if is_claimed(volume) => {
@@ -168,8 +168,8 @@ fn asked_for(observed: &Observed) -> (Vec<Action>, bool) {
             }
         },
     };
-    let told = refusal.map(|(reason, message)| Action::record(claim, true, reason, message));
-    let actions = told.into_iter().chain(claim_phase_to(claim, "Pending"));
+    let event = rejection.map(|(reason, message)| Action::record(claim, true, reason, message));
+    let actions = event.into_iter().chain(claim_phase_to(claim, "Pending"));
     (actions.collect(), true)
 }
 

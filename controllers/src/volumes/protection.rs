@@ -1,5 +1,5 @@
-//! Prevents the deletion of objects in use: claims of pods, volumes of claims, attribute classes of both. Source:
-//! `pkg/controller/volume/{pvcprotection,pvprotection,vacprotection}` (1.36).
+//! Finalizers that prevent the deletion of PVCs, PVs and VolumeAttributesClasses while they are in use.
+//! Source: `pkg/controller/volume/{pvcprotection,pvprotection,vacprotection}` (1.36).
 
 mod live_pods;
 
@@ -20,7 +20,7 @@ const OF_CLAIMS: &str = "kubernetes.io/pvc-protection";
 const OF_VOLUMES: &str = "kubernetes.io/pv-protection";
 const OF_ATTRIBUTES: &str = "kubernetes.io/vac-protection";
 
-/// An object keeps the finalizer until it is deleted and no longer in use.
+/// Adds the finalizer to an object, or removes it once the object is terminating and no longer in use.
 pub fn protect<K: Object>(object: &K, finalizer: &str, in_use: bool) -> Plan {
     let meta: &ObjectMeta = object.meta();
     let has = meta.has_finalizer(finalizer);
@@ -42,16 +42,17 @@ pub fn protect<K: Object>(object: &K, finalizer: &str, in_use: bool) -> Plan {
     .into()
 }
 
-fn needs_look<K: Object>(object: &K, finalizer: &str) -> bool {
+fn needs_sync<K: Object>(object: &K, finalizer: &str) -> bool {
     let meta: &ObjectMeta = object.meta();
     meta.is_terminating() == meta.has_finalizer(finalizer)
 }
 
-/// Whether the pod may use the claim on its node. Pods without a node can't start with a claim that is being deleted.
+/// Whether the pod blocks the claim's deletion. Unscheduled pods don't, because they can't start with a claim
+/// that is being deleted.
 /// Source: `podUsesPVCForDeletion`.
 pub fn uses(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
     let meta = &pod.metadata;
-    // Only finalizers are left, and they may be waiting for the claim.
+    // A force-deleted pod only waits for finalizers, which may in turn be waiting for the claim.
     let shut_down = meta.is_terminating() && meta.deletion_grace_period_seconds == Some(0);
     !pod_state::node(pod).is_empty()
         && claims_of(pod).any(|(name, ephemeral)| {
@@ -86,7 +87,7 @@ impl Controller for ClaimProtection {
             let claim = change
                 .new
                 .as_ref()
-                .filter(|claim| needs_look(claim.as_ref(), OF_CLAIMS));
+                .filter(|claim| needs_sync(claim.as_ref(), OF_CLAIMS));
             claim.map(|claim| Key::of(&claim.metadata)).into_iter().collect()
         });
         watches.on(&self.pods, |change| {
@@ -115,7 +116,7 @@ impl Controller for ClaimProtection {
             let used = |pods: &[Arc<Pod>]| pods.iter().any(|pod| uses(pod, &claim));
             let mut in_use = used(&self.pods.list_namespace(&key.namespace));
             if !in_use && claim.metadata.is_terminating() && claim.metadata.has_finalizer(OF_CLAIMS) {
-                // The watch may be behind.
+                // The cache may be stale, so list the pods from the API server before removing the finalizer.
                 in_use = used(&self.live.of(&context.client, &key.namespace).await?);
             }
             Ok(protect(claim.as_ref(), OF_CLAIMS, in_use))
@@ -143,7 +144,7 @@ impl Controller for VolumeProtection {
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.on(&self.volumes, |change| {
             let volume = change.new.as_ref();
-            let volume = volume.filter(|volume| needs_look(volume.as_ref(), OF_VOLUMES));
+            let volume = volume.filter(|volume| needs_sync(volume.as_ref(), OF_VOLUMES));
             volume
                 .map(|volume| Key::of(&volume.metadata))
                 .into_iter()
@@ -207,7 +208,7 @@ impl Controller for AttributesClassProtection {
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.on(&self.classes, |change| {
             let class = change.new.as_ref();
-            let class = class.filter(|class| needs_look(class.as_ref(), OF_ATTRIBUTES));
+            let class = class.filter(|class| needs_sync(class.as_ref(), OF_ATTRIBUTES));
             class.map(|class| Key::of(&class.metadata)).into_iter().collect()
         });
         watches.on(&self.claims, |change| {

@@ -3,7 +3,7 @@
 
 use super::binding::{unbind, volume_phase_to};
 use super::matching::{is_claimed, modes_differ};
-use super::{PROVISIONED_BY, folders, named_volume, reclaim_policy, volume_phase};
+use super::{PROVISIONED_BY, directories, named_volume, reclaim_policy, volume_phase};
 use crate::action::{Action, Plan};
 use crate::object::MetaView;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
@@ -13,7 +13,7 @@ pub struct Observed {
     pub volume: Arc<PersistentVolume>,
     /// The volume's claim according to the API server. `None` if it doesn't exist any more.
     pub claim: Option<Arc<PersistentVolumeClaim>>,
-    /// Whether the node that holds the volume's folder still exists.
+    /// Whether the node that holds the volume's directory still exists.
     pub has_node: bool,
     /// Why the last plan failed, if it did.
     pub failed: Option<String>,
@@ -26,7 +26,7 @@ pub fn plan(observed: &Observed) -> Plan {
     if !is_claimed(volume) || reserved_only {
         let mut actions: Vec<Action> = volume_phase_to(volume, "Available", None).into_iter().collect();
         if volume.metadata.is_terminating() {
-            actions.extend(folders::let_go(volume));
+            actions.extend(directories::remove_finalizer(volume));
         }
         return actions.into();
     }
@@ -35,7 +35,7 @@ pub fn plan(observed: &Observed) -> Plan {
     };
     match named_volume(claim) {
         "" if modes_differ(volume, claim) => mismatch(volume, claim).into(),
-        // The plan for the claim does the rest.
+        // The claim's own plan completes the binding.
         "" => Plan::nothing(),
         name if name == volume.metadata.name() => {
             let phase = volume_phase_to(volume, "Bound", None);
@@ -63,12 +63,12 @@ fn mismatch(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Vec<Act
     ]
 }
 
-/// The reclaim policy of a volume whose claim is gone.
+/// Marks a volume whose claim is gone as `Released`, then applies its reclaim policy.
 fn released(observed: &Observed) -> Vec<Action> {
     let volume = observed.volume.as_ref();
     let phase = volume_phase(volume);
     if !matches!(phase, "Released" | "Failed") {
-        // The next write is based on the version that contains this one.
+        // Reclaim in the next plan, once the cache shows the new phase.
         return volume_phase_to(volume, "Released", None).into_iter().collect();
     }
     let mut actions = Vec::new();
@@ -76,11 +76,11 @@ fn released(observed: &Observed) -> Vec<Action> {
     let failure = match reclaim_policy(volume) {
         "Retain" => {
             if volume.metadata.is_terminating() {
-                actions.extend(folders::let_go(volume));
+                actions.extend(directories::remove_finalizer(volume));
             }
             return actions;
         }
-        "Delete" if provisioner == Some(folders::PROVISIONER) => {
+        "Delete" if provisioner == Some(directories::PROVISIONER) => {
             if let Some(error) = &observed.failed
                 && phase != "Failed"
             {
@@ -88,14 +88,14 @@ fn released(observed: &Observed) -> Vec<Action> {
                 actions.push(Action::record(volume, true, "VolumeFailedDelete", error.clone()));
                 return actions;
             }
-            actions.extend(folders::delete(volume, observed.has_node));
+            actions.extend(directories::delete(volume, observed.has_node));
             return actions;
         }
         "Delete" => {
             let external = provisioner.is_some_and(|name| !name.starts_with("kubernetes.io/"));
             let driver = volume.spec.as_ref().is_some_and(|spec| spec.csi.is_some());
             if external || driver {
-                // The provisioner that created it deletes it.
+                // The external provisioner or CSI driver deletes the volume.
                 return actions;
             }
             let name = volume.metadata.name();

@@ -1,6 +1,6 @@
 //! Tests of claims and volumes with all controllers, which run until nothing changes.
 
-use super::{claim, default_class, ephemeral, expander, folders, named_volume, protection, release};
+use super::{claim, default_class, directories, ephemeral, expander, named_volume, protection, release};
 use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView, Object};
 use crate::staleness::fake_api::FakeApi;
@@ -17,7 +17,7 @@ struct World {
 }
 
 impl World {
-    /// With the default class, and a node that has a folder for volumes.
+    /// With the default class, and a node that has a directory for volumes.
     fn new() -> Self {
         let mut api = FakeApi::new();
         api.create::<Namespace>(json!({"metadata": {"name": "kube-system"}}));
@@ -87,7 +87,7 @@ impl World {
                 classes: classes.clone(),
                 waiting: Vec::new(),
             }));
-            plans.push(folders::plan(&folders::Observed {
+            plans.push(directories::plan(&directories::Observed {
                 claim: Arc::clone(claim),
                 class: self.one(super::claim_class(claim)),
                 nodes: nodes.clone(),
@@ -278,7 +278,7 @@ fn a_claim_whose_volume_is_gone_is_lost() {
     world.claim("a", json!({"storageClassName": ""}));
     world.settle();
     assert_eq!(world.state("a"), "Bound disk");
-    // By force.
+    // Force the deletion by removing the finalizers.
     let nothing = json!({"metadata": {"finalizers": null}});
     world
         .api

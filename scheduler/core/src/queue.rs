@@ -1,12 +1,11 @@
-//! The pods that wait for a node: ready ones by importance, refused ones until something changes.
+//! The scheduling queue: ready pods ordered by priority, and unschedulable pods that wait for a cluster event.
 //!
-//! Follows upstream's `backend/queue/scheduling_queue.go`. The caller provides the time as a duration since any fixed
-//! moment.
+//! Follows upstream's `backend/queue/scheduling_queue.go`. The caller provides the time as a duration since
+//! any fixed moment.
 //!
 //! Invariants:
 //! - A pod is in exactly one of these states: ready, backing off, unschedulable, gated, in an attempt.
-//! - An event during an attempt counts for this attempt: the pod doesn't become unschedulable because of something
-//!   that has just changed.
+//! - An event that arrives during an attempt isn't lost: the pod backs off instead of becoming unschedulable.
 
 use crate::diagnosis::Plugins;
 use crate::pod_info::PodInfo;
@@ -17,8 +16,8 @@ use std::time::Duration;
 
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
-/// An idle scheduler tries a woken pod again this long after its last attempt, multiplied by the number of waiting
-/// pods. Upstream doesn't wait at all (`SchedulerPopFromBackoffQ`), but thousands of pods that fit nowhere would keep
+/// An idle scheduler shortens a woken pod's backoff to this time, multiplied by the number of queued pods.
+/// Upstream doesn't wait at all (`SchedulerPopFromBackoffQ`), but thousands of unschedulable pods would keep
 /// this scheduler busy.
 const IDLE_BACKOFF: Duration = Duration::from_millis(5);
 const MAX_IDLE_BACKOFF: Duration = Duration::from_secs(1);
@@ -33,14 +32,13 @@ pub struct SchedulingQueue {
     entries: BTreeMap<String, Entry>,
     ready: BTreeMap<Rank, String>,
     backing_off: BTreeSet<(Duration, String)>,
-    /// The same pods, by when an idle scheduler may take them.
+    /// The pods in `backing_off`, ordered by when an idle scheduler may retry them.
     if_idle: BTreeSet<(Duration, String)>,
     unschedulable: BTreeSet<(Duration, String)>,
-    /// The same pods by the plugins that refused them, so that events for other plugins don't touch thousands of
-    /// pods.
-    refused_by: BTreeMap<Plugins, BTreeSet<String>>,
+    /// The unschedulable pods by the plugins that rejected them, so that an event touches only the pods it can help.
+    rejected_by: BTreeMap<Plugins, BTreeSet<String>>,
     sequence: u64,
-    /// Counts events; for each plugin bit, the count at its latest event.
+    /// The number of cluster events so far. `latest` holds, for each plugin, that number at its last event.
     events: u64,
     latest: [u64; 32],
 }
@@ -48,14 +46,14 @@ pub struct SchedulingQueue {
 #[derive(Debug)]
 struct Entry {
     pod: Arc<PodInfo>,
-    place: Place,
+    state: State,
     added: Duration,
     sequence: u64,
     attempts: u32,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum State {
     Ready,
     BackingOff { until: Duration, if_idle: Duration },
     Unschedulable { since: Duration, plugins: Plugins },
@@ -67,12 +65,12 @@ enum Place {
 #[derive(Debug, Clone)]
 pub struct Attempt {
     pub pod: Arc<PodInfo>,
-    /// 1 at the first attempt.
+    /// The number of this attempt, starting at 1.
     pub number: u32,
 }
 
 impl SchedulingQueue {
-    /// A pod that waits for a node, new or changed.
+    /// Adds an unscheduled pod, or updates it if it is already queued.
     pub fn add(&mut self, pod: Arc<PodInfo>, now: Duration) {
         let key = pod.key.clone();
         if let Some(entry) = self.entries.get_mut(&key)
@@ -80,14 +78,14 @@ impl SchedulingQueue {
         {
             let gated = !pod.gates.is_empty();
             let old = std::mem::replace(&mut entry.pod, pod);
-            let (place, new) = (entry.place, Arc::clone(&entry.pod));
-            match place {
+            let (state, new) = (entry.state, Arc::clone(&entry.pod));
+            match state {
                 // The current attempt continues with the old pod. The changed pod is tried again afterwards.
-                Place::InAttempt { .. } => self.note(Plugins::ALL),
-                Place::Gated if gated => {}
-                Place::Gated => self.make_ready(&key),
-                Place::Ready | Place::BackingOff { .. } if !gated && old.priority == new.priority => {}
-                Place::Unschedulable { .. } if !changes_scheduling(&old, &new) => {}
+                State::InAttempt { .. } => self.note(Plugins::ALL),
+                State::Gated if gated => {}
+                State::Gated => self.make_ready(&key),
+                State::Ready | State::BackingOff { .. } if !gated && old.priority == new.priority => {}
+                State::Unschedulable { .. } if !changes_scheduling(&old, &new) => {}
                 _ => {
                     self.leave(&key, &old);
                     self.enter(&key);
@@ -101,7 +99,7 @@ impl SchedulingQueue {
             key.clone(),
             Entry {
                 pod,
-                place: Place::Gated,
+                state: State::Gated,
                 added: now,
                 sequence: self.sequence,
                 attempts: 0,
@@ -110,7 +108,7 @@ impl SchedulingQueue {
         self.enter(&key);
     }
 
-    /// A pod that is gone, or bound.
+    /// Removes a pod that was deleted or bound.
     pub fn remove(&mut self, key: &str) {
         if let Some(entry) = self.entries.get(key) {
             let pod = Arc::clone(&entry.pod);
@@ -119,7 +117,7 @@ impl SchedulingQueue {
         }
     }
 
-    /// The most important ready pod, or else one that is backing off.
+    /// Takes the highest-priority ready pod or, if there is none, a pod whose idle backoff has passed.
     pub fn pop(&mut self, now: Duration) -> Option<Attempt> {
         self.advance(now);
         if self.ready.is_empty()
@@ -131,7 +129,7 @@ impl SchedulingQueue {
         let (_, key) = self.ready.pop_first()?;
         let events = self.events;
         let entry = self.entries.get_mut(&key)?;
-        entry.place = Place::InAttempt { events };
+        entry.state = State::InAttempt { events };
         entry.attempts = entry.attempts.saturating_add(1);
         Some(Attempt {
             pod: Arc::clone(&entry.pod),
@@ -140,22 +138,25 @@ impl SchedulingQueue {
     }
 
     /// Ends an attempt that found no node. The pod waits until an event may change the result of one of `plugins`.
-    pub fn refused(&mut self, key: &str, plugins: Plugins, now: Duration) {
+    pub fn mark_unschedulable(&mut self, key: &str, plugins: Plugins, now: Duration) {
         let Some(entry) = self.entries.get_mut(key) else {
             return;
         };
-        let Place::InAttempt { events } = entry.place else {
+        let State::InAttempt { events } = entry.state else {
             return;
         };
-        // Otherwise, a few old pods with slow attempts would always be ahead of all newer ones. Source:
-        // `AddUnschedulableIfNotPresent` (1.36).
+        // Reset the pod's queue time, or a few old pods with slow attempts would always be ahead of all newer
+        // ones. Source: `AddUnschedulableIfNotPresent` (1.36).
         entry.added = now;
         if plugins.bits().any(|bit| self.latest[bit] > events) {
             self.back_off(key, now, self.idle_backoff());
         } else {
-            entry.place = Place::Unschedulable { since: now, plugins };
+            entry.state = State::Unschedulable { since: now, plugins };
             self.unschedulable.insert((now, key.to_owned()));
-            self.refused_by.entry(plugins).or_default().insert(key.to_owned());
+            self.rejected_by
+                .entry(plugins)
+                .or_default()
+                .insert(key.to_owned());
         }
     }
 
@@ -164,19 +165,19 @@ impl SchedulingQueue {
         if self
             .entries
             .get(key)
-            .is_some_and(|entry| matches!(entry.place, Place::InAttempt { .. }))
+            .is_some_and(|entry| matches!(entry.state, State::InAttempt { .. }))
         {
             self.back_off(key, now, MAX_BACKOFF);
         }
     }
 
-    /// Something changed that may change the results of `plugins`.
+    /// Reports an event that may change the results of `plugins`, and requeues the pods that they rejected.
     pub fn wake(&mut self, plugins: Plugins, now: Duration) {
         self.note(plugins);
-        let (woken, asleep) = std::mem::take(&mut self.refused_by)
+        let (woken, asleep) = std::mem::take(&mut self.rejected_by)
             .into_iter()
             .partition(|(by, _)| by.intersects(plugins));
-        self.refused_by = asleep;
+        self.rejected_by = asleep;
         for key in woken.values().flatten() {
             self.wake_one(key, now);
         }
@@ -196,7 +197,7 @@ impl SchedulingQueue {
         !self.ready.is_empty()
     }
 
-    /// Every pod that waits.
+    /// The number of queued pods, in any state.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
@@ -249,7 +250,7 @@ impl SchedulingQueue {
         let Some(entry) = self.entries.get(key) else {
             return;
         };
-        let Place::Unschedulable { since, plugins } = entry.place else {
+        let State::Unschedulable { since, plugins } = entry.state else {
             return;
         };
         let until = since + backoff(entry.attempts);
@@ -263,10 +264,10 @@ impl SchedulingQueue {
 
     fn end_sleep(&mut self, key: &str, since: Duration, plugins: Plugins) {
         self.unschedulable.remove(&(since, key.to_owned()));
-        if let Some(keys) = self.refused_by.get_mut(&plugins) {
+        if let Some(keys) = self.rejected_by.get_mut(&plugins) {
             keys.remove(key);
             if keys.is_empty() {
-                self.refused_by.remove(&plugins);
+                self.rejected_by.remove(&plugins);
             }
         }
     }
@@ -276,19 +277,19 @@ impl SchedulingQueue {
         IDLE_BACKOFF.saturating_mul(waiting).min(MAX_IDLE_BACKOFF)
     }
 
-    /// Keeps a pod back after an attempt that ended at `since`, an idle scheduler for `least` only.
+    /// Puts a pod into backoff after an attempt that ended at `since`. An idle scheduler may retry it after `least`.
     fn back_off(&mut self, key: &str, since: Duration, least: Duration) {
         if let Some(entry) = self.entries.get_mut(key) {
             let until = since + backoff(entry.attempts);
             let if_idle = until.min(since + least);
-            entry.place = Place::BackingOff { until, if_idle };
+            entry.state = State::BackingOff { until, if_idle };
             self.backing_off.insert((until, key.to_owned()));
             self.if_idle.insert((if_idle, key.to_owned()));
         }
     }
 
     fn end_back_off(&mut self, key: &str) {
-        if let Some(Place::BackingOff { until, if_idle }) = self.entries.get(key).map(|entry| entry.place) {
+        if let Some(State::BackingOff { until, if_idle }) = self.entries.get(key).map(|entry| entry.state) {
             self.backing_off.remove(&(until, key.to_owned()));
             self.if_idle.remove(&(if_idle, key.to_owned()));
         }
@@ -299,14 +300,14 @@ impl SchedulingQueue {
             if entry.pod.gates.is_empty() {
                 self.make_ready(key);
             } else {
-                entry.place = Place::Gated;
+                entry.state = State::Gated;
             }
         }
     }
 
     fn make_ready(&mut self, key: &str) {
         if let Some(entry) = self.entries.get_mut(key) {
-            entry.place = Place::Ready;
+            entry.state = State::Ready;
             let rank = rank(entry, &entry.pod);
             self.ready.insert(rank, key.to_owned());
         }
@@ -317,13 +318,13 @@ impl SchedulingQueue {
         let Some(entry) = self.entries.get(key) else {
             return;
         };
-        match entry.place {
-            Place::Ready => {
+        match entry.state {
+            State::Ready => {
                 self.ready.remove(&rank(entry, pod));
             }
-            Place::BackingOff { .. } => self.end_back_off(key),
-            Place::Unschedulable { since, plugins } => self.end_sleep(key, since, plugins),
-            Place::Gated | Place::InAttempt { .. } => {}
+            State::BackingOff { .. } => self.end_back_off(key),
+            State::Unschedulable { since, plugins } => self.end_sleep(key, since, plugins),
+            State::Gated | State::InAttempt { .. } => {}
         }
     }
 }
@@ -337,7 +338,7 @@ fn backoff(attempts: u32) -> Duration {
     INITIAL_BACKOFF.saturating_mul(factor).min(MAX_BACKOFF)
 }
 
-/// Whether an update may make a refused pod fit: its status alone never does.
+/// Whether a pod update may make an unschedulable pod fit.
 fn changes_scheduling(old: &PodInfo, new: &PodInfo) -> bool {
     old.labels != new.labels
         || old.requests != new.requests
@@ -394,12 +395,12 @@ mod tests {
         let mut queue = SchedulingQueue::default();
         queue.add(pod("a", 0), at(0));
         assert!(pop(&mut queue, 0).is_some());
-        queue.refused("default/a", Plugins::NODE_RESOURCES_FIT, at(0));
+        queue.mark_unschedulable("default/a", Plugins::NODE_RESOURCES_FIT, at(0));
         queue.wake(Plugins::TAINT_TOLERATION, at(2000));
         assert!(pop(&mut queue, 2000).is_none(), "woken by somebody else's event");
         queue.wake(Plugins::NODE_RESOURCES_FIT, at(2000));
         assert!(pop(&mut queue, 2000).is_some(), "its back-off is over");
-        queue.refused("default/a", Plugins::NODE_RESOURCES_FIT, at(2000));
+        queue.mark_unschedulable("default/a", Plugins::NODE_RESOURCES_FIT, at(2000));
         queue.wake(Plugins::NODE_RESOURCES_FIT, at(2001));
         assert!(pop(&mut queue, 2004).is_none(), "tried again at once");
         assert_eq!(queue.next_at(), Some(at(2005)));
@@ -417,7 +418,7 @@ mod tests {
         queue.add(pod("a", 0), at(0));
         for now in [0, 5] {
             assert!(pop(&mut queue, now).is_some());
-            queue.refused("default/a", Plugins::NODE_RESOURCES_FIT, at(now));
+            queue.mark_unschedulable("default/a", Plugins::NODE_RESOURCES_FIT, at(now));
             queue.wake(Plugins::NODE_RESOURCES_FIT, at(now));
         }
         // Two attempts: 2 s.
@@ -437,7 +438,7 @@ mod tests {
         let mut now = 0;
         for _ in 0..5 {
             assert!(pop(&mut queue, now).is_some());
-            queue.refused("default/a", Plugins::NODE_AFFINITY, at(now));
+            queue.mark_unschedulable("default/a", Plugins::NODE_AFFINITY, at(now));
             queue.wake(Plugins::NODE_AFFINITY, at(now));
             now += 5;
         }
@@ -453,7 +454,7 @@ mod tests {
         queue.add(pod("a", 0), at(0));
         assert!(pop(&mut queue, 0).is_some());
         queue.wake(Plugins::NODE_RESOURCES_FIT, at(1));
-        queue.refused("default/a", Plugins::NODE_RESOURCES_FIT, at(2));
+        queue.mark_unschedulable("default/a", Plugins::NODE_RESOURCES_FIT, at(2));
         assert_eq!(queue.next_at(), Some(at(7)));
     }
 
@@ -474,7 +475,7 @@ mod tests {
         let mut queue = SchedulingQueue::default();
         queue.add(pod("a", 0), at(0));
         assert!(pop(&mut queue, 0).is_some());
-        queue.refused("default/a", Plugins::NODE_AFFINITY, at(0));
+        queue.mark_unschedulable("default/a", Plugins::NODE_AFFINITY, at(0));
         assert!(pop(&mut queue, 299_999).is_none());
         assert!(pop(&mut queue, 300_000).is_some());
     }
@@ -485,7 +486,7 @@ mod tests {
         queue.add(pod("slow", 0), at(0));
         pop(&mut queue, 0);
         queue.add(pod("new", 0), at(1));
-        queue.refused("default/slow", Plugins::ALL, at(2));
+        queue.mark_unschedulable("default/slow", Plugins::ALL, at(2));
         queue.wake(Plugins::ALL, at(5000));
         assert_eq!(pop(&mut queue, 5000).as_deref(), Some("new"));
     }

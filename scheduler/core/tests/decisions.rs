@@ -67,7 +67,7 @@ fn decide(cluster: &mut Cluster, pod: Value) -> Result<String, String> {
 fn each_filter_refuses_with_upstreams_words() {
     let plain = || vec![node("n1", json!({}))];
     let refused = |what: &str| Err(format!("0/1 nodes are available: 1 {what}."));
-    /// Name, nodes, pods there, the pod, where it goes or why not.
+    /// A case's name, its nodes, the existing pods, the incoming pod, and the expected node or error.
     type Case<'a> = (&'a str, Vec<Value>, Vec<Value>, Value, Result<String, String>);
     let cases: Vec<Case<'_>> = vec![
         ("fits", plain(), vec![], json!({}), Ok("n1".to_owned())),
@@ -558,7 +558,7 @@ fn preemption_takes_the_least_important_and_spares_whom_it_can() {
     assert!(preempt(&mut cluster, &Volumes::default(), &equal, &[], &no_fit.candidates,).is_none());
 }
 
-/// Found by reading: they all chose the same node, and took turns there, one a grace period.
+/// Guards against all preemptors choosing the same node and then taking one grace period each.
 #[test]
 fn many_urgent_pods_each_find_victims_of_their_own() {
     let sized = |priority: i32| json!({"priority": priority, "containers": [{"name": "c", "resources": {"requests": {"cpu": "4"}}}]});
@@ -581,7 +581,7 @@ fn many_urgent_pods_each_find_victims_of_their_own() {
             &no_fit.candidates,
         );
         if let Some(found) = found {
-            cluster.promise(&urgent, &found.node);
+            cluster.nominate(&urgent, &found.node);
             chosen.push(found.node);
         }
     }
@@ -595,7 +595,7 @@ fn room_made_for_one_pod_is_not_given_to_another() {
     let large =
         json!({"priority": 5, "containers": [{"name": "c", "resources": {"requests": {"cpu": "4"}}}]});
     let promised = info(pod("promised", large));
-    cluster.promise(&promised, "n1");
+    cluster.nominate(&promised, "n1");
     let mut try_one =
         |pod: &Arc<PodInfo>| schedule(&mut cluster, &Volumes::default(), pod, None, |_| 0).is_ok();
     assert!(!try_one(&info(pod("other", json!({})))));
@@ -684,7 +684,7 @@ fn nobody_follows_a_pod_that_room_is_only_kept_for() {
     let mut leader = pod("leader", json!({}));
     leader["metadata"]["labels"]["app"] = json!("leader");
     let leader = info(leader);
-    cluster.promise(&leader, "n1");
+    cluster.nominate(&leader, "n1");
     let term =
         json!({"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"app": "leader"}}});
     let follower = pod(

@@ -1,6 +1,9 @@
-//! Carries out a decision: volumes first, then the binding.
+//! The binding cycle: reserves a pod's devices, binds its volumes, then binds the pod to its node.
 
-use crate::device_claims::Written;
+mod device_claims;
+
+pub(crate) use device_claims::{Written, deallocate};
+
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use kube::api::{Patch, PatchParams, PostParams};
@@ -19,13 +22,13 @@ const VOLUME_TIMEOUT: Duration = Duration::from_secs(600);
 /// the informer.
 const VOLUME_POLL_FIRST: Duration = Duration::from_millis(10);
 const VOLUME_POLL_MAX: Duration = Duration::from_millis(500);
-/// Timeout of one write; after that, the pod is read to learn the outcome. Slow webhooks may use the API server's whole
-/// time for a request, and the client notices a dead server by itself.
+/// The timeout of one write, after which the object is read to learn the outcome. It is long because slow
+/// webhooks may use the API server's whole request timeout. The client detects a dead server by itself.
 pub(crate) const BIND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between attempts to learn the outcome of a binding.
 pub(crate) const READ_RETRY: Duration = Duration::from_millis(500);
 
-/// A decision to carry out.
+/// A scheduling decision: a pod, its node, and the writes that its volumes and devices need.
 pub(crate) struct Binding {
     pub(crate) pod: Arc<PodInfo>,
     pub(crate) node: String,
@@ -36,13 +39,13 @@ pub(crate) struct Binding {
 /// The result of a binding.
 pub(crate) enum Outcome {
     Bound,
-    /// The pod is certainly not bound.
-    Refused(String),
-    /// The lease is lost; the new leader continues.
+    /// The binding definitely failed, with this message.
+    Failed(String),
+    /// Leadership was lost before the outcome was known. The new leader takes over.
     Unknown,
 }
 
-/// Shared by all bindings.
+/// The client and caches that a binding task needs.
 #[derive(Clone)]
 pub(crate) struct Binder {
     pub(crate) client: Client,
@@ -50,25 +53,29 @@ pub(crate) struct Binder {
     pub(crate) pods: Store<Pod>,
     pub(crate) claims: Store<PersistentVolumeClaim>,
     pub(crate) device_claims: Store<ResourceClaim>,
-    /// Limits the requests to the API server. A binding that waits for volumes holds none of these places.
-    pub(crate) places: Arc<Semaphore>,
+    /// Limits concurrent bindings. A binding releases its permit while it waits for volumes.
+    pub(crate) permits: Arc<Semaphore>,
 }
 
 impl Binder {
     /// Binds a pod. Returns only when it is known whether the pod is bound, or when the lease is lost. Also returns
     /// the written device claims.
-    pub(crate) async fn bind(self, binding: Arc<Binding>, place: OwnedSemaphorePermit) -> (Outcome, Written) {
+    pub(crate) async fn bind(
+        self,
+        binding: Arc<Binding>,
+        permit: OwnedSemaphorePermit,
+    ) -> (Outcome, Written) {
         let mut written = Written::new();
         if binding.devices.is_empty() {
-            return (self.bind_pod(binding, place).await, written);
+            return (self.bind_pod(binding, permit).await, written);
         }
         let reserve = self.reserve_devices(&binding, &mut written);
         let outcome = match self.leadership.fenced(reserve).await {
-            Ok(Ok(())) => self.bind_pod(Arc::clone(&binding), place).await,
-            Ok(Err(message)) => Outcome::Refused(message),
+            Ok(Ok(())) => self.bind_pod(Arc::clone(&binding), permit).await,
+            Ok(Err(message)) => Outcome::Failed(message),
             Err(_) => Outcome::Unknown,
         };
-        if matches!(outcome, Outcome::Refused(_)) {
+        if matches!(outcome, Outcome::Failed(_)) {
             let release = self.release_devices(&binding, &mut written);
             if self.leadership.fenced(release).await.is_err() {
                 return (Outcome::Unknown, written);
@@ -77,22 +84,22 @@ impl Binder {
         (outcome, written)
     }
 
-    async fn bind_pod(&self, binding: Arc<Binding>, place: OwnedSemaphorePermit) -> Outcome {
-        let place = if binding.volumes.is_empty() {
-            Ok(place)
+    async fn bind_pod(&self, binding: Arc<Binding>, permit: OwnedSemaphorePermit) -> Outcome {
+        let permit = if binding.volumes.is_empty() {
+            Ok(permit)
         } else {
             match self
                 .leadership
-                .fenced(self.prepare_volumes(&binding, place))
+                .fenced(self.prepare_volumes(&binding, permit))
                 .await
             {
                 Ok(prepared) => prepared,
                 Err(_) => return Outcome::Unknown,
             }
         };
-        let _place = match place {
-            Ok(place) => place,
-            Err(message) => return Outcome::Refused(message),
+        let _permit = match permit {
+            Ok(permit) => permit,
+            Err(message) => return Outcome::Failed(message),
         };
         let pod = &binding.pod;
         let api: Api<Pod> = Api::namespaced(self.client.clone(), &pod.namespace);
@@ -110,11 +117,11 @@ impl Binder {
             .await;
         match written {
             Ok(Ok(Ok(_))) => Outcome::Bound,
-            // Only a definite refusal counts. After a 5xx error, the binding may still have been carried out.
+            // Only a 4xx other than 409 is a definite failure. After other errors, the pod may be bound anyway.
             Ok(Ok(Err(kube::Error::Api(status))))
                 if (400..500).contains(&status.code) && status.code != 409 =>
             {
-                Outcome::Refused(status.message.clone())
+                Outcome::Failed(status.message.clone())
             }
             Ok(Ok(Err(error))) => self.read_back(&api, &binding, error.to_string()).await,
             Ok(Err(_)) => {
@@ -129,14 +136,14 @@ impl Binder {
         loop {
             let read = tokio::time::timeout(BIND_TIMEOUT, api.get_opt(&binding.pod.name));
             match self.leadership.fenced(read).await {
-                Ok(Ok(Ok(None))) => return Outcome::Refused(message),
+                Ok(Ok(Ok(None))) => return Outcome::Failed(message),
                 Ok(Ok(Ok(Some(pod)))) => {
                     let same = pod.metadata.uid.as_deref() == Some(&binding.pod.uid);
                     let node = pod.spec.and_then(|spec| spec.node_name).unwrap_or_default();
                     return if same && node == binding.node {
                         Outcome::Bound
                     } else {
-                        Outcome::Refused(message)
+                        Outcome::Failed(message)
                     };
                 }
                 Ok(_) => tokio::time::sleep(READ_RETRY).await,
@@ -145,12 +152,12 @@ impl Binder {
         }
     }
 
-    /// Reserves and requests volumes, then waits until all claims are bound. Meanwhile it holds no place, because
-    /// provisioning can take any time.
+    /// Reserves and requests volumes, then waits until all claims are bound. The permit is released
+    /// meanwhile, because provisioning can be slow.
     async fn prepare_volumes(
         &self,
         binding: &Binding,
-        place: OwnedSemaphorePermit,
+        permit: OwnedSemaphorePermit,
     ) -> Result<OwnedSemaphorePermit, String> {
         let mut asked = BTreeMap::new();
         for action in &binding.volumes {
@@ -162,7 +169,7 @@ impl Binder {
                 VolumeAction::Reserve { claim, volume } => self.reserve(claim, volume).await?,
             }
         }
-        drop(place);
+        drop(permit);
         let mut pause = VOLUME_POLL_FIRST;
         let bound = async {
             while !self.claims_are_bound(binding, &asked)? {
@@ -174,14 +181,16 @@ impl Binder {
         tokio::time::timeout(VOLUME_TIMEOUT, bound)
             .await
             .unwrap_or_else(|_| Err("binding volumes: timed out waiting for the condition".to_owned()))?;
-        let place = Arc::clone(&self.places).acquire_owned().await;
-        place.map_err(|_| "the scheduler stops".to_owned())
+        let permit = Arc::clone(&self.permits).acquire_owned().await;
+        permit.map_err(|_| "the scheduler is shutting down".to_owned())
     }
 
-    /// Whether every claim is bound. `asked` holds the versions at which a node was selected for claims.
+    /// Whether all of the pod's claims are bound. `asked` holds each claim's resourceVersion after its node
+    /// was selected.
+    /// Source: `checkBindings` in `volumebinding/binder.go` (1.36).
     ///
     /// # Errors
-    /// When that will never be, or not on this node. Source: `checkBindings` in `volumebinding/binder.go` (1.36).
+    /// Fails if the pod or a claim is being deleted, or if the provisioner has rejected this node.
     fn claims_are_bound(&self, binding: &Binding, asked: &BTreeMap<&str, u64>) -> Result<bool, String> {
         let pod = &binding.pod;
         let there = self.pods.get(&pod.key).is_some_and(|current| {
@@ -208,7 +217,7 @@ impl Binder {
                 .get(key.as_str())
                 .is_some_and(|&asked| version(&current.metadata) >= asked);
             if is_current && claim.selected_node() != binding.node {
-                // The provisioner can't create a volume there.
+                // A provisioner removes the annotation if it can't create a volume for this node.
                 return Err(format!(
                     "binding volumes: selectedNode annotation reset for PVC \"{name}\""
                 ));

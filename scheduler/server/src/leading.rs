@@ -1,4 +1,4 @@
-//! One term of leadership: the loop that owns the view of the cluster and decides.
+//! The scheduling loop, which runs for one term of leadership and owns the cluster cache.
 
 mod changes;
 mod recovery;
@@ -6,12 +6,11 @@ mod suspects;
 
 pub(crate) use recovery::lead;
 
-use crate::binding::{Binder, Binding, Outcome};
-use crate::device_claims::{self, Written};
+use crate::binding::{Binder, Binding, Outcome, Written, deallocate};
+use crate::config::SchedulerConfig;
 use crate::metrics::Metrics;
 use crate::pod_status::{self, StatusChange};
-use crate::pulse::Pulse;
-use crate::scheduler::SchedulerConfig;
+use crate::progress::Progress;
 use crate::watches::Watches;
 use crate::{groups, preempting};
 use changes::Subscriptions;
@@ -32,13 +31,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
-/// The number of bindings that talk to the API server at the same time: enough to hide the store's round trip at
-/// thousands of bindings a second, and few enough for the streams of one HTTP/2 connection. If it is reached,
-/// decisions wait. Bindings that wait for volumes don't count.
+/// The most bindings that send requests at the same time: enough to hide the store's latency at thousands of
+/// bindings per second, and few enough for the streams of one HTTP/2 connection. At the limit, scheduling
+/// pauses. Bindings that wait for volumes don't count.
 const MAX_BINDINGS: usize = 100;
-/// The number of concurrent status writes, and of concurrent evictions.
+/// The limit on concurrent status writes, and separately on concurrent evictions.
 const MAX_REPORTS: usize = 32;
-/// The number of decisions before the next look at changes.
+/// How many pods are scheduled before pending watch events are applied.
 const DECISIONS_PER_TURN: usize = 32;
 
 /// A binding, its result, and the written device claims.
@@ -56,21 +55,21 @@ pub(crate) struct Leading {
     cluster: Cluster,
     volumes: Volumes,
     queue: SchedulingQueue,
-    /// The pods for which room was made, and the node.
+    /// The nominated pods and their nodes, by pod key.
     nominated: BTreeMap<String, (Arc<PodInfo>, String)>,
-    /// Valid until a budget changes.
+    /// The compiled PodDisruptionBudgets. The cache is cleared when one of them changes.
     budgets: Option<Vec<Budget>>,
     bindings: JoinSet<Bound>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     reports: JoinSet<Result<(), Panicked>>,
     /// Status changes that are still to be written, the latest for each pod.
-    untold: BTreeMap<String, (Arc<PodInfo>, StatusChange)>,
-    /// For each preemption, the pod for which room is made, and whether all victims are being deleted.
+    pending_statuses: BTreeMap<String, (Arc<PodInfo>, StatusChange)>,
+    /// The running preemptions. Each returns the preemptor's key, and whether all victims were seen terminating.
     evictions: JoinSet<(String, bool)>,
     /// The pods whose victims haven't been seen terminating yet.
     evicting: BTreeSet<String>,
-    /// Limits the requests for evictions.
-    eviction_places: Arc<Semaphore>,
+    /// Limits concurrent eviction requests.
+    eviction_permits: Arc<Semaphore>,
     metrics: Option<Metrics>,
     suspects: Suspects,
 }
@@ -97,12 +96,12 @@ impl Leading {
             nominated: BTreeMap::new(),
             budgets: None,
             bindings: JoinSet::new(),
-            places: Arc::new(Semaphore::new(MAX_BINDINGS)),
+            permits: Arc::new(Semaphore::new(MAX_BINDINGS)),
             reports: JoinSet::new(),
-            untold: BTreeMap::new(),
+            pending_statuses: BTreeMap::new(),
             evictions: JoinSet::new(),
             evicting: BTreeSet::new(),
-            eviction_places: Arc::new(Semaphore::new(MAX_REPORTS)),
+            eviction_permits: Arc::new(Semaphore::new(MAX_REPORTS)),
             metrics: None,
             suspects: Suspects::default(),
         }
@@ -113,7 +112,7 @@ impl Leading {
     }
 
     /// Runs until dropped, or until a binding panics, which leaves its outcome unknown.
-    async fn run(&mut self, pulse: &Pulse) -> Result<Infallible, Panicked> {
+    async fn run(&mut self, progress: &Progress) -> Result<Infallible, Panicked> {
         if self.env.sabotage.is(support::Bug::TrustsWarmCaches) {
             self.watches.synced().await;
         } else {
@@ -122,19 +121,20 @@ impl Leading {
         }
         let mut changes = Subscriptions::new(&self.watches);
         loop {
-            pulse.has_work();
+            progress.has_work();
             while let Some(done) = self.bindings.try_join_next() {
                 self.finish(done)?;
             }
             while let Some(done) = self.evictions.try_join_next() {
                 self.evicted(done);
             }
-            // When bindings and evictions have ended, their writes are taken into account before the next decision.
-            self.take_in(&mut changes);
+            // Apply watch events after collecting finished bindings and evictions, so that the next decision
+            // sees their writes.
+            self.apply_changes(&mut changes);
             while self.reports.try_join_next().is_some() {}
-            self.tell();
+            self.flush_statuses();
             for _ in 0..DECISIONS_PER_TURN {
-                let Ok(place) = Arc::clone(&self.places).try_acquire_owned() else {
+                let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
                     break;
                 };
                 let now = self.now();
@@ -142,21 +142,21 @@ impl Leading {
                     break;
                 };
                 self.suspects.current = Some(Subject::pod(&attempt.pod));
-                self.attempt(attempt, place);
+                self.attempt(attempt, permit);
                 self.suspects.current = None;
-                pulse.made_progress();
+                progress.made_progress();
             }
             if let Some(metrics) = &self.metrics {
                 metrics.set_pending(self.queue.len());
             }
-            let full = self.places.available_permits() == 0;
+            let full = self.permits.available_permits() == 0;
             if full {
-                pulse.has_work();
+                progress.has_work();
             } else {
-                pulse.made_progress();
+                progress.made_progress();
             }
             if self.queue.has_ready() && !full {
-                // Gives bindings and informers time to run.
+                // Yield, so that bindings and informers can run.
                 tokio::task::yield_now().await;
                 continue;
             }
@@ -167,10 +167,10 @@ impl Leading {
             tokio::select! {
                 biased;
                 Some(done) = self.bindings.join_next(), if !self.bindings.is_empty() => self.finish(done)?,
-                Some(_) = self.reports.join_next(), if !self.untold.is_empty() => {}
+                Some(_) = self.reports.join_next(), if !self.pending_statuses.is_empty() => {}
                 Some(done) = self.evictions.join_next(), if !self.evictions.is_empty() => self.evicted(done),
                 () = changes.ready() => {}
-                () = a_free_place(&self.places), if full => {}
+                () = wait_for_permit(&self.permits), if full => {}
                 () = tokio::time::sleep_until(wake_at), if !full => {}
             }
         }
@@ -180,7 +180,7 @@ impl Leading {
         self.started.elapsed()
     }
 
-    fn attempt(&mut self, attempt: Attempt, place: OwnedSemaphorePermit) {
+    fn attempt(&mut self, attempt: Attempt, permit: OwnedSemaphorePermit) {
         let pod = attempt.pod;
         if self.suspects.has_pod(&pod.uid) {
             let (message, now) = ("internal error: the scheduler panicked on this pod", self.now());
@@ -202,12 +202,12 @@ impl Leading {
             metrics.attempted(decision.is_ok(), began.elapsed());
         }
         match decision {
-            Ok(node) => self.start_binding(pod, node, place),
-            Err(no_fit) => self.refuse(&pod, &no_fit),
+            Ok(node) => self.start_binding(pod, node, permit),
+            Err(no_fit) => self.handle_no_fit(&pod, &no_fit),
         }
     }
 
-    fn start_binding(&mut self, pod: Arc<PodInfo>, node: String, place: OwnedSemaphorePermit) {
+    fn start_binding(&mut self, pod: Arc<PodInfo>, node: String, permit: OwnedSemaphorePermit) {
         let info = self.cluster.node(&node);
         let volumes = info.map(|info| self.volumes.actions(&pod, &node, info));
         let devices = info.map(|info| self.cluster.devices.actions(&pod, &node, info));
@@ -231,10 +231,10 @@ impl Leading {
             pods: self.watches.pods.store().clone(),
             claims: self.watches.claims.store().clone(),
             device_claims: self.watches.device_claims.store().clone(),
-            places: Arc::clone(&self.places),
+            permits: Arc::clone(&self.permits),
         };
         self.bindings.spawn(async move {
-            let result = panics::contained("binding", binder.bind(Arc::clone(&binding), place)).await;
+            let result = panics::contained("binding", binder.bind(Arc::clone(&binding), permit)).await;
             (binding, result)
         });
     }
@@ -250,10 +250,10 @@ impl Leading {
     }
 
     fn record(&mut self, binding: &Binding, outcome: Outcome, claims: &Written) {
-        // The claims as they were written. The watch may report them later.
+        // Apply the written claims now, because the watch may deliver them later.
         let present = self.watches.device_claims.store();
         for (key, claim) in claims {
-            // If the claim was deleted in the meantime, no other event follows.
+            // Skip a claim that was deleted in the meantime, because no later event would remove it again.
             if present
                 .get(key)
                 .is_some_and(|known| known.metadata.uid == claim.metadata.uid)
@@ -279,14 +279,24 @@ impl Leading {
                 self.events
                     .event(reference(pod), EventKind::Normal, "Scheduled", message);
             }
-            Outcome::Refused(message) => {
-                tracing::debug!(pod = pod.key, node = binding.node, message, "not bound");
+            Outcome::Failed(message) => {
                 if !waits {
+                    tracing::debug!(
+                        pod = pod.key,
+                        error = message,
+                        "failed to bind a pod that no longer waits"
+                    );
                     return;
                 }
+                tracing::warn!(
+                    pod = pod.key,
+                    node = binding.node,
+                    error = message,
+                    "failed to bind a pod; it will be scheduled again"
+                );
                 self.cluster.forget(&pod.key);
                 if let Some((pod, node)) = self.nominated.get(&pod.key) {
-                    self.cluster.promise(pod, node);
+                    self.cluster.nominate(pod, node);
                 }
                 self.queue.failed(&pod.key, now);
                 self.queue.wake(freed_by_pod(), now);
@@ -297,11 +307,11 @@ impl Leading {
         }
     }
 
-    fn refuse(&mut self, pod: &Arc<PodInfo>, no_fit: &NoFit) {
+    fn handle_no_fit(&mut self, pod: &Arc<PodInfo>, no_fit: &NoFit) {
         let mut plugins = no_fit.diagnosis.plugins();
-        if no_fit.diagnosis.is_usual {
+        if no_fit.diagnosis.is_transient {
             let now = self.now();
-            return self.queue.refused(&pod.key, plugins, now);
+            return self.queue.mark_unschedulable(&pod.key, plugins, now);
         }
         let mut message = no_fit.diagnosis.message();
         let mut change = StatusChange::default();
@@ -319,7 +329,7 @@ impl Leading {
                     pod = pod.key,
                     node = preemption.node,
                     victims = preemption.victims.len(),
-                    "preempting"
+                    "preempting lower-priority pods"
                 );
                 for victim in &preemption.victims {
                     let message = format!("Preempted by pod {} on node {}", pod.uid, preemption.node);
@@ -333,7 +343,7 @@ impl Leading {
                     .map(|(other, _)| Arc::clone(other))
                     .collect();
                 for outranked in &outranked {
-                    // The room is no longer reserved for them.
+                    // Lower-priority pods lose their nomination for this node.
                     self.withdraw(&outranked.key);
                     let nowhere = StatusChange {
                         nominated_node: Some(String::new()),
@@ -343,14 +353,14 @@ impl Leading {
                 }
                 self.nominate(pod, &preemption.node);
                 change.nominated_node = Some(preemption.node);
-                // Any pod that leaves may be a victim.
+                // Retry the pod whenever another pod leaves its node, because that may be one of the victims.
                 plugins = plugins.with(freed_by_pod());
                 let eviction = preempting::evict(
                     self.client.clone(),
                     self.env.clone(),
                     self.leadership.clone(),
                     self.watches.pods.store().clone(),
-                    Arc::clone(&self.eviction_places),
+                    Arc::clone(&self.eviction_permits),
                     Arc::clone(pod),
                     preemption.victims,
                 );
@@ -378,20 +388,19 @@ impl Leading {
         change.message = Some(message);
         self.report(pod, change);
         let now = self.now();
-        self.queue.refused(&pod.key, plugins, now);
+        self.queue.mark_unschedulable(&pod.key, plugins, now);
     }
 
-    /// A claim that nobody uses doesn't keep its pod from nodes that have devices too.
+    /// Deallocates an otherwise unused claim that keeps the pod off some nodes, so that it can get devices there.
     fn free_misplaced_devices(&mut self, pod: &Arc<PodInfo>, no_fit: &NoFit) {
         if !no_fit.diagnosis.names_misplaced_claims() {
             return;
         }
         if let Some(claim) = self.cluster.devices.misplaced(pod) {
-            let deallocation =
-                device_claims::deallocate(self.client.clone(), Arc::clone(claim), Arc::clone(pod));
+            let deallocation = deallocate(self.client.clone(), Arc::clone(claim), Arc::clone(pod));
             let leadership = self.leadership.clone();
             self.reports.spawn(panics::contained("status write", async move {
-                // A new leader makes its own decisions.
+                // Loss of leadership can be ignored: the new leader decides again.
                 let _ = leadership.fenced(deallocation).await;
             }));
         }
@@ -403,36 +412,36 @@ impl Leading {
         };
         self.evicting.remove(&key);
         if !all_leave {
-            // The next attempt may choose other victims.
+            // Some victims remain, so retry the pod. The next attempt may choose other victims.
             let now = self.now();
             self.queue.wake(freed_by_pod(), now);
         }
     }
 
-    /// Keeps room for a pod that waits until others have left.
+    /// Reserves resources on `node` for a pod that waits for its victims to terminate.
     fn nominate(&mut self, pod: &Arc<PodInfo>, node: &str) {
-        self.cluster.promise(pod, node);
+        self.cluster.nominate(pod, node);
         self.nominated
             .insert(pod.key.clone(), (Arc::clone(pod), node.to_owned()));
     }
 
-    /// Returns whether room was kept for the pod.
+    /// Clears the pod's nomination. Returns whether it had one.
     fn withdraw(&mut self, key: &str) -> bool {
-        self.cluster.break_promise(key);
+        self.cluster.clear_nomination(key);
         self.nominated.remove(key).is_some()
     }
 
-    /// Writes `change` to the pod's status as soon as there is a free place.
+    /// Queues `change` for the pod's status. It is written as soon as the concurrency limit allows.
     fn report(&mut self, pod: &Arc<PodInfo>, change: StatusChange) {
-        let told = self.untold.entry(pod.key.clone()).or_default();
-        told.0 = Arc::clone(pod);
-        told.1.update(change);
-        self.tell();
+        let pending = self.pending_statuses.entry(pod.key.clone()).or_default();
+        pending.0 = Arc::clone(pod);
+        pending.1.update(change);
+        self.flush_statuses();
     }
 
-    fn tell(&mut self) {
+    fn flush_statuses(&mut self) {
         while self.reports.len() < MAX_REPORTS
-            && let Some((_, (pod, change))) = self.untold.pop_first()
+            && let Some((_, (pod, change))) = self.pending_statuses.pop_first()
         {
             self.write_status(pod, change);
         }
@@ -464,7 +473,7 @@ impl Leading {
                 tracing::debug!(
                     pod = pod.key,
                     error = &error as &dyn std::error::Error,
-                    "status not written"
+                    "failed to update a pod's status"
                 );
             }
         }));
@@ -488,9 +497,9 @@ fn budgets(watches: &Watches) -> Vec<Budget> {
     compiled.collect()
 }
 
-async fn a_free_place(places: &Semaphore) {
+async fn wait_for_permit(permits: &Semaphore) {
     // The semaphore is never closed.
-    let _ = places.acquire().await;
+    let _ = permits.acquire().await;
 }
 
 /// The plugins whose result may change when a pod leaves its node.

@@ -1,35 +1,15 @@
-//! The scheduler component. It watches from the start and decides while it leads.
+//! The scheduler component. It runs its informers from the start, and schedules pods while it is the leader.
 
+use crate::config::SchedulerConfig;
 use crate::leading::{Leading, lead};
 use crate::metrics::Metrics;
-use crate::pulse::Pulse;
+use crate::progress::Progress;
 use crate::watches::Watches;
 use futures::future::BoxFuture;
 use kubeclient::{EventRecorder, LeaderElection, LeaderElectionConfig, Trouble};
 use prometheus::Registry;
 use support::Env;
 use tokio_util::sync::CancellationToken;
-
-/// The configuration of a scheduler.
-#[derive(Clone)]
-pub struct SchedulerConfig {
-    pub client: kube::Client,
-    /// The name of this candidate, such as the node's.
-    pub identity: String,
-    /// Only pods with this `spec.schedulerName` are scheduled.
-    pub scheduler_name: String,
-}
-
-impl SchedulerConfig {
-    /// The default scheduler.
-    pub fn new(client: kube::Client, identity: &str) -> Self {
-        Self {
-            client,
-            identity: identity.to_owned(),
-            scheduler_name: "default-scheduler".to_owned(),
-        }
-    }
-}
 
 pub struct Scheduler {
     config: SchedulerConfig,
@@ -49,7 +29,7 @@ impl Scheduler {
     /// Registers the scheduler's metrics.
     ///
     /// # Errors
-    /// When `registry` has those of another scheduler.
+    /// Fails if `registry` already contains them.
     pub fn with_metrics(self, registry: &Registry) -> prometheus::Result<Self> {
         Ok(Self {
             metrics: Some(Metrics::new(registry)?),
@@ -57,13 +37,13 @@ impl Scheduler {
         })
     }
 
-    /// Waits for the lease and schedules while it leads, until cancelled; then releases the lease. Boxed, so that its
-    /// code is compiled once in this crate, and not again in every program and test that runs a scheduler.
+    /// Waits for the lease and schedules while it leads, until cancelled; then releases the lease. The future
+    /// is boxed so that it is compiled once, not in every crate that runs it.
     pub fn run(self, cancel: CancellationToken) -> BoxFuture<'static, ()> {
-        Box::pin(self.stand_by(cancel))
+        Box::pin(self.run_until_cancelled(cancel))
     }
 
-    async fn stand_by(self, cancel: CancellationToken) {
+    async fn run_until_cancelled(self, cancel: CancellationToken) {
         let Self { config, env, metrics } = self;
         let watches = Watches::start(&config.client, &env);
         let events = EventRecorder::new(config.client.clone(), &env, &config.scheduler_name, None);
@@ -72,13 +52,13 @@ impl Scheduler {
             LeaderElectionConfig::new("kube-scheduler", &config.identity),
             &env,
         );
-        let pulse = Pulse::default();
+        let progress = Progress::default();
         let election = election.with_check({
-            let (watches, pulse) = (watches.clone(), pulse.clone());
+            let (watches, progress) = (watches.clone(), progress.clone());
             move |led_for| {
                 watches
                     .trouble()
-                    .or_else(|| Trouble::of_loop("scheduling", pulse.stalled_for().min(led_for)))
+                    .or_else(|| Trouble::of_loop("scheduling", progress.stalled_for().min(led_for)))
             }
         });
         let start = &|leadership| {
@@ -86,7 +66,7 @@ impl Scheduler {
         };
         election
             .run(&cancel, |leadership| {
-                lead(move || start(leadership.clone()), &pulse)
+                lead(move || start(leadership.clone()), &progress)
             })
             .await;
     }

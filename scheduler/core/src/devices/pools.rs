@@ -1,8 +1,8 @@
-//! Pools of devices, as drivers publish them in slices.
+//! Pools of devices, as drivers publish them in ResourceSlices.
 //!
-//! A driver that changes a pool publishes all its slices with a higher generation, and says how many there are. So a pool
-//! counts only when all slices of its newest generation are there. Follows `structured/internal/stable/pools_stable.go`
-//! (1.36).
+//! A driver that changes a pool publishes all its slices with a higher generation, and says how many there
+//! are. So a pool is usable only when all slices of its newest generation have been seen. Follows
+//! `structured/internal/stable/pools_stable.go` (1.36).
 
 use crate::selector::{Labels, NodeTerms};
 use k8s_openapi::api::core::v1::NodeSelector;
@@ -30,29 +30,29 @@ pub(super) struct Pools {
     /// The slices of each pool by name, of all generations.
     pools: BTreeMap<PoolId, BTreeMap<String, Slice>>,
     pool_of: BTreeMap<String, PoolId>,
-    /// How many slices of a pool are for one node only, by node.
+    /// For each node, how many node-local slices each pool has on it.
     of_node: BTreeMap<String, BTreeMap<PoolId, usize>>,
-    /// How many slices of a pool may be for any node.
+    /// How many slices of each pool aren't local to one node.
     elsewhere: BTreeMap<PoolId, usize>,
 }
 
 #[derive(Debug)]
 pub(super) struct Slice {
     pub(super) object: Arc<ResourceSlice>,
-    place: Place,
-    /// Where each device is, if the slice leaves that to them.
-    places: Vec<Place>,
+    scope: NodeScope,
+    /// The nodes that can access each device, if the slice uses `perDeviceNodeSelection`.
+    device_scopes: Vec<NodeScope>,
 }
 
 #[derive(Debug)]
-enum Place {
+enum NodeScope {
     Node(String),
     Nodes(NodeTerms),
     Everywhere,
     Nowhere,
 }
 
-impl Place {
+impl NodeScope {
     fn new(name: Option<&String>, selector: Option<&NodeSelector>, everywhere: Option<bool>) -> Self {
         match (name.filter(|name| !name.is_empty()), selector, everywhere) {
             (Some(name), ..) => Self::Node(name.clone()),
@@ -75,23 +75,23 @@ impl Place {
 impl Slice {
     fn new(object: Arc<ResourceSlice>) -> Self {
         let spec = &object.spec;
-        let place = Place::new(
+        let scope = NodeScope::new(
             spec.node_name.as_ref(),
             spec.node_selector.as_ref(),
             spec.all_nodes,
         );
         let by_device = spec.per_device_node_selection == Some(true);
         let devices = spec.devices.iter().flatten().filter(|_| by_device);
-        let places = devices.map(|device| {
-            Place::new(
+        let device_scopes = devices.map(|device| {
+            NodeScope::new(
                 device.node_name.as_ref(),
                 device.node_selector.as_ref(),
                 device.all_nodes,
             )
         });
         Self {
-            places: places.collect(),
-            place,
+            device_scopes: device_scopes.collect(),
+            scope,
             object,
         }
     }
@@ -101,39 +101,39 @@ impl Slice {
     }
 
     fn reaches(&self, index: usize, node: &str, labels: &Labels) -> bool {
-        self.places
+        self.device_scopes
             .get(index)
-            .unwrap_or(&self.place)
+            .unwrap_or(&self.scope)
             .reaches(node, labels)
     }
 }
 
-/// A device of one node.
+/// A device that is accessible from the node being searched.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Candidate<'a> {
     pub(super) pool: &'a PoolId,
-    /// The name of its slice, and its place there.
+    /// The name of the device's slice, and the device's index in it.
     pub(super) at: (&'a str, usize),
     pub(super) slice: &'a Slice,
     pub(super) device: &'a Device,
 }
 
-/// What a pool has for one node.
+/// The devices of a pool that are accessible from one node.
 #[derive(Debug)]
 pub(super) struct NodePool<'a> {
     pub(super) id: &'a PoolId,
     pub(super) state: PoolState,
     pub(super) devices: Vec<Candidate<'a>>,
-    /// All slices of the newest generation, also those for other nodes.
+    /// All slices of the newest generation, including those for other nodes.
     pub(super) slices: Vec<&'a Slice>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PoolState {
     Complete,
-    /// Its driver is about to publish the rest.
+    /// The driver hasn't published all slices of the newest generation yet.
     Incomplete,
-    /// Two devices have one name, or devices use counters that aren't there.
+    /// Two devices have the same name, or a device consumes a counter that isn't defined.
     Invalid,
 }
 
@@ -146,7 +146,7 @@ impl Pools {
                 self.pools.remove(&id);
             }
             if let Some(old) = old {
-                self.count(&id, &old.place, false);
+                self.count(&id, &old.scope, false);
             }
         }
         let Some(object) = object else {
@@ -154,14 +154,14 @@ impl Pools {
         };
         let id = PoolId::new(&object.spec.driver, &object.spec.pool.name);
         let slice = Slice::new(object);
-        self.count(&id, &slice.place, true);
+        self.count(&id, &slice.scope, true);
         self.pool_of.insert(name.to_owned(), id.clone());
         self.pools.entry(id).or_default().insert(name.to_owned(), slice);
     }
 
-    fn count(&mut self, id: &PoolId, place: &Place, more: bool) {
-        let (counts, node) = match place {
-            Place::Node(node) => (self.of_node.entry(node.clone()).or_default(), Some(node)),
+    fn count(&mut self, id: &PoolId, scope: &NodeScope, more: bool) {
+        let (counts, node) = match scope {
+            NodeScope::Node(node) => (self.of_node.entry(node.clone()).or_default(), Some(node)),
             _ => (&mut self.elsewhere, None),
         };
         let count = counts.entry(id.clone()).or_default();
@@ -190,7 +190,7 @@ impl Pools {
     }
 }
 
-/// `None` when the pool has nothing for the node.
+/// The pool as seen from one node, or `None` if the node can access none of its devices.
 fn pool_for<'a>(
     id: &'a PoolId,
     slices: &'a BTreeMap<String, Slice>,

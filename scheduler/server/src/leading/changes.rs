@@ -10,7 +10,7 @@ use kubeclient::{Change, Changes, is_unreadable};
 use scheduler_core::{Claim, Class, Limits, NodeInfo, Plugins, PodInfo, Volume};
 use std::sync::Arc;
 
-/// Watches whose changes require a reaction. The others are only read.
+/// The watches whose events the loop handles. The other informers are only used as caches.
 pub(super) struct Subscriptions {
     pods: Changes<Pod>,
     nodes: Changes<Node>,
@@ -62,8 +62,8 @@ impl Subscriptions {
 }
 
 impl Leading {
-    /// Nodes and volumes come before the pods that may need them.
-    pub(super) fn take_in(&mut self, changes: &mut Subscriptions) {
+    /// Applies all pending watch events. Nodes and volumes come before the pods that may need them.
+    pub(super) fn apply_changes(&mut self, changes: &mut Subscriptions) {
         while let Some(change) = self.suspects.next(&mut changes.namespaces) {
             let labels = change
                 .new
@@ -101,7 +101,7 @@ impl Leading {
             keep(&mut self.volumes.claims, change.key, claim);
             self.wake(Plugins::VOLUME_BINDING);
         }
-        self.take_in_devices(changes);
+        self.apply_device_changes(changes);
         while changes.budgets.try_recv().is_some() {
             self.budgets = None;
         }
@@ -110,7 +110,7 @@ impl Leading {
         }
     }
 
-    fn take_in_devices(&mut self, changes: &mut Subscriptions) {
+    fn apply_device_changes(&mut self, changes: &mut Subscriptions) {
         let devices = &mut self.cluster.devices;
         let mut changed = false;
         while let Some(change) = self.suspects.next(&mut changes.device_classes) {
@@ -144,7 +144,7 @@ impl Leading {
     fn node_changed(&mut self, change: &Change<Node>) {
         let Some(node) = change.new.as_ref().filter(|node| !is_unreadable(&node.metadata)) else {
             self.cluster.remove_node(&change.key);
-            // Fewer domains to spread over, and pods that no longer stand in the way of others.
+            // Removing a node may remove a topology domain, or pods that blocked others by anti-affinity.
             self.wake(Plugins::POD_TOPOLOGY_SPREAD.with(Plugins::INTER_POD_AFFINITY));
             return;
         };

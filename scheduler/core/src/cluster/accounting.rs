@@ -1,45 +1,43 @@
-//! The resources that pods use on nodes, and room kept for pods that still wait.
+//! Accounts for the resources that pods use on nodes, and for those reserved for nominated pods.
 
 use super::{Cluster, NodeSlot, PlacedPod, PodSlot};
+use crate::balance::balance;
 use crate::pod_info::PodInfo;
 use crate::resources::Amounts;
-use crate::scores::balance;
 use std::sync::Arc;
 
 impl Cluster {
-    /// Keeps room on `node` for a pod that waits until others have left. Pods that are less important or equally
-    /// important can't use it.
-    pub fn promise(&mut self, pod: &Arc<PodInfo>, node: &str) {
-        self.break_promise(&pod.key);
+    /// Reserves resources on `node` for a nominated pod. Pods of lower or equal priority can't use them.
+    pub fn nominate(&mut self, pod: &Arc<PodInfo>, node: &str) {
+        self.clear_nomination(&pod.key);
         let slot = self.occupy(Arc::clone(pod), node, true);
-        self.promises.insert(pod.key.clone(), slot);
-        self.promise_ranks.insert((pod.priority, slot));
+        self.nominations.insert(pod.key.clone(), slot);
+        self.nomination_ranks.insert((pod.priority, slot));
     }
 
-    /// Releases the room kept for a pod. Does nothing if there is none.
-    pub fn break_promise(&mut self, key: &str) {
-        if let Some(slot) = self.promises.remove(key)
+    /// Releases the resources reserved for a nominated pod. Does nothing if the pod isn't nominated.
+    pub fn clear_nomination(&mut self, key: &str) {
+        if let Some(slot) = self.nominations.remove(key)
             && let Some(pod) = self.vacate(slot)
         {
-            self.promise_ranks.remove(&(pod.priority, slot));
+            self.nomination_ranks.remove(&(pod.priority, slot));
         }
     }
 
-    pub(crate) fn promised_node(&self, key: &str) -> Option<NodeSlot> {
-        let promise = self.pod(*self.promises.get(key)?)?;
-        Some(promise.node)
+    pub(crate) fn nominated_slot(&self, key: &str) -> Option<NodeSlot> {
+        let nominate = self.pod(*self.nominations.get(key)?)?;
+        Some(nominate.node)
     }
 
-    /// Makes a decision for `pod` without the promises that don't affect it: its own, and those to less important
-    /// pods.
-    pub(crate) fn with_promises_to_others<T>(
+    /// Runs `decide` without the nominations that don't apply to `pod`: its own, and those of lower-priority pods.
+    pub(crate) fn with_other_nominations<T>(
         &mut self,
         pod: &PodInfo,
         decide: impl FnOnce(&mut Self) -> T,
     ) -> T {
-        let lesser = self.promise_ranks.range(..(pod.priority, 0));
+        let lesser = self.nomination_ranks.range(..(pod.priority, 0));
         let mut lifted: Vec<PodSlot> = lesser.map(|(_, slot)| *slot).collect();
-        lifted.extend(self.promises.get(&pod.key));
+        lifted.extend(self.nominations.get(&pod.key));
         lifted.retain(|&slot| self.lift(slot));
         let decision = decide(self);
         for slot in lifted {
@@ -48,9 +46,9 @@ impl Cluster {
         decision
     }
 
-    /// Runs `decide` on the cluster without the pods for which room is kept. Returns `None` if there are none.
-    pub(crate) fn without_promises<T>(&mut self, look: impl FnOnce(&Self) -> T) -> Option<T> {
-        let mut lifted: Vec<PodSlot> = self.promises.values().copied().collect();
+    /// Runs `look` on the cluster without any nominated pods. Returns `None` if there are none.
+    pub(crate) fn without_nominations<T>(&mut self, look: impl FnOnce(&Self) -> T) -> Option<T> {
+        let mut lifted: Vec<PodSlot> = self.nominations.values().copied().collect();
         lifted.retain(|&slot| self.lift(slot));
         let seen = (!lifted.is_empty()).then(|| look(self));
         for slot in lifted {
@@ -69,7 +67,7 @@ impl Cluster {
         if !node.pods.remove(&slot) {
             return false;
         }
-        self.kinds.subtract(placed.kind, placed.node, info.terminating);
+        self.classes.subtract(placed.class, placed.node, info.terminating);
         let (total, score_total) = &mut self.totals[placed.node];
         self.requested[placed.node] = total.add(&info.requests, -1);
         self.score_requested[placed.node] = score_total.add(&info.score_requests, -1);
@@ -94,7 +92,7 @@ impl Cluster {
         true
     }
 
-    /// Ends a [`Cluster::lift`].
+    /// Restores a pod that [`Cluster::lift`] removed.
     pub(crate) fn put_back(&mut self, slot: PodSlot) {
         let Some(placed) = &self.pods[slot] else {
             return;
@@ -103,7 +101,7 @@ impl Cluster {
         if !node.pods.insert(slot) {
             return;
         }
-        self.kinds.add(placed.kind, placed.node, info.terminating);
+        self.classes.add(placed.class, placed.node, info.terminating);
         let (total, score_total) = &mut self.totals[placed.node];
         self.requested[placed.node] = total.add(&info.requests, 1);
         self.score_requested[placed.node] = score_total.add(&info.score_requests, 1);
@@ -123,7 +121,7 @@ impl Cluster {
             self.index_topology(key);
         }
         let node = self.slot_of(node);
-        let kind = self.kinds.of(&info);
+        let class = self.classes.of(&info);
         let slot = self.free_pods.pop().unwrap_or(self.pods.len());
         if slot == self.pods.len() {
             self.pods.push(None);
@@ -131,7 +129,7 @@ impl Cluster {
         self.pods[slot] = Some(PlacedPod {
             info,
             node,
-            kind,
+            class,
             assumed,
         });
         self.put_back(slot);
@@ -143,13 +141,13 @@ impl Cluster {
         self.lift(slot);
         let placed = self.pods[slot].take()?;
         self.free_pods.push(slot);
-        self.kinds.clean_up(placed.kind, placed.node);
+        self.classes.clean_up(placed.class, placed.node);
         self.release_if_unused(placed.node);
         Some(placed.info)
     }
 }
 
-/// How evenly a node is used.
+/// Scores how balanced a node's CPU and memory usage are.
 pub(super) fn evenness(has: &Amounts, used: &Amounts) -> i64 {
     balance(has, used.milli_cpu, used.memory)
 }

@@ -4,11 +4,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Since when the loop has had work without finishing any.
+/// Tracks since when the scheduling loop has had work without making progress.
 #[derive(Clone, Default)]
-pub(crate) struct Pulse(Arc<Mutex<Option<Instant>>>);
+pub(crate) struct Progress(Arc<Mutex<Option<Instant>>>);
 
-impl Pulse {
+impl Progress {
     pub(crate) fn has_work(&self) {
         self.since().get_or_insert_with(Instant::now);
     }

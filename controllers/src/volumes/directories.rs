@@ -1,8 +1,8 @@
-//! The built-in provisioner: a volume is a folder on the node of its first consumer, and later pods are scheduled to
-//! that node.
+//! The built-in provisioner: a volume is a directory on the node of its first consumer, and later pods are
+//! scheduled to that node.
 //!
-//! An annotation of each node names the parent folder of its volumes. The agent creates a volume's folder when it is
-//! first mounted, and deletes it on request through the node's proxy.
+//! An annotation of each node names the parent directory of its volumes. The agent creates a volume's
+//! directory when it is first mounted, and deletes it on a request through the node proxy.
 
 mod usage;
 
@@ -21,13 +21,13 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Its name in StorageClasses.
+/// The provisioner's name in StorageClasses.
 pub const PROVISIONER: &str = "trireme.io/folder";
-/// On nodes: the folder below which volumes are.
-const VOLUMES_FOLDER: &str = "trireme.io/volumes-folder";
-/// On volumes: the node that has the folder.
+/// The node annotation that names the parent directory of the node's volumes.
+const VOLUMES_DIRECTORY: &str = "trireme.io/volumes-folder";
+/// The PV annotation that names the node with the volume's directory.
 const NODE: &str = "trireme.io/node";
-/// Holds a volume until its folder is deleted.
+/// The finalizer that keeps a PV until its directory is deleted.
 const FINALIZER: &str = "trireme.io/folder";
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
@@ -40,7 +40,7 @@ pub struct Observed {
 
 pub fn plan(observed: &Observed) -> Plan {
     let claim = observed.claim.as_ref();
-    let Some(class) = observed.class.as_ref().filter(|_| wants_folder(claim)) else {
+    let Some(class) = observed.class.as_ref().filter(|_| wants_directory(claim)) else {
         return Plan::nothing();
     };
     let name = format!("pvc-{}", claim.metadata.uid());
@@ -61,7 +61,7 @@ pub fn plan(observed: &Observed) -> Plan {
     let spec = claim.spec.clone().unwrap_or_default();
     if claim_mode(claim).is_some_and(|mode| mode == "Block") {
         return vec![failed(
-            "a folder can't be a block device: use volumeMode Filesystem",
+            "a directory can't be a block device: use volumeMode Filesystem",
         )]
         .into();
     }
@@ -75,22 +75,22 @@ pub fn plan(observed: &Observed) -> Plan {
             .find(|node| node.metadata.name() == selected),
         None => emptiest(observed),
     };
-    let folder = node.and_then(|node| Some((node, node.metadata.annotation(VOLUMES_FOLDER)?)));
-    let Some((node, folder)) = folder else {
+    let directory = node.and_then(|node| Some((node, node.metadata.annotation(VOLUMES_DIRECTORY)?)));
+    let Some((node, directory)) = directory else {
         let elsewhere = observed.nodes.iter().any(|node| is_usable(node));
         let why = match claim.metadata.annotation(SELECTED_NODE) {
-            Some(selected) => format!("node \"{selected}\" has no folder for volumes"),
-            None => "no node has a folder for volumes".to_owned(),
+            Some(selected) => format!("node \"{selected}\" has no directory for volumes"),
+            None => "no node has a directory for volumes".to_owned(),
         };
         let mut actions = vec![failed(&why)];
         if elsewhere && claim.metadata.annotation(SELECTED_NODE).is_some() {
-            // The scheduler tries another node.
+            // Remove the selected node, so that the scheduler tries another one.
             let annotations = json!({"metadata": {"annotations": {SELECTED_NODE: null}}});
             actions.push(Action::patch_seen(claim, annotations));
         }
         return actions.into();
     };
-    let volume = volume(claim, class, node, &name, &format!("{folder}/{name}"));
+    let volume = volume(claim, class, node, &name, &format!("{directory}/{name}"));
     vec![
         Action::create(&volume),
         Action::record(
@@ -103,7 +103,7 @@ pub fn plan(observed: &Observed) -> Plan {
     .into()
 }
 
-fn wants_folder(claim: &PersistentVolumeClaim) -> bool {
+fn wants_directory(claim: &PersistentVolumeClaim) -> bool {
     claim.metadata.annotation(super::PROVISIONER) == Some(PROVISIONER)
         && claim.metadata.annotation(BIND_COMPLETED).is_none()
         && named_volume(claim).is_empty()
@@ -117,19 +117,19 @@ fn is_usable(node: &Node) -> bool {
         .flatten()
         .any(|condition| condition.type_ == "Ready" && condition.status == "True");
     let unschedulable = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
-    ready && !unschedulable && node.metadata.annotation(VOLUMES_FOLDER).is_some()
+    ready && !unschedulable && node.metadata.annotation(VOLUMES_DIRECTORY).is_some()
 }
 
-/// For a class that doesn't wait for a consumer: the node with the fewest folders.
+/// The usable node with the fewest directory volumes. It is chosen for a class with `Immediate` binding.
 fn emptiest(observed: &Observed) -> Option<&Arc<Node>> {
-    let mut folders: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut directories: BTreeMap<&str, usize> = BTreeMap::new();
     for node in observed.volumes.iter().filter_map(|volume| node_of(volume)) {
-        *folders.entry(node).or_default() += 1;
+        *directories.entry(node).or_default() += 1;
     }
     let usable = observed.nodes.iter().filter(|node| is_usable(node));
     usable.min_by_key(|node| {
         let name = node.metadata.name();
-        (folders.get(name).copied().unwrap_or(0), name.to_owned())
+        (directories.get(name).copied().unwrap_or(0), name.to_owned())
     })
 }
 
@@ -184,29 +184,29 @@ fn volume(
     }
 }
 
-/// The node on which a volume's folder is.
+/// The node that holds a volume's directory.
 pub fn node_of(volume: &PersistentVolume) -> Option<&str> {
-    volume.metadata.annotation(NODE).filter(|_| is_folder(volume))
+    volume.metadata.annotation(NODE).filter(|_| is_directory(volume))
 }
 
-pub fn is_folder(volume: &PersistentVolume) -> bool {
+pub fn is_directory(volume: &PersistentVolume) -> bool {
     volume.metadata.annotation(PROVISIONED_BY) == Some(PROVISIONER)
 }
 
-/// Deletes a volume and its folder, if the node still exists.
+/// Deletes a PV and, if its node still exists, its directory.
 pub fn delete(volume: &PersistentVolume, has_node: bool) -> Vec<Action> {
     let name = volume.metadata.name();
     let node = node_of(volume).filter(|_| has_node);
-    let folder = node.map(|node| Action::DeletePath(format!("/api/v1/nodes/{node}/proxy/volumes/{name}")));
-    let mut actions: Vec<Action> = folder.into_iter().chain(let_go(volume)).collect();
+    let directory = node.map(|node| Action::DeletePath(format!("/api/v1/nodes/{node}/proxy/volumes/{name}")));
+    let mut actions: Vec<Action> = directory.into_iter().chain(remove_finalizer(volume)).collect();
     if !volume.metadata.is_terminating() {
         actions.push(Action::delete(volume));
     }
     actions
 }
 
-/// Releases a volume although its folder can't be deleted.
-pub fn let_go(volume: &PersistentVolume) -> Option<Action> {
+/// Removes the provisioner's finalizer from a PV, if it has it.
+pub fn remove_finalizer(volume: &PersistentVolume) -> Option<Action> {
     volume.metadata.has_finalizer(FINALIZER).then(|| {
         let mut finalizers = volume.metadata.finalizers.clone().unwrap_or_default();
         finalizers.retain(|finalizer| finalizer != FINALIZER);
@@ -214,7 +214,7 @@ pub fn let_go(volume: &PersistentVolume) -> Option<Action> {
     })
 }
 
-pub struct FolderProvisioner {
+pub struct DirectoryProvisioner {
     claims: Cache<PersistentVolumeClaim>,
     volumes: Cache<PersistentVolume>,
     classes: Cache<StorageClass>,
@@ -222,7 +222,7 @@ pub struct FolderProvisioner {
     pods: Cache<Pod>,
 }
 
-impl FolderProvisioner {
+impl DirectoryProvisioner {
     pub fn new(informers: &Informers) -> Self {
         Self {
             claims: informers.of(),
@@ -234,7 +234,7 @@ impl FolderProvisioner {
     }
 }
 
-impl Controller for FolderProvisioner {
+impl Controller for DirectoryProvisioner {
     fn name(&self) -> &'static str {
         "folder-provisioner-controller"
     }
@@ -263,14 +263,14 @@ impl Controller for FolderProvisioner {
         });
         let claims = self.claims.clone();
         watches.on(&self.nodes, move |change| {
-            let folder = |node: &Option<Arc<Node>>| {
+            let directory = |node: &Option<Arc<Node>>| {
                 let node = node.as_ref()?;
-                Some(node.metadata.annotation(VOLUMES_FOLDER)?.to_owned())
+                Some(node.metadata.annotation(VOLUMES_DIRECTORY)?.to_owned())
             };
-            if folder(&change.old) == folder(&change.new) {
+            if directory(&change.old) == directory(&change.new) {
                 return Vec::new();
             }
-            let waiting = claims.list().into_iter().filter(|claim| wants_folder(claim));
+            let waiting = claims.list().into_iter().filter(|claim| wants_directory(claim));
             waiting.map(|claim| Key::of(&claim.metadata)).collect()
         });
     }
