@@ -18,13 +18,13 @@ async fn main() -> anyhow::Result<()> {
         .with_writer(std::io::stderr)
         .init();
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [store, listen, folder] = arguments.as_slice() else {
+    let [store, listen, directory] = arguments.as_slice() else {
         anyhow::bail!("usage: apiserver STORE_HOST:PORT LISTEN_HOST:PORT FOLDER");
     };
-    let folder = Path::new(folder);
-    std::fs::create_dir_all(folder)?;
+    let directory = Path::new(directory);
+    std::fs::create_dir_all(directory)?;
     let env = Env::production();
-    let authority = authority(folder, &env)?;
+    let ca = ca(directory, &env)?;
     let issue = |name: &str, group: &str, usage| {
         let request = CertificateRequest {
             common_name: name.to_owned(),
@@ -33,9 +33,9 @@ async fn main() -> anyhow::Result<()> {
             usage,
             validity: Duration::from_secs(30 * 24 * 3600),
         };
-        authority.issue(&request, env.clock.now())
+        ca.issue(&request, env.clock.now())
     };
-    let signing_key = read_or_make(&folder.join("sa.key"), || {
+    let signing_key = read_or_make(&directory.join("sa.key"), || {
         Ok(rcgen::KeyPair::generate()?.serialize_pem())
     })?;
     let config = ApiServerConfig {
@@ -44,7 +44,7 @@ async fn main() -> anyhow::Result<()> {
         advertise_port: None,
         serving: Some(issue("apiserver", "trireme", Usage::Server)?),
         static_tokens: std::collections::BTreeMap::new(),
-        client_ca_pem: authority.cert_pem().to_owned(),
+        client_ca_pem: ca.cert_pem().to_owned(),
         store: StoreConfig {
             endpoints: store.split(',').map(str::to_owned).collect(),
             tls: None,
@@ -72,12 +72,12 @@ async fn main() -> anyhow::Result<()> {
          https://{address}\n    certificate-authority-data: {}\nusers:\n- name: admin\n  user:\n    \
          client-certificate-data: {}\n    client-key-data: {}\ncontexts:\n- name: t\n  context:\n    cluster: t\n    \
          user: admin\n",
-        encode(authority.cert_pem()),
+        encode(ca.cert_pem()),
         encode(&admin.cert_pem),
         encode(&admin.key_pem),
     );
-    std::fs::write(folder.join("kubeconfig"), kubeconfig)?;
-    println!("https://{address} {}", folder.join("kubeconfig").display());
+    std::fs::write(directory.join("kubeconfig"), kubeconfig)?;
+    println!("https://{address} {}", directory.join("kubeconfig").display());
     let cancel = CancellationToken::new();
     let stop = cancel.clone();
     tokio::spawn(async move {
@@ -87,18 +87,18 @@ async fn main() -> anyhow::Result<()> {
     bound.run(cancel).await
 }
 
-fn authority(folder: &Path, env: &Env) -> anyhow::Result<CertificateAuthority> {
-    let (cert, key) = (folder.join("ca.crt"), folder.join("ca.key"));
+fn ca(directory: &Path, env: &Env) -> anyhow::Result<CertificateAuthority> {
+    let (cert, key) = (directory.join("ca.crt"), directory.join("ca.key"));
     if cert.exists() {
         return Ok(CertificateAuthority::from_pem(
             &std::fs::read_to_string(cert)?,
             &std::fs::read_to_string(key)?,
         )?);
     }
-    let authority = CertificateAuthority::generate("kubernetes", env.clock.now())?;
-    std::fs::write(cert, authority.cert_pem())?;
-    std::fs::write(key, authority.key_pem())?;
-    Ok(authority)
+    let ca = CertificateAuthority::generate("kubernetes", env.clock.now())?;
+    std::fs::write(cert, ca.cert_pem())?;
+    std::fs::write(key, ca.key_pem())?;
+    Ok(ca)
 }
 
 fn read_or_make(path: &Path, make: impl FnOnce() -> anyhow::Result<String>) -> anyhow::Result<String> {

@@ -5,12 +5,12 @@
 //! something, plugins run again, but webhooks aren't called again for that.
 
 mod absences;
+mod cel_inputs;
 mod configurations;
 mod conversions;
 mod hooks;
 mod objects;
 mod plugins;
-mod questions;
 mod subject;
 mod type_checking;
 
@@ -20,12 +20,12 @@ use crate::subresources::{scale_of, scaled};
 use crate::user::UserInfo;
 use crate::verbs::Writer;
 use apiserver_core::{ApiError, GroupVersionKind, RequestInfo, Resource, tree};
-use hooks::Order;
+use hooks::ReinvocationOrder;
 use objects::prepare;
 use serde_json::{Value, json};
 use subject::Subject;
 
-pub(crate) use absences::Absences;
+pub(crate) use absences::AbsenceCache;
 pub(crate) use apiserver_core::admission::Operation;
 pub(crate) use configurations::Configurations;
 pub(crate) use type_checking::check_types;
@@ -47,12 +47,12 @@ pub(crate) async fn mutate(
     if writer.subresource == "scale" {
         // Others see the `Scale`, not the workload behind it.
         let (mut scale, old) = (scale_of(new, resource), old.map(|old| scale_of(old, resource)));
-        change_as_sent(state, resource, writer, operation, &mut scale, old.as_ref()).await?;
+        mutate_posted(state, resource, writer, operation, &mut scale, old.as_ref()).await?;
         *new = scaled(new, &scale, tree::name(new), resource)?;
         return Ok(());
     }
     let subject = Subject::new(state, resource, writer, operation, new, old).await?;
-    let mut order = Order::default();
+    let mut order = ReinvocationOrder::default();
     if hooks::mutate(state, &subject, writer, Some(&mut *new), &mut order).await? {
         plugins::mutate(state, resource, writer, operation, new, old).await?;
         order.second_round(Some(&*new));
@@ -72,27 +72,27 @@ pub(crate) async fn validate(
 ) -> Result<(), ApiError> {
     prepare(state).await?;
     let deletes = operation == Operation::Delete;
-    let asked = !writer.admitted
+    let needs_hooks = !writer.admitted
         && (state.configurations.may_validate() || (deletes && state.configurations.may_mutate()));
-    if !asked {
+    if !needs_hooks {
         return plugins::validate(state, resource, writer, operation, new, old).await;
     }
     let scales = (writer.subresource == "scale").then(|| {
         let scale = |object: Option<&Value>| object.map(|object| scale_of(object, resource));
         (scale(new), scale(old))
     });
-    let (seen, seen_old) = match &scales {
+    let (visible, visible_old) = match &scales {
         Some((new, old)) => (new.as_ref(), old.as_ref()),
         None => (new, old),
     };
-    let about = seen.or(seen_old).unwrap_or(&Value::Null);
-    let subject = Subject::new(state, resource, writer, operation, about, seen_old).await?;
+    let object_or_old = visible.or(visible_old).unwrap_or(&Value::Null);
+    let subject = Subject::new(state, resource, writer, operation, object_or_old, visible_old).await?;
     if deletes {
         // There is nothing to change, but mutating webhooks may refuse a deletion as well.
-        hooks::mutate(state, &subject, writer, None, &mut Order::default()).await?;
+        hooks::mutate(state, &subject, writer, None, &mut ReinvocationOrder::default()).await?;
     }
     plugins::validate(state, resource, writer, operation, new, old).await?;
-    hooks::validate(state, &subject, writer, seen).await
+    hooks::validate(state, &subject, writer, visible).await
 }
 
 /// Policies and webhooks for an object that is posted to a subresource: a `Binding`, an `Eviction`, a `TokenRequest`.
@@ -105,7 +105,7 @@ pub(crate) async fn admit_posted(
 ) -> Result<(), ApiError> {
     prepare(state).await?;
     if !writer.admitted && (state.configurations.may_mutate() || state.configurations.may_validate()) {
-        change_as_sent(state, resource, writer, Operation::Create, posted, None).await?;
+        mutate_posted(state, resource, writer, Operation::Create, posted, None).await?;
         let subject = Subject::new(state, resource, writer, Operation::Create, posted, None).await?;
         hooks::validate(state, &subject, writer, Some(&*posted)).await?;
     }
@@ -114,7 +114,7 @@ pub(crate) async fn admit_posted(
 }
 
 /// Lets policies and webhooks change an object that was sent to a subresource. No plugin applies to it.
-async fn change_as_sent(
+async fn mutate_posted(
     state: &State,
     resource: &Resource,
     writer: &mut Writer,
@@ -123,7 +123,7 @@ async fn change_as_sent(
     old: Option<&Value>,
 ) -> Result<(), ApiError> {
     let subject = Subject::new(state, resource, writer, operation, sent, old).await?;
-    let mut order = Order::default();
+    let mut order = ReinvocationOrder::default();
     if hooks::mutate(state, &subject, writer, Some(&mut *sent), &mut order).await? {
         order.second_round(Some(&*sent));
         hooks::mutate(state, &subject, writer, Some(sent), &mut order).await?;
@@ -150,7 +150,7 @@ pub(crate) async fn connect(
     writer.admitted = false;
     writer.user = user.clone();
     writer.subresource.clone_from(&info.subresource);
-    writer.annotations = Annotations::of(parts);
+    writer.annotations = Annotations::from_parts(parts);
     let subresource = resource.subresource(&info.subresource);
     let kind = subresource.map_or_else(|| resource.gvk(), |subresource| subresource.kind.clone());
     let options = connect_options(&kind, parts.uri.query().unwrap_or_default(), info);
@@ -165,7 +165,7 @@ pub(crate) async fn connect(
         &subject,
         &mut writer,
         Some(&mut options),
-        &mut Order::default(),
+        &mut ReinvocationOrder::default(),
     )
     .await?;
     hooks::validate(state, &subject, &mut writer, Some(&options)).await

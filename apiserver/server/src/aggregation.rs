@@ -16,7 +16,7 @@ pub use front_proxy_ca::FrontProxyCa;
 use crate::cache::{Filter, Start};
 use crate::http::Response;
 use crate::state::{State, read_error};
-use crate::streaming::{connect_to_service, pass_on};
+use crate::streaming::{connect_to_service, proxy_request};
 use crate::user::UserInfo;
 use apiserver_core::{ApiError, GroupVersionResource, Resource, tree, usage};
 use base64::Engine as _;
@@ -34,10 +34,10 @@ use support::tls::{ClientTls, Identity};
 use tokio_util::sync::CancellationToken;
 
 /// Interval between checks of all APIServices. Changes of one are processed at once.
-const ROUND: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// After a failure of the store.
 const RETRY: Duration = Duration::from_secs(1);
-const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The group versions that other servers serve.
 #[derive(Default)]
@@ -71,12 +71,12 @@ struct Remote {
     /// PEM of the authorities for its certificate. `None` accepts any certificate.
     ca_pem: Option<String>,
     /// Why requests aren't passed on now.
-    trouble: Option<String>,
+    unavailable: Option<String>,
 }
 
 impl Remote {
     /// `None` for an APIService of this server itself.
-    fn of(object: &Value) -> Option<Self> {
+    fn from_api_service(object: &Value) -> Option<Self> {
         let spec = object.get("spec")?;
         let service = tree::at(spec, &["service"])?;
         let text = |value: &Value, field: &str| tree::text(value, &[field]).to_owned();
@@ -92,7 +92,7 @@ impl Remote {
             port: tree::int(service, &["port"]).unwrap_or(443),
             ca_pem: (!tree::flag(spec, &["insecureSkipTLSVerify"]))
                 .then(|| String::from_utf8_lossy(&bundle).into_owned()),
-            trouble: Some("it has not been asked yet".to_owned()),
+            unavailable: Some("it has not been asked yet".to_owned()),
         })
     }
 
@@ -116,7 +116,7 @@ impl Remote {
         };
         let tls = tls.map_err(|error| ApiError::service_unavailable(format!("{}: {error}", self.name)))?;
         let address = format!("{}:{}", self.host(), self.port);
-        let handshake = tokio::time::timeout(HANDSHAKE_WITHIN, tls.connect(&address, stream));
+        let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.connect(&address, stream));
         match handshake.await {
             Ok(Ok(stream)) => Ok(stream),
             Ok(Err(error)) => Err(ApiError::service_unavailable(format!(
@@ -160,7 +160,7 @@ pub(crate) async fn proxy(
     user: &UserInfo,
 ) -> Result<Response, ApiError> {
     let remote = remote_of(state, parts.uri.path()).ok_or_else(ApiError::path_not_found)?;
-    if remote.trouble.is_some() {
+    if remote.unavailable.is_some() {
         return Err(ApiError::service_unavailable("service unavailable"));
     }
     let stream = remote.connect(state).await?;
@@ -170,7 +170,7 @@ pub(crate) async fn proxy(
         .map_or("/", |target| target.as_str())
         .to_owned();
     let request = Request::from_parts(parts, body);
-    pass_on(
+    proxy_request(
         state,
         stream,
         &remote.host(),
@@ -215,7 +215,7 @@ fn user_headers(user: &UserInfo) -> HeaderMap {
 pub(crate) async fn run(state: Arc<State>, cancel: CancellationToken) {
     let work = async {
         loop {
-            if let Err(error) = follow(&state).await {
+            if let Err(error) = sync_api_services(&state).await {
                 // In a new cluster, the necessary objects are created a moment later.
                 if error.code != 404 {
                     tracing::warn!(%error, "aggregated API servers, trying again");
@@ -231,7 +231,7 @@ pub(crate) async fn run(state: Arc<State>, cancel: CancellationToken) {
     }
 }
 
-async fn follow(state: &State) -> Result<(), ApiError> {
+async fn sync_api_services(state: &State) -> Result<(), ApiError> {
     let mut ca = None;
     let cache = state
         .filled("apiregistration.k8s.io", "v1", "apiservices")
@@ -254,32 +254,35 @@ async fn follow(state: &State) -> Result<(), ApiError> {
             .list(&Filter::default())
             .0
             .iter()
-            .filter_map(|entry| Remote::of(&entry.shared()))
+            .filter_map(|entry| Remote::from_api_service(&entry.shared()))
             .collect();
-        round(state, remotes).await?;
+        check_all(state, remotes).await?;
         tokio::select! {
             change = changes.recv() => if change.is_none() {
                 return Ok(());
             },
-            () = tokio::time::sleep(ROUND) => {}
+            () = tokio::time::sleep(CHECK_INTERVAL) => {}
         }
         while changes.try_recv().is_ok() {}
     }
 }
 
 /// Asks all of them, and serves their resources.
-async fn round(state: &State, remotes: Vec<Remote>) -> Result<(), ApiError> {
-    let asked = futures::future::join_all(remotes.into_iter().map(|mut remote| async move {
-        let answer = availability::ask(state, &remote).await;
-        if let Err(error) = availability::tell(state, &remote.name, &answer).await {
+async fn check_all(state: &State, remotes: Vec<Remote>) -> Result<(), ApiError> {
+    let checks = futures::future::join_all(remotes.into_iter().map(|mut remote| async move {
+        let result = availability::discover(state, &remote).await;
+        if let Err(error) = availability::write_condition(state, &remote.name, &result).await {
             tracing::debug!(name = %remote.name, %error, "condition of an APIService");
         }
-        remote.trouble = answer.as_ref().err().map(|trouble| trouble.message.clone());
-        (remote, answer.ok())
+        remote.unavailable = result
+            .as_ref()
+            .err()
+            .map(|unavailable| unavailable.message.clone());
+        (remote, result.ok())
     }));
     let mut known = BTreeMap::new();
     let mut found: BTreeMap<GroupVersion, Option<Vec<Resource>>> = BTreeMap::new();
-    for (remote, resources) in asked.await {
+    for (remote, resources) in checks.await {
         let key = (remote.group.clone(), remote.version.clone());
         found.insert(key.clone(), resources);
         known.insert(key, remote);

@@ -92,7 +92,7 @@ impl LogFile {
     fn append(&mut self, line: &str, now: Timestamp) -> std::io::Result<()> {
         let length = u64::try_from(line.len()).unwrap_or(u64::MAX);
         if self.size > 0 && self.size.saturating_add(length) > self.largest {
-            self.put_aside(now)?;
+            self.rotate(now)?;
         }
         self.file.write_all(line.as_bytes())?;
         self.size = self.size.saturating_add(length);
@@ -100,16 +100,16 @@ impl LogFile {
     }
 
     /// Begins a new file; the old ones have the time in their names.
-    fn put_aside(&mut self, now: Timestamp) -> std::io::Result<()> {
+    fn rotate(&mut self, now: Timestamp) -> std::io::Result<()> {
         let name = self
             .path
             .file_name()
             .unwrap_or_default()
             .to_string_lossy()
             .into_owned();
-        let folder = self.path.parent().unwrap_or(Path::new(".")).to_owned();
-        let aside = format!("{name}-{}", now.strftime("%Y-%m-%dT%H-%M-%S%.3f"));
-        std::fs::rename(&self.path, folder.join(aside))?;
+        let directory = self.path.parent().unwrap_or(Path::new(".")).to_owned();
+        let rotated = format!("{name}-{}", now.strftime("%Y-%m-%dT%H-%M-%S%.3f"));
+        std::fs::rename(&self.path, directory.join(rotated))?;
         *self = Self::open(&self.path, self.largest)?;
         let mut old = old_files(&self.path)?;
         let surplus = old.len().saturating_sub(KEPT_FILES);
@@ -152,7 +152,7 @@ pub(crate) struct Annotations {
 }
 
 impl Annotations {
-    pub(crate) fn of(parts: &http::request::Parts) -> Self {
+    pub(crate) fn from_parts(parts: &http::request::Parts) -> Self {
         parts.extensions.get::<Self>().cloned().unwrap_or_default()
     }
 
@@ -187,7 +187,7 @@ pub(crate) struct Record {
 }
 
 /// The properties of a request when its user is known.
-pub(crate) struct Asked<'a> {
+pub(crate) struct AuditedRequest<'a> {
     pub id: &'a str,
     pub uri: &'a http::Uri,
     pub headers: &'a HeaderMap,
@@ -199,17 +199,17 @@ pub(crate) struct Asked<'a> {
 
 impl Record {
     /// Begins an event. Returns `None` if the policy doesn't select the request.
-    pub(crate) fn begin(log: &Arc<AuditLog>, env: &Env, asked: &Asked<'_>) -> Option<Self> {
-        let wanted = log.policy.wanted(asked.user.subject(), asked.info);
+    pub(crate) fn begin(log: &Arc<AuditLog>, env: &Env, request: &AuditedRequest<'_>) -> Option<Self> {
+        let wanted = log.policy.wanted(request.user.subject(), request.info);
         if wanted.level == Level::None {
             return None;
         }
-        let Asked { info, .. } = asked;
-        let agent = asked.headers.get(http::header::USER_AGENT);
+        let AuditedRequest { info, .. } = request;
+        let agent = request.headers.get(http::header::USER_AGENT);
         let mut event = json!({
-            "kind": "Event", "apiVersion": "audit.k8s.io/v1", "level": wanted.level.name(), "auditID": asked.id,
-            "requestURI": asked.uri.path_and_query().map_or("/", |uri| uri.as_str()), "verb": info.verb,
-            "user": shown(asked.user), "sourceIPs": [asked.remote.ip().to_string()],
+            "kind": "Event", "apiVersion": "audit.k8s.io/v1", "level": wanted.level.name(), "auditID": request.id,
+            "requestURI": request.uri.path_and_query().map_or("/", |uri| uri.as_str()), "verb": info.verb,
+            "user": user_json(request.user), "sourceIPs": [request.remote.ip().to_string()],
             "userAgent": agent.and_then(|agent| agent.to_str().ok()).unwrap_or_default(),
             "requestReceivedTimestamp": time(env),
         });
@@ -246,18 +246,18 @@ impl Record {
 
     /// Notes the user whose rights apply, and the verb that allowed a constrained impersonation.
     pub(crate) fn impersonates(&mut self, user: &UserInfo, constraint: Option<&str>) {
-        self.event["impersonatedUser"] = shown(user);
+        self.event["impersonatedUser"] = user_json(user);
         if let Some(constraint) = constraint {
             self.event["authenticationMetadata"] = json!({"impersonationConstraint": constraint});
         }
     }
 
     /// Notes what authorization said.
-    pub(crate) fn decided(&mut self, refusal: Option<&str>) {
-        let decision = if refusal.is_some() { "forbid" } else { "allow" };
+    pub(crate) fn decided(&mut self, denial: Option<&str>) {
+        let decision = if denial.is_some() { "forbid" } else { "allow" };
         self.event["annotations"] = json!({
             "authorization.k8s.io/decision": decision,
-            "authorization.k8s.io/reason": refusal.unwrap_or_default(),
+            "authorization.k8s.io/reason": denial.unwrap_or_default(),
         });
     }
 
@@ -276,7 +276,7 @@ impl Record {
     }
 
     /// Writes how it ended; of an answer that stays open, once it is closed.
-    pub(crate) async fn answered(mut self, response: Response, long_running: bool) -> Response {
+    pub(crate) async fn complete(mut self, response: Response, long_running: bool) -> Response {
         let status = response.status().as_u16();
         self.event["responseStatus"] = json!({"metadata": {}, "code": status});
         if long_running && response.status().is_success() {
@@ -353,15 +353,15 @@ fn time(env: &Env) -> String {
     env.clock.now().strftime("%Y-%m-%dT%H:%M:%S%.6fZ").to_string()
 }
 
-fn shown(user: &UserInfo) -> Value {
-    let mut shown = json!({"username": user.username, "groups": user.groups});
+fn user_json(user: &UserInfo) -> Value {
+    let mut user_json = json!({"username": user.username, "groups": user.groups});
     if !user.uid.is_empty() {
-        shown["uid"] = json!(user.uid);
+        user_json["uid"] = json!(user.uid);
     }
     if !user.extra.is_empty() {
-        shown["extra"] = json!(user.extra);
+        user_json["extra"] = json!(user.extra);
     }
-    shown
+    user_json
 }
 
 #[cfg(test)]
@@ -373,22 +373,22 @@ mod tests {
 
     #[test]
     fn a_full_log_is_put_aside_and_the_oldest_go() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let mut log = LogFile::open(&folder.path().join("audit.log"), 10).expect("a log");
+        let directory = tempfile::tempdir().expect("a folder");
+        let mut log = LogFile::open(&directory.path().join("audit.log"), 10).expect("a log");
         for second in 0..20 {
             let now = Timestamp::from_second(second).expect("a time");
             log.append(&format!("line {second:02}\n"), now).expect("written");
         }
-        let files = std::fs::read_dir(folder.path()).expect("a folder").count();
+        let files = std::fs::read_dir(directory.path()).expect("a folder").count();
         assert_eq!(files, KEPT_FILES + 1);
-        let last = std::fs::read_to_string(folder.path().join("audit.log")).expect("a file");
+        let last = std::fs::read_to_string(directory.path().join("audit.log")).expect("a file");
         assert_eq!(last, "line 19\n");
     }
 
     #[test]
     fn other_users_can_read_neither_new_nor_existing_logs() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = |name: &str| folder.path().join(name);
+        let directory = tempfile::tempdir().expect("a folder");
+        let path = |name: &str| directory.path().join(name);
         let mode = |name: &str| path(name).metadata().expect("a file").permissions().mode() & 0o777;
         let files = [
             ("old", 0o644, 0o600),

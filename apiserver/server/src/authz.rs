@@ -2,17 +2,17 @@
 //!
 //! The rules are kept current from the watch caches; a question never waits for the store.
 
+mod access_request;
 mod chain;
 mod configuration;
 mod index;
-mod question;
 mod webhook;
 
+pub(crate) use access_request::{AccessDecision, AccessRequest, field_requirements, label_requirements};
 use chain::Link;
-pub(crate) use chain::{Authorizers, WebhookAnswer};
+pub(crate) use chain::{Authorizers, WebhookDecision};
 pub use configuration::AuthorizerConfig;
-pub(crate) use index::{Authorizer, follow_all};
-pub(crate) use question::{Answer, Question, field_requirements, label_requirements};
+pub(crate) use index::{Authorizer, start_indexers};
 pub use webhook::AuthorizationWebhookConfig;
 pub(crate) use webhook::WebhookAuthorizer;
 
@@ -21,26 +21,30 @@ use crate::user::UserInfo;
 use apiserver_core::authorization::forbidden_reason;
 use apiserver_core::{ApiError, GroupResource, Reason, RequestInfo, field_selector};
 
-/// Whether `user` may do what `question` asks.
+/// Whether `user` may do what `access` asks.
 ///
 /// # Errors
 /// 503 while the rules aren't known yet.
-pub(crate) async fn allowed(state: &State, user: &UserInfo, question: &Question) -> Result<Answer, ApiError> {
+pub(crate) async fn allowed(
+    state: &State,
+    user: &UserInfo,
+    access: &AccessRequest,
+) -> Result<AccessDecision, ApiError> {
     if user.in_group("system:masters") {
-        return Ok(Answer {
+        return Ok(AccessDecision {
             allowed: true,
-            ..Answer::default()
+            ..AccessDecision::default()
         });
     }
     // Health checks must work even if the rules can't be read.
-    if matches!(question.verb.as_str(), "get" | "head" | "options") && is_health(&question.path) {
-        return Ok(Answer {
+    if matches!(access.verb.as_str(), "get" | "head" | "options") && is_health(&access.path) {
+        return Ok(AccessDecision {
             allowed: true,
-            ..Answer::default()
+            ..AccessDecision::default()
         });
     }
     state.authorizer.ready().await?;
-    Ok(state.authorizers.answer(&state.authorizer, user, question).await)
+    Ok(state.authorizers.authorize(&state.authorizer, user, access).await)
 }
 
 /// Upstream's --authorization-always-allow-paths.
@@ -59,23 +63,23 @@ pub(crate) async fn authorize(
     info: &RequestInfo,
     query: &str,
 ) -> Result<(), ApiError> {
-    let question = Question::of_request(info, query);
-    let answer = allowed(state, user, &question).await?;
-    if answer.allowed {
+    let access = AccessRequest::from_request(info, query);
+    let result = allowed(state, user, &access).await?;
+    if result.allowed {
         return Ok(());
     }
-    if !answer.error.is_empty() && !answer.denied {
-        return Err(ApiError::internal(answer.error));
+    if !result.error.is_empty() && !result.denied {
+        return Err(ApiError::internal(result.error));
     }
-    Err(forbidden(user, &question, &answer.reason))
+    Err(forbidden(user, &access, &result.reason))
 }
 
-pub(crate) fn forbidden(user: &UserInfo, question: &Question, reason: &str) -> ApiError {
-    let text = forbidden_reason(&question.attributes(user), reason);
-    if question.path.is_empty() {
+pub(crate) fn forbidden(user: &UserInfo, access: &AccessRequest, reason: &str) -> ApiError {
+    let text = forbidden_reason(&access.attributes(user), reason);
+    if access.path.is_empty() {
         ApiError::forbidden(
-            &GroupResource::new(&question.group, &question.resource),
-            &question.name,
+            &GroupResource::new(&access.group, &access.resource),
+            &access.name,
             text,
         )
     } else {

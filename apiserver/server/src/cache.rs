@@ -19,7 +19,7 @@ mod registry;
 mod source;
 mod watch_cache;
 
-pub(crate) use entry::{Entry, Reading, stored_bytes, with_resource_version};
+pub(crate) use entry::{Decoding, Entry, stored_bytes, with_resource_version};
 pub(crate) use event::{Change, Event, watch_line};
 pub(crate) use filter::{EntryPredicate, Filter, LabelPredicate};
 pub(crate) use reflector::prefix_end;

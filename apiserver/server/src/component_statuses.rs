@@ -3,14 +3,14 @@
 //! Upstream checks ports on its own machine. Here the scheduler and the controllers are healthy while they have a working
 //! leader, on any machine.
 
-use crate::front::{Call, list_response, object_response};
+use crate::handler_chain::{Call, list_response, object_response};
 use crate::http::Response;
 use crate::leaders;
 use crate::state::State;
 use apiserver_core::{ApiError, Resource, tree};
 use serde_json::{Value, json};
 
-pub(crate) async fn answer(state: &State, resource: &Resource, call: &Call) -> Result<Response, ApiError> {
+pub(crate) async fn handle(state: &State, resource: &Resource, call: &Call) -> Result<Response, ApiError> {
     let mut items = Vec::new();
     for component in leaders::COMPONENTS {
         let works = leaders::check(state, component).await;

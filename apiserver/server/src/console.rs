@@ -58,7 +58,7 @@ pub(crate) fn file(parts: &Parts) -> Option<Response> {
         return None;
     }
     let name = match parts.uri.path().strip_prefix("/console")? {
-        "" => return Some(to_folder()),
+        "" => return Some(redirect_to_directory()),
         "/" => "index.html",
         rest => rest.strip_prefix('/')?,
     };
@@ -92,7 +92,7 @@ pub(crate) fn file(parts: &Parts) -> Option<Response> {
 }
 
 /// Browsers keep the fragment, which may hold a token, when they follow it.
-fn to_folder() -> Response {
+fn redirect_to_directory() -> Response {
     let mut response = Response::new(empty());
     *response.status_mut() = StatusCode::PERMANENT_REDIRECT;
     response
@@ -142,9 +142,9 @@ mod tests {
 
     #[test]
     fn every_built_file_is_served() {
-        let folder = Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").expect("set by cargo"))
+        let directory = Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").expect("set by cargo"))
             .join("../../deploy/console/dist");
-        let built: BTreeSet<String> = std::fs::read_dir(folder)
+        let built: BTreeSet<String> = std::fs::read_dir(directory)
             .expect("the built files")
             .map(|entry| entry.expect("a file").file_name().to_string_lossy().into_owned())
             .collect();

@@ -29,17 +29,14 @@ const CATCH_UP: Duration = Duration::from_secs(1);
 
 /// The definitions that are served, by name, each with the revision that was read.
 #[derive(Default)]
-pub(crate) struct Definitions {
+pub(crate) struct ServedCrds {
     known: Mutex<BTreeMap<String, (i64, Arc<Definition>)>>,
 }
 
-impl Definitions {
+impl ServedCrds {
     fn all(&self) -> Vec<Arc<Definition>> {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known
-            .values()
-            .map(|(_, definition)| Arc::clone(definition))
-            .collect()
+        known.values().map(|(_, crd)| Arc::clone(crd)).collect()
     }
 }
 
@@ -71,7 +68,11 @@ pub(crate) async fn resource_of(state: &State, info: &RequestInfo) -> Result<Arc
 
 /// As [`catch_up`], for answers that are better a little old than late.
 pub(crate) async fn try_catch_up(state: &State) {
-    let caught_up = tokio::time::timeout(state.store.contact().patience(CATCH_UP), catch_up(state)).await;
+    let caught_up = tokio::time::timeout(
+        state.store.connectivity().scaled_timeout(CATCH_UP),
+        catch_up(state),
+    )
+    .await;
     if !matches!(caught_up, Ok(Ok(()))) {
         tracing::debug!("discovery may lack the newest custom resources");
     }
@@ -89,7 +90,7 @@ pub(crate) async fn catch_up(state: &State) -> Result<(), ApiError> {
     Ok(())
 }
 
-fn definitions(state: &State) -> Result<Arc<Resource>, ApiError> {
+fn crd_resource(state: &State) -> Result<Arc<Resource>, ApiError> {
     let registry = state.registry();
     let found = registry.lookup("apiextensions.k8s.io", "v1", "customresourcedefinitions");
     found
@@ -98,7 +99,7 @@ fn definitions(state: &State) -> Result<Arc<Resource>, ApiError> {
 }
 
 fn cache(state: &State) -> Result<Arc<WatchCache>, ApiError> {
-    let resource = definitions(state)?;
+    let resource = crd_resource(state)?;
     Ok(state.cache_of(&resource))
 }
 
@@ -107,36 +108,32 @@ type Change = (Option<Arc<Definition>>, Option<Arc<Definition>>);
 
 /// Updates the registry according to the definitions in the cache.
 fn serve(state: &State, cache: &WatchCache) {
-    let mut known = state
-        .definitions
-        .known
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
+    let mut known = state.crds.known.lock().unwrap_or_else(PoisonError::into_inner);
     let (entries, _) = cache.list(&Filter::default());
     let mut changes: Vec<Change> = Vec::new();
     let mut now = BTreeMap::new();
     for entry in entries {
         let before = known.remove(&entry.name);
-        if let Some((revision, definition)) = &before
+        if let Some((revision, crd)) = &before
             && *revision == entry.revision
         {
-            now.insert(entry.name.clone(), (*revision, Arc::clone(definition)));
+            now.insert(entry.name.clone(), (*revision, Arc::clone(crd)));
             continue;
         }
-        let before = before.map(|(_, definition)| definition);
+        let before = before.map(|(_, crd)| crd);
         let source: Source = Arc::new(entry.json.clone());
         let read = support::panics::contain("CRD loop", || Definition::read(source, before.as_deref()));
-        let Ok(Some(definition)) = read else {
+        let Ok(Some(crd)) = read else {
             tracing::warn!(name = %entry.name, "a stored definition can't be read, its resources are not served");
             changes.push((before, None));
             continue;
         };
-        let definition = Arc::new(definition);
-        now.insert(entry.name.clone(), (entry.revision, Arc::clone(&definition)));
-        changes.push((before, Some(definition)));
+        let crd = Arc::new(crd);
+        now.insert(entry.name.clone(), (entry.revision, Arc::clone(&crd)));
+        changes.push((before, Some(crd)));
     }
     let gone = std::mem::replace(&mut *known, now);
-    changes.extend(gone.into_values().map(|(_, definition)| (Some(definition), None)));
+    changes.extend(gone.into_values().map(|(_, crd)| (Some(crd), None)));
     if changes.is_empty() {
         return;
     }
@@ -160,11 +157,9 @@ fn serve(state: &State, cache: &WatchCache) {
         }
     });
     for (before, after) in changes {
-        let served = |definition: &Option<Arc<Definition>>| {
-            let definition = definition
-                .as_ref()
-                .filter(|definition| definition.is_established())?;
-            Some((definition.storage_prefix(), definition.spec_id()))
+        let served = |crd: &Option<Arc<Definition>>| {
+            let crd = crd.as_ref().filter(|crd| crd.is_established())?;
+            Some((crd.storage_prefix(), crd.spec_id()))
         };
         let (before, after) = (served(&before), served(&after));
         // The schema of the objects has changed, or there are none any more, so watches have to start again.
@@ -181,7 +176,7 @@ pub(crate) async fn run(state: Arc<State>, cancel: CancellationToken) {
     let work = async {
         let mut cleanups = cleanup::Cleanups::new(Arc::clone(&state));
         loop {
-            if let Err(error) = follow(&state, &mut cleanups).await {
+            if let Err(error) = watch_crds(&state, &mut cleanups).await {
                 tracing::warn!(%error, "definitions of custom resources, trying again");
                 tokio::time::sleep(RETRY).await;
             }
@@ -195,7 +190,7 @@ pub(crate) async fn run(state: Arc<State>, cancel: CancellationToken) {
 }
 
 /// Runs until the cache starts again.
-async fn follow(state: &State, cleanups: &mut cleanup::Cleanups) -> Result<(), ApiError> {
+async fn watch_crds(state: &State, cleanups: &mut cleanup::Cleanups) -> Result<(), ApiError> {
     let cache = cache(state)?;
     let failed = |error: crate::cache::CacheError| read_error(&error.into());
     state.caches.ready(&cache).await.map_err(failed)?;
@@ -203,15 +198,15 @@ async fn follow(state: &State, cleanups: &mut cleanup::Cleanups) -> Result<(), A
     let mut changes = cache.subscribe(start, Filter::default()).map_err(failed)?.queue;
     loop {
         serve(state, &cache);
-        let known = state.definitions.all();
+        let known = state.crds.all();
         let mut all_settled = true;
-        for definition in &known {
-            if definition.is_deleted() {
-                cleanups.begin(definition);
-            } else if !definition.is_settled() {
-                let settled = settle(state, definition, &known).await;
+        for crd in &known {
+            if crd.is_deleted() {
+                cleanups.begin(crd);
+            } else if !crd.is_settled() {
+                let settled = settle(state, crd, &known).await;
                 if let Err(error) = &settled {
-                    tracing::warn!(name = definition.name(), %error, "status of a definition, trying again");
+                    tracing::warn!(name = crd.name(), %error, "status of a definition, trying again");
                 }
                 all_settled &= settled.is_ok();
             }
@@ -228,12 +223,12 @@ async fn follow(state: &State, cleanups: &mut cleanup::Cleanups) -> Result<(), A
 }
 
 /// Accepts the names of a definition and establishes it, or reports what prevents this.
-async fn settle(state: &State, definition: &Definition, known: &[Arc<Definition>]) -> Result<(), ApiError> {
+async fn settle(state: &State, crd: &Definition, known: &[Arc<Definition>]) -> Result<(), ApiError> {
     let mut claimed = Claimed::default();
-    for other in known.iter().filter(|other| other.group() == definition.group()) {
+    for other in known.iter().filter(|other| other.group() == crd.group()) {
         other.claim(&mut claimed);
     }
-    change(state, definition.name(), "status", &|object, now| {
+    change(state, crd.name(), "status", &|object, now| {
         conditions::settle(object, &claimed, now);
     })
     .await
@@ -246,7 +241,7 @@ async fn change(
     subresource: &str,
     edit: &(dyn Fn(&mut Value, &str) + Sync),
 ) -> Result<(), ApiError> {
-    let resource = definitions(state)?;
+    let resource = crd_resource(state)?;
     let mut writer = Writer::loopback(state.now());
     subresource.clone_into(&mut writer.subresource);
     let now = writer.now_text();

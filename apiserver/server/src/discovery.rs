@@ -1,6 +1,6 @@
 //! Discovery, version, and the public keys of service account tokens.
 
-use crate::front::{Call, value_response};
+use crate::handler_chain::{Call, value_response};
 use crate::http::{Response, View, bytes_response, negotiate, negotiate_any};
 use crate::state::State;
 use apiserver_core::ApiError;
@@ -9,7 +9,7 @@ use http::header::{ETAG, IF_NONE_MATCH, VARY};
 use http::{HeaderValue, StatusCode};
 use serde_json::{Value, json};
 
-pub(crate) async fn answer(state: &State, call: &Call) -> Result<Response, ApiError> {
+pub(crate) async fn handle(state: &State, call: &Call) -> Result<Response, ApiError> {
     if call.info.verb != "get" && call.info.verb != "head" {
         return Err(ApiError::path_method_not_allowed());
     }
@@ -48,7 +48,7 @@ pub(crate) async fn answer(state: &State, call: &Call) -> Result<Response, ApiEr
             let keys = serde_json::to_vec(&state.tokens.jwks()).unwrap_or_default();
             return Ok(bytes_response(StatusCode::OK, "application/jwk-set+json", keys));
         }
-        _ => return crate::openapi::answer(state, call).await,
+        _ => return crate::openapi::handle(state, call).await,
     };
     Ok(value_response(200, &value, accepted))
 }

@@ -3,7 +3,7 @@
 //!
 //! Follows pkg/registry/rbac/{role,rolebinding,clusterrole,clusterrolebinding}/policybased (Kubernetes 1.36).
 
-use crate::authz::{Question, allowed};
+use crate::authz::{AccessRequest, allowed};
 use crate::state::State;
 use crate::user::UserInfo;
 use crate::verbs::{Writer, fetch};
@@ -69,7 +69,9 @@ impl Write<'_> {
         };
         let (kind, namespace) = (&self.resource.gvr.resource, tree::namespace(self.new));
         if self
-            .may(Question::resource("escalate", RBAC, kind, "", namespace, name))
+            .may(AccessRequest::resource(
+                "escalate", RBAC, kind, "", namespace, name,
+            ))
             .await?
         {
             return Ok(());
@@ -93,7 +95,7 @@ impl Write<'_> {
             RoleRef::ClusterRole(name) => ("clusterroles", name, ""),
         };
         if self
-            .may(Question::resource("bind", RBAC, kind, "", namespace, &name))
+            .may(AccessRequest::resource("bind", RBAC, kind, "", namespace, &name))
             .await?
         {
             return Ok(());
@@ -113,21 +115,21 @@ impl Write<'_> {
             verb: self.verb(),
             node: node_of_account(&self.writer.user),
         };
-        'rights: for right in change.needed_rights() {
-            for verb in &right.verbs {
-                let question = Question::resource(
+        'permissions: for permission in change.needed_rights() {
+            for verb in &permission.verbs {
+                let access = AccessRequest::resource(
                     verb,
                     DEVICES,
                     "resourceclaims",
-                    right.subresource,
-                    right.namespace,
-                    right.name,
+                    permission.subresource,
+                    permission.namespace,
+                    permission.name,
                 );
-                if self.may(question).await? {
-                    continue 'rights;
+                if self.may(access).await? {
+                    continue 'permissions;
                 }
             }
-            return Err(self.invalid(right.refusal));
+            return Err(self.invalid(permission.refusal));
         }
         Ok(())
     }
@@ -152,8 +154,8 @@ impl Write<'_> {
             })
     }
 
-    async fn may(&self, question: Question) -> Result<bool, ApiError> {
-        Ok(allowed(self.state, &self.writer.user, &question).await?.allowed)
+    async fn may(&self, access: AccessRequest) -> Result<bool, ApiError> {
+        Ok(allowed(self.state, &self.writer.user, &access).await?.allowed)
     }
 
     /// The verb that the request was authorized for.

@@ -42,7 +42,7 @@ impl Health {
     }
 
     /// `None` for other paths.
-    pub(crate) async fn answer(&self, path: &str, query: &str) -> Option<Response> {
+    pub(crate) async fn handle(&self, path: &str, query: &str) -> Option<Response> {
         let (endpoint, check) = match path.trim_start_matches('/').split_once('/') {
             Some((endpoint, check)) => (endpoint, Some(check.trim_end_matches('/'))),
             None => (path.trim_start_matches('/'), None),
@@ -89,15 +89,15 @@ impl Health {
                 let passed = self.check(name).await.is_ok();
                 failed |= !passed;
                 // Only an operator can correct a wrong list of endpoints, so they are named here.
-                let refused = match *name {
-                    "etcd" => self.state.store.refused_endpoints(),
+                let foreign = match *name {
+                    "etcd" => self.state.store.foreign_endpoints(),
                     _ => String::new(),
                 };
-                match (passed, refused.as_str()) {
+                match (passed, foreign.as_str()) {
                     (true, "") => writeln!(text, "[+]{name} ok"),
-                    (true, refused) => writeln!(text, "[+]{name} ok, {refused}"),
+                    (true, foreign) => writeln!(text, "[+]{name} ok, {foreign}"),
                     (false, "") => writeln!(text, "[-]{name} failed: reason withheld"),
-                    (false, refused) => writeln!(text, "[-]{name} failed: {refused}"),
+                    (false, foreign) => writeln!(text, "[-]{name} failed: {foreign}"),
                 }
             };
         }
@@ -147,6 +147,6 @@ pub(crate) async fn check_store(state: &State) -> Result<(), String> {
         revision.map_err(|error| error.to_string())?;
         state.caches.recovered().await.map_err(|error| error.to_string())
     };
-    let checked = tokio::time::timeout(state.store.contact().patience(STORE_TIMEOUT), check).await;
+    let checked = tokio::time::timeout(state.store.connectivity().scaled_timeout(STORE_TIMEOUT), check).await;
     checked.unwrap_or_else(|_| Err("the store doesn't answer".to_owned()))
 }

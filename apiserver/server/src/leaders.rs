@@ -13,7 +13,7 @@ use std::time::Duration;
 /// The Lease of each is `kube-system/kube-NAME`.
 pub(crate) const COMPONENTS: [&str; 2] = ["scheduler", "controller-manager"];
 /// Written by `kubeclient` as `REASON HOLDER`. A later holder of another release may leave it behind.
-const TROUBLE: &str = "trireme/holder-trouble";
+const DEGRADED_ANNOTATION: &str = "trireme/holder-trouble";
 /// A lease counts as renewed for its own duration, within these bounds. A leader with slow writes announces a longer one.
 const RENEWED_WITHIN: RangeInclusive<i64> = 15..=180;
 /// Health checks and metrics have to respond without a store too.
@@ -40,7 +40,7 @@ pub(crate) async fn check(state: &State, component: &str) -> Result<(), NotWorki
         return Err(NotWorking::Unknown);
     }
     let lease = leases.get(&format!("kube-system/kube-{component}"));
-    judge(&lease.ok_or(NotWorking::NoLeader)?.value(), state.now())
+    check_lease(&lease.ok_or(NotWorking::NoLeader)?.value(), state.now())
 }
 
 /// The gauge `trireme_leader_working`, in Prometheus' text format.
@@ -55,7 +55,7 @@ pub(crate) async fn metrics(state: &State) -> String {
     text
 }
 
-fn judge(lease: &Value, now: Timestamp) -> Result<(), NotWorking> {
+fn check_lease(lease: &Value, now: Timestamp) -> Result<(), NotWorking> {
     let holder = tree::text(lease, &["spec", "holderIdentity"]);
     if holder.is_empty() {
         return Err(NotWorking::NoLeader);
@@ -66,8 +66,8 @@ fn judge(lease: &Value, now: Timestamp) -> Result<(), NotWorking> {
     if !renewed.is_ok_and(|at| now.duration_since(at).abs() <= within) {
         return Err(NotWorking::NotRenewed);
     }
-    let trouble = tree::text(lease, &["metadata", "annotations", TROUBLE]);
-    match trouble.strip_suffix(&format!(" {holder}")) {
+    let reported = tree::text(lease, &["metadata", "annotations", DEGRADED_ANNOTATION]);
+    match reported.strip_suffix(&format!(" {holder}")) {
         Some(reason) => Err(NotWorking::Reported(reason.to_owned())),
         None => Ok(()),
     }
@@ -75,7 +75,7 @@ fn judge(lease: &Value, now: Timestamp) -> Result<(), NotWorking> {
 
 #[cfg(test)]
 mod tests {
-    use super::{NotWorking, TROUBLE, judge};
+    use super::{DEGRADED_ANNOTATION, NotWorking, check_lease};
     use serde_json::json;
 
     #[test]
@@ -90,9 +90,9 @@ mod tests {
             ("a", "9000-01-01T00:00:00.000000Z", Err(NotWorking::NotRenewed)),
             ("a", "", Err(NotWorking::NotRenewed)),
         ] {
-            let lease = json!({"metadata": {"annotations": {TROUBLE: "it is stuck b"}},
+            let lease = json!({"metadata": {"annotations": {DEGRADED_ANNOTATION: "it is stuck b"}},
                 "spec": {"holderIdentity": holder, "renewTime": renewed}});
-            assert_eq!(judge(&lease, now), expected, "{lease}");
+            assert_eq!(check_lease(&lease, now), expected, "{lease}");
         }
     }
 }

@@ -1,8 +1,8 @@
 //! The Kubernetes API server: HTTP in front, an etcd v3 store behind, one pipeline between.
 //!
 //! A request goes down these layers, each of which knows only the next:
-//! - `http`: connections, bodies, content negotiation. `front`: the order in which every request is treated
-//!   (`authn`, in-flight limits, `authz`), and dispatch of the resulting [`front::Call`].
+//! - `http`: connections, bodies, content negotiation. `handler_chain`: the order in which every request is treated
+//!   (`authn`, in-flight limits, `authz`), and dispatch of the resulting [`handler_chain::Call`].
 //! - `verbs`: get, list, watch, create, update, patch, delete, the same for every resource; `subresources`,
 //!   `reviews` and `streaming` for what isn't an object. `admission`, `ownership`, `services`, `quota` and
 //!   `escalation` are the steps of a write. `custom` serves what CustomResourceDefinitions define.
@@ -26,7 +26,7 @@ mod console;
 mod custom;
 mod discovery;
 mod escalation;
-mod front;
+mod handler_chain;
 mod health;
 mod http;
 mod leaders;

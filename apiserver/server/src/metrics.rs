@@ -29,7 +29,7 @@ pub(crate) struct Label {
 
 impl Label {
     /// Paths that aren't in the registry share a label, so clients can't create new series.
-    pub(crate) fn of(info: &RequestInfo, applies: bool, registry: &Registry) -> Self {
+    pub(crate) fn from_request(info: &RequestInfo, applies: bool, registry: &Registry) -> Self {
         let verb = match info.verb.as_str() {
             _ if matches!(
                 info.subresource.as_str(),
@@ -124,23 +124,23 @@ struct Histogram {
 }
 
 /// A request under way, until it is dropped.
-pub(crate) struct UnderWay<'a>(&'a AtomicI64);
+pub(crate) struct InFlightGuard<'a>(&'a AtomicI64);
 
-impl Drop for UnderWay<'_> {
+impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 impl Metrics {
-    pub(crate) fn begin(&self, info: &RequestInfo, long_running: bool) -> UnderWay<'_> {
+    pub(crate) fn begin(&self, info: &RequestInfo, long_running: bool) -> InFlightGuard<'_> {
         let gauge = match info.verb.as_str() {
             _ if long_running => &self.long_running,
             "get" | "list" | "head" | "options" => &self.reading,
             _ => &self.writing,
         };
         gauge.fetch_add(1, Ordering::Relaxed);
-        UnderWay(gauge)
+        InFlightGuard(gauge)
     }
 
     pub(crate) fn observe(&self, label: &Label, code: u16, took: Duration) {
@@ -214,12 +214,12 @@ mod tests {
         let registry = Registry::built_in();
         let unknown = RequestInfo::read("GET", "/api/v1/typo", "").expect("a request");
         metrics.observe(
-            &Label::of(&info, false, &registry),
+            &Label::from_request(&info, false, &registry),
             200,
             Duration::from_millis(30),
         );
         metrics.observe(
-            &Label::of(&unknown, false, &registry),
+            &Label::from_request(&unknown, false, &registry),
             404,
             Duration::from_millis(30),
         );

@@ -1,7 +1,7 @@
 //! `/openapi/v2` and `/openapi/v3`: documents kept compressed, made at their first use.
 
 use crate::discovery::document_response;
-use crate::front::Call;
+use crate::handler_chain::Call;
 use crate::http::{Response, bytes_response, empty};
 use crate::state::State;
 use apiserver_core::ApiError;
@@ -10,7 +10,7 @@ use apiserver_core::request_info::query_value;
 use http::header::{ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, ETAG, IF_NONE_MATCH, LOCATION, VARY};
 use http::{HeaderValue, StatusCode};
 
-pub(crate) async fn answer(state: &State, call: &Call) -> Result<Response, ApiError> {
+pub(crate) async fn handle(state: &State, call: &Call) -> Result<Response, ApiError> {
     let documents = state.openapi();
     match call.info.path.as_str() {
         "/openapi/v2" => {

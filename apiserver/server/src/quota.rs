@@ -19,14 +19,14 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 /// How long a write waits for its quotas; upstream's time.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The writes that wait, by namespace.
 #[derive(Default)]
-pub(crate) struct QuotaLines(Mutex<BTreeMap<String, Arc<Line>>>);
+pub(crate) struct QuotaQueues(Mutex<BTreeMap<String, Arc<NamespaceQueue>>>);
 
 #[derive(Default)]
-struct Line {
+struct NamespaceQueue {
     waiting: Mutex<Vec<Waiting>>,
     /// Held by the write that charges the quotas for all that are waiting.
     serving: tokio::sync::Mutex<()>,
@@ -38,19 +38,19 @@ struct Waiting {
     outcome: oneshot::Sender<Result<(), ApiError>>,
 }
 
-impl QuotaLines {
-    fn of(&self, namespace: &str) -> Arc<Line> {
-        let mut lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+impl QuotaQueues {
+    fn for_namespace(&self, namespace: &str) -> Arc<NamespaceQueue> {
+        let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // Namespaces come and go, so empty queues are removed.
-        lines.retain(|name, line| name == namespace || Arc::strong_count(line) > 1);
-        Arc::clone(lines.entry(namespace.to_owned()).or_default())
+        queues.retain(|name, queue| name == namespace || Arc::strong_count(queue) > 1);
+        Arc::clone(queues.entry(namespace.to_owned()).or_default())
     }
 }
 
-impl Line {
+impl NamespaceQueue {
     fn enter(&self, waiting: Waiting) {
-        let mut line = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        line.push(waiting);
+        let mut queue = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        queue.push(waiting);
     }
 
     fn take(&self) -> Vec<Waiting> {
@@ -79,36 +79,36 @@ pub(crate) async fn charge(
     let Some(charge) = QuotaCharge::of(resource, &writer.subresource, new, old) else {
         return Ok(());
     };
-    let line = state.quotas.of(namespace);
-    let deadline = Instant::now() + state.store.contact().patience(PATIENCE);
+    let queue = state.quotas.for_namespace(namespace);
+    let deadline = Instant::now() + state.store.connectivity().scaled_timeout(TIMEOUT);
     let too_long = || ApiError::internal("resource quota evaluation timed out");
     loop {
-        let (outcome, mut answer) = oneshot::channel();
-        line.enter(Waiting {
+        let (outcome, mut result) = oneshot::channel();
+        queue.enter(Waiting {
             charge: charge.clone(),
             dry_run: writer.dry_run,
             outcome,
         });
-        let serving = tokio::time::timeout_at(deadline, line.serving.lock());
+        let serving = tokio::time::timeout_at(deadline, queue.serving.lock());
         let serving = serving.await.map_err(|_| too_long())?;
-        match answer.try_recv() {
-            Ok(answer) => return answer,
+        match result.try_recv() {
+            Ok(result) => return result,
             // The serving task ended early, because its client disconnected.
             Err(oneshot::error::TryRecvError::Closed) => continue,
             Err(oneshot::error::TryRecvError::Empty) => {}
         }
-        let batch = line.take();
+        let batch = queue.take();
         let served = tokio::time::timeout_at(deadline, Box::pin(serve(state, namespace, &batch))).await;
         // After a failure, a quota may have been charged. So all writes fail, and none is charged again.
-        let refusals = served.unwrap_or_else(|_| Err(too_long()));
-        let refusals = refusals.unwrap_or_else(|error| vec![Some(error); batch.len()]);
-        for (waiting, refusal) in batch.into_iter().zip(refusals) {
+        let rejections = served.unwrap_or_else(|_| Err(too_long()));
+        let rejections = rejections.unwrap_or_else(|error| vec![Some(error); batch.len()]);
+        for (waiting, rejection) in batch.into_iter().zip(rejections) {
             // The request may have ended meanwhile.
-            let _ = waiting.outcome.send(refusal.map_or(Ok(()), Err));
+            let _ = waiting.outcome.send(rejection.map_or(Ok(()), Err));
         }
         drop(serving);
-        if let Ok(answer) = answer.try_recv() {
-            return answer;
+        if let Ok(result) = result.try_recv() {
+            return result;
         }
     }
 }
@@ -131,7 +131,7 @@ async fn has_quotas(
         return Ok(false);
     }
     let cache = state.filled("", "v1", "resourcequotas").await?;
-    state.absences.refute(state, &cache, namespace).await
+    state.absences.has_objects(state, &cache, namespace).await
 }
 
 /// The quotas of a namespace as this server knows them.
@@ -145,34 +145,34 @@ async fn quotas_of(state: &State, namespace: &str) -> Result<Vec<Arc<Value>>, Ap
     Ok(entries.iter().map(|entry| entry.shared()).collect())
 }
 
-/// Charges all quotas of the namespace for all writes in `line` that fit into every one of them. Returns the refusals.
-async fn serve(state: &State, namespace: &str, line: &[Waiting]) -> Result<Vec<Option<ApiError>>, ApiError> {
-    let mut refusals = judge(&quotas_of(state, namespace).await?, line);
-    if refusals.iter().any(Option::is_some) {
+/// Charges all quotas of the namespace for all writes in `queue` that fit into every one of them. Returns the refusals.
+async fn serve(state: &State, namespace: &str, queue: &[Waiting]) -> Result<Vec<Option<ApiError>>, ApiError> {
+    let mut rejections = evaluate(&quotas_of(state, namespace).await?, queue);
+    if rejections.iter().any(Option::is_some) {
         // Usage that was released a moment ago may not be visible here yet.
         let cache = state.filled("", "v1", "resourcequotas").await?;
         let fresh = state.caches.fresh(&cache).await;
         fresh.map_err(|error| read_error(&error))?;
-        refusals = judge(&quotas_of(state, namespace).await?, line);
+        rejections = evaluate(&quotas_of(state, namespace).await?, queue);
     }
     for quota in quotas_of(state, namespace).await? {
-        let counts = line.iter().zip(&refusals).any(|(waiting, refusal)| {
-            refusal.is_none() && !waiting.dry_run && !matches!(waiting.charge.add_to(&quota), Ok(None))
+        let counts = queue.iter().zip(&rejections).any(|(waiting, rejection)| {
+            rejection.is_none() && !waiting.dry_run && !matches!(waiting.charge.add_to(&quota), Ok(None))
         });
         if counts {
-            write(state, namespace, tree::name(&quota), line, &mut refusals).await?;
+            write(state, namespace, tree::name(&quota), queue, &mut rejections).await?;
         }
     }
-    Ok(refusals)
+    Ok(rejections)
 }
 
 /// For each write, why it doesn't fit after those before it, if it doesn't.
-fn judge(quotas: &[Arc<Value>], line: &[Waiting]) -> Vec<Option<ApiError>> {
+fn evaluate(quotas: &[Arc<Value>], queue: &[Waiting]) -> Vec<Option<ApiError>> {
     let mut running: Vec<Value> = quotas.iter().map(|quota| Value::clone(quota)).collect();
-    let mut judge = |waiting: &Waiting| {
+    let mut evaluate = |waiting: &Waiting| {
         let next: Result<Vec<_>, _> = running.iter().map(|quota| waiting.charge.add_to(quota)).collect();
         match next {
-            Err(refusal) => return Some(refusal),
+            Err(rejection) => return Some(rejection),
             Ok(_) if waiting.dry_run => {}
             Ok(next) => {
                 for (quota, next) in running.iter_mut().zip(next) {
@@ -184,7 +184,7 @@ fn judge(quotas: &[Arc<Value>], line: &[Waiting]) -> Vec<Option<ApiError>> {
         }
         None
     };
-    line.iter().map(&mut judge).collect()
+    queue.iter().map(&mut evaluate).collect()
 }
 
 /// Writes one quota for all waiting requests that fit. If the stored quota has less room than expected, the others are
@@ -193,15 +193,15 @@ async fn write(
     state: &State,
     namespace: &str,
     name: &str,
-    line: &[Waiting],
-    refusals: &mut [Option<ApiError>],
+    queue: &[Waiting],
+    rejections: &mut [Option<ApiError>],
 ) -> Result<(), ApiError> {
     let registry = state.registry();
     let Some(quotas) = registry.lookup("", "v1", "resourcequotas") else {
         return Ok(());
     };
-    let allowed: Vec<usize> = (0..line.len())
-        .filter(|index| refusals[*index].is_none() && !line[*index].dry_run)
+    let allowed: Vec<usize> = (0..queue.len())
+        .filter(|index| rejections[*index].is_none() && !queue[*index].dry_run)
         .collect();
     let mut late = Vec::new();
     let mut change = |current: Option<&Value>| {
@@ -209,10 +209,10 @@ async fn write(
         let mut object = current.clone();
         late.clear();
         for index in &allowed {
-            match line[*index].charge.add_to(&object) {
+            match queue[*index].charge.add_to(&object) {
                 Ok(Some(next)) => object = next,
                 Ok(None) => {}
-                Err(refusal) => late.push((*index, refusal)),
+                Err(rejection) => late.push((*index, rejection)),
             }
         }
         Ok(Next {
@@ -237,8 +237,8 @@ async fn write(
             Ok(_) => break,
         }
     }
-    for (index, refusal) in late {
-        refusals[index] = Some(refusal);
+    for (index, rejection) in late {
+        rejections[index] = Some(rejection);
     }
     Ok(())
 }

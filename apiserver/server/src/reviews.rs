@@ -2,8 +2,8 @@
 //!
 //! Follows pkg/registry/{authorization,authentication} (Kubernetes 1.36).
 
-use crate::authz::{Answer, Question, allowed};
-use crate::front::{Call, not_allowed, value_response};
+use crate::authz::{AccessDecision, AccessRequest, allowed};
+use crate::handler_chain::{Call, not_allowed, value_response};
 use crate::http::Response;
 use crate::state::State;
 use crate::user::UserInfo;
@@ -13,18 +13,18 @@ use apiserver_core::{ApiError, FieldError, FieldPath, Resource, tree};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-pub(crate) async fn answer(
+pub(crate) async fn handle(
     state: &State,
     resource: &Resource,
     call: &mut Call,
 ) -> Result<Response, ApiError> {
     if resource.aggregated {
-        return crate::usage::answer(state, resource, call).await;
+        return crate::usage::handle(state, resource, call).await;
     }
     match (resource.gvr.resource.as_str(), call.info.verb.as_str()) {
         ("bindings", "create") => return crate::subresources::bind_by_body(state, call).await,
         ("componentstatuses", "get" | "list") => {
-            return crate::component_statuses::answer(state, resource, call).await;
+            return crate::component_statuses::handle(state, resource, call).await;
         }
         (_, "create") => {}
         (_, verb) => return Err(not_allowed(resource, verb)),
@@ -32,8 +32,8 @@ pub(crate) async fn answer(
     let options = WriteOptions::from_query(call.query(), WriteKind::Create)?;
     let mut review = call.decode_object(&resource.gvk(), options.field_validation)?;
     let status = match resource.gvr.resource.as_str() {
-        "selfsubjectaccessreviews" => access(state, &review, &call.user).await?,
-        "subjectaccessreviews" => access(state, &review, &subject(&review)?).await?,
+        "selfsubjectaccessreviews" => review_access(state, &review, &call.user).await?,
+        "subjectaccessreviews" => review_access(state, &review, &subject(&review)?).await?,
         "localsubjectaccessreviews" => {
             let namespace = tree::text(&review, &["spec", "resourceAttributes", "namespace"]);
             if namespace != call.info.namespace {
@@ -50,7 +50,7 @@ pub(crate) async fn answer(
                     &[error],
                 ));
             }
-            access(state, &review, &subject(&review)?).await?
+            review_access(state, &review, &subject(&review)?).await?
         }
         "selfsubjectrulesreviews" => rules(state, &review, &call.user)?,
         "selfsubjectreviews" => json!({"userInfo": user_json(&call.user)}),
@@ -67,10 +67,10 @@ pub(crate) async fn answer(
     Ok(value_response(201, &review, call.accepted))
 }
 
-async fn access(state: &State, review: &Value, user: &UserInfo) -> Result<Value, ApiError> {
+async fn review_access(state: &State, review: &Value, user: &UserInfo) -> Result<Value, ApiError> {
     let attributes = tree::at(review, &["spec", "resourceAttributes"]);
     let plain = tree::at(review, &["spec", "nonResourceAttributes"]);
-    let question = match (attributes, plain) {
+    let access = match (attributes, plain) {
         (Some(attributes), None) => {
             let text = |field: &str| tree::text(attributes, &[field]).to_owned();
             let field_equals = tree::list(attributes, &["fieldSelector", "requirements"])
@@ -84,7 +84,7 @@ async fn access(state: &State, review: &Value, user: &UserInfo) -> Result<Value,
                     _ => None,
                 })
                 .collect();
-            Question {
+            AccessRequest {
                 verb: text("verb"),
                 path: String::new(),
                 group: text("group"),
@@ -98,10 +98,10 @@ async fn access(state: &State, review: &Value, user: &UserInfo) -> Result<Value,
                 label_selector: tree::list(attributes, &["labelSelector", "requirements"]).to_vec(),
             }
         }
-        (None, Some(plain)) => Question {
+        (None, Some(plain)) => AccessRequest {
             verb: tree::text(plain, &["verb"]).to_owned(),
             path: tree::text(plain, &["path"]).to_owned(),
-            ..Question::default()
+            ..AccessRequest::default()
         },
         _ => {
             let error = FieldError::invalid(
@@ -117,12 +117,12 @@ async fn access(state: &State, review: &Value, user: &UserInfo) -> Result<Value,
             ));
         }
     };
-    let Answer {
+    let AccessDecision {
         allowed,
         denied,
         reason,
         error,
-    } = allowed(state, user, &question).await?;
+    } = allowed(state, user, &access).await?;
     let mut status = json!({"allowed": allowed});
     if denied {
         status["denied"] = json!(true);
@@ -207,8 +207,8 @@ fn user_json(user: &UserInfo) -> Value {
 
 async fn token(state: &State, review: &Value) -> Result<Value, ApiError> {
     let mut audiences = texts(tree::list(review, &["spec", "audiences"]));
-    let asked = !audiences.is_empty();
-    if !asked {
+    let has_audiences = !audiences.is_empty();
+    if !has_audiences {
         audiences.push(state.tokens.issuer().to_owned());
     }
     let token = tree::text(review, &["spec", "token"]);

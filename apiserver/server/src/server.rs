@@ -7,12 +7,12 @@ use crate::authn::{
 use crate::authz::{AuthorizerConfig, Authorizers};
 use crate::background::Background;
 use crate::config::ApiServerConfig;
-use crate::front::Front;
+use crate::handler_chain::HandlerChain;
 use crate::health::Health;
 use crate::http::serve;
 use crate::metrics::MoreMetrics;
 use crate::state::State;
-use crate::store::{StoreClient, follow_members, run_compaction};
+use crate::store::{StoreClient, run_compaction, sync_members};
 use anyhow::Context as _;
 use apiserver_core::admission::DefaultTolerations;
 use futures::future::BoxFuture;
@@ -33,7 +33,7 @@ pub struct ApiServer {
     tolerations: DefaultTolerations,
     more_metrics: Option<MoreMetrics>,
     audit: Option<Arc<AuditLog>>,
-    follows_members: bool,
+    syncs_members: bool,
     store_cluster: Option<u64>,
     more_encryption_keys: Vec<[u8; 32]>,
     authenticators: Authenticators,
@@ -62,7 +62,7 @@ impl ApiServer {
             tolerations: DefaultTolerations::default(),
             more_metrics: None,
             audit: None,
-            follows_members: false,
+            syncs_members: false,
             store_cluster: None,
             more_encryption_keys: Vec::new(),
             authenticators: Authenticators::default(),
@@ -111,7 +111,7 @@ impl ApiServer {
     #[must_use]
     pub fn with_members_followed(self) -> Self {
         Self {
-            follows_members: true,
+            syncs_members: true,
             ..self
         }
     }
@@ -174,7 +174,7 @@ impl ApiServer {
     /// # Errors
     /// When there is none, or the configuration of a webhook can't be used.
     pub fn with_authorizers(mut self, authorizers: &[AuthorizerConfig]) -> anyhow::Result<Self> {
-        self.authorizers = Authorizers::of(authorizers, &self.env)?;
+        self.authorizers = Authorizers::from_configs(authorizers, &self.env)?;
         Ok(self)
     }
 
@@ -224,7 +224,7 @@ impl ApiServer {
             tolerations: self.tolerations,
             more_metrics: self.more_metrics,
             audit: self.audit,
-            follows_members: self.follows_members,
+            syncs_members: self.syncs_members,
             store_cluster: self.store_cluster,
             more_encryption_keys: self.more_encryption_keys,
             authenticators: self.authenticators,
@@ -243,7 +243,7 @@ pub struct BoundApiServer {
     tolerations: DefaultTolerations,
     more_metrics: Option<MoreMetrics>,
     audit: Option<Arc<AuditLog>>,
-    follows_members: bool,
+    syncs_members: bool,
     store_cluster: Option<u64>,
     more_encryption_keys: Vec<[u8; 32]>,
     authenticators: Authenticators,
@@ -283,7 +283,7 @@ impl BoundApiServer {
             work.clone(),
         ));
         let health = Arc::new(Health::new(Arc::clone(&state)));
-        let front = Arc::new(Front::new(
+        let chain = Arc::new(HandlerChain::new(
             Arc::clone(&state),
             Arc::clone(&health),
             self.more_metrics,
@@ -294,8 +294,8 @@ impl BoundApiServer {
             tasks: &tasks,
             cancel: &work,
         };
-        background.run("flow control loop", &front, |front, _| async move {
-            front.follow().await
+        background.run("flow control loop", &chain, |chain, _| async move {
+            chain.run().await
         });
         let stop = CancellationToken::new();
         for listener in self.listeners {
@@ -307,33 +307,33 @@ impl BoundApiServer {
             tasks.spawn(serve(
                 listener,
                 self.tls.clone(),
-                Arc::clone(&front),
+                Arc::clone(&chain),
                 Arc::clone(&state.env.clock),
                 stop.clone(),
             ));
         }
         background.run("store contact loop", &state.store, |store, _| async move {
-            crate::store::keep_contact(&store).await
+            crate::store::monitor_connectivity(&store).await
         });
         background.run("compaction loop", &state.store, |store, cancel| async move {
             run_compaction(&store, cancel).await
         });
-        if self.follows_members {
+        if self.syncs_members {
             background.run("store membership loop", &state.store, |store, _| async move {
-                follow_members(&store).await
+                sync_members(&store).await
             });
         }
-        crate::authz::follow_all(&state, &tasks, &work);
+        crate::authz::start_indexers(&state, &tasks, &work);
         background.run("CRD loop", &state, crate::custom::run);
         background.run("policy type checker", &state, crate::admission::check_types);
         background.run("aggregation loop", &state, crate::aggregation::run);
         background.run("token Secret loop", &state, |state, _| async move {
-            crate::startup::follow_token_secrets(&state).await
+            crate::startup::sync_token_secrets(&state).await
         });
-        background.run("start-up loop", &front, |front, cancel| {
-            crate::startup::run(Arc::clone(&front.state), Arc::clone(&front.health), cancel)
+        background.run("start-up loop", &chain, |chain, cancel| {
+            crate::startup::run(Arc::clone(&chain.state), Arc::clone(&chain.health), cancel)
         });
-        let refusal = cancel.run_until_cancelled(state.store.foreign_data()).await;
+        let foreign_data = cancel.run_until_cancelled(state.store.foreign_data()).await;
         tracing::info!("API server stops");
         health.stopping.store(true, Ordering::Relaxed);
         crate::startup::leave(&state).await;
@@ -342,6 +342,6 @@ impl BoundApiServer {
         tasks.close();
         tasks.wait().await;
         state.caches.stopped().await;
-        refusal.map_or(Ok(()), |error| Err(error.into()))
+        foreign_data.map_or(Ok(()), |error| Err(error.into()))
     }
 }

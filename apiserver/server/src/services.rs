@@ -32,7 +32,7 @@ impl Reserved {
     /// Releases all reservations.
     pub(crate) async fn release(self, state: &State) {
         for key in self.0 {
-            forget(state, &key).await;
+            delete_reservation(state, &key).await;
         }
     }
 
@@ -59,12 +59,12 @@ fn port_key(port: u16) -> String {
 }
 
 /// The allocations of other Services, from this server's caches and from failed reservations.
-struct Known {
+struct Allocations {
     ips: BTreeSet<IpAddr>,
     ports: BTreeSet<u16>,
 }
 
-impl Taken for Known {
+impl Taken for Allocations {
     fn ip(&self, ip: IpAddr) -> bool {
         self.ips.contains(&ip)
     }
@@ -89,28 +89,28 @@ pub(crate) async fn reserve(
         more_networks: more_networks(state).await?,
         node_ports: state.config.node_ports.clone(),
     };
-    let mut known = known(state).await?;
+    let mut allocations = allocations(state).await?;
     for _ in 0..ATTEMPTS {
         let mut candidate = new.clone();
         let random = state.env.random.u64();
         let allocated = allocator
-            .allocate(&mut candidate, old, &known, random)
+            .allocate(&mut candidate, old, &allocations, random)
             .map_err(|errors| ApiError::invalid("", "Service", tree::name(new), &errors))?;
         if writer.dry_run {
             *new = candidate;
             return Ok(Reserved::default());
         }
-        match write_down(state, &candidate, &allocated).await? {
+        match write_reservations(state, &candidate, &allocated).await? {
             Ok(reserved) => {
                 *new = candidate;
                 return Ok(reserved);
             }
             // Another Service has it, but the cache didn't know yet.
-            Err(Lost::Ip(ip)) => {
-                known.ips.insert(ip);
+            Err(Contested::Ip(ip)) => {
+                allocations.ips.insert(ip);
             }
-            Err(Lost::Port(port)) => {
-                known.ports.insert(port);
+            Err(Contested::Port(port)) => {
+                allocations.ports.insert(port);
             }
         }
     }
@@ -138,27 +138,27 @@ async fn more_networks(state: &State) -> Result<Vec<IpNet>, ApiError> {
     Ok(networks)
 }
 
-enum Lost {
+enum Contested {
     Ip(IpAddr),
     Port(u16),
 }
 
-async fn write_down(
+async fn write_reservations(
     state: &State,
     service: &Value,
     allocated: &Allocated,
-) -> Result<Result<Reserved, Lost>, ApiError> {
+) -> Result<Result<Reserved, Contested>, ApiError> {
     let mut reserved = Reserved::default();
     let wanted = allocated
         .ips
         .iter()
-        .map(|ip| (address_key(*ip), address(state, *ip, service), Lost::Ip(*ip)));
+        .map(|ip| (address_key(*ip), address(state, *ip, service), Contested::Ip(*ip)));
     let owner = json!({"service": format!("{}/{}", tree::namespace(service), tree::name(service)),
         "uid": state.env.random.uuid()});
     let ports = allocated
         .ports
         .iter()
-        .map(|port| (port_key(*port), owner.clone(), Lost::Port(*port)));
+        .map(|port| (port_key(*port), owner.clone(), Contested::Port(*port)));
     for (key, value, lost) in wanted.chain(ports) {
         let written = state
             .store
@@ -199,7 +199,7 @@ fn address(state: &State, ip: IpAddr, service: &Value) -> Value {
     })
 }
 
-async fn known(state: &State) -> Result<Known, ApiError> {
+async fn allocations(state: &State) -> Result<Allocations, ApiError> {
     let addresses = state.filled("networking.k8s.io", "v1", "ipaddresses").await?;
     let ips = addresses
         .list(&Filter::default())
@@ -214,7 +214,7 @@ async fn known(state: &State) -> Result<Known, ApiError> {
         .iter()
         .flat_map(|entry| used_ports(&entry.shared()))
         .collect();
-    Ok(Known { ips, ports })
+    Ok(Allocations { ips, ports })
 }
 
 /// All node ports of a Service.
@@ -223,21 +223,21 @@ fn used_ports(service: &Value) -> BTreeSet<u16> {
 }
 
 /// Releases the allocations that a changed (`new`) or removed Service no longer has.
-pub(crate) async fn give_back(state: &State, resource: &Resource, new: Option<&Value>, old: &Value) {
+pub(crate) async fn release_unused(state: &State, resource: &Resource, new: Option<&Value>, old: &Value) {
     if !is_service(resource) {
         return;
     }
     let free = released(new, old);
     for ip in free.ips {
-        forget(state, &address_key(ip)).await;
+        delete_reservation(state, &address_key(ip)).await;
     }
     for port in free.ports {
-        forget(state, &port_key(port)).await;
+        delete_reservation(state, &port_key(port)).await;
     }
 }
 
 /// Deletes a reservation. If this fails, the repair loop finds it.
-async fn forget(state: &State, key: &str) {
+async fn delete_reservation(state: &State, key: &str) {
     let deleted = match state.store.get(key).await {
         Ok((Some(stored), _)) => state.store.delete(key, stored.mod_revision).await.map(|_| ()),
         Ok((None, _)) => Ok(()),

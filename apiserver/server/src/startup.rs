@@ -10,7 +10,7 @@ mod identity;
 mod local_services;
 mod policy;
 
-pub(crate) use account_tokens::follow as follow_token_secrets;
+pub(crate) use account_tokens::sync_token_secrets;
 pub(crate) use endpoints::earlier_release_runs;
 
 use crate::health::Health;
@@ -29,7 +29,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Upstream's intervals: endpoint reconciler and identity lease 10 s, system namespaces 1 min, repair 3 min.
-const ROUND: Duration = Duration::from_secs(10);
+const INTERVAL: Duration = Duration::from_secs(10);
 const OBJECTS_EVERY: Duration = Duration::from_secs(60);
 const REPAIR_EVERY: Duration = Duration::from_secs(180);
 const RETRY: Duration = Duration::from_millis(300);
@@ -58,7 +58,7 @@ pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, cancel: Cancella
         health.started.store(true, Ordering::Relaxed);
         let (mut objects_at, mut repair_at) = (Instant::now() + OBJECTS_EVERY, Instant::now() + REPAIR_EVERY);
         let mut suspects = BTreeMap::new();
-        let upkeep = async {
+        let maintenance = async {
             loop {
                 log("identity lease", identity::renew(&state).await);
                 log("local APIServices", local_services::mark_available(&state).await);
@@ -73,10 +73,10 @@ pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, cancel: Cancella
                         repair(&state, &mut suspects).await,
                     );
                 }
-                tokio::time::sleep(ROUND).await;
+                tokio::time::sleep(INTERVAL).await;
             }
         };
-        tokio::join!(biased; stay_listed(&state), upkeep);
+        tokio::join!(biased; stay_listed(&state), maintenance);
     };
     tokio::select! {
         biased;
@@ -88,7 +88,7 @@ pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, cancel: Cancella
 /// Keeps this replica in the endpoints. Its key expires, so the rounds keep their pace however slow other work is.
 async fn stay_listed(state: &State) {
     loop {
-        let next = Instant::now() + ROUND;
+        let next = Instant::now() + INTERVAL;
         let renewed = endpoints::renew(state).await;
         let next = if renewed.is_ok() {
             next
@@ -103,7 +103,7 @@ async fn stay_listed(state: &State) {
 /// Takes this replica out of the endpoints, at a clean stop.
 pub(crate) async fn leave(state: &State) {
     let left = tokio::time::timeout(
-        state.store.contact().patience(Duration::from_secs(3)),
+        state.store.connectivity().scaled_timeout(Duration::from_secs(3)),
         endpoints::leave(state),
     )
     .await;
@@ -123,30 +123,30 @@ async fn objects(state: &State) -> Result<(), ApiError> {
     // A ready server serves all custom resources.
     crate::custom::catch_up(state).await?;
     let mut all = kubeschema::startup_objects();
-    let mut of = |resource: &str| all.remove(resource).unwrap_or_default();
-    ensure_all(state, "", "namespaces", of("namespaces")).await?;
-    let mut roles = of("clusterroles");
+    let mut objects_of = |resource: &str| all.remove(resource).unwrap_or_default();
+    ensure_all(state, "", "namespaces", objects_of("namespaces")).await?;
+    let mut roles = objects_of("clusterroles");
     roles.push(components::controllers_role(&roles));
     roles.push(components::network_policies_role());
     roles.push(components::metrics_role());
     policy::reconcile(state, "clusterroles", roles).await?;
-    let mut bindings = of("clusterrolebindings");
+    let mut bindings = objects_of("clusterrolebindings");
     bindings.extend(components::bindings());
     policy::reconcile(state, "clusterrolebindings", bindings).await?;
-    let mut roles = of("roles");
+    let mut roles = objects_of("roles");
     roles.extend([components::cluster_info_role(), components::dns_role()]);
     policy::reconcile(state, "roles", roles).await?;
-    let mut bindings = of("rolebindings");
+    let mut bindings = objects_of("rolebindings");
     bindings.extend([components::cluster_info_binding(), components::dns_binding()]);
     policy::reconcile(state, "rolebindings", bindings).await?;
     ensure_all(
         state,
         "scheduling.k8s.io",
         "priorityclasses",
-        of("priorityclasses"),
+        objects_of("priorityclasses"),
     )
     .await?;
-    let levels = of("prioritylevelconfigurations");
+    let levels = objects_of("prioritylevelconfigurations");
     ensure_all(
         state,
         "flowcontrol.apiserver.k8s.io",
@@ -158,10 +158,16 @@ async fn objects(state: &State) -> Result<(), ApiError> {
         state,
         "flowcontrol.apiserver.k8s.io",
         "flowschemas",
-        of("flowschemas"),
+        objects_of("flowschemas"),
     )
     .await?;
-    ensure_all(state, "apiregistration.k8s.io", "apiservices", of("apiservices")).await?;
+    ensure_all(
+        state,
+        "apiregistration.k8s.io",
+        "apiservices",
+        objects_of("apiservices"),
+    )
+    .await?;
     let mut cidr = json!({"metadata": {"name": "kubernetes"}});
     let ranges = state.config.service_networks().into_iter();
     let ranges: Vec<String> = ranges.map(|range| range.trunc().to_string()).collect();

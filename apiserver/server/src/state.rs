@@ -4,9 +4,9 @@ use crate::admission::Configurations;
 use crate::aggregation::Aggregation;
 use crate::authn::{Authenticators, TokenKeys};
 use crate::authz::{Authorizer, Authorizers};
-use crate::cache::{Caches, ReadError, Reading, WatchCache};
+use crate::cache::{Caches, Decoding, ReadError, WatchCache};
 use crate::config::ApiServerConfig;
-use crate::custom::Definitions;
+use crate::custom::ServedCrds;
 use crate::store::{EventLeases, StoreClient, StoreError, Unreadable};
 use apiserver_core::admission::DefaultTolerations;
 use apiserver_core::custom::Definition;
@@ -30,8 +30,8 @@ pub(crate) struct State {
     pub caches: Arc<Caches>,
     pub store_lists: Semaphore,
     pub event_leases: EventLeases,
-    pub quotas: crate::quota::QuotaLines,
-    pub absences: crate::admission::Absences,
+    pub quotas: crate::quota::QuotaQueues,
+    pub absences: crate::admission::AbsenceCache,
     pub tokens: TokenKeys,
     /// Further authenticators, and the authorizers.
     pub authenticators: Authenticators,
@@ -44,7 +44,7 @@ pub(crate) struct State {
     pub aggregation: Aggregation,
     pub readings: crate::usage::NodeReadings,
     /// The definitions of custom resources that are served.
-    pub definitions: Definitions,
+    pub crds: ServedCrds,
     /// The documents with the number of the registry's state. Created at the first request after each change.
     openapi: Mutex<Option<(u64, Arc<OpenApi>)>>,
     /// The webhooks and policies in effect.
@@ -77,8 +77,8 @@ impl State {
             store,
             store_lists: Semaphore::new(STORE_LISTS),
             event_leases: EventLeases::default(),
-            quotas: crate::quota::QuotaLines::default(),
-            absences: crate::admission::Absences::default(),
+            quotas: crate::quota::QuotaQueues::default(),
+            absences: crate::admission::AbsenceCache::default(),
             tokens,
             authenticators,
             authorizers,
@@ -86,7 +86,7 @@ impl State {
             tolerations,
             aggregation: Aggregation::default(),
             readings: crate::usage::NodeReadings::default(),
-            definitions: Definitions::default(),
+            crds: ServedCrds::default(),
             openapi: Mutex::default(),
             configurations: Configurations::default(),
             webhooks: crate::webhook::Client::default(),
@@ -154,17 +154,15 @@ impl State {
 
     /// The cache behind a served resource; resources that are views of the same objects share one.
     pub(crate) fn cache_of(&self, resource: &Resource) -> Arc<WatchCache> {
-        let definition = self.present_definition(resource);
-        let reading_id = definition
-            .as_ref()
-            .map_or_else(String::new, |definition| definition.spec_id());
-        self.caches.cache(&resource.key_prefix(""), &reading_id, || {
-            self.reading_of(resource)
+        let crd = self.current_crd(resource);
+        let decoding_id = crd.as_ref().map_or_else(String::new, |crd| crd.spec_id());
+        self.caches.cache(&resource.key_prefix(""), &decoding_id, || {
+            self.decoding_of(resource)
         })
     }
 
     /// The definition of a custom resource as it is now: a request may have found its resource just before it changed.
-    fn present_definition(&self, resource: &Resource) -> Option<Arc<Definition>> {
+    fn current_crd(&self, resource: &Resource) -> Option<Arc<Definition>> {
         let found = &resource.defined_by.as_ref()?.definition;
         let registry = self.registry();
         let present = registry
@@ -174,17 +172,17 @@ impl State {
     }
 
     /// How stored objects are read.
-    pub(crate) fn reading_of(&self, resource: &Resource) -> Reading {
-        let definition = self.present_definition(resource);
-        let rule = match &definition {
-            Some(definition) => definition.cached_fields(),
+    pub(crate) fn decoding_of(&self, resource: &Resource) -> Decoding {
+        let crd = self.current_crd(resource);
+        let rule = match &crd {
+            Some(crd) => crd.cached_fields(),
             None => self
                 .registry()
                 .storage_of(resource)
                 .map_or(&resource.field_rule, |stored| &stored.field_rule)
                 .clone(),
         };
-        Reading {
+        Decoding {
             fields: Arc::new(move |object| {
                 rule.fields()
                     .into_iter()
@@ -192,7 +190,7 @@ impl State {
                     .map(|field| (field.to_owned(), rule.value_of(field, object)))
                     .collect()
             }),
-            definition,
+            crd,
         }
     }
 
@@ -228,9 +226,9 @@ pub(crate) fn store_error(error: &StoreError) -> ApiError {
         StoreError::ForeignData(_) => {
             ApiError::service_unavailable("the store holds another API server's data")
         }
-        StoreError::Deposed => ApiError::new(409, Reason::Conflict, error.to_string()),
+        StoreError::Fenced => ApiError::new(409, Reason::Conflict, error.to_string()),
         // Without `Retry-After`, which would make clients repeat the write.
-        StoreError::Unknown(_) | StoreError::Refused(_) | StoreError::Corrupt { .. } => {
+        StoreError::Unknown(_) | StoreError::Rejected(_) | StoreError::Corrupt { .. } => {
             ApiError::internal(error)
         }
     }

@@ -13,9 +13,9 @@ mod proxied;
 mod service;
 mod unverified;
 
-pub(crate) use forward::{exchange, pass_on};
+pub(crate) use forward::{exchange, proxy_request};
 
-use crate::authz::{Question, allowed, forbidden};
+use crate::authz::{AccessRequest, allowed, forbidden};
 use crate::http::{Body, Response};
 use crate::state::State;
 use crate::user::UserInfo;
@@ -55,12 +55,12 @@ pub(crate) async fn connect_to_service(
 }
 
 /// Asks the agent of a node object.
-pub(crate) async fn ask_node(
+pub(crate) async fn query_node(
     state: &State,
     node: &Value,
     mut request: Request<Body>,
 ) -> Result<(http::response::Parts, Bytes), ApiError> {
-    let backend = backend::Backend::of_node(node)?;
+    let backend = backend::Backend::for_node(node)?;
     let host = HeaderValue::from_str(&backend.address).map_err(ApiError::internal)?;
     request.headers_mut().insert(HOST, host);
     exchange(backend.connect(state).await?, request).await
@@ -82,27 +82,27 @@ pub(crate) async fn proxy(
         Connect::Stream => {
             // A websocket is opened by GET, yet it does what POST does: it needs that right as well.
             if info.verb == "get" {
-                let question = Question {
+                let access = AccessRequest {
                     verb: "create".to_owned(),
-                    ..Question::of_request(&info, query)
+                    ..AccessRequest::from_request(&info, query)
                 };
-                let answer = allowed(state, &user, &question).await?;
-                if !answer.allowed {
-                    return Err(forbidden(&user, &question, &answer.reason));
+                let result = allowed(state, &user, &access).await?;
+                if !result.allowed {
+                    return Err(forbidden(&user, &access, &result.reason));
                 }
             }
             pod::stream(state, &info, query).await?
         }
         Connect::Log => {
             let target = pod::log(state, &info, query).await?;
-            return log::answer(state, target, Request::from_parts(parts, body)).await;
+            return log::handle(state, target, Request::from_parts(parts, body)).await;
         }
         Connect::Proxy => {
             if let Some(redirect) = proxied::redirect(&parts, &info) {
                 return Ok(redirect);
             }
             let target = proxied::target(state, &info, &parts).await?;
-            return page::answer(state, target, &info, Request::from_parts(parts, body)).await;
+            return page::handle(state, target, &info, Request::from_parts(parts, body)).await;
         }
     };
     forward::forward(state, target, Request::from_parts(parts, body)).await

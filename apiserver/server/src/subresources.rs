@@ -5,7 +5,7 @@ mod eviction;
 mod scale;
 mod token;
 
-use crate::front::{Call, not_allowed};
+use crate::handler_chain::{Call, not_allowed};
 use crate::http::Response;
 use crate::state::State;
 use crate::verbs;
@@ -15,7 +15,7 @@ use apiserver_core::{ApiError, Resource};
 pub(crate) use binding::bind_by_body;
 pub(crate) use scale::{scale_of, scaled};
 
-pub(crate) async fn answer(
+pub(crate) async fn handle(
     state: &State,
     resource: &Resource,
     verb: Verb,

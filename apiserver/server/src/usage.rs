@@ -3,10 +3,10 @@
 //! Nodes are asked only when a client asks this server. The first question about a node takes a second, because usage is the
 //! difference between two readings. An APIService for the group, such as that of metrics-server, takes precedence.
 
-use crate::front::{Call, list_response, object_response};
+use crate::handler_chain::{Call, list_response, object_response};
 use crate::http::{Response, empty};
 use crate::state::State;
-use crate::streaming::ask_node;
+use crate::streaming::query_node;
 use crate::verbs::filter;
 use apiserver_core::options::ListOptions;
 use apiserver_core::registry::aggregated_resources;
@@ -28,9 +28,9 @@ const OLD: SignedDuration = SignedDuration::from_secs(60);
 /// Between the first two readings of a node.
 const PAUSE: Duration = Duration::from_secs(1);
 /// A node that takes longer is left out.
-const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Nodes that are asked at the same time.
-const AT_ONCE: usize = 64;
+const CONCURRENT: usize = 64;
 
 /// The last reading of a node, and the one before it.
 type Pair = (Arc<Reading>, Arc<Reading>);
@@ -48,7 +48,7 @@ pub(crate) fn resources() -> Vec<Resource> {
     aggregated_resources(GROUP, VERSION, &list)
 }
 
-pub(crate) async fn answer(state: &State, resource: &Resource, call: &Call) -> Result<Response, ApiError> {
+pub(crate) async fn handle(state: &State, resource: &Resource, call: &Call) -> Result<Response, ApiError> {
     let of_nodes = resource.gvr.resource == "nodes";
     let registry = state.registry();
     let measured = registry.lookup("", "v1", &resource.gvr.resource);
@@ -110,7 +110,7 @@ async fn readings<'a>(
         };
         wanted.into_iter().map(slot).collect()
     };
-    let asked = slots.into_iter().map(|(name, node, slot)| async move {
+    let queries = slots.into_iter().map(|(name, node, slot)| async move {
         match pair(state, &node, &slot).await {
             Ok(pair) => Some((name, pair)),
             Err(error) => {
@@ -119,8 +119,8 @@ async fn readings<'a>(
             }
         }
     });
-    let answers = futures::stream::iter(asked).buffer_unordered(AT_ONCE);
-    Ok(answers.filter_map(std::future::ready).collect().await)
+    let results = futures::stream::iter(queries).buffer_unordered(CONCURRENT);
+    Ok(results.filter_map(std::future::ready).collect().await)
 }
 
 /// Two readings that can be compared, the last one fresh. Clients who ask about a node at the same time share them.
@@ -144,12 +144,12 @@ async fn read(state: &State, node: &Value) -> Result<Arc<Reading>, ApiError> {
     let request = Request::get("/metrics/resource")
         .body(empty())
         .map_err(ApiError::internal)?;
-    let asking = tokio::time::timeout(ANSWER_WITHIN, ask_node(state, node, request));
-    let (answer, text) = asking
+    let query = tokio::time::timeout(RESPONSE_TIMEOUT, query_node(state, node, request));
+    let (response, text) = query
         .await
         .map_err(|_| ApiError::timeout("no answer in time", 0))??;
-    if answer.status != StatusCode::OK {
-        return Err(ApiError::internal(format!("status {}", answer.status)));
+    if response.status != StatusCode::OK {
+        return Err(ApiError::internal(format!("status {}", response.status)));
     }
     let text = String::from_utf8_lossy(&text);
     Ok(Arc::new(Reading::read(&text, state.now())))

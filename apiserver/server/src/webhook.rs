@@ -3,11 +3,11 @@
 pub(crate) mod client;
 mod connection;
 mod kubeconfig;
-mod memory;
 mod metrics;
+mod response_cache;
 mod target;
 
 pub(crate) use client::Client;
 pub(crate) use kubeconfig::ReviewServer;
-pub(crate) use memory::Memory;
 pub(crate) use metrics::{Called, Metrics, Phase};
+pub(crate) use response_cache::ResponseCache;

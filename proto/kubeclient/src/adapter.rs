@@ -55,7 +55,7 @@ pub(crate) async fn send(
     let (parts, body) = request.into_parts();
     // The client library's bodies are complete anyway, and a second attempt needs the complete body.
     let mut body = body.collect().await?.to_bytes();
-    let route = Route::of(&parts);
+    let route = Route::from_request(&parts);
     if let (Some(route), Ok(text)) = (&route, str::from_utf8(&body))
         && let Some(restored) = outbound::restore(text, route.request)?
     {

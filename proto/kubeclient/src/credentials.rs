@@ -9,7 +9,7 @@ use support::tls::{ClientTls, Identity, IdentityFiles, TlsError};
 use tokio::time::Instant;
 
 /// How often files are checked for changes.
-const LOOK: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How a client authenticates.
 #[derive(Clone)]
@@ -49,17 +49,17 @@ pub enum ClientError {
 pub struct ClientHandle {
     ca_pem: Option<Arc<str>>,
     active: Arc<RwLock<Arc<ActiveCredentials>>>,
-    files: Option<Arc<Followed>>,
+    files: Option<Arc<WatchedFiles>>,
     servers: Servers,
 }
 
 /// Files with credentials, and when they were last checked and changed.
-struct Followed {
+struct WatchedFiles {
     files: IdentityFiles,
     seen: Mutex<(Instant, Option<SystemTime>)>,
 }
 
-impl Followed {
+impl WatchedFiles {
     fn new(files: &IdentityFiles) -> Self {
         Self {
             seen: Mutex::new((Instant::now(), modified(&files.cert))),
@@ -69,7 +69,7 @@ impl Followed {
 
     fn have_changed(&self) -> bool {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        if seen.0.elapsed() < LOOK {
+        if seen.0.elapsed() < CHECK_INTERVAL {
             return false;
         }
         let now = modified(&self.files.cert);
@@ -102,7 +102,7 @@ impl ClientHandle {
     ) -> Result<Self, ClientError> {
         let files = match credentials {
             // Stamped before reading, so that a change in between is noticed later.
-            Credentials::Files(files) => Some(Arc::new(Followed::new(files))),
+            Credentials::Files(files) => Some(Arc::new(WatchedFiles::new(files))),
             _ => None,
         };
         Ok(Self {
@@ -130,14 +130,14 @@ impl ClientHandle {
     }
 
     pub(crate) fn active(&self) -> Arc<ActiveCredentials> {
-        if let Some(followed) = self.files.as_deref().filter(|followed| followed.have_changed()) {
-            match self.replace(&Credentials::Files(followed.files.clone())) {
+        if let Some(watched) = self.files.as_deref().filter(|watched| watched.have_changed()) {
+            match self.replace(&Credentials::Files(watched.files.clone())) {
                 Ok(()) => {
-                    tracing::info!(file = %followed.files.cert.display(), "a new certificate is in use")
+                    tracing::info!(file = %watched.files.cert.display(), "a new certificate is in use")
                 }
                 Err(error) => {
                     let error = &error as &dyn std::error::Error;
-                    tracing::warn!(file = %followed.files.cert.display(), error, "the new certificate can't be used");
+                    tracing::warn!(file = %watched.files.cert.display(), error, "the new certificate can't be used");
                 }
             }
         }
@@ -195,7 +195,7 @@ fn text(file: &Path) -> Result<String, TlsError> {
 
 #[cfg(test)]
 mod tests {
-    use super::{ClientHandle, Credentials, LOOK};
+    use super::{CHECK_INTERVAL, ClientHandle, Credentials};
     use crate::servers::Servers;
     use jiff::Timestamp;
     use std::time::{Duration, SystemTime};
@@ -204,12 +204,12 @@ mod tests {
     /// Every certificate is replaced at some point. This must not need a restart.
     #[tokio::test(start_paused = true)]
     async fn a_new_certificate_in_the_file_is_used_and_a_broken_one_is_not() {
-        let authority = CertificateAuthority::generate("test", Timestamp::now()).expect("an authority");
-        let folder = std::env::temp_dir().join(format!("kubeclient-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).expect("a folder");
+        let ca = CertificateAuthority::generate("test", Timestamp::now()).expect("an authority");
+        let directory = std::env::temp_dir().join(format!("kubeclient-{}", std::process::id()));
+        std::fs::create_dir_all(&directory).expect("a folder");
         let files = IdentityFiles {
-            cert: folder.join("crt"),
-            key: folder.join("key"),
+            cert: directory.join("crt"),
+            key: directory.join("key"),
         };
         let write = |age: u64, cert: Option<&str>| {
             let request = CertificateRequest {
@@ -219,7 +219,7 @@ mod tests {
                 usage: Usage::Client,
                 validity: Duration::from_secs(3600),
             };
-            let identity = authority.issue(&request, Timestamp::now()).expect("issued");
+            let identity = ca.issue(&request, Timestamp::now()).expect("issued");
             std::fs::write(&files.key, &identity.key_pem).expect("written");
             std::fs::write(&files.cert, cert.unwrap_or(&identity.cert_pem)).expect("written");
             // Two writes may be closer together than the resolution of the file system's timestamps.
@@ -233,10 +233,10 @@ mod tests {
         write(30, None);
         let credentials = Credentials::Files(files.clone());
         let servers = Servers::new(vec!["server:6443".to_owned()]);
-        let handle = ClientHandle::new(Some(authority.cert_pem()), &credentials, servers).expect("good");
+        let handle = ClientHandle::new(Some(ca.cert_pem()), &credentials, servers).expect("good");
         assert_eq!(handle.active().generation, 0);
         write(20, Some("no certificate"));
-        tokio::time::advance(LOOK).await;
+        tokio::time::advance(CHECK_INTERVAL).await;
         assert_eq!(handle.active().generation, 0);
         write(10, None);
         assert_eq!(
@@ -244,8 +244,8 @@ mod tests {
             0,
             "files are only checked from time to time"
         );
-        tokio::time::advance(LOOK).await;
+        tokio::time::advance(CHECK_INTERVAL).await;
         assert_eq!(handle.active().generation, 1);
-        std::fs::remove_dir_all(&folder).expect("removed");
+        std::fs::remove_dir_all(&directory).expect("removed");
     }
 }

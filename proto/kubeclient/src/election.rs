@@ -187,7 +187,7 @@ impl LeaderElection {
         loop {
             let wait = match observed.lease.as_deref() {
                 Some(_) if self.env.sabotage.is(support::Bug::LeaseTakenEarly) => Duration::ZERO,
-                Some(lease) => LeaseRecord::of(lease).wait_of(&self.identity),
+                Some(lease) => LeaseRecord::from_lease(lease).wait_of(&self.identity),
                 None => Duration::ZERO,
             };
             let free_at = observed.since + wait;
@@ -228,12 +228,12 @@ impl LeaderElection {
         observed: &mut Observed,
         changes: &mut Changes<Lease>,
     ) -> Result<bool, Failure> {
-        let asked_at = Instant::now();
+        let read_at = Instant::now();
         let read = self.requests.read().await?;
         if observed.update(read.map(|reply| Arc::new(reply.lease))) {
             return Ok(true);
         }
-        let renewed = tokio::time::timeout(asked_at.elapsed(), observed.changed(changes));
+        let renewed = tokio::time::timeout(read_at.elapsed(), observed.changed(changes));
         Ok(renewed.await.is_ok())
     }
 
@@ -248,7 +248,7 @@ impl LeaderElection {
             duration,
             now,
         );
-        lease::set_trouble(&mut lease, (self.check)(Duration::ZERO));
+        lease::set_degraded(&mut lease, (self.check)(Duration::ZERO));
         let written = self.requests.write(&lease).await;
         if !matches!(written, Err(Failure::Other(_))) {
             self.requests.times().note(sent_at.elapsed());

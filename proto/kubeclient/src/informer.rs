@@ -78,7 +78,7 @@ where
         let task = tokio::spawn(async move {
             panics::supervise("informer", || {
                 let backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, random.clone());
-                follow(&start, filled.clone(), Arc::clone(&reported), backoff)
+                list_and_watch(&start, filled.clone(), Arc::clone(&reported), backoff)
             })
             .await;
         });
@@ -134,8 +134,12 @@ fn everything() -> watcher::Config {
 }
 
 /// Lists and watches until dropped. Starts again with a list when one is requested.
-async fn follow<K, S>(start: impl Fn() -> S, store: Store<K>, progress: Arc<Progress>, mut backoff: Backoff)
-where
+async fn list_and_watch<K, S>(
+    start: impl Fn() -> S,
+    store: Store<K>,
+    progress: Arc<Progress>,
+    mut backoff: Backoff,
+) where
     K: kube::Resource,
     S: Stream<Item = Result<Event<K>, watcher::Error>>,
 {
@@ -186,7 +190,7 @@ where
 
 #[cfg(test)]
 mod tests {
-    use super::{Event, Informer, Progress, RETRY_INITIAL, RETRY_MAX, Store, Trouble, follow};
+    use super::{Event, Informer, Progress, RETRY_INITIAL, RETRY_MAX, Store, Trouble, list_and_watch};
     use futures::stream::{self, StreamExt as _};
     use k8s_openapi::api::core::v1::ConfigMap;
     use kube::runtime::watcher::Error;
@@ -224,7 +228,7 @@ mod tests {
     /// Without a pause, three control planes without permissions blocked each other's start with twenty refused lists
     /// a second for each resource.
     #[tokio::test(start_paused = true)]
-    async fn lists_that_are_refused_are_asked_for_less_and_less_often() {
+    async fn lists_that_are_rejected_are_asked_for_less_and_less_often() {
         let asked = Arc::new(AtomicU64::new(0));
         let counted = Arc::clone(&asked);
         let refused = move || {
@@ -239,7 +243,7 @@ mod tests {
             .boxed()
         };
         let backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, Random::seeded(1));
-        let following = follow(refused, Store::empty(), Arc::new(Progress::default()), backoff);
+        let following = list_and_watch(refused, Store::empty(), Arc::new(Progress::default()), backoff);
         let minute = tokio::time::timeout(Duration::from_secs(60), following).await;
         assert!(minute.is_err());
         let lists = asked.load(Ordering::Relaxed) / 2;

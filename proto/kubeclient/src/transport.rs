@@ -46,11 +46,11 @@ use tower::BoxError;
 /// The longest wait for the head of an answer. The API server ends its own work after a minute.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(65);
 /// A caller that gave up after this long makes its connection suspect.
-const SUSPICION: Duration = Duration::from_millis(400);
+const SUSPECT_AFTER: Duration = Duration::from_millis(400);
 /// If connecting takes longer than this and a few round trips, the next server is tried at the same time.
 const HEAD_START: Duration = Duration::from_millis(500);
 /// While all servers refuse requests, a lane changes its server at most this often.
-const LEAST_STAY: Duration = Duration::from_secs(1);
+const MIN_SWITCH_INTERVAL: Duration = Duration::from_secs(1);
 /// Every server answers this without its store.
 const PING: &str = "/livez/ping";
 
@@ -92,17 +92,17 @@ struct Inner {
 }
 
 /// Leaves the server when the caller drops its request after waiting for a while.
-struct Patience<'a> {
+struct AbandonGuard<'a> {
     transport: &'a Transport,
     lane: &'a Lane,
     connection: &'a Connection,
     since: Instant,
-    answered: bool,
+    responded: bool,
 }
 
-impl Drop for Patience<'_> {
+impl Drop for AbandonGuard<'_> {
     fn drop(&mut self) {
-        if !self.answered && self.since.elapsed() >= SUSPICION {
+        if !self.responded && self.since.elapsed() >= SUSPECT_AFTER {
             self.transport.leave(self.lane, self.connection);
         }
     }
@@ -184,7 +184,7 @@ impl Transport {
                 self.exchange(lane, &connection, request).await
             };
             let error = match exchange.await {
-                Ok(response) => return Ok(self.answered(lane, &connection, &parts.uri, response)),
+                Ok(response) => return Ok(self.responded(lane, &connection, &parts.uri, response)),
                 Err(error) => error,
             };
             self.leave(lane, &connection);
@@ -195,7 +195,7 @@ impl Transport {
         }
     }
 
-    fn answered(
+    fn responded(
         &self,
         lane: &Lane,
         connection: &Connection,
@@ -214,7 +214,9 @@ impl Transport {
                 .order()
                 .into_iter()
                 .find(|server| server != connection.server());
-            if next.is_some_and(|next| connection.age() >= LEAST_STAY || !self.choice().is_suspect(&next)) {
+            if next.is_some_and(|next| {
+                connection.age() >= MIN_SWITCH_INTERVAL || !self.choice().is_suspect(&next)
+            }) {
                 self.leave(lane, connection);
             }
         }
@@ -234,12 +236,12 @@ impl Transport {
         connection: &Connection,
         request: Request<Full<Bytes>>,
     ) -> Result<Response<Incoming>, ExchangeError> {
-        let mut patience = Patience {
+        let mut guard = AbandonGuard {
             transport: self,
             lane,
             connection,
             since: Instant::now(),
-            answered: false,
+            responded: false,
         };
         let late_after = request.extensions().get::<LateAfter>().copied();
         let lateness = async {
@@ -249,15 +251,15 @@ impl Transport {
             }
             std::future::pending().await
         };
-        let answer = tokio::select! {
+        let result = tokio::select! {
             biased;
-            answer = timeout(RESPONSE_TIMEOUT, connection.send(request)) => answer,
+            result = timeout(RESPONSE_TIMEOUT, connection.send(request)) => result,
             never = lateness => never,
         };
-        patience.answered = true;
-        match answer {
+        guard.responded = true;
+        match result {
             Ok(Ok(response)) => {
-                self.0.outage.answered(connection.server());
+                self.0.outage.responded(connection.server());
                 Ok(response)
             }
             Ok(Err(mut error)) => Err(ExchangeError {
@@ -319,7 +321,7 @@ impl Transport {
     /// Sends further requests to `server`, and ends the watches elsewhere. One failed request alone moves no watch.
     fn move_to(&self, server: &str) {
         self.0.calls.drop_if(|current| current.server() != server);
-        let is_left = |other: &str| other != server && !self.choice().is_in_question(other);
+        let is_left = |other: &str| other != server && !self.choice().is_unconfirmed_suspect(other);
         self.0.watches.drop_if(|current| is_left(current.server()));
         let mut watched = self.0.watched.lock().unwrap_or_else(PoisonError::into_inner);
         for (from, end) in watched.extract_if(.., |other, _| is_left(other)) {
@@ -353,11 +355,11 @@ impl Transport {
         let order = self.order();
         let mut attempts = FuturesUnordered::new();
         let mut last = io::Error::other("no server");
-        for place in 0.. {
-            let next = order.get(place);
+        for index in 0.. {
+            let next = order.get(index);
             if let Some(server) = next {
                 let attempt = connect(server.clone());
-                attempts.push(async move { (place, attempt.await) });
+                attempts.push(async move { (index, attempt.await) });
             }
             let round_trip = next.and_then(|server| self.choice().round_trip(server));
             let ended = tokio::select! {
@@ -394,7 +396,7 @@ impl Transport {
         let response = sender
             .send_request(Request::from_parts(parts, Full::new(body)))
             .await?;
-        self.0.outage.answered(&server);
+        self.0.outage.responded(&server);
         Ok(response.map(UnsyncBoxBody::new))
     }
 }

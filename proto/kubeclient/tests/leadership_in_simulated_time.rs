@@ -193,7 +193,7 @@ fn leaders_are_elected_and_replaced_while_every_write_is_slow() {
 }
 
 #[test]
-fn a_write_that_is_under_way_is_refused_after_the_lease_has_changed_hands() {
+fn a_write_that_is_under_way_is_rejected_after_the_lease_has_changed_hands() {
     let mut world = World::new(slow(seconds(3)));
     assert_eq!(world.writers(seconds(20)), "a");
     let taken = json!({"spec": {"holderIdentity": "stock", "leaseDurationSeconds": 15}});

@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bad_texts_are_refused() {
+    fn bad_texts_are_rejected() {
         for text in [
             "", "a", "1.2.3", "1kb", "1 Gi", "--1", "1ki", "Gi", "1eX", ".", "-", "1.1.M", "1+1.0M", "0.1mi",
             "0.1am", "aoeu", ".5i", "1i", "-3.01i", "-3.01e-", " 1", "1 ", "1e", "1ₑ",

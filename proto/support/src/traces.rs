@@ -30,7 +30,7 @@ pub struct Span(Option<Context>);
 
 impl Span {
     /// The span of an incoming request with these `headers`.
-    pub fn of_request(headers: &HeaderMap, name: &str) -> Self {
+    pub fn for_request(headers: &HeaderMap, name: &str) -> Self {
         let Some(tracer) = TRACER.get() else {
             return Self(None);
         };
@@ -39,7 +39,7 @@ impl Span {
     }
 
     /// The span of a request to another component. It is empty outside of spans, so that background work isn't traced.
-    pub fn of_call(name: &'static str) -> Self {
+    pub fn for_call(name: &'static str) -> Self {
         match TRACER.get() {
             Some(tracer) if Context::map_current(|current| current.has_active_span()) => {
                 Self::start(tracer, name, SpanKind::Client, &Context::current())
@@ -130,7 +130,7 @@ impl<F: Future> Future for Inside<F> {
 }
 
 /// Adds the current span to the headers of a request. Without a span, they stay unchanged.
-pub fn continue_in(headers: &mut HeaderMap) {
+pub fn propagate(headers: &mut HeaderMap) {
     inject(&mut HeadersMut(headers));
 }
 

@@ -35,7 +35,7 @@ pub struct Write<'a> {
     pub objects: &'a Objects,
 }
 
-type Judge = Box<dyn FnMut(&Write<'_>) -> Result<(), String> + Send>;
+type InvariantCheck = Box<dyn FnMut(&Write<'_>) -> Result<(), String> + Send>;
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -54,7 +54,7 @@ struct State {
     objects: Objects,
     /// The event of revision `n` is at `n - 1`.
     log: Vec<Event>,
-    judges: Vec<Judge>,
+    checks: Vec<InvariantCheck>,
     broken: Option<String>,
     /// Whether objects need an existing namespace. Not before there is one.
     has_namespaces: bool,
@@ -68,7 +68,7 @@ struct Event {
 }
 
 impl Event {
-    fn told(&self) -> String {
+    fn describe(&self) -> String {
         let Place {
             plural,
             namespace,
@@ -142,7 +142,7 @@ impl Api {
 
     /// Calls `judge` for every write from now on. The first broken promise ends the test.
     pub fn judge(&self, judge: impl FnMut(&Write<'_>) -> Result<(), String> + Send + 'static) {
-        self.state().judges.push(Box::new(judge));
+        self.state().checks.push(Box::new(judge));
     }
 
     /// The first broken promise, and the last writes before it.
@@ -167,7 +167,7 @@ impl Api {
         let state = self.state();
         let lines = state.log.iter().enumerate();
         lines
-            .map(|(at, event)| format!("{} {}\n", at + 1, event.told()))
+            .map(|(at, event)| format!("{} {}\n", at + 1, event.describe()))
             .collect()
     }
 

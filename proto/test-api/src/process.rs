@@ -3,7 +3,7 @@
 use crate::Api;
 use crate::faults::Faults;
 use crate::objects::Failure;
-use crate::request::{self, Answer, Call};
+use crate::request::{self, ApiResponse, Call};
 use crate::watching;
 use crate::world::{World, chance};
 use futures::future::pending;
@@ -39,10 +39,10 @@ struct State {
 
 impl Process {
     pub fn new(world: &World, name: &str, faults: Faults) -> Self {
-        Self::of(world.api.clone(), world.random.fork(), name, faults)
+        Self::with_api(world.api.clone(), world.random.fork(), name, faults)
     }
 
-    pub(crate) fn of(api: Api, random: Random, name: &str, faults: Faults) -> Self {
+    pub(crate) fn with_api(api: Api, random: Random, name: &str, faults: Faults) -> Self {
         Self(Arc::new(Inner {
             api,
             name: name.to_owned(),
@@ -122,26 +122,26 @@ impl Process {
         with(&mut self.0.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    pub(crate) async fn send(self, request: Request<Body>) -> Result<Answer, BoxError> {
+    pub(crate) async fn send(self, request: Request<Body>) -> Result<ApiResponse, BoxError> {
         if self.0.dead.is_cancelled() {
             return pending().await;
         }
         let mut call = request::read(request).await?;
         let faults = self.faults();
         call.fence = call.fence.filter(|_| !faults.ignores_fences);
-        let mut answer = match faults.without_store {
-            true => request::refuse(&Failure::new(503, "ServiceUnavailable", "store unavailable")),
+        let mut response = match faults.without_store {
+            true => request::error_response(&Failure::new(503, "ServiceUnavailable", "store unavailable")),
             false => self.serve(call).await?,
         };
         if !faults.ignores_fences {
-            answer
+            response
                 .headers_mut()
                 .insert(request::FENCE, HeaderValue::from_static("v1"));
         }
-        Ok(answer)
+        Ok(response)
     }
 
-    async fn serve(&self, call: Call) -> Result<Answer, BoxError> {
+    async fn serve(&self, call: Call) -> Result<ApiResponse, BoxError> {
         if call.method != Method::GET && !self.faults().admission.is_zero() {
             sleep(self.faults().admission).await;
         }
@@ -163,7 +163,7 @@ impl Process {
         // A request in progress arrives even if its sender no longer waits for it.
         let carrier = self.clone();
         let carried = tokio::spawn(async move { carrier.carry(&call).await });
-        let answer = carried.await??;
+        let response = carried.await??;
         if crashes {
             return self.die().await;
         }
@@ -171,10 +171,10 @@ impl Process {
         if self.chance(faults.lost_answers) {
             return Err("the answer was lost".into());
         }
-        Ok(answer)
+        Ok(response)
     }
 
-    async fn carry(&self, call: &Call) -> Result<Answer, BoxError> {
+    async fn carry(&self, call: &Call) -> Result<ApiResponse, BoxError> {
         if self.reach().await {
             return Err("cut off".into());
         }
@@ -182,7 +182,7 @@ impl Process {
         if self.chance(self.faults().lost_requests) {
             return Err("the request was lost".into());
         }
-        Ok(request::answer(&self.0.api, &self.0.name, call))
+        Ok(request::handle(&self.0.api, &self.0.name, call))
     }
 
     async fn die<T>(&self) -> T {

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use std::convert::Infallible;
 use tower::BoxError;
 
-pub(crate) type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
+pub(crate) type ApiResponse = Response<UnsyncBoxBody<Bytes, Infallible>>;
 
 pub(crate) const FENCE: &str = "trireme-fence";
 
@@ -121,16 +121,16 @@ fn place(call: &mut Call, path: &str) {
     call.subresource = at(2);
 }
 
-pub(crate) fn answer(api: &Api, by: &str, call: &Call) -> Answer {
+pub(crate) fn handle(api: &Api, by: &str, call: &Call) -> ApiResponse {
     if matches!(call.path.trim_end_matches('/'), "/api" | "/apis") {
         let core = call.path.trim_end_matches('/') == "/api";
         return respond(StatusCode::OK, &discovery(core, api.discovered()));
     }
     let Some(kind) = call.kind else {
-        return refuse(&Failure::not_found("the server doesn't have this resource"));
+        return error_response(&Failure::not_found("the server doesn't have this resource"));
     };
     if call.fence.as_deref().is_some_and(|fence| !is_current(api, fence)) {
-        return refuse(&Failure::new(409, "Conflict", "the Lease has changed hands"));
+        return error_response(&Failure::new(409, "Conflict", "the Lease has changed hands"));
     }
     let done = match call.name.is_empty() {
         true => collection(api, by, call, kind),
@@ -138,7 +138,7 @@ pub(crate) fn answer(api: &Api, by: &str, call: &Call) -> Answer {
     };
     match done {
         Ok((code, body)) => respond(code, &body),
-        Err(failure) => refuse(&failure),
+        Err(failure) => error_response(&failure),
     }
 }
 
@@ -213,13 +213,13 @@ fn success() -> Value {
     json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 200})
 }
 
-fn respond(code: StatusCode, body: &Value) -> Answer {
+fn respond(code: StatusCode, body: &Value) -> ApiResponse {
     let mut response = Response::new(Full::new(Bytes::from(body.to_string())).boxed_unsync());
     *response.status_mut() = code;
     response
 }
 
-pub(crate) fn refuse(failure: &Failure) -> Answer {
+pub(crate) fn error_response(failure: &Failure) -> ApiResponse {
     let causes: Vec<Value> = failure
         .cause
         .iter()

@@ -29,7 +29,7 @@ impl Server {
     pub async fn start(api: &Api, env: &Env, faults: Faults) -> Self {
         let listener = env.net.listen("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address").to_string();
-        let process = Process::of(api.clone(), env.random.fork(), &address, faults);
+        let process = Process::with_api(api.clone(), env.random.fork(), &address, faults);
         Self {
             _task: AbortOnDropHandle::new(tokio::spawn(accept(listener, process.clone()))),
             address,
@@ -47,7 +47,7 @@ async fn accept(listener: Box<dyn Listener>, process: Process) {
     let mut connections = JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
         let process = process.clone();
-        let service = service_fn(move |request| answer(process.clone(), request));
+        let service = service_fn(move |request| handle(process.clone(), request));
         let connection =
             http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service);
         connections.spawn(connection.map(drop));
@@ -55,7 +55,10 @@ async fn accept(listener: Box<dyn Listener>, process: Process) {
 }
 
 /// A lost response ends its stream.
-async fn answer(process: Process, request: Request<Incoming>) -> Result<crate::request::Answer, BoxError> {
+async fn handle(
+    process: Process,
+    request: Request<Incoming>,
+) -> Result<crate::request::ApiResponse, BoxError> {
     let (parts, body) = request.into_parts();
     let body = body.collect().await?.to_bytes();
     process.send(Request::from_parts(parts, Body::from(body))).await

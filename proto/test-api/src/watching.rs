@@ -2,7 +2,7 @@
 
 use crate::Api;
 use crate::process::Process;
-use crate::request::{Answer, Call};
+use crate::request::{ApiResponse, Call};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream;
@@ -14,35 +14,35 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use tokio::sync::watch::Receiver;
 
-pub(crate) fn watch(api: &Api, process: &Process, call: &Call) -> Answer {
-    let follower = Follower {
+pub(crate) fn watch(api: &Api, process: &Process, call: &Call) -> ApiResponse {
+    let watcher = Watcher {
         api: api.clone(),
         process: process.clone(),
         call: call.clone(),
-        told: call.resource_version,
+        sent: call.resource_version,
         pending: VecDeque::new(),
         revisions: api.revisions(),
         slow: process.chance(process.faults().slow),
         ended: false,
     };
-    let lines = stream::unfold(follower, Follower::next);
+    let lines = stream::unfold(watcher, Watcher::next);
     let frames = lines.map(|line| Ok::<_, Infallible>(Frame::data(line)));
     Response::new(StreamBody::new(frames).boxed_unsync())
 }
 
-struct Follower {
+struct Watcher {
     api: Api,
     process: Process,
     call: Call,
     /// Everything up to this revision was sent or is in `pending`.
-    told: u64,
+    sent: u64,
     pending: VecDeque<Bytes>,
     revisions: Receiver<u64>,
     slow: bool,
     ended: bool,
 }
 
-impl Follower {
+impl Watcher {
     async fn next(mut self) -> Option<(Bytes, Self)> {
         loop {
             if let Some(line) = self.pending.pop_front() {
@@ -53,11 +53,11 @@ impl Follower {
             }
             loop {
                 let upto = *self.revisions.borrow_and_update();
-                if !self.api.events(self.told, &self.call).is_empty() {
+                if !self.api.events(self.sent, &self.call).is_empty() {
                     break;
                 }
                 // None of these events concern this watch, so they needn't be examined again.
-                self.told = self.told.max(upto);
+                self.sent = self.sent.max(upto);
                 self.revisions.changed().await.ok()?;
             }
             self.wait().await;
@@ -67,7 +67,7 @@ impl Follower {
                 self.pending.push_back(gone());
                 continue;
             }
-            let events = self.api.events(self.told, &self.call);
+            let events = self.api.events(self.sent, &self.call);
             let count = events.len() as u64;
             // A slow watch may stop at any state in between.
             let some = match self.slow && faults.slow > 0 {
@@ -78,7 +78,7 @@ impl Follower {
                 .into_iter()
                 .take(usize::try_from(some).unwrap_or(usize::MAX))
             {
-                self.told = revision;
+                self.sent = revision;
                 self.pending.push_back(line);
             }
         }

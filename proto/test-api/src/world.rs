@@ -52,7 +52,7 @@ impl World {
                 clock,
                 sabotage: bug.map_or(Sabotage::NONE, Sabotage::with),
             };
-            let _told = Told(world.clone());
+            let _printer = HistoryPrinter(world.clone());
             let end = story(world).await;
             if let Some(broken) = api.broken() {
                 panic!("seed {seed}: {broken}");
@@ -125,9 +125,9 @@ pub fn seeds() -> Range<u64> {
 }
 
 /// Prints the whole history at the end if `TRIREME_TRACE` is set, even after a panic.
-struct Told(World);
+struct HistoryPrinter(World);
 
-impl Drop for Told {
+impl Drop for HistoryPrinter {
     fn drop(&mut self) {
         if std::env::var_os("TRIREME_TRACE").is_some() {
             println!("seed {}\n{}", self.0.seed, self.0.api.history());

@@ -131,11 +131,11 @@ impl Loader {
         if anchor != 0 {
             self.anchors.insert(anchor, (node.clone(), size));
         }
-        Ok(self.place(node, size))
+        Ok(self.attach(node, size))
     }
 
     /// Adds a node to its parent, or returns it if it is the root.
-    fn place(&mut self, node: Node, mut size: Size) -> Option<Node> {
+    fn attach(&mut self, node: Node, mut size: Size) -> Option<Node> {
         let Some(parent) = self.open.last_mut() else {
             return Some(node);
         };

@@ -91,11 +91,11 @@ impl Scalar {
 
     pub(crate) fn resolve(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Self, Error> {
         let kind = match tag {
-            None if style == ScalarStyle::Plain => Kind::of(text),
+            None if style == ScalarStyle::Plain => Kind::resolve(text),
             None => Kind::String,
             Some(tag) => match (
                 tag.suffix_in_namespace("tag:yaml.org,2002:").as_deref(),
-                Kind::of(text),
+                Kind::resolve(text),
             ) {
                 (Some("binary"), _) => return Self::binary(text),
                 (Some("null"), kind @ Kind::Null)
@@ -165,7 +165,7 @@ impl Scalar {
 }
 
 impl Kind {
-    fn of(text: &str) -> Self {
+    fn resolve(text: &str) -> Self {
         match text {
             "" | "~" | "null" | "Null" | "NULL" => Self::Null,
             "y" | "Y" | "yes" | "Yes" | "YES" | "true" | "True" | "TRUE" | "on" | "On" | "ON" => {

@@ -96,7 +96,7 @@ fn files_are_read_as_editors_and_tools_save_them() {
 }
 
 #[test]
-fn what_has_no_effect_is_tolerated_listed_or_refused() {
+fn what_has_no_effect_is_tolerated_listed_or_rejected() {
     let text = b"name: a\nname: b\nitems: [{nmae: c}]\n---\nname: d\n";
     assert_eq!(from_slice::<Sample>(text).unwrap().name, "b");
     let ignored = object_from_slice::<Sample>(text).unwrap().ignored;
@@ -164,7 +164,7 @@ fn a_wrong_type_is_reported_with_line_and_key_but_without_the_value() {
 }
 
 #[test]
-fn malformed_documents_are_refused_with_their_line() {
+fn malformed_documents_are_rejected_with_their_line() {
     for value in [
         "[b", "*nowhere", "&a [*a]", "{<<: 1}", "{[a]: 1}", "{~: 1}", ".inf", "!!int a",
     ] {

@@ -16,14 +16,14 @@ use std::time::Duration;
 use support::tls::{CertificateAuthority, CertificateRequest, ServerTls, Usage};
 use support::{Network as _, TokioNetwork};
 
-const DEFINITIONS: usize = 100;
+const CRDS: usize = 100;
 const POLICIES: usize = 10;
 const ADMISSION: &str = "/apis/admissionregistration.k8s.io/v1";
 
 pub async fn install(server: &Server) {
-    for number in 0..DEFINITIONS {
+    for number in 0..CRDS {
         let path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
-        server.ensure(path, &definition(number)).await;
+        server.ensure(path, &crd(number)).await;
     }
     let rule =
         json!({"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"]});
@@ -44,13 +44,13 @@ pub async fn install(server: &Server) {
             )
             .await;
     }
-    let (port, authority) = serve().await;
+    let (port, ca) = serve().await;
     // Those of a run that was interrupted name a port that is gone.
     remove_webhooks(server).await;
     for kind in ["mutating", "validating"] {
         let path = format!("{ADMISSION}/{kind}webhookconfigurations");
         let hook = json!({"name": "bench.example.com", "sideEffects": "None", "admissionReviewVersions": ["v1"],
-            "clientConfig": {"url": format!("https://127.0.0.1:{port}/{kind}"), "caBundle": authority}, "rules": [rule]});
+            "clientConfig": {"url": format!("https://127.0.0.1:{port}/{kind}"), "caBundle": ca}, "rules": [rule]});
         server
             .ensure(&path, &json!({"metadata": {"name": "bench"}, "webhooks": [hook]}))
             .await;
@@ -73,11 +73,11 @@ async fn is_served(server: &Server) -> bool {
     let (_, found) = server.ask(Method::GET, path, &Value::Null).await;
     found["resources"]
         .as_array()
-        .is_some_and(|resources| resources.len() >= DEFINITIONS)
+        .is_some_and(|resources| resources.len() >= CRDS)
 }
 
 /// As large as an operator's usually are: some tens of fields in three levels.
-fn definition(number: usize) -> Value {
+fn crd(number: usize) -> Value {
     let leaf = |field: usize| json!({"type": "string", "maxLength": 100, "description": format!("What field {field} is good for, in a sentence.")});
     let object = |fields: Value| json!({"type": "object", "properties": fields});
     let leaves: Value = (0..20)
@@ -98,7 +98,7 @@ fn definition(number: usize) -> Value {
 /// A webhook in this process; gives its port and authority.
 async fn serve() -> (u16, String) {
     let now = jiff::Timestamp::now();
-    let authority = CertificateAuthority::generate("bench", now).unwrap();
+    let ca = CertificateAuthority::generate("bench", now).unwrap();
     let request = CertificateRequest {
         common_name: "webhook".to_owned(),
         organizations: Vec::new(),
@@ -106,7 +106,7 @@ async fn serve() -> (u16, String) {
         usage: Usage::Server,
         validity: Duration::from_secs(24 * 3600),
     };
-    let tls = ServerTls::new(&authority.issue(&request, now).unwrap(), None, false).unwrap();
+    let tls = ServerTls::new(&ca.issue(&request, now).unwrap(), None, false).unwrap();
     let listener = TokioNetwork.listen("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     tokio::spawn(async move {
@@ -121,14 +121,14 @@ async fn serve() -> (u16, String) {
             });
         }
     });
-    let bundle = base64::engine::general_purpose::STANDARD.encode(authority.cert_pem());
+    let bundle = base64::engine::general_purpose::STANDARD.encode(ca.cert_pem());
     (port, bundle)
 }
 
 async fn allow(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
     let body = request.into_body().collect().await.unwrap().to_bytes();
     let review: Value = serde_json::from_slice(&body).unwrap();
-    let answer = json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview",
+    let response = json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview",
         "response": {"uid": review["request"]["uid"], "allowed": true}});
-    Ok(Response::new(Full::from(answer.to_string())))
+    Ok(Response::new(Full::from(response.to_string())))
 }

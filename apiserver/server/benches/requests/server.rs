@@ -82,13 +82,13 @@ impl Server {
             cert_pem,
             key_pem: pem(user, "client-key").expect("a key beside the certificate"),
         });
-        let authority = pem(cluster, "certificate-authority").expect("the authority of the server");
+        let ca = pem(cluster, "certificate-authority").expect("the authority of the server");
         let address = cluster["server"].as_str().expect("the address of the server");
         Self {
             name: name.to_owned(),
             extended,
             address: address.trim_start_matches("https://").to_owned(),
-            tls: ClientTls::with_alpn(&authority, identity.as_ref(), &[b"http/1.1"]).unwrap(),
+            tls: ClientTls::with_alpn(&ca, identity.as_ref(), &[b"http/1.1"]).unwrap(),
             token: user["token"].as_str().map(str::to_owned),
             processes: parts.map(|pid| pid.parse().unwrap()).collect(),
         }
@@ -141,16 +141,16 @@ impl Server {
             body.to_string()
         };
         let request = self.request(method, path, body);
-        let answer = self.connect().await.send_request(request).await.unwrap();
-        let status = answer.status().as_u16();
-        let body = answer.into_body().collect().await.unwrap().to_bytes();
+        let response = self.connect().await.send_request(request).await.unwrap();
+        let status = response.status().as_u16();
+        let body = response.into_body().collect().await.unwrap().to_bytes();
         (status, serde_json::from_slice(&body).unwrap_or_default())
     }
 
     /// Creates an object unless it is there.
     pub async fn ensure(&self, path: &str, object: &Value) {
-        let (status, answer) = self.ask(Method::POST, path, object).await;
-        assert!(matches!(status, 200 | 201 | 409), "{path}: {answer}");
+        let (status, response) = self.ask(Method::POST, path, object).await;
+        assert!(matches!(status, 200 | 201 | 409), "{path}: {response}");
     }
 
     /// `total` requests by `clients` at once. Each sends the next one when it has read the answer to the last.
@@ -190,9 +190,9 @@ impl Server {
 /// Sends a request and returns the whole response.
 pub async fn exchange(connection: &mut SendRequest<Full<Bytes>>, request: Request<Full<Bytes>>) -> Bytes {
     connection.ready().await.unwrap();
-    let answer = connection.send_request(request).await.unwrap();
-    let status = answer.status();
-    let body = whole(answer.into_body()).await;
+    let response = connection.send_request(request).await.unwrap();
+    let status = response.status();
+    let body = whole(response.into_body()).await;
     assert!(
         status.is_success(),
         "{status}: {}",

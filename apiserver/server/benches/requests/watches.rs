@@ -26,9 +26,9 @@ pub async fn changes(server: &Server, round: usize, pods: usize) -> Measured {
         let path = format!("{PODS}?watch=true&resourceVersion=0&fieldSelector=spec.nodeName%3Dnode-{node}");
         let mut connection = server.connect().await;
         let request = server.request(Method::GET, &path, String::new());
-        let answer = connection.send_request(request).await.unwrap();
-        assert!(answer.status().is_success());
-        let follow = follow(answer.into_body(), start, run.clone(), seen.clone());
+        let response = connection.send_request(request).await.unwrap();
+        assert!(response.status().is_success());
+        let follow = follow(response.into_body(), start, run.clone(), seen.clone());
         watches.push(tokio::spawn(async move {
             follow.await;
             drop(connection);

@@ -16,14 +16,14 @@ const MAX_CONFIRMATIONS: usize = 20_000;
 
 /// When the store had no keys below a prefix.
 #[derive(Default)]
-pub(crate) struct Absences(Mutex<BTreeMap<String, Instant>>);
+pub(crate) struct AbsenceCache(Mutex<BTreeMap<String, Instant>>);
 
-impl Absences {
+impl AbsenceCache {
     /// Whether the namespace has objects although `cache` had none. If so, the cache has them on return.
     ///
     /// # Errors
     /// When the store doesn't respond or the cache stays behind.
-    pub(crate) async fn refute(
+    pub(crate) async fn has_objects(
         &self,
         state: &State,
         cache: &WatchCache,
@@ -42,7 +42,7 @@ impl Absences {
         let found = state.store.newest(start.as_bytes(), end.as_bytes()).await;
         let (newest, count, _) = found.map_err(|error| store_error(&error))?;
         if count > 0 {
-            let caught_up = cache.wait_until(newest, state.caches.patience()).await;
+            let caught_up = cache.wait_until(newest, state.caches.wait_timeout()).await;
             caught_up.map_err(|error| read_error(&error.into()))?;
             return Ok(true);
         }

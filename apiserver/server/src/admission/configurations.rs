@@ -102,17 +102,17 @@ fn webhooks(configurations: &[Arc<Value>]) -> Vec<Webhook> {
 }
 
 /// Remembers what was made of the objects of one or two caches.
-struct Memo<T>(RwLock<Made<T>>);
+struct Memo<T>(RwLock<Memoized<T>>);
 
-struct Made<T> {
-    of: Vec<Arc<Entry>>,
+struct Memoized<T> {
+    inputs: Vec<Arc<Entry>>,
     all: Arc<Vec<T>>,
 }
 
 impl<T> Default for Memo<T> {
     fn default() -> Self {
-        Self(RwLock::new(Made {
-            of: Vec::new(),
+        Self(RwLock::new(Memoized {
+            inputs: Vec::new(),
             all: Arc::default(),
         }))
     }
@@ -127,9 +127,9 @@ impl<T> Memo<T> {
     ) -> Arc<Vec<T>> {
         let count = |cache: Option<&WatchCache>| cache.map_or(0, WatchCache::len);
         {
-            let known = self.0.read().unwrap_or_else(PoisonError::into_inner);
-            if known.of.is_empty() && count(caches[0]) == 0 {
-                return Arc::clone(&known.all);
+            let memoized = self.0.read().unwrap_or_else(PoisonError::into_inner);
+            if memoized.inputs.is_empty() && count(caches[0]) == 0 {
+                return Arc::clone(&memoized.all);
             }
         }
         let list = |cache: Option<&WatchCache>| {
@@ -140,17 +140,21 @@ impl<T> Memo<T> {
         let (first, second) = (list(caches[0]), list(caches[1]));
         let entries = || first.iter().chain(&second);
         {
-            let known = self.0.read().unwrap_or_else(PoisonError::into_inner);
-            let same = known.of.len() == first.len() + second.len()
-                && known.of.iter().zip(entries()).all(|(a, b)| Arc::ptr_eq(a, b));
+            let memoized = self.0.read().unwrap_or_else(PoisonError::into_inner);
+            let same = memoized.inputs.len() == first.len() + second.len()
+                && memoized
+                    .inputs
+                    .iter()
+                    .zip(entries())
+                    .all(|(a, b)| Arc::ptr_eq(a, b));
             if same {
-                return Arc::clone(&known.all);
+                return Arc::clone(&memoized.all);
             }
         }
         let objects = |entries: &[Arc<Entry>]| entries.iter().map(|entry| entry.shared()).collect::<Vec<_>>();
         let all = Arc::new(make(&objects(&first), &objects(&second)));
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Made {
-            of: entries().cloned().collect(),
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Memoized {
+            inputs: entries().cloned().collect(),
             all: Arc::clone(&all),
         };
         all

@@ -11,17 +11,17 @@ use std::sync::{Mutex, PoisonError};
 
 #[derive(Default)]
 pub(super) struct Conversions {
-    known: Mutex<Vec<Known>>,
-    open: Mutex<Vec<Wanted>>,
+    cached: Mutex<Vec<Converted>>,
+    pending: Mutex<Vec<Pending>>,
 }
 
-struct Known {
+struct Converted {
     object: Value,
     kind: GroupVersionKind,
     converted: Result<Value, ApiError>,
 }
 
-struct Wanted {
+struct Pending {
     resource: Resource,
     object: Value,
     kind: GroupVersionKind,
@@ -43,11 +43,11 @@ impl Conversions {
             conversion::convert(&mut object, kind);
             return Ok(object);
         }
-        if let Some(known) = self.known(object, kind) {
-            return known;
+        if let Some(cached) = self.cached(object, kind) {
+            return cached;
         }
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        open.push(Wanted {
+        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        pending.push(Pending {
             resource: resource.clone(),
             object: object.clone(),
             kind: kind.clone(),
@@ -55,34 +55,34 @@ impl Conversions {
         Err(ApiError::internal("a webhook has to be asked"))
     }
 
-    fn known(&self, object: &Value, kind: &GroupVersionKind) -> Option<Result<Value, ApiError>> {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let found = known
+    fn cached(&self, object: &Value, kind: &GroupVersionKind) -> Option<Result<Value, ApiError>> {
+        let cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        let found = cached
             .iter()
-            .find(|known| known.kind == *kind && known.object == *object);
-        found.map(|known| known.converted.clone())
+            .find(|cached| cached.kind == *kind && cached.object == *object);
+        found.map(|cached| cached.converted.clone())
     }
 
     /// Asks webhooks for what was missing; false if nothing was.
     pub(super) async fn complete(&self, state: &State) -> bool {
-        let open = std::mem::take(&mut *self.open.lock().unwrap_or_else(PoisonError::into_inner));
-        let any = !open.is_empty();
-        for Wanted {
+        let pending = std::mem::take(&mut *self.pending.lock().unwrap_or_else(PoisonError::into_inner));
+        let any = !pending.is_empty();
+        for Pending {
             resource,
             object,
             kind,
-        } in open
+        } in pending
         {
-            if self.known(&object, &kind).is_some() {
+            if self.cached(&object, &kind).is_some() {
                 continue;
             }
-            let answer = crate::custom::to_version(state, vec![object.clone()], &resource, &kind).await;
-            let converted = answer.and_then(|objects| {
+            let result = crate::custom::to_version(state, vec![object.clone()], &resource, &kind).await;
+            let converted = result.and_then(|objects| {
                 let object = objects.into_iter().next();
                 object.ok_or_else(|| ApiError::internal(format!("conversion to {kind} gave no object")))
             });
-            let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-            known.push(Known {
+            let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+            cached.push(Converted {
                 object,
                 kind,
                 converted,

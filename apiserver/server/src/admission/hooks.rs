@@ -1,6 +1,6 @@
 //! Policies and webhooks: what users put between the plugins.
 
-use super::questions::{Asker, Parameters};
+use super::cel_inputs::{DeferredAuthorizer, Parameters};
 use super::subject::Subject;
 use crate::state::State;
 use crate::verbs::Writer;
@@ -18,12 +18,12 @@ use tokio::time::Instant;
 
 /// Whose turn it is in the second round.
 #[derive(Default)]
-pub(super) struct Order {
+pub(super) struct ReinvocationOrder {
     policies: Reinvocation,
     webhooks: Reinvocation,
 }
 
-impl Order {
+impl ReinvocationOrder {
     pub(super) fn second_round(&mut self, object: Option<&Value>) {
         self.policies.second_round(object);
         self.webhooks.second_round(object);
@@ -32,16 +32,16 @@ impl Order {
 
 type Convert<'a> = dyn Fn(&Value, &GroupVersionKind) -> Result<Value, String> + 'a;
 
-fn surroundings<'a>(
+fn evaluation_context<'a>(
     equivalents: &'a dyn Fn() -> Vec<Arc<Resource>>,
     parameters: &'a Parameters<'_>,
-    asker: &'a Asker<'_>,
+    authorizer: &'a DeferredAuthorizer<'_>,
     convert: &'a Convert<'a>,
 ) -> Surroundings<'a> {
     Surroundings {
         equivalents,
         params: parameters,
-        authorizer: asker,
+        authorizer,
         convert,
     }
 }
@@ -52,7 +52,7 @@ pub(super) async fn mutate(
     subject: &Subject<'_>,
     writer: &mut Writer,
     mut object: Option<&mut Value>,
-    order: &mut Order,
+    order: &mut ReinvocationOrder,
 ) -> Result<bool, ApiError> {
     let mut changed = false;
     let policies = state.configurations.mutating_policies();
@@ -66,19 +66,19 @@ pub(super) async fn mutate(
             .filter_map(|policy| policy.policy.params.as_ref())
             .collect();
         parameters.prepare(kinds).await;
-        let asker = Asker::new(state, &subject.user);
+        let authorizer = DeferredAuthorizer::new(state, &subject.user);
         let apply = |object: &mut Value, order: &mut Reinvocation| {
             let equivalents = || subject.equivalents(state);
             let convert = |object: &Value, kind: &GroupVersionKind| subject.converted(object, kind);
-            let around = surroundings(&equivalents, &parameters, &asker, &convert);
+            let context = evaluation_context(&equivalents, &parameters, &authorizer, &convert);
             let review = subject.review(None);
-            mutating::mutate(&policies, &review, &around, subject.schema(), object, order)
+            mutating::mutate(&policies, &review, &context, subject.schema(), object, order)
         };
         let done = loop {
             let (mut new, mut then) = (object.clone(), order.policies.clone());
             let done = apply(&mut new, &mut then);
-            let asked = asker.complete().await;
-            if !subject.conversions.complete(state).await && !asked {
+            let resolved = authorizer.complete().await;
+            if !subject.conversions.complete(state).await && !resolved {
                 *object = new;
                 order.policies = then;
                 break done;
@@ -93,46 +93,54 @@ pub(super) async fn mutate(
     let webhooks = state.configurations.mutating_webhooks();
     for (index, webhook) in webhooks.iter().enumerate() {
         let key = format!("{}/{}", webhook.configuration, webhook.name);
-        let Some(asked) = question(state, subject, webhook, object.as_deref()).await? else {
+        let Some(prepared) = build_request(state, subject, webhook, object.as_deref()).await? else {
             continue;
         };
         if !order.webhooks.asks(&key) {
             continue;
         }
-        let verdict = ask(state, subject, webhook, asked.question, &asked.uid, Phase::Admit).await?;
+        let verdict = call_webhook(
+            state,
+            subject,
+            webhook,
+            prepared.body,
+            &prepared.uid,
+            Phase::Admit,
+        )
+        .await?;
         order.webhooks.asked(&key, webhook.reinvoked);
-        let place = format!(
+        let key_suffix = format!(
             "webhook.admission.k8s.io/round_{}_index_{index}",
             order.webhooks.round()
         );
         let Some(verdict) = verdict else {
             writer
                 .annotations
-                .add(format!("failed-open.mutation.{place}"), &webhook.name);
+                .add(format!("failed-open.mutation.{key_suffix}"), &webhook.name);
             continue;
         };
         writer.warnings.extend(verdict.warnings);
         writer.annotations.extend(verdict.annotations);
         let mut mutated = false;
         if let (Some(change), Some(object)) = (verdict.patch, object.as_deref_mut()) {
-            let new = patched(state, subject, webhook, object, &asked.matched, &change).await?;
+            let new = patched(state, subject, webhook, object, &prepared.matched, &change).await?;
             mutated = new != *object;
             if mutated {
                 *object = new;
                 changed = true;
                 order.webhooks.changed();
             }
-            writer.annotations.add_detail(format!("patch.{place}"), || {
+            writer.annotations.add_detail(format!("patch.{key_suffix}"), || {
                 let patch: Value = kubeschema::json::parse(&change).unwrap_or_default();
                 json!({"configuration": webhook.configuration, "webhook": webhook.name, "patch": patch,
                     "patchType": "JSONPatch"})
             });
         }
-        let told =
+        let summary =
             json!({"configuration": webhook.configuration, "webhook": webhook.name, "mutated": mutated});
         writer
             .annotations
-            .add(format!("mutation.{place}"), &told.to_string());
+            .add(format!("mutation.{key_suffix}"), &summary.to_string());
     }
     if !webhooks.is_empty() {
         order.webhooks.leave(object.as_deref());
@@ -192,41 +200,41 @@ pub(super) async fn validate(
             .filter_map(|policy| policy.policy.params.as_ref())
             .collect();
         parameters.prepare(kinds).await;
-        let asker = Asker::new(state, &subject.user);
-        let judge = || {
+        let authorizer = DeferredAuthorizer::new(state, &subject.user);
+        let evaluate = || {
             let equivalents = || subject.equivalents(state);
             let convert = |object: &Value, kind: &GroupVersionKind| subject.converted(object, kind);
-            let around = surroundings(&equivalents, &parameters, &asker, &convert);
-            validating::judge(&policies, &subject.review(object), &around)
+            let context = evaluation_context(&equivalents, &parameters, &authorizer, &convert);
+            validating::judge(&policies, &subject.review(object), &context)
         };
-        let judgement = loop {
-            let judgement = judge();
-            let asked = asker.complete().await;
-            if !subject.conversions.complete(state).await && !asked {
-                break judgement;
+        let evaluation = loop {
+            let evaluation = evaluate();
+            let resolved = authorizer.complete().await;
+            if !subject.conversions.complete(state).await && !resolved {
+                break evaluation;
             }
         };
-        for (policy, binding, action) in &judgement.checks {
+        for (policy, binding, action) in &evaluation.checks {
             state.webhooks.metrics.policy(policy, binding, action);
         }
-        writer.warnings.extend(judgement.warnings);
-        writer.annotations.extend(judgement.annotations);
-        if let Some(refusal) = judgement.refusal {
-            return Err(refusal);
+        writer.warnings.extend(evaluation.warnings);
+        writer.annotations.extend(evaluation.annotations);
+        if let Some(rejection) = evaluation.refusal {
+            return Err(rejection);
         }
     }
     let webhooks = state.configurations.validating_webhooks();
     let mut calls = Vec::new();
     for (index, webhook) in webhooks.iter().enumerate() {
-        if let Some(asked) = question(state, subject, webhook, object).await? {
+        if let Some(prepared) = build_request(state, subject, webhook, object).await? {
             calls.push(async move {
-                let (question, uid) = (asked.question, &asked.uid);
-                let outcome = ask(state, subject, webhook, question, uid, Phase::Validating).await;
+                let (body, uid) = (prepared.body, &prepared.uid);
+                let outcome = call_webhook(state, subject, webhook, body, uid, Phase::Validating).await;
                 (index, webhook, outcome)
             });
         }
     }
-    let mut refusal = None;
+    let mut rejection = None;
     for (index, webhook, outcome) in futures::future::join_all(calls).await {
         match outcome {
             Ok(Some(verdict)) => {
@@ -234,28 +242,29 @@ pub(super) async fn validate(
                 writer.annotations.extend(verdict.annotations);
             }
             Ok(None) => {
-                let place = format!("failed-open.validating.webhook.admission.k8s.io/round_0_index_{index}");
-                writer.annotations.add(place, &webhook.name);
+                let key_suffix =
+                    format!("failed-open.validating.webhook.admission.k8s.io/round_0_index_{index}");
+                writer.annotations.add(key_suffix, &webhook.name);
             }
-            Err(error) => refusal = refusal.or(Some(error)),
+            Err(error) => rejection = rejection.or(Some(error)),
         }
     }
-    refusal.map_or(Ok(()), Err)
+    rejection.map_or(Ok(()), Err)
 }
 
-struct Asked {
+struct PreparedRequest {
     matched: Matched,
     uid: String,
-    question: Result<Value, Failure>,
+    body: Result<Value, Failure>,
 }
 
 /// The request for a webhook. `None` if it doesn't apply.
-async fn question(
+async fn build_request(
     state: &State,
     subject: &Subject<'_>,
     webhook: &Webhook,
     object: Option<&Value>,
-) -> Result<Option<Asked>, ApiError> {
+) -> Result<Option<PreparedRequest>, ApiError> {
     let review = subject.review(object);
     let Some(matched) = webhook.selects(&review, &|| subject.equivalents(state))? else {
         return Ok(None);
@@ -274,10 +283,10 @@ async fn question(
     };
     if webhook.has_conditions() {
         let request = Value::Object(review.request(&matched));
-        let asker = Asker::new(state, &subject.user);
+        let authorizer = DeferredAuthorizer::new(state, &subject.user);
         let applies = loop {
-            let applies = webhook.applies(&review, &Inputs::new(&review, &matched, &request, &asker));
-            if !asker.complete().await {
+            let applies = webhook.applies(&review, &Inputs::new(&review, &matched, &request, &authorizer));
+            if !authorizer.complete().await {
                 break applies?;
             }
         };
@@ -286,29 +295,25 @@ async fn question(
         }
     }
     let uid = state.env.random.uuid();
-    let question = webhook.question(&review, &matched, &uid);
-    Ok(Some(Asked {
-        matched,
-        uid,
-        question,
-    }))
+    let body = webhook.question(&review, &matched, &uid);
+    Ok(Some(PreparedRequest { matched, uid, body }))
 }
 
 /// Calls a webhook; `None` when that failed and doesn't matter.
-async fn ask(
+async fn call_webhook(
     state: &State,
     subject: &Subject<'_>,
     webhook: &Webhook,
-    question: Result<Value, Failure>,
+    body: Result<Value, Failure>,
     uid: &str,
     phase: Phase,
 ) -> Result<Option<Verdict>, ApiError> {
     let started = Instant::now();
-    let verdict = match question {
-        Ok(question) => client::call(state, &webhook.client, &question, webhook.timeout)
+    let verdict = match body {
+        Ok(body) => client::call(state, &webhook.client, &body, webhook.timeout)
             .await
             .map_err(|why| Failure::Call(format!("failed to call webhook: {why}")))
-            .and_then(|answer| webhook.verdict(&answer, uid, phase == Phase::Admit)),
+            .and_then(|response| webhook.verdict(&response, uid, phase == Phase::Admit)),
         Err(failure) => Err(failure),
     };
     let (code, failed) = match &verdict {

@@ -1,7 +1,7 @@
 //! The objects that plugins look up: first in the watch caches, then in the store.
 
-use super::questions::Asker;
-use crate::authz::Question;
+use super::cel_inputs::DeferredAuthorizer;
+use crate::authz::AccessRequest;
 use crate::state::State;
 use crate::user::UserInfo;
 use crate::verbs::fetch_for_update;
@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// The resources that plugins need. Their caches are filled before the first write is admitted.
-const LOOKED_AT: [(&str, &str); 11] = [
+const PLUGIN_RESOURCES: [(&str, &str); 11] = [
     ("", "namespaces"),
     ("", "serviceaccounts"),
     ("", "limitranges"),
@@ -32,7 +32,7 @@ pub(super) async fn prepare(state: &State) -> Result<(), ApiError> {
     if state.admission_ready() {
         return Ok(());
     }
-    for (group, resource) in LOOKED_AT {
+    for (group, resource) in PLUGIN_RESOURCES {
         state.filled(group, "v1", resource).await?;
     }
     state.configurations.prepare(state).await?;
@@ -46,17 +46,17 @@ const MAX_ROUNDS: usize = 16;
 
 type Key = (String, String, String, String);
 
-pub(super) struct Looked<'a> {
+pub(super) struct ObjectLookup<'a> {
     state: &'a State,
     fetched: BTreeMap<Key, Option<Arc<Value>>>,
     missed: Mutex<BTreeSet<Key>>,
     /// Lists of one namespace that the caches had nothing for. Their keys have no name.
     empty: Mutex<BTreeSet<Key>>,
     rounds: usize,
-    asker: Asker<'a>,
+    authorizer: DeferredAuthorizer<'a>,
 }
 
-impl<'a> Looked<'a> {
+impl<'a> ObjectLookup<'a> {
     pub(super) fn new(state: &'a State, user: &'a UserInfo) -> Self {
         Self {
             state,
@@ -64,14 +64,14 @@ impl<'a> Looked<'a> {
             missed: Mutex::default(),
             empty: Mutex::default(),
             rounds: 0,
-            asker: Asker::new(state, user),
+            authorizer: DeferredAuthorizer::new(state, user),
         }
     }
 
     /// Asks the store for objects that weren't found, and webhooks about rights; true when there was something to ask.
     pub(super) async fn fetch_missing(&mut self) -> Result<bool, ApiError> {
         let missed = std::mem::take(&mut *self.missed.lock().unwrap_or_else(PoisonError::into_inner));
-        let mut asked = self.asker.complete().await;
+        let mut fetched_any = self.authorizer.complete().await;
         for key in missed {
             if self.fetched.contains_key(&key) {
                 continue;
@@ -83,20 +83,24 @@ impl<'a> Looked<'a> {
             let found = fetch_for_update(self.state, &resource, namespace, name).await?;
             self.fetched
                 .insert(key, found.map(|(object, ..)| Arc::new(object)));
-            asked = true;
+            fetched_any = true;
         }
         let empty = std::mem::take(&mut *self.empty.lock().unwrap_or_else(PoisonError::into_inner));
         for (group, resource, namespace, _) in empty {
             let cache = self.state.filled(&group, "v1", &resource).await?;
-            asked |= self.state.absences.refute(self.state, &cache, &namespace).await?;
+            fetched_any |= self
+                .state
+                .absences
+                .has_objects(self.state, &cache, &namespace)
+                .await?;
         }
         self.rounds += 1;
-        if asked && self.rounds >= MAX_ROUNDS {
+        if fetched_any && self.rounds >= MAX_ROUNDS {
             return Err(ApiError::service_unavailable(
                 "failed to read the objects that admission needs",
             ));
         }
-        Ok(asked)
+        Ok(fetched_any)
     }
 
     fn resource(&self, group: &str, resource: &str) -> Option<Arc<Resource>> {
@@ -111,7 +115,7 @@ impl<'a> Looked<'a> {
     }
 }
 
-impl Objects for Looked<'_> {
+impl Objects for ObjectLookup<'_> {
     fn get(&self, group: &str, resource: &str, namespace: &str, name: &str) -> Option<Arc<Value>> {
         let key = (
             group.to_owned(),
@@ -159,6 +163,7 @@ impl Objects for Looked<'_> {
     }
 
     fn authorized(&self, attributes: &Attributes<'_>) -> bool {
-        attributes.user.in_group("system:masters") || self.asker.allows(Question::of(attributes))
+        attributes.user.in_group("system:masters")
+            || self.authorizer.allows(AccessRequest::from_attributes(attributes))
     }
 }

@@ -1,7 +1,7 @@
 //! The plugins of `apiserver_core::admission` over what this server's caches hold.
 
 use super::Operation;
-use super::objects::Looked;
+use super::objects::ObjectLookup;
 use crate::state::State;
 use crate::verbs::Writer;
 use apiserver_core::admission::{Context, Request};
@@ -17,7 +17,7 @@ pub(super) async fn mutate(
     new: &mut Value,
     old: Option<&Value>,
 ) -> Result<(), ApiError> {
-    let mut objects = Looked::new(state, &writer.user);
+    let mut objects = ObjectLookup::new(state, &writer.user);
     loop {
         let mut candidate = new.clone();
         let (outcome, warnings) = {
@@ -52,7 +52,7 @@ pub(super) async fn validate(
     new: Option<&Value>,
     old: Option<&Value>,
 ) -> Result<(), ApiError> {
-    let mut objects = Looked::new(state, &writer.user);
+    let mut objects = ObjectLookup::new(state, &writer.user);
     loop {
         let (outcome, warnings) = {
             let mut suffix = suffix(state);

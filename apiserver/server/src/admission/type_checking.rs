@@ -19,11 +19,11 @@ pub(crate) async fn check_types(state: Arc<State>, cancel: CancellationToken) {
     tokio::select! {
         biased;
         () = cancel.cancelled() => {}
-        () = follow(&state) => {}
+        () = watch_policies(&state) => {}
     }
 }
 
-async fn follow(state: &State) {
+async fn watch_policies(state: &State) {
     let (group, plural) = ("admissionregistration.k8s.io", "validatingadmissionpolicies");
     loop {
         let registry = state.registry();
@@ -40,19 +40,19 @@ async fn follow(state: &State) {
         };
         for (_, event) in std::mem::take(&mut subscription.initial) {
             if let Some(entry) = &event.current {
-                checked(state, resource, &entry.shared()).await;
+                check_policy(state, resource, &entry.shared()).await;
             }
         }
         // Ends when the cache lost its history: begin again with what it holds then.
         while let Some((_, event)) = subscription.queue.recv().await {
             if let Some(entry) = &event.current {
-                checked(state, resource, &entry.shared()).await;
+                check_policy(state, resource, &entry.shared()).await;
             }
         }
     }
 }
 
-async fn checked(state: &State, resource: &Resource, policy: &Value) {
+async fn check_policy(state: &State, resource: &Resource, policy: &Value) {
     if is_current(policy) {
         return;
     }

@@ -14,22 +14,22 @@ use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why an APIService isn't available, as its condition has it.
 #[derive(Debug)]
-pub(super) struct Trouble {
+pub(super) struct Unavailable {
     pub reason: &'static str,
     pub message: String,
 }
 
 /// The resources that it serves.
-pub(super) async fn ask(state: &State, remote: &Remote) -> Result<Vec<Resource>, Trouble> {
+pub(super) async fn discover(state: &State, remote: &Remote) -> Result<Vec<Resource>, Unavailable> {
     let (namespace, service) = (&remote.namespace, &remote.service);
     let services = built_in(state, "", "services").map_err(|error| failed(remote, &error))?;
     match fetch(state, &services, namespace, service).await {
         Err(error) if error.code == 404 => {
-            return Err(Trouble {
+            return Err(Unavailable {
                 reason: "ServiceNotFound",
                 message: format!("service/{service} in {namespace:?} is not present"),
             });
@@ -37,19 +37,19 @@ pub(super) async fn ask(state: &State, remote: &Remote) -> Result<Vec<Resource>,
         Err(error) => return Err(failed(remote, &error)),
         Ok(_) => {}
     }
-    let asking = async {
+    let discovery = async {
         let stream = remote.connect(state).await?;
         list_of_resources(remote, stream).await
     };
-    let list = match tokio::time::timeout(ANSWER_WITHIN, asking).await {
-        Ok(answer) => answer.map_err(|error| failed(remote, &error))?,
+    let list = match tokio::time::timeout(RESPONSE_TIMEOUT, discovery).await {
+        Ok(result) => result.map_err(|error| failed(remote, &error))?,
         Err(_) => return Err(failed(remote, &"no answer in time")),
     };
     Ok(aggregated_resources(&remote.group, &remote.version, &list))
 }
 
-fn failed(remote: &Remote, error: &dyn std::fmt::Display) -> Trouble {
-    Trouble {
+fn failed(remote: &Remote, error: &dyn std::fmt::Display) -> Unavailable {
+    Unavailable {
         reason: "FailedDiscoveryCheck",
         message: format!(
             "failing or missing response from https://{}:{}/apis/{}/{}: {error}",
@@ -87,9 +87,9 @@ pub(super) async fn get(
         request = request.header(IF_NONE_MATCH, etag);
     }
     let request = request.body(crate::http::empty()).map_err(ApiError::internal)?;
-    let (answer, body) = exchange(stream, request).await?;
-    let etag = answer.headers.get(ETAG).and_then(|etag| etag.to_str().ok());
-    Ok((answer.status, etag.unwrap_or_default().to_owned(), body))
+    let (result, body) = exchange(stream, request).await?;
+    let etag = result.headers.get(ETAG).and_then(|etag| etag.to_str().ok());
+    Ok((result.status, etag.unwrap_or_default().to_owned(), body))
 }
 
 fn built_in(state: &State, group: &str, resource: &str) -> Result<Arc<Resource>, ApiError> {
@@ -99,18 +99,18 @@ fn built_in(state: &State, group: &str, resource: &str) -> Result<Arc<Resource>,
 }
 
 /// Writes the condition of an APIService; one that is right already isn't written.
-pub(super) async fn tell(
+pub(super) async fn write_condition(
     state: &State,
     name: &str,
-    answer: &Result<Vec<Resource>, Trouble>,
+    result: &Result<Vec<Resource>, Unavailable>,
 ) -> Result<(), ApiError> {
     let services = built_in(state, "apiregistration.k8s.io", "apiservices")?;
     let mut writer = Writer::loopback(state.now());
     writer.subresource = "status".to_owned();
     let now = writer.now_text();
-    let (status, reason, message) = match answer {
+    let (status, reason, message) = match result {
         Ok(_) => ("True", "Passed", "all checks passed"),
-        Err(trouble) => ("False", trouble.reason, trouble.message.as_str()),
+        Err(unavailable) => ("False", unavailable.reason, unavailable.message.as_str()),
     };
     let mut change = |current: Option<&Value>| {
         let mut object = current

@@ -57,7 +57,7 @@ pub(super) async fn refresh(state: &State, in_use: &mut Option<FrontProxyCa>) ->
 }
 
 fn issue(state: &State, ca: &FrontProxyCa) -> Result<(), ApiError> {
-    let authority = CertificateAuthority::from_pem(&ca.cert_pem, &ca.key_pem).map_err(ApiError::internal)?;
+    let issuer = CertificateAuthority::from_pem(&ca.cert_pem, &ca.key_pem).map_err(ApiError::internal)?;
     let request = CertificateRequest {
         common_name: CLIENT.to_owned(),
         organizations: Vec::new(),
@@ -65,9 +65,7 @@ fn issue(state: &State, ca: &FrontProxyCa) -> Result<(), ApiError> {
         usage: Usage::Client,
         validity: VALIDITY,
     };
-    let identity = authority
-        .issue(&request, state.now())
-        .map_err(ApiError::internal)?;
+    let identity = issuer.issue(&request, state.now()).map_err(ApiError::internal)?;
     let own = &state.aggregation.identity;
     *own.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(identity));
     Ok(())
@@ -80,10 +78,10 @@ fn built_in(state: &State, resource: &str) -> Result<Arc<Resource>, ApiError> {
 }
 
 /// Publishes the authority whose client certificates aggregated servers trust.
-async fn publish(state: &State, authority: &str) -> Result<(), ApiError> {
+async fn publish(state: &State, ca_pem: &str) -> Result<(), ApiError> {
     let maps = built_in(state, "configmaps")?;
     let published = fetch(state, &maps, NAMESPACE, CONFIG).await?;
-    if tree::text(&published, &["data", TRUSTED]) == authority {
+    if tree::text(&published, &["data", TRUSTED]) == ca_pem {
         return Ok(());
     }
     let mut writer = Writer::loopback(state.now());
@@ -92,7 +90,7 @@ async fn publish(state: &State, authority: &str) -> Result<(), ApiError> {
             .cloned()
             .ok_or_else(|| ApiError::not_found(&maps.group_resource(), CONFIG))?;
         for (key, value) in [
-            (TRUSTED, authority.to_owned()),
+            (TRUSTED, ca_pem.to_owned()),
             ("requestheader-allowed-names", json!([CLIENT]).to_string()),
             (
                 "requestheader-username-headers",

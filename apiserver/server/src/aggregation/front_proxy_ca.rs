@@ -28,10 +28,10 @@ impl FrontProxyCa {
     /// # Errors
     /// When no key can be generated.
     pub fn generate(now: Timestamp) -> Result<Self, TlsError> {
-        let authority = CertificateAuthority::generate("trireme-front-proxy-ca", now)?;
+        let ca = CertificateAuthority::generate("trireme-front-proxy-ca", now)?;
         Ok(Self {
-            cert_pem: authority.cert_pem().to_owned(),
-            key_pem: authority.key_pem().to_owned(),
+            cert_pem: ca.cert_pem().to_owned(),
+            key_pem: ca.key_pem().to_owned(),
         })
     }
 

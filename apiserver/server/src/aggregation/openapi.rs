@@ -11,13 +11,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// After a document was read, as upstream. A server without one is asked in each round.
-const AGAIN: Duration = Duration::from_secs(60);
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
-pub(super) struct Documents(Mutex<BTreeMap<GroupVersion, Known>>);
+pub(super) struct Documents(Mutex<BTreeMap<GroupVersion, CachedDocument>>);
 
-struct Known {
+struct CachedDocument {
     /// `None`: the last attempt failed.
     read: Option<Instant>,
     etag: String,
@@ -34,7 +34,7 @@ impl Documents {
     fn due(&self, key: &GroupVersion) -> Option<String> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match known.get(key) {
-            Some(known) if known.read.is_some_and(|read| read.elapsed() < AGAIN) => None,
+            Some(known) if known.read.is_some_and(|read| read.elapsed() < REFRESH_INTERVAL) => None,
             Some(known) => Some(known.etag.clone()),
             None => Some(String::new()),
         }
@@ -46,51 +46,51 @@ pub(super) async fn update(state: &State, remotes: &BTreeMap<GroupVersion, Remot
     let documents = &state.aggregation.documents;
     let due = remotes
         .iter()
-        .filter(|(_, remote)| remote.trouble.is_none())
+        .filter(|(_, remote)| remote.unavailable.is_none())
         .filter_map(|(key, remote)| Some((key, remote, documents.due(key)?)));
-    let asked = futures::future::join_all(due.map(|(key, remote, etag)| async move {
-        let answer = tokio::time::timeout(ANSWER_WITHIN, read(state, remote, &etag)).await;
-        (key, etag, answer.unwrap_or(Answer::None))
+    let checks = futures::future::join_all(due.map(|(key, remote, etag)| async move {
+        let result = tokio::time::timeout(RESPONSE_TIMEOUT, read(state, remote, &etag)).await;
+        (key, etag, result.unwrap_or(Fetched::None))
     }));
-    let asked = asked.await;
+    let checks = checks.await;
     let mut known = documents.0.lock().unwrap_or_else(PoisonError::into_inner);
     let count = known.len();
     known.retain(|key, _| remotes.contains_key(key));
     let mut changed = known.len() != count;
-    for (key, etag, answer) in asked {
-        let read = (!matches!(answer, Answer::None)).then(Instant::now);
-        let (etag, part) = match answer {
-            Answer::New(etag, part) => (etag, part.map(Arc::new)),
+    for (key, etag, result) in checks {
+        let read = (!matches!(result, Fetched::None)).then(Instant::now);
+        let (etag, part) = match result {
+            Fetched::New(etag, part) => (etag, part.map(Arc::new)),
             // What was known stays, also of a server that doesn't answer now.
-            Answer::Same | Answer::None => (etag, known.get(key).and_then(|known| known.part.clone())),
+            Fetched::Same | Fetched::None => (etag, known.get(key).and_then(|known| known.part.clone())),
         };
         changed |= known.get(key).and_then(|known| known.part.as_ref()) != part.as_ref();
-        known.insert(key.clone(), Known { read, etag, part });
+        known.insert(key.clone(), CachedDocument { read, etag, part });
     }
     changed
 }
 
-enum Answer {
+enum Fetched {
     /// With its tag; `None` for one that says nothing of the group version.
     New(String, Option<Value>),
     Same,
     None,
 }
 
-async fn read(state: &State, remote: &Remote, etag: &str) -> Answer {
+async fn read(state: &State, remote: &Remote, etag: &str) -> Fetched {
     let read = async {
         let stream = remote.connect(state).await?;
         availability::get(remote, stream, "/openapi/v2", etag).await
     };
     let why = match read.await {
         Ok((StatusCode::OK, etag, body)) => match kubeschema::json::parse(&body) {
-            Ok(document) => return Answer::New(etag, part(&document, &remote.group, &remote.version)),
+            Ok(document) => return Fetched::New(etag, part(&document, &remote.group, &remote.version)),
             Err(error) => error.to_string(),
         },
-        Ok((StatusCode::NOT_MODIFIED, ..)) => return Answer::Same,
+        Ok((StatusCode::NOT_MODIFIED, ..)) => return Fetched::Same,
         Ok((status, ..)) => format!("status {status}"),
         Err(error) => error.message,
     };
     tracing::debug!(name = %remote.name, %why, "OpenAPI v2 of an aggregated server can't be read");
-    Answer::None
+    Fetched::None
 }

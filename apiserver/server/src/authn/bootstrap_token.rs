@@ -14,7 +14,7 @@ use subtle::ConstantTimeEq as _;
 const SECRET_TYPE: &str = "bootstrap.kubernetes.io/token";
 
 /// `[a-z0-9]{6}.[a-z0-9]{16}`.
-pub(super) fn looks_like_one(token: &str) -> bool {
+pub(super) fn is_bootstrap_token(token: &str) -> bool {
     let plain = |text: &str| {
         text.bytes()
             .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
@@ -80,7 +80,7 @@ fn user_of(object: &Value, id: &str, secret: &str, now: jiff::Timestamp) -> Opti
 
 #[cfg(test)]
 mod tests {
-    use super::{looks_like_one, user_of};
+    use super::{is_bootstrap_token, user_of};
     use base64::Engine as _;
     use serde_json::{Value, json};
 
@@ -116,7 +116,7 @@ mod tests {
             user_of(&secret("", "system:masters"), "abcdef", "0123456789abcdef", now),
             None
         );
-        assert!(looks_like_one("abcdef.0123456789abcdef"));
-        assert!(!looks_like_one("abcdef.0123456789abcde."));
+        assert!(is_bootstrap_token("abcdef.0123456789abcdef"));
+        assert!(!is_bootstrap_token("abcdef.0123456789abcde."));
     }
 }

@@ -21,10 +21,10 @@ struct Expression {
 }
 
 impl Expression {
-    fn compile(env: &Env, text: &str, place: &str) -> anyhow::Result<Self> {
+    fn compile(env: &Env, text: &str, field_path: &str) -> anyhow::Result<Self> {
         let program = env
             .compile(text)
-            .map_err(|error| anyhow::anyhow!("{place}: {error}"))?;
+            .map_err(|error| anyhow::anyhow!("{field_path}: {error}"))?;
         Ok(Self {
             text: text.to_owned(),
             program,
@@ -32,9 +32,9 @@ impl Expression {
     }
 
     /// Evaluates the expression over one variable.
-    fn value(&self, variable: &str, seen: &Value) -> Result<Value, String> {
+    fn value(&self, variable: &str, input: &Value) -> Result<Value, String> {
         let mut run = Run::new();
-        run.set(variable, CelValue::json(seen));
+        run.set(variable, CelValue::json(input));
         let made = run.evaluate(&self.program).and_then(|value| value.to_json());
         made.map_err(|error| format!("expression {:?}: {error}", self.text))
     }
@@ -48,7 +48,7 @@ enum Source {
 
 impl Source {
     /// `None` if the mapping is empty.
-    fn read(env: &Env, mapping: &Mapping, place: &str) -> anyhow::Result<Option<Self>> {
+    fn read(env: &Env, mapping: &Mapping, field_path: &str) -> anyhow::Result<Option<Self>> {
         Ok(match (mapping.claim.as_str(), mapping.expression.as_str()) {
             ("", "") => None,
             (claim, "") => Some(Self::Claim {
@@ -58,12 +58,12 @@ impl Source {
             ("", text) => {
                 ensure!(
                     mapping.prefix.is_none(),
-                    "{place}.prefix: must not be set when expression is set"
+                    "{field_path}.prefix: must not be set when expression is set"
                 );
-                let expression = Expression::compile(env, text, &format!("{place}.expression"))?;
+                let expression = Expression::compile(env, text, &format!("{field_path}.expression"))?;
                 Some(Self::Expression(expression))
             }
-            _ => bail!("{place}: claim and expression can't both be set"),
+            _ => bail!("{field_path}: claim and expression can't both be set"),
         })
     }
 
@@ -100,8 +100,8 @@ struct Rule {
 }
 
 impl Rule {
-    fn check(&self, variable: &str, seen: &Value) -> Result<(), String> {
-        if self.expression.value(variable, seen)? == Value::Bool(true) {
+    fn check(&self, variable: &str, input: &Value) -> Result<(), String> {
+        if self.expression.value(variable, input)? == Value::Bool(true) {
             return Ok(());
         }
         Err(match self.message.as_str() {
@@ -125,7 +125,7 @@ pub(crate) struct Claims {
 
 impl Claims {
     /// Those of the `--oidc-*` flags.
-    pub(crate) fn of_flags(config: &OidcConfig) -> Self {
+    pub(crate) fn from_flags(config: &OidcConfig) -> Self {
         let by_mail = config.username_claim == "email";
         let prefix = match &config.username_prefix {
             Some(prefix) => prefix.clone(),
@@ -176,33 +176,33 @@ impl Claims {
             .context("claimMappings.username: claim or expression is required")?;
         let mut extra = Vec::new();
         for (i, mapping) in mappings.extra.iter().enumerate() {
-            let (place, key) = (format!("claimMappings.extra[{i}]"), &mapping.key);
+            let (field_path, key) = (format!("claimMappings.extra[{i}]"), &mapping.key);
             ensure!(
                 key.contains('/') && *key == key.to_lowercase(),
-                "{place}.key: {key:?} must be a lower-case path with a domain, such as example.com/role"
+                "{field_path}.key: {key:?} must be a lower-case path with a domain, such as example.com/role"
             );
-            let place = format!("{place}.valueExpression");
-            let expression = Expression::compile(&env, &mapping.value_expression, &place)?;
+            let field_path = format!("{field_path}.valueExpression");
+            let expression = Expression::compile(&env, &mapping.value_expression, &field_path)?;
             extra.push((key.clone(), expression));
         }
         let (mut required, mut rules) = (Vec::new(), Vec::new());
         for (i, rule) in jwt.claim_validation_rules.iter().enumerate() {
-            let place = format!("claimValidationRules[{i}]");
+            let field_path = format!("claimValidationRules[{i}]");
             match (rule.claim.as_str(), rule.expression.as_str()) {
-                ("", "") => bail!("{place}: claim or expression is required"),
+                ("", "") => bail!("{field_path}: claim or expression is required"),
                 (claim, "") => required.push((claim.to_owned(), rule.required_value.clone())),
                 ("", text) => rules.push(Rule {
-                    expression: Expression::compile(&env, text, &format!("{place}.expression"))?,
+                    expression: Expression::compile(&env, text, &format!("{field_path}.expression"))?,
                     message: rule.message.clone(),
                 }),
-                _ => bail!("{place}: claim and expression can't both be set"),
+                _ => bail!("{field_path}: claim and expression can't both be set"),
             }
         }
         let env = Env::new().variable("user", Type::Dyn);
         let user_rules = jwt.user_validation_rules.iter().enumerate().map(|(i, rule)| {
-            let place = format!("userValidationRules[{i}].expression");
+            let field_path = format!("userValidationRules[{i}].expression");
             Ok(Rule {
-                expression: Expression::compile(&env, &rule.expression, &place)?,
+                expression: Expression::compile(&env, &rule.expression, &field_path)?,
                 message: rule.message.clone(),
             })
         });
@@ -270,10 +270,10 @@ impl Claims {
             },
             extra: self.extra(claims)?,
         };
-        let shown =
+        let user_json =
             json!({"username": user.username, "uid": user.uid, "groups": user.groups, "extra": user.extra});
         for rule in &self.user_rules {
-            rule.check("user", &shown)?;
+            rule.check("user", &user_json)?;
         }
         Ok(user)
     }
@@ -351,11 +351,11 @@ mod tests {
     fn claims_become_a_user_with_prefixes() {
         let claims = json!({"sub": "ann", "aud": ["x", "trireme"], "exp": 100, "groups": ["a", "b"], "hd": "example.com",
             "email": "ann@example.com", "email_verified": false});
-        let rules = Claims::of_flags(&config());
+        let rules = Claims::from_flags(&config());
         let user = rules.user(&claims, 99).expect("a user");
         assert_eq!(user.username, "https://issuer#ann");
         assert_eq!(user.groups, ["oidc:a", "oidc:b"]);
-        let by_mail = Claims::of_flags(&OidcConfig {
+        let by_mail = Claims::from_flags(&OidcConfig {
             username_claim: "email".to_owned(),
             ..config()
         });
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_rules_are_refused() {
+    fn wrong_rules_are_rejected() {
         let mail = json!({"username": {"expression": "claims.email"}});
         for (field, value, why) in [
             ("issuer", json!({}), "issuer.audiences"),

@@ -123,7 +123,7 @@ impl Anonymous {
         }
     }
 
-    fn of(access: &AnonymousAccess) -> anyhow::Result<Self> {
+    fn from_config(access: &AnonymousAccess) -> anyhow::Result<Self> {
         if !access.enabled {
             ensure!(
                 access.conditions.is_empty(),
@@ -152,7 +152,7 @@ impl Authenticators {
             "{version:?} {kind:?} isn't an AuthenticationConfiguration of apiserver.config.k8s.io"
         );
         if let Some(access) = &document.anonymous {
-            self.anonymous = Anonymous::of(access)?;
+            self.anonymous = Anonymous::from_config(access)?;
         }
         let mut urls = BTreeSet::new();
         for (i, jwt) in document.jwt.iter().enumerate() {

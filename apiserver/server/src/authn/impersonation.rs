@@ -5,7 +5,7 @@
 
 mod constrained;
 
-use crate::authz::{Question, allowed, forbidden};
+use crate::authz::{AccessRequest, allowed, forbidden};
 use crate::state::State;
 use crate::user::UserInfo;
 use apiserver_core::{ApiError, RequestInfo, names};
@@ -31,25 +31,25 @@ pub(crate) async fn impersonated(
     info: &RequestInfo,
     query: &str,
 ) -> Result<Option<Impersonation>, ApiError> {
-    let wanted = wanted_user(headers);
-    if wanted == UserInfo::default() {
+    let requested = requested_user(headers);
+    if requested == UserInfo::default() {
         return Ok(None);
     }
-    if wanted.username.is_empty() {
+    if requested.username.is_empty() {
         return Err(ApiError::bad_request(
             "requested impersonation without impersonating a user",
         ));
     }
-    let mut granted = match refusal(state, requester, &questions(&wanted, "impersonate", "")).await? {
+    let mut granted = match denial(state, requester, &access_requests(&requested, "impersonate", "")).await? {
         None => Impersonation {
-            user: wanted,
+            user: requested,
             constraint: None,
         },
-        Some(refusal) => {
-            let request = Question::of_request(info, query);
-            constrained::grant(state, requester, wanted, &request)
+        Some(denial) => {
+            let request = AccessRequest::from_request(info, query);
+            constrained::grant(state, requester, requested, &request)
                 .await?
-                .ok_or(refusal)?
+                .ok_or(denial)?
         }
     };
     add_implied_groups(&mut granted.user);
@@ -57,7 +57,7 @@ pub(crate) async fn impersonated(
     Ok(Some(granted))
 }
 
-fn wanted_user(headers: &HeaderMap) -> UserInfo {
+fn requested_user(headers: &HeaderMap) -> UserInfo {
     let text = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
     let mut user = UserInfo {
         username: headers.get("impersonate-user").map(text).unwrap_or_default(),
@@ -78,36 +78,43 @@ fn wanted_user(headers: &HeaderMap) -> UserInfo {
 }
 
 /// One question for each part of an identity. Users, groups and service accounts are resources of `api_group`.
-fn questions(wanted: &UserInfo, verb: &str, api_group: &str) -> Vec<Question> {
-    let mut all = vec![match service_account(&wanted.username) {
+fn access_requests(requested: &UserInfo, verb: &str, api_group: &str) -> Vec<AccessRequest> {
+    let mut all = vec![match service_account(&requested.username) {
         Some((namespace, name)) => {
-            Question::resource(verb, api_group, "serviceaccounts", "", namespace, name)
+            AccessRequest::resource(verb, api_group, "serviceaccounts", "", namespace, name)
         }
-        None => Question::resource(verb, api_group, "users", "", "", &wanted.username),
+        None => AccessRequest::resource(verb, api_group, "users", "", "", &requested.username),
     }];
-    for group in &wanted.groups {
-        all.push(Question::resource(verb, api_group, "groups", "", "", group));
+    for group in &requested.groups {
+        all.push(AccessRequest::resource(verb, api_group, "groups", "", "", group));
     }
-    if !wanted.uid.is_empty() {
-        all.push(Question::resource(verb, GROUP, "uids", "", "", &wanted.uid));
+    if !requested.uid.is_empty() {
+        all.push(AccessRequest::resource(
+            verb,
+            GROUP,
+            "uids",
+            "",
+            "",
+            &requested.uid,
+        ));
     }
-    for (key, values) in &wanted.extra {
+    for (key, values) in &requested.extra {
         for value in values {
-            all.push(Question::resource(verb, GROUP, "userextras", key, "", value));
+            all.push(AccessRequest::resource(verb, GROUP, "userextras", key, "", value));
         }
     }
     all
 }
 
 /// The error for the first question that isn't allowed.
-async fn refusal(
+async fn denial(
     state: &State,
     user: &UserInfo,
-    questions: &[Question],
+    access_requests: &[AccessRequest],
 ) -> Result<Option<ApiError>, ApiError> {
-    for question in questions {
-        if !allowed(state, user, question).await?.allowed {
-            return Ok(Some(forbidden(user, question, "")));
+    for access in access_requests {
+        if !allowed(state, user, access).await?.allowed {
+            return Ok(Some(forbidden(user, access, "")));
         }
     }
     Ok(None)

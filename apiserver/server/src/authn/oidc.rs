@@ -22,9 +22,9 @@ use support::tls::{ClientTls, Trust};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-const FETCH_WITHIN: Duration = Duration::from_secs(10);
-const FETCH_AGAIN: Duration = Duration::from_secs(10);
-const LARGEST_ANSWER: usize = 1 << 20;
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(10);
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
 /// Never a symmetric one: the key that checks would sign.
 const ALGORITHMS: [Algorithm; 9] = [
     Algorithm::RS256,
@@ -77,11 +77,11 @@ struct Keys {
 impl Oidc {
     pub(crate) fn new(config: &OidcConfig, env: &Env) -> anyhow::Result<Self> {
         anyhow::ensure!(!config.client_id.is_empty(), "an OIDC issuer needs a client id");
-        Self::of(
+        Self::build(
             &config.issuer,
             None,
             &config.ca_pem,
-            Claims::of_flags(config),
+            Claims::from_flags(config),
             env,
         )
     }
@@ -89,15 +89,15 @@ impl Oidc {
     /// An issuer of an `AuthenticationConfiguration`.
     pub(super) fn read(jwt: &Jwt, env: &Env) -> anyhow::Result<Self> {
         let issuer = &jwt.issuer;
-        let authority = match issuer.certificate_authority.as_str() {
+        let ca_pem = match issuer.certificate_authority.as_str() {
             "" => Trust::System.read()?.unwrap_or_default(),
             given => given.to_owned(),
         };
         let discovery = Some(issuer.discovery_url.as_str()).filter(|address| !address.is_empty());
-        Self::of(&issuer.url, discovery, &authority, Claims::read(jwt)?, env)
+        Self::build(&issuer.url, discovery, &ca_pem, Claims::read(jwt)?, env)
     }
 
-    fn of(
+    fn build(
         issuer: &str,
         discovery: Option<&str>,
         ca_pem: &str,
@@ -168,7 +168,7 @@ impl Oidc {
                 .cloned()
         };
         if find(&keys.set).is_none() {
-            let recently = keys.fetched.is_some_and(|at| at.elapsed() < FETCH_AGAIN);
+            let recently = keys.fetched.is_some_and(|at| at.elapsed() < MIN_FETCH_INTERVAL);
             anyhow::ensure!(!recently, "the issuer has no such key");
             keys.fetched = Some(Instant::now());
             keys.set = Some(self.fetch_keys().await.context("keys of the OIDC issuer")?);
@@ -208,12 +208,14 @@ impl Oidc {
             let request = http::Request::get(path).header(http::header::HOST, authority);
             let response = sender.send_request(request.body(Empty::<Bytes>::new())?).await?;
             anyhow::ensure!(response.status().is_success(), "{}", response.status());
-            let body = Limited::new(response.into_body(), LARGEST_ANSWER).collect().await;
+            let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES)
+                .collect()
+                .await;
             let body = body.map_err(|error| anyhow::anyhow!("{error}"))?;
             Ok::<Bytes, anyhow::Error>(body.to_bytes())
         };
-        let answer = tokio::time::timeout(FETCH_WITHIN, fetching).await;
-        answer
+        let fetched_body = tokio::time::timeout(FETCH_TIMEOUT, fetching).await;
+        fetched_body
             .context("no answer in time")?
             .with_context(|| format!("GET {url}"))
     }

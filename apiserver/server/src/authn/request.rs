@@ -85,7 +85,7 @@ pub(crate) async fn authenticate_token(
     if let Some(user) = static_user(state, token) {
         return Ok(Some((user, audiences.to_vec())));
     }
-    if bootstrap_token::looks_like_one(token)
+    if bootstrap_token::is_bootstrap_token(token)
         && let Some(user) = bootstrap_token::authenticate(state, token).await?
     {
         return Ok(Some((user, audiences.to_vec())));

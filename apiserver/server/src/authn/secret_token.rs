@@ -31,8 +31,8 @@ pub(super) async fn authenticate(
         is_same && tree::label(secret, INVALID_SINCE).is_none()
     };
     let same_account = |account: &Value| tree::uid(account) == claims.account_uid;
-    let good = holds(state, "secrets", namespace, &claims.secret, same_token).await?
-        && holds(state, "serviceaccounts", namespace, account, same_account).await?;
+    let good = exists_and_passes(state, "secrets", namespace, &claims.secret, same_token).await?
+        && exists_and_passes(state, "serviceaccounts", namespace, account, same_account).await?;
     Ok(good.then(|| UserInfo {
         username: claims.sub.clone(),
         uid: claims.account_uid.clone(),
@@ -45,7 +45,7 @@ pub(super) async fn authenticate(
 }
 
 /// Whether an object exists, isn't being deleted, and passes the check. If the cache denies this, the store is asked.
-async fn holds(
+async fn exists_and_passes(
     state: &State,
     resource: &str,
     namespace: &str,

@@ -92,7 +92,7 @@ struct PublicKey {
 
 impl PublicKey {
     /// Of an uncompressed point: 0x04, x, y.
-    fn of(point: &[u8]) -> Result<Self, TokenError> {
+    fn from_point(point: &[u8]) -> Result<Self, TokenError> {
         let (Some(x), Some(y), 65) = (point.get(1..33), point.get(33..65), point.len()) else {
             return Err(TokenError::BadKey);
         };
@@ -113,7 +113,7 @@ impl TokenKeys {
             EncodingKey::from_ec_pem(config.signing_key_pem.as_bytes()).map_err(|_| TokenError::BadKey)?;
         Ok(Self {
             signing,
-            keys: vec![PublicKey::of(pair.public_key_raw())?],
+            keys: vec![PublicKey::from_point(pair.public_key_raw())?],
             issuer: config.issuer.clone(),
         })
     }
@@ -123,7 +123,7 @@ impl TokenKeys {
         for block in pem::parse_many(public_keys_pem).map_err(|_| TokenError::BadKey)? {
             let (_, key) =
                 SubjectPublicKeyInfo::from_der(block.contents()).map_err(|_| TokenError::BadKey)?;
-            let key = PublicKey::of(&key.subject_public_key.data)?;
+            let key = PublicKey::from_point(&key.subject_public_key.data)?;
             if self.keys.iter().all(|known| known.id != key.id) {
                 self.keys.push(key);
             }

@@ -3,7 +3,7 @@
 //! Follows `apiserver/plugin/pkg/authenticator/token/webhook` (Kubernetes 1.36).
 
 use crate::user::UserInfo;
-use crate::webhook::{Memory, ReviewServer};
+use crate::webhook::{ResponseCache, ReviewServer};
 use anyhow::ensure;
 use apiserver_core::tree;
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use support::Env;
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Upstream's `--authentication-token-webhook-*`.
 #[derive(Debug, Clone)]
@@ -29,7 +29,7 @@ pub(crate) struct TokenWebhook {
     server: ReviewServer,
     api_version: String,
     cache_ttl: Duration,
-    memory: Memory<Option<(UserInfo, Vec<String>)>>,
+    cache: ResponseCache<Option<(UserInfo, Vec<String>)>>,
 }
 
 impl TokenWebhook {
@@ -43,7 +43,7 @@ impl TokenWebhook {
             server: ReviewServer::read(&config.config_file, env)?,
             api_version: format!("authentication.k8s.io/{version}"),
             cache_ttl: config.cache_ttl,
-            memory: Memory::default(),
+            cache: ResponseCache::default(),
         })
     }
 
@@ -57,11 +57,11 @@ impl TokenWebhook {
     ) -> Option<(UserInfo, Vec<String>)> {
         let review = json!({"kind": "TokenReview", "apiVersion": self.api_version, "metadata": {},
             "spec": {"token": token, "audiences": audiences}});
-        let asking = async {
-            let answer = self.server.ask(&review, ANSWER_WITHIN).await?;
-            Ok::<_, String>((owner(&answer, audiences, own)?, self.cache_ttl))
+        let call = async {
+            let response = self.server.post(&review, RESPONSE_TIMEOUT).await?;
+            Ok::<_, String>((owner(&response, audiences, own)?, self.cache_ttl))
         };
-        match self.memory.answer(&review, asking).await {
+        match self.cache.get_or_call(&review, call).await {
             Ok(found) => found,
             Err(error) => {
                 tracing::warn!(%error, "the token webhook failed");
@@ -72,8 +72,12 @@ impl TokenWebhook {
 }
 
 /// The user that the answer names. Without audiences in the answer, the token is valid for this API only.
-fn owner(answer: &Value, audiences: &[String], own: &str) -> Result<Option<(UserInfo, Vec<String>)>, String> {
-    let status = tree::at(answer, &["status"]).ok_or("the answer has no status")?;
+fn owner(
+    response: &Value,
+    audiences: &[String],
+    own: &str,
+) -> Result<Option<(UserInfo, Vec<String>)>, String> {
+    let status = tree::at(response, &["status"]).ok_or("the answer has no status")?;
     if !tree::flag(status, &["authenticated"]) {
         return match tree::text(status, &["error"]) {
             "" => Ok(None),

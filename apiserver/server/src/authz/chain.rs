@@ -3,12 +3,12 @@
 //! Expressions of policies ask too, and they can't wait for a webhook. [`Authorizers::decide`] therefore works with the
 //! answers that are known and names the webhook whose answer is missing. The caller asks it, and decides again.
 
-use super::{Answer, Authorizer, Question, WebhookAuthorizer};
+use super::{AccessDecision, AccessRequest, Authorizer, WebhookAuthorizer};
 use crate::user::UserInfo;
 use apiserver_core::authorization::{Attributes, Decision};
 
 /// Upstream's `--authorization-mode` and the types of an `AuthorizationConfiguration`.
-pub(super) enum Link {
+pub(super) enum ChainEntry {
     Node,
     Rbac,
     AlwaysAllow,
@@ -17,32 +17,34 @@ pub(super) enum Link {
 }
 
 pub(crate) struct Authorizers {
-    links: Vec<Link>,
+    entries: Vec<ChainEntry>,
 }
 
 impl Default for Authorizers {
     fn default() -> Self {
-        Self::new(vec![Link::Node, Link::Rbac])
+        Self::new(vec![ChainEntry::Node, ChainEntry::Rbac])
     }
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct WebhookAnswer {
+pub(crate) struct WebhookDecision {
     pub decision: Decision,
     /// Why it couldn't be asked; else empty.
     pub error: String,
 }
 
 impl Authorizers {
-    pub(super) fn new(links: Vec<Link>) -> Self {
-        Self { links }
+    pub(super) fn new(entries: Vec<ChainEntry>) -> Self {
+        Self { entries }
     }
 
     pub(crate) fn has_webhook(&self) -> bool {
-        self.links.iter().any(|link| matches!(link, Link::Webhook(_)))
+        self.entries
+            .iter()
+            .any(|entry| matches!(entry, ChainEntry::Webhook(_)))
     }
 
-    /// `answers`: those of the webhooks that were asked, in order.
+    /// `webhook_results`: those of the webhooks that were asked, in order.
     ///
     /// # Errors
     /// The webhook whose answer is needed next.
@@ -50,22 +52,22 @@ impl Authorizers {
         &self,
         rules: &Authorizer,
         attributes: &Attributes<'_>,
-        answers: &[WebhookAnswer],
-    ) -> Result<Answer, &WebhookAuthorizer> {
-        let mut answers = answers.iter();
+        webhook_results: &[WebhookDecision],
+    ) -> Result<AccessDecision, &WebhookAuthorizer> {
+        let mut webhook_results = webhook_results.iter();
         let (mut reasons, mut errors) = (Vec::new(), Vec::new());
-        for link in &self.links {
-            let decision = match link {
-                Link::Node => rules.by_node(attributes),
-                Link::Rbac => rules.by_rbac(attributes),
-                Link::AlwaysAllow => Decision::Allow(String::new()),
-                Link::AlwaysDeny => Decision::NoOpinion("Everything is forbidden.".to_owned()),
-                Link::Webhook(webhook) => {
-                    let answer = answers.next().ok_or(webhook.as_ref())?;
-                    if !answer.error.is_empty() {
-                        errors.push(answer.error.clone());
+        for entry in &self.entries {
+            let decision = match entry {
+                ChainEntry::Node => rules.by_node(attributes),
+                ChainEntry::Rbac => rules.by_rbac(attributes),
+                ChainEntry::AlwaysAllow => Decision::Allow(String::new()),
+                ChainEntry::AlwaysDeny => Decision::NoOpinion("Everything is forbidden.".to_owned()),
+                ChainEntry::Webhook(webhook) => {
+                    let result = webhook_results.next().ok_or(webhook.as_ref())?;
+                    if !result.error.is_empty() {
+                        errors.push(result.error.clone());
                     }
-                    answer.decision.clone()
+                    result.decision.clone()
                 }
             };
             let (allowed, reason) = match decision {
@@ -76,7 +78,7 @@ impl Authorizers {
                     continue;
                 }
             };
-            return Ok(Answer {
+            return Ok(AccessDecision {
                 allowed,
                 denied: !allowed,
                 reason,
@@ -84,21 +86,26 @@ impl Authorizers {
             });
         }
         reasons.retain(|reason| !reason.is_empty());
-        Ok(Answer {
+        Ok(AccessDecision {
             reason: reasons.join(", "),
             error: errors.join(", "),
-            ..Answer::default()
+            ..AccessDecision::default()
         })
     }
 
     /// Decides, and waits for webhooks where that needs them.
-    pub(crate) async fn answer(&self, rules: &Authorizer, user: &UserInfo, question: &Question) -> Answer {
-        let attributes = question.attributes(user);
-        let mut answers = Vec::new();
+    pub(crate) async fn authorize(
+        &self,
+        rules: &Authorizer,
+        user: &UserInfo,
+        access: &AccessRequest,
+    ) -> AccessDecision {
+        let attributes = access.attributes(user);
+        let mut webhook_results = Vec::new();
         loop {
-            match self.decide(rules, &attributes, &answers) {
-                Ok(answer) => return answer,
-                Err(webhook) => answers.push(webhook.ask(user, question).await),
+            match self.decide(rules, &attributes, &webhook_results) {
+                Ok(result) => return result,
+                Err(webhook) => webhook_results.push(webhook.authorize(user, access).await),
             }
         }
     }

@@ -4,7 +4,7 @@
 //!
 //! Follows `apis/apiserver/validation` of `k8s.io/apiserver` 1.36.
 
-use super::{AuthorizationWebhookConfig, Authorizers, Link, WebhookAuthorizer};
+use super::{AuthorizationWebhookConfig, Authorizers, ChainEntry, WebhookAuthorizer};
 use anyhow::{Context as _, ensure};
 use serde::Deserialize;
 use std::collections::BTreeSet;
@@ -128,9 +128,11 @@ impl AuthorizerConfig {
                 "authorizers[{i}].name: duplicate value {name:?}"
             );
             if kind == "Webhook" {
-                let place = || format!("authorizers[{i}].webhook");
+                let field_path = || format!("authorizers[{i}].webhook");
                 let webhook = webhook.context("Required value when type is Webhook");
-                return webhook.and_then(|webhook| webhook.read(name)).with_context(place);
+                return webhook
+                    .and_then(|webhook| webhook.read(name))
+                    .with_context(field_path);
             }
             ensure!(
                 webhook.is_none(),
@@ -200,22 +202,22 @@ fn duration(field: &str, text: &str) -> anyhow::Result<Duration> {
 }
 
 impl Authorizers {
-    pub(crate) fn of(configs: &[AuthorizerConfig], env: &Env) -> anyhow::Result<Self> {
+    pub(crate) fn from_configs(configs: &[AuthorizerConfig], env: &Env) -> anyhow::Result<Self> {
         ensure!(!configs.is_empty(), "at least one authorizer is needed");
-        let links = configs.iter().map(|config| {
+        let entries = configs.iter().map(|config| {
             Ok(match config {
-                AuthorizerConfig::Node => Link::Node,
-                AuthorizerConfig::Rbac => Link::Rbac,
-                AuthorizerConfig::AlwaysAllow => Link::AlwaysAllow,
-                AuthorizerConfig::AlwaysDeny => Link::AlwaysDeny,
+                AuthorizerConfig::Node => ChainEntry::Node,
+                AuthorizerConfig::Rbac => ChainEntry::Rbac,
+                AuthorizerConfig::AlwaysAllow => ChainEntry::AlwaysAllow,
+                AuthorizerConfig::AlwaysDeny => ChainEntry::AlwaysDeny,
                 AuthorizerConfig::Webhook(config) => {
                     let webhook = WebhookAuthorizer::new(config, env)
                         .with_context(|| format!("authorizer {:?}", config.name))?;
-                    Link::Webhook(Box::new(webhook))
+                    ChainEntry::Webhook(Box::new(webhook))
                 }
             })
         });
-        Ok(Self::new(links.collect::<anyhow::Result<_>>()?))
+        Ok(Self::new(entries.collect::<anyhow::Result<_>>()?))
     }
 }
 
@@ -260,7 +262,7 @@ authorizers:
     }
 
     #[test]
-    fn wrong_configurations_are_refused() {
+    fn wrong_configurations_are_rejected() {
         for (from, to, why) in [
             ("timeout: 3s", "timeout: 3m", "authorizers[1].webhook"),
             (

@@ -16,7 +16,7 @@ use tokio_util::task::TaskTracker;
 
 const RBAC: &str = "rbac.authorization.k8s.io";
 /// Everything that decisions are made of: group, resource.
-const FOLLOWED: [(&str, &str); 8] = [
+const INDEXED: [(&str, &str); 8] = [
     (RBAC, "clusterroles"),
     (RBAC, "clusterrolebindings"),
     (RBAC, "roles"),
@@ -27,7 +27,7 @@ const FOLLOWED: [(&str, &str); 8] = [
     ("resource.k8s.io", "resourceslices"),
 ];
 /// How long a question waits at start-up.
-const READY_WITHIN: Duration = Duration::from_secs(15);
+const READY_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(crate) struct Authorizer {
     rbac: RwLock<RbacIndex>,
@@ -58,12 +58,12 @@ impl Authorizer {
 
     /// Waits until all rules are known.
     pub(super) async fn ready(&self) -> Result<(), ApiError> {
-        if *self.filled.borrow() >= FOLLOWED.len() {
+        if *self.filled.borrow() >= INDEXED.len() {
             return Ok(());
         }
         let mut filled = self.filled.subscribe();
-        let all = filled.wait_for(|filled| *filled >= FOLLOWED.len());
-        match tokio::time::timeout(READY_WITHIN, all).await {
+        let all = filled.wait_for(|filled| *filled >= INDEXED.len());
+        match tokio::time::timeout(READY_TIMEOUT, all).await {
             Ok(Ok(_)) => Ok(()),
             _ => Err(ApiError::service_unavailable(
                 "the rules of authorization are not loaded yet",
@@ -81,8 +81,8 @@ impl Authorizer {
     }
 
     /// Looks at the roles and bindings as they are now.
-    pub(crate) fn with_rbac<T>(&self, look: impl FnOnce(&RbacIndex) -> T) -> T {
-        look(&self.rbac.read().unwrap_or_else(PoisonError::into_inner))
+    pub(crate) fn with_rbac<T>(&self, read_index: impl FnOnce(&RbacIndex) -> T) -> T {
+        read_index(&self.rbac.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     pub(crate) fn rules_for(&self, user: Subject<'_>, namespace: &str) -> Vec<Rule> {
@@ -129,15 +129,15 @@ impl Authorizer {
 }
 
 /// Starts following; ends with `cancel`.
-pub(crate) fn follow_all(state: &Arc<State>, tasks: &TaskTracker, cancel: &CancellationToken) {
-    for (group, resource) in FOLLOWED {
+pub(crate) fn start_indexers(state: &Arc<State>, tasks: &TaskTracker, cancel: &CancellationToken) {
+    for (group, resource) in INDEXED {
         let (state, cancel) = (Arc::clone(state), cancel.clone());
         tasks.spawn(async move {
             let progress = Mutex::default();
             tokio::select! {
                 biased;
                 () = cancel.cancelled() => {}
-                () = panics::supervise("authorizer", || follow(&state, group, resource, &progress)) => {}
+                () = panics::supervise("authorizer", || sync_index(&state, group, resource, &progress)) => {}
             }
         });
     }
@@ -150,7 +150,7 @@ struct Progress {
     counted: bool,
 }
 
-async fn follow(state: &State, group: &str, resource: &str, progress: &Mutex<Progress>) {
+async fn sync_index(state: &State, group: &str, resource: &str, progress: &Mutex<Progress>) {
     let mut progress = progress.lock().await;
     let Progress { known, counted } = &mut *progress;
     loop {

@@ -2,9 +2,9 @@
 //!
 //! Follows `apiserver/plugin/pkg/authorizer/webhook` (Kubernetes 1.36).
 
-use super::{Question, WebhookAnswer};
+use super::{AccessRequest, WebhookDecision};
 use crate::user::UserInfo;
-use crate::webhook::{Memory, ReviewServer};
+use crate::webhook::{ResponseCache, ReviewServer};
 use anyhow::ensure;
 use apiserver_cel::{Env as Expressions, Program, Run, Type, Value as CelValue};
 use apiserver_core::authorization::Decision;
@@ -43,7 +43,7 @@ pub(crate) struct WebhookAuthorizer {
     timeout: Duration,
     denies_on_failure: bool,
     conditions: Vec<Program>,
-    memory: Memory<Decision>,
+    cache: ResponseCache<Decision>,
 }
 
 impl WebhookAuthorizer {
@@ -67,16 +67,16 @@ impl WebhookAuthorizer {
             timeout: config.timeout,
             denies_on_failure: config.denies_on_failure,
             conditions: conditions.collect::<anyhow::Result<_>>()?,
-            memory: Memory::default(),
+            cache: ResponseCache::default(),
         })
     }
 
-    pub(crate) async fn ask(&self, user: &UserInfo, question: &Question) -> WebhookAnswer {
-        let mut spec = spec(user, question);
-        match self.concerns(&spec) {
+    pub(crate) async fn authorize(&self, user: &UserInfo, access: &AccessRequest) -> WebhookDecision {
+        let mut spec = spec(user, access);
+        match self.matches_conditions(&spec) {
             Ok(true) => {}
             Ok(false) => {
-                return WebhookAnswer {
+                return WebhookDecision {
                     decision: Decision::NoOpinion(String::new()),
                     error: String::new(),
                 };
@@ -90,18 +90,18 @@ impl WebhookAuthorizer {
         }
         let review = json!({"kind": "SubjectAccessReview", "metadata": {}, "spec": spec,
             "apiVersion": format!("authorization.k8s.io/{}", self.version)});
-        let asking = async {
-            let answer = self.server.ask(&review, self.timeout).await?;
-            let decision = decision(&answer)?;
-            let good_for = if decision.allowed() {
+        let call = async {
+            let response = self.server.post(&review, self.timeout).await?;
+            let decision = decision(&response)?;
+            let ttl = if decision.allowed() {
                 self.authorized_ttl
             } else {
                 self.unauthorized_ttl
             };
-            Ok::<_, String>((decision, good_for))
+            Ok::<_, String>((decision, ttl))
         };
-        match self.memory.answer(&review, asking).await {
-            Ok(decision) => WebhookAnswer {
+        match self.cache.get_or_call(&review, call).await {
+            Ok(decision) => WebhookDecision {
                 decision,
                 error: String::new(),
             },
@@ -110,7 +110,7 @@ impl WebhookAuthorizer {
     }
 
     /// Whether all conditions are true. A false one outweighs the failure of another.
-    fn concerns(&self, spec: &Value) -> Result<bool, String> {
+    fn matches_conditions(&self, spec: &Value) -> Result<bool, String> {
         let mut run = Run::new();
         run.set("request", CelValue::json(spec));
         let mut failed = None;
@@ -124,14 +124,14 @@ impl WebhookAuthorizer {
         failed.map_or(Ok(true), Err)
     }
 
-    fn failed(&self, error: String) -> WebhookAnswer {
+    fn failed(&self, error: String) -> WebhookDecision {
         tracing::warn!(authorizer = %self.name, %error, "an authorization webhook failed");
         let decision = if self.denies_on_failure {
             Decision::Deny
         } else {
             Decision::NoOpinion
         };
-        WebhookAnswer {
+        WebhookDecision {
             decision: decision(String::new()),
             error: format!("authorizer {:?} couldn't be asked", self.name),
         }
@@ -139,7 +139,7 @@ impl WebhookAuthorizer {
 }
 
 /// The `spec` of the review.
-fn spec(user: &UserInfo, question: &Question) -> Value {
+fn spec(user: &UserInfo, access: &AccessRequest) -> Value {
     let mut spec = json!({"user": user.username, "groups": user.groups});
     if !user.uid.is_empty() {
         spec["uid"] = json!(user.uid);
@@ -147,27 +147,27 @@ fn spec(user: &UserInfo, question: &Question) -> Value {
     if !user.extra.is_empty() {
         spec["extra"] = json!(user.extra);
     }
-    if !question.path.is_empty() {
-        spec["nonResourceAttributes"] = json!({"path": question.path, "verb": question.verb});
+    if !access.path.is_empty() {
+        spec["nonResourceAttributes"] = json!({"path": access.path, "verb": access.verb});
         return spec;
     }
     let mut attributes = json!({});
     for (field, text) in [
-        ("namespace", &question.namespace),
-        ("verb", &question.verb),
-        ("group", &question.group),
-        ("version", &question.version),
-        ("resource", &question.resource),
-        ("subresource", &question.subresource),
-        ("name", &question.name),
+        ("namespace", &access.namespace),
+        ("verb", &access.verb),
+        ("group", &access.group),
+        ("version", &access.version),
+        ("resource", &access.resource),
+        ("subresource", &access.subresource),
+        ("name", &access.name),
     ] {
         if !text.is_empty() {
             attributes[field] = json!(text);
         }
     }
     for (field, requirements) in [
-        ("fieldSelector", &question.field_selector),
-        ("labelSelector", &question.label_selector),
+        ("fieldSelector", &access.field_selector),
+        ("labelSelector", &access.label_selector),
     ] {
         if !requirements.is_empty() {
             attributes[field] = json!({"requirements": requirements});
@@ -177,8 +177,8 @@ fn spec(user: &UserInfo, question: &Question) -> Value {
     spec
 }
 
-fn decision(answer: &Value) -> Result<Decision, String> {
-    let status = tree::at(answer, &["status"]).ok_or("the answer has no status")?;
+fn decision(response: &Value) -> Result<Decision, String> {
+    let status = tree::at(response, &["status"]).ok_or("the answer has no status")?;
     let reason = tree::text(status, &["reason"]).to_owned();
     match (tree::flag(status, &["allowed"]), tree::flag(status, &["denied"])) {
         (true, true) => Err("webhook subject access review returned both allow and deny response".to_owned()),
@@ -190,7 +190,7 @@ fn decision(answer: &Value) -> Result<Decision, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Question, UserInfo, decision, spec};
+    use super::{AccessRequest, UserInfo, decision, spec};
     use apiserver_core::RequestInfo;
     use apiserver_core::authorization::Decision;
     use serde_json::json;
@@ -205,7 +205,7 @@ mod tests {
         let query = "fieldSelector=spec.nodeName%3Dn1&labelSelector=a%20in%20(b),!c";
         let info = RequestInfo::read("GET", "/api/v1/namespaces/n/pods", query).expect("a request");
         assert_eq!(
-            spec(&ann, &Question::of_request(&info, query)),
+            spec(&ann, &AccessRequest::from_request(&info, query)),
             json!({"user": "ann", "groups": ["people"], "resourceAttributes": {"namespace": "n", "verb": "list", "version": "v1",
                 "resource": "pods",
                 "fieldSelector": {"requirements": [{"key": "spec.nodeName", "operator": "In", "values": ["n1"]}]},
@@ -214,7 +214,7 @@ mod tests {
         );
         let info = RequestInfo::read("GET", "/version", "").expect("a request");
         assert_eq!(
-            spec(&ann, &Question::of_request(&info, ""))["nonResourceAttributes"],
+            spec(&ann, &AccessRequest::from_request(&info, ""))["nonResourceAttributes"],
             json!({"path": "/version", "verb": "get"})
         );
     }

@@ -12,10 +12,10 @@ pub(crate) type FieldsOf = Arc<dyn Fn(&Value) -> BTreeMap<String, String> + Send
 
 /// How the stored objects of one resource are read.
 #[derive(Clone)]
-pub(crate) struct Reading {
+pub(crate) struct Decoding {
     pub fields: FieldsOf,
     /// For a custom resource: converts objects to their current form.
-    pub definition: Option<Arc<Definition>>,
+    pub crd: Option<Arc<Definition>>,
 }
 
 #[derive(Debug)]
@@ -38,11 +38,11 @@ impl Entry {
         key: String,
         stored: &[u8],
         revision: i64,
-        reading: &Reading,
+        decoding: &Decoding,
     ) -> Result<Self, Defect> {
         let mut value = read_object(stored)?;
-        let completed = match &reading.definition {
-            Some(definition) if definition.complete(&mut value) => Some(ordered_bytes(&value)),
+        let completed = match &decoding.crd {
+            Some(crd) if crd.complete(&mut value) => Some(ordered_bytes(&value)),
             _ => None,
         };
         let stored = completed.as_deref().unwrap_or(stored);
@@ -66,7 +66,7 @@ impl Entry {
             namespace: text("namespace"),
             name: text("name"),
             labels,
-            fields: (reading.fields)(&value),
+            fields: (decoding.fields)(&value),
             revision,
             json: with_resource_version(stored, revision),
             decoded: OnceLock::new(),

@@ -14,7 +14,7 @@ pub(crate) enum Change {
 
 impl Change {
     /// The change for a watcher whose selector matches the object `before` or `after` it.
-    pub(crate) fn of(before: bool, after: bool) -> Option<Self> {
+    pub(crate) fn from_matches(before: bool, after: bool) -> Option<Self> {
         match (before, after) {
             (false, true) => Some(Self::Added),
             (true, true) => Some(Self::Modified),
@@ -60,7 +60,7 @@ impl Event {
     pub(crate) fn change_for(&self, filter: &Filter) -> Option<Change> {
         let before = self.previous.as_ref().is_some_and(|entry| filter.matches(entry));
         let after = self.current.as_ref().is_some_and(|entry| filter.matches(entry));
-        Change::of(before, after)
+        Change::from_matches(before, after)
     }
 
     /// The object shown with `change`: a deleted one in its last state, at the deletion's revision.

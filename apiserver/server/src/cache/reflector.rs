@@ -2,7 +2,7 @@
 
 use super::source::Source;
 use super::watch_cache::Update;
-use super::{Entry, Reading, WatchCache};
+use super::{Decoding, Entry, WatchCache};
 use crate::store::{Defect, StoreClient, StoreError, StoreEvent, StoreWatch, Stored, WatchMessage};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,15 +17,15 @@ const MIN_PAGE: i64 = 20;
 /// An idle cache asks this often how far its watch is, so that bookmarks move and clients never fall behind
 /// the compaction.
 const IDLE_PROGRESS: Duration = Duration::from_secs(30);
-const ASK_AGAIN: Duration = Duration::from_secs(1);
+const PROGRESS_RETRY: Duration = Duration::from_secs(1);
 /// If a store member doesn't answer a progress request for this long, another member is watched.
-const SILENCE: Duration = Duration::from_secs(4);
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Keeps `cache` filled until cancelled. `staleness` is told when it becomes stale, and when that ends.
 pub(super) async fn reflect(
     cache: Arc<WatchCache>,
     store: Arc<StoreClient>,
-    reading: Reading,
+    decoding: Decoding,
     env: Env,
     cancel: CancellationToken,
     staleness: impl Fn(bool),
@@ -38,10 +38,10 @@ pub(super) async fn reflect(
             env.random.clone(),
         );
         loop {
-            let error = match fill(&cache, &store, &reading, &source).await {
+            let error = match fill(&cache, &store, &decoding, &source).await {
                 Ok(()) => {
                     backoff.reset();
-                    follow(&cache, &store, &reading, &env, &source).await
+                    watch_store(&cache, &store, &decoding, &env, &source).await
                 }
                 Err(error) => error,
             };
@@ -53,7 +53,7 @@ pub(super) async fn reflect(
     tokio::select! {
         biased;
         () = cancel.cancelled() => {}
-        () = source.judge(&cache, store.contact(), staleness), if !env.sabotage.is(support::Bug::SilentWatches) => {}
+        () = source.track_staleness(&cache, store.connectivity(), staleness), if !env.sabotage.is(support::Bug::SilentWatches) => {}
         () = panics::supervise("watch cache", work) => {}
     }
     cache.close();
@@ -72,7 +72,7 @@ pub(crate) fn prefix_end(prefix: &str) -> Vec<u8> {
 async fn fill(
     cache: &WatchCache,
     store: &StoreClient,
-    reading: &Reading,
+    decoding: &Decoding,
     source: &Source,
 ) -> Result<(), StoreError> {
     let end = prefix_end(&cache.prefix);
@@ -81,13 +81,13 @@ async fn fill(
     let (mut objects, mut unreadable) = (BTreeMap::new(), BTreeMap::new());
     loop {
         let page = match store.list(&start, &end, limit, pinned).await {
-            Err(StoreError::Unavailable(_)) if limit > MIN_PAGE && !store.contact().is_lost() => {
+            Err(StoreError::Unavailable(_)) if limit > MIN_PAGE && !store.connectivity().is_lost() => {
                 limit = (limit / 10).max(MIN_PAGE);
                 continue;
             }
             page => page?,
         };
-        source.refills();
+        source.page_listed();
         if pinned == 0 {
             pinned = page.revision;
         }
@@ -99,7 +99,7 @@ async fn fill(
             let Some(key) = below(&cache.prefix, &stored.key) else {
                 continue;
             };
-            match decode(&key, stored, reading) {
+            match decode(&key, stored, decoding) {
                 Ok(entry) => {
                     objects.insert(key, entry);
                 }
@@ -117,10 +117,10 @@ async fn fill(
 }
 
 /// Follows the store until the history after the cache's revision is lost.
-async fn follow(
+async fn watch_store(
     cache: &WatchCache,
     store: &StoreClient,
-    reading: &Reading,
+    decoding: &Decoding,
     env: &Env,
     source: &Source,
 ) -> StoreError {
@@ -146,7 +146,7 @@ async fn follow(
                 // Known for good once it has been answered; until then asked at every watch.
                 let exact_progress = store.supports_progress().await;
                 let progress = exact_progress.then_some(&mut was_silent);
-                run(cache, store, watch, (reading, source), progress).await
+                run(cache, store, watch, (decoding, source), progress).await
             }
             Err(error) => error,
         };
@@ -154,11 +154,11 @@ async fn follow(
             return failure;
         }
         source.failed();
-        if cache.revision() > resumed_at || began.elapsed() >= SILENCE {
+        if cache.revision() > resumed_at || began.elapsed() >= PROGRESS_TIMEOUT {
             backoff.reset();
         }
         tracing::debug!(prefix = %cache.prefix, error = %failure, "store watch broke, resuming");
-        let mut losses = store.contact().losses();
+        let mut losses = store.connectivity().losses();
         // The pause ends early when the store is back.
         let _ = tokio::time::timeout(backoff.delay(), losses.changed()).await;
     }
@@ -169,30 +169,30 @@ async fn run(
     cache: &WatchCache,
     store: &StoreClient,
     mut watch: StoreWatch,
-    (reading, source): (&Reading, &Source),
+    (decoding, source): (&Decoding, &Source),
     was_silent: Option<&mut bool>,
 ) -> StoreError {
     let (exact_progress, mut never) = (was_silent.is_some(), false);
     let was_silent = was_silent.unwrap_or(&mut never);
     // When it was asked for progress that it hasn't answered.
-    let mut asked: Option<Instant> = None;
+    let mut requested_at: Option<Instant> = None;
     loop {
-        let silent_at = asked.map(|at| at + store.contact().patience(SILENCE));
+        let silent_at = requested_at.map(|at| at + store.connectivity().scaled_timeout(PROGRESS_TIMEOUT));
         let message = tokio::select! {
             biased;
             message = watch.next(store) => message,
             () = cache.progress_wanted.notified(), if exact_progress => {
                 watch.request_progress();
-                asked.get_or_insert_with(Instant::now);
+                requested_at.get_or_insert_with(Instant::now);
                 continue;
             }
             // etcd drops the requests of a watch that is catching up or is ahead of it, so they are repeated.
-            () = tokio::time::sleep(if asked.is_some() { ASK_AGAIN } else { IDLE_PROGRESS }), if exact_progress => {
+            () = tokio::time::sleep(if requested_at.is_some() { PROGRESS_RETRY } else { IDLE_PROGRESS }), if exact_progress => {
                 watch.request_progress();
-                asked.get_or_insert_with(Instant::now);
+                requested_at.get_or_insert_with(Instant::now);
                 continue;
             }
-            () = tokio::time::sleep_until(silent_at.unwrap_or_else(Instant::now)), if asked.is_some() => {
+            () = tokio::time::sleep_until(silent_at.unwrap_or_else(Instant::now)), if requested_at.is_some() => {
                 *was_silent = true;
                 watch.abandon(store).await;
                 return StoreError::Unavailable("the store doesn't say how far its watch is".to_owned());
@@ -209,29 +209,29 @@ async fn run(
             Ok(WatchMessage::Events { events, revision }) => {
                 let changes = events
                     .into_iter()
-                    .filter_map(|event| change(cache, event, reading))
+                    .filter_map(|event| change(cache, event, decoding))
                     .collect();
                 cache.apply(changes, revision);
             }
         }
-        (asked, *was_silent) = (None, false);
-        source.follows();
+        (requested_at, *was_silent) = (None, false);
+        source.progressed();
     }
 }
 
-fn change(cache: &WatchCache, event: StoreEvent, reading: &Reading) -> Option<(String, i64, Update)> {
+fn change(cache: &WatchCache, event: StoreEvent, decoding: &Decoding) -> Option<(String, i64, Update)> {
     match event {
         StoreEvent::Put { stored } => {
             let key = below(&cache.prefix, &stored.key)?;
-            let update = decode(&key, &stored, reading).map_or_else(Update::Unreadable, Update::Put);
+            let update = decode(&key, &stored, decoding).map_or_else(Update::Unreadable, Update::Put);
             Some((key, stored.mod_revision, update))
         }
         StoreEvent::Delete { key, revision } => Some((below(&cache.prefix, &key)?, revision, Update::Delete)),
     }
 }
 
-fn decode(key: &str, stored: &Stored, reading: &Reading) -> Result<Arc<Entry>, Defect> {
-    let decode = || Entry::decode(key.to_owned(), &stored.value, stored.mod_revision, reading);
+fn decode(key: &str, stored: &Stored, decoding: &Decoding) -> Result<Arc<Entry>, Defect> {
+    let decode = || Entry::decode(key.to_owned(), &stored.value, stored.mod_revision, decoding);
     let entry = panics::contain("watch cache", decode).unwrap_or(Err(Defect::Malformed));
     entry
         .map(Arc::new)

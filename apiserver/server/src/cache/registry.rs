@@ -1,7 +1,7 @@
 //! All watch caches of a server, each started at its first use.
 
 use super::reflector::reflect;
-use super::{CacheError, Reading, WatchCache};
+use super::{CacheError, Decoding, WatchCache};
 use crate::store::{StoreClient, StoreError};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,8 +12,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// How long a reader waits for a cache; upstream waits 3 s (cacher: blockTimeout) and longer for the first fill.
-const FRESH_WITHIN: Duration = Duration::from_secs(3);
-const READY_WITHIN: Duration = Duration::from_secs(15);
+const FRESH_TIMEOUT: Duration = Duration::from_secs(3);
+const READY_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(crate) struct Caches {
     store: Arc<StoreClient>,
@@ -27,7 +27,7 @@ pub(crate) struct Caches {
 
 struct Running {
     /// Identifies how its objects are read.
-    reading: String,
+    decoding: String,
     cache: Arc<WatchCache>,
     /// Ends its writer, and with it all watches.
     cancel: CancellationToken,
@@ -54,24 +54,24 @@ impl Caches {
         }
     }
 
-    /// The cache of the keys below `prefix`, perhaps not filled yet. `reading_id` names the way in which objects are read:
+    /// The cache of the keys below `prefix`, perhaps not filled yet. `decoding_id` names the way in which objects are read:
     /// with another one the cache starts over, and its watches end.
     pub(crate) fn cache(
         &self,
         prefix: &str,
-        reading_id: &str,
-        reading: impl FnOnce() -> Reading,
+        decoding_id: &str,
+        decoding: impl FnOnce() -> Decoding,
     ) -> Arc<WatchCache> {
         let mut caches = self.by_prefix.lock().unwrap_or_else(PoisonError::into_inner);
         match caches.get(prefix) {
-            Some(running) if running.reading == reading_id => return Arc::clone(&running.cache),
+            Some(running) if running.decoding == decoding_id => return Arc::clone(&running.cache),
             Some(running) => running.cancel.cancel(),
             None => {}
         }
         let cancel = self.cancel.child_token();
         let cache = Arc::new(WatchCache::new(prefix.to_owned()));
-        let reading = reading();
-        let counter = reading.definition.is_none().then(|| self.stale.clone());
+        let decoding = decoding();
+        let counter = decoding.crd.is_none().then(|| self.stale.clone());
         let count = move |is_stale: bool| {
             if let Some(counter) = &counter {
                 counter.send_modify(|count| *count = if is_stale { *count + 1 } else { *count - 1 });
@@ -80,13 +80,13 @@ impl Caches {
         self.tasks.spawn(reflect(
             Arc::clone(&cache),
             Arc::clone(&self.store),
-            reading,
+            decoding,
             self.env.clone(),
             cancel.clone(),
             count,
         ));
         let running = Running {
-            reading: reading_id.to_owned(),
+            decoding: decoding_id.to_owned(),
             cache: Arc::clone(&cache),
             cancel,
         };
@@ -126,7 +126,7 @@ impl Caches {
     /// Waits until `cache` holds something.
     pub(crate) async fn ready(&self, cache: &WatchCache) -> Result<(), CacheError> {
         match cache.revision() {
-            0 => cache.ready(READY_WITHIN).await,
+            0 => cache.ready(READY_TIMEOUT).await,
             _ => Ok(()),
         }
     }
@@ -155,16 +155,16 @@ impl Caches {
 
     /// Caches follow the store again a moment after it is back. Without the store, waiting is of no use.
     async fn await_recovery(&self, recovery: impl Future<Output = ()>) -> Result<(), CacheError> {
-        if self.store.contact().is_lost() {
+        if self.store.connectivity().is_lost() {
             return Err(CacheError::Stale);
         }
-        let recovery = tokio::time::timeout(self.patience(), recovery);
+        let recovery = tokio::time::timeout(self.wait_timeout(), recovery);
         recovery.await.map_err(|_| CacheError::Stale)
     }
 
     /// How long a reader waits for a cache that is behind.
-    pub(crate) fn patience(&self) -> Duration {
-        self.store.contact().patience(FRESH_WITHIN)
+    pub(crate) fn wait_timeout(&self) -> Duration {
+        self.store.connectivity().scaled_timeout(FRESH_TIMEOUT)
     }
 
     /// Waits until `cache` holds all that the store had acknowledged when this was called.
@@ -172,7 +172,7 @@ impl Caches {
         self.ready(cache).await?;
         if self.store.supports_progress().await {
             let revision = self.store.current_revision().await?;
-            return Ok(cache.wait_until(revision, self.patience()).await?);
+            return Ok(cache.wait_until(revision, self.wait_timeout()).await?);
         }
         // No exact progress (etcd before 3.5.13): the cache is complete when it holds the newest write of the
         // prefix and as many keys as the store, because every later change moves one of the two.
@@ -180,12 +180,12 @@ impl Caches {
         let mut waited = Duration::ZERO;
         loop {
             let (newest, count, _) = self.store.newest(cache.prefix.as_bytes(), &end).await?;
-            cache.wait_until(newest, self.patience()).await?;
+            cache.wait_until(newest, self.wait_timeout()).await?;
             if i64::try_from(cache.len()).is_ok_and(|cached| cached == count) {
                 return Ok(());
             }
             // A deletion is about to arrive, or a change came between the two reads.
-            if waited >= FRESH_WITHIN {
+            if waited >= FRESH_TIMEOUT {
                 return Err(CacheError::Behind {
                     wanted: newest,
                     current: cache.revision(),

@@ -4,7 +4,7 @@
 //! and history stay, so clients resume their watches afterwards without listing again.
 
 use super::WatchCache;
-use crate::store::Contact;
+use crate::store::Connectivity;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
@@ -16,7 +16,7 @@ impl Source {
         Self(watch::Sender::new(None))
     }
 
-    pub(super) fn follows(&self) {
+    pub(super) fn progressed(&self) {
         self.0.send_if_modified(|since| since.take().is_some());
     }
 
@@ -26,22 +26,27 @@ impl Source {
     }
 
     /// A page of a new list has arrived.
-    pub(super) fn refills(&self) {
+    pub(super) fn page_listed(&self) {
         self.0.send_replace(Some(Instant::now()));
     }
 
     /// Marks `cache` as stale and as current again, and tells `changed`. Runs until dropped.
-    pub(super) async fn judge(&self, cache: &WatchCache, contact: &Contact, changed: impl Fn(bool)) {
-        let (mut progress, mut losses) = (self.0.subscribe(), contact.losses());
+    pub(super) async fn track_staleness(
+        &self,
+        cache: &WatchCache,
+        connectivity: &Connectivity,
+        changed: impl Fn(bool),
+    ) {
+        let (mut progress, mut losses) = (self.0.subscribe(), connectivity.losses());
         loop {
             let deadline = progress
                 .borrow_and_update()
-                .map(|since| since + contact.time_to_loss());
+                .map(|since| since + connectivity.time_to_loss());
             let is_overdue = deadline.is_some_and(|at| cache.is_stale() || at <= Instant::now());
             // Before the first fill, there is nothing that could be out of date.
             let is_stale = (*losses.borrow_and_update() || is_overdue) && cache.revision() > 0;
             if is_stale != cache.is_stale() {
-                if is_stale && !contact.is_lost() {
+                if is_stale && !connectivity.is_lost() {
                     tracing::warn!(prefix = %cache.prefix, "failed to watch the store; ending the watches of clients");
                 }
                 cache.set_stale(is_stale);

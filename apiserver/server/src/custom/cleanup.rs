@@ -34,12 +34,12 @@ impl Cleanups {
         }
     }
 
-    pub(super) fn begin(&mut self, definition: &Arc<Definition>) {
-        if self.names.insert(definition.name().to_owned()) {
-            let (state, definition) = (Arc::clone(&self.state), Arc::clone(definition));
+    pub(super) fn begin(&mut self, crd: &Arc<Definition>) {
+        if self.names.insert(crd.name().to_owned()) {
+            let (state, crd) = (Arc::clone(&self.state), Arc::clone(crd));
             self.tasks.spawn(async move {
-                support::panics::supervise("CRD clean-up", || clean_up(&state, &definition)).await;
-                definition.name().to_owned()
+                support::panics::supervise("CRD clean-up", || clean_up(&state, &crd)).await;
+                crd.name().to_owned()
             });
         }
     }
@@ -58,19 +58,19 @@ impl Cleanups {
 }
 
 /// Deletes all objects of a definition, waits until they are gone, and removes its finalizer.
-async fn clean_up(state: &State, definition: &Arc<Definition>) {
+async fn clean_up(state: &State, crd: &Arc<Definition>) {
     let mut backoff = Backoff::new(RETRY, RETRY_MAX, state.env.random.fork());
-    let mut told = false;
+    let mut reported = false;
     loop {
-        let left = match definition.storage_resource() {
+        let left = match crd.storage_resource() {
             Some(resource) => delete_objects(state, &resource).await,
             None => Ok(0),
         };
         let done = match left {
-            Ok(0) => change(state, definition.name(), "", &|object, _| finish_deletion(object)).await,
-            Ok(_) if !told => {
-                told = true;
-                change(state, definition.name(), "status", &|object, now| {
+            Ok(0) => change(state, crd.name(), "", &|object, _| finish_deletion(object)).await,
+            Ok(_) if !reported => {
+                reported = true;
+                change(state, crd.name(), "status", &|object, now| {
                     let message = "CustomResource deletion is in progress";
                     let reason = "InstanceDeletionInProgress";
                     set_condition(object, "Terminating", "True", reason, message, now);
@@ -83,7 +83,7 @@ async fn clean_up(state: &State, definition: &Arc<Definition>) {
         };
         match done {
             Ok(()) => return,
-            Err(error) => tracing::debug!(name = definition.name(), %error, "clean-up of custom resources"),
+            Err(error) => tracing::debug!(name = crd.name(), %error, "clean-up of custom resources"),
         }
         tokio::time::sleep(backoff.delay()).await;
     }

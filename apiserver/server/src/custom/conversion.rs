@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use std::pin::Pin;
 use std::time::Duration;
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Objects of one question.
 const BATCH: usize = 500;
 
@@ -23,8 +23,8 @@ pub(crate) async fn to_version(
     resource: &Resource,
     wanted: &GroupVersionKind,
 ) -> Result<Vec<Value>, ApiError> {
-    let definition = resource.defined_by.as_ref().map(|version| &version.definition);
-    let Some(webhook) = definition.and_then(|definition| definition.conversion_webhook()) else {
+    let crd = resource.defined_by.as_ref().map(|version| &version.definition);
+    let Some(webhook) = crd.and_then(|crd| crd.conversion_webhook()) else {
         return Ok(objects);
     };
     let api_version = wanted.api_version();
@@ -33,7 +33,7 @@ pub(crate) async fn to_version(
         .collect();
     for batch in foreign.chunks(BATCH) {
         let originals: Vec<Value> = batch.iter().map(|index| objects[*index].take()).collect();
-        let converted = ask(state, webhook, originals, &api_version)
+        let converted = convert_batch(state, webhook, originals, &api_version)
             .await
             .map_err(|why| ApiError::internal(format!("conversion webhook for {wanted} failed: {why}")))?;
         for (index, object) in batch.iter().zip(converted) {
@@ -43,7 +43,7 @@ pub(crate) async fn to_version(
     Ok(objects)
 }
 
-async fn ask(
+async fn convert_batch(
     state: &State,
     webhook: &Value,
     originals: Vec<Value>,
@@ -53,8 +53,8 @@ async fn ask(
     let review = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "ConversionReview",
         "request": {"uid": uid, "desiredAPIVersion": api_version, "objects": originals}});
     let client = webhook.get("clientConfig").unwrap_or(&Value::Null);
-    let mut answer = call(state, client, &review).await?;
-    read(&mut answer, &uid, &originals, api_version)
+    let mut reply = call(state, client, &review).await?;
+    read(&mut reply, &uid, &originals, api_version)
 }
 
 /// The call's future has a type of its own here: to find a webhook's Service it reads objects, which may be converted.
@@ -63,12 +63,17 @@ fn call<'a>(
     client: &'a Value,
     review: &'a Value,
 ) -> Pin<Box<dyn Future<Output = Result<Value, String>> + Send + 'a>> {
-    Box::pin(crate::webhook::client::call(state, client, review, ANSWER_WITHIN))
+    Box::pin(crate::webhook::client::call(
+        state,
+        client,
+        review,
+        RESPONSE_TIMEOUT,
+    ))
 }
 
 /// The converted objects of an answer, with the metadata that a webhook may not change.
-fn read(answer: &mut Value, uid: &str, originals: &[Value], api_version: &str) -> Result<Vec<Value>, String> {
-    let response = answer.get_mut("response").map(Value::take).unwrap_or_default();
+fn read(reply: &mut Value, uid: &str, originals: &[Value], api_version: &str) -> Result<Vec<Value>, String> {
+    let response = reply.get_mut("response").map(Value::take).unwrap_or_default();
     if tree::text(&response, &["uid"]) != uid {
         return Err("expected the uid of the request in the response".to_owned());
     }
@@ -122,7 +127,7 @@ mod tests {
     use super::read;
     use serde_json::{Value, json};
 
-    fn answer(objects: Value) -> Value {
+    fn reply(objects: Value) -> Value {
         json!({"response": {"uid": "u", "result": {"status": "Success"}, "convertedObjects": objects}})
     }
 
@@ -132,7 +137,7 @@ mod tests {
             json!({"apiVersion": "a/v1", "kind": "Toy", "metadata": {"name": "t", "labels": {"a": "1"}}});
         let converted = json!({"apiVersion": "a/v2", "kind": "Toy", "metadata": {"name": "other", "labels": {"b": "2"}},
             "spec": {}});
-        let read = |objects: Value| read(&mut answer(objects), "u", std::slice::from_ref(&original), "a/v2");
+        let read = |objects: Value| read(&mut reply(objects), "u", std::slice::from_ref(&original), "a/v2");
         assert_eq!(
             read(json!([converted])),
             Ok(vec![

@@ -54,9 +54,9 @@ fn protocol(headers: &HeaderMap) -> Option<HeaderValue> {
 
 impl WebSocketUpgrade {
     /// Sends the lines of a streamed answer as messages, until it ends, the client leaves or is disconnected, or `cancel`.
-    pub(crate) fn send(self, answer: Response, peer: Peer, cancel: CancellationToken) -> Response {
-        if answer.status() != StatusCode::OK {
-            return answer;
+    pub(crate) fn send(self, streamed: Response, peer: Peer, cancel: CancellationToken) -> Response {
+        if streamed.status() != StatusCode::OK {
+            return streamed;
         }
         let mut response = Response::new(empty());
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
@@ -78,7 +78,7 @@ impl WebSocketUpgrade {
                 biased;
                 () = cancel.cancelled() => {}
                 () = peer.hang_up.cancelled() => {}
-                () = messages(socket, answer) => {}
+                () = messages(socket, streamed) => {}
             }
         });
         response
@@ -93,9 +93,9 @@ pub(crate) fn send_only() -> WebSocketConfig {
         .max_frame_size(limit)
 }
 
-async fn messages(socket: WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>, answer: Response) {
+async fn messages(socket: WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>, streamed: Response) {
     let (mut out, mut incoming) = socket.split();
-    let mut body = answer.into_body();
+    let mut body = streamed.into_body();
     loop {
         let frame = tokio::select! {
             frame = body.frame() => frame,

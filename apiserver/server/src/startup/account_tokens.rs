@@ -21,10 +21,10 @@ const ACCOUNT: &str = "kubernetes.io/service-account.name";
 const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
 
 /// Fills Secrets until the task is dropped.
-pub(crate) async fn follow(state: &State) {
+pub(crate) async fn sync_token_secrets(state: &State) {
     loop {
         if let (Some(mut secrets), Some(mut accounts)) = (
-            subscribe(state, "secrets", of_tokens()).await,
+            subscribe(state, "secrets", token_secrets()).await,
             subscribe(state, "serviceaccounts", Filter::default()).await,
         ) {
             for (_, event) in &secrets.initial {
@@ -51,7 +51,7 @@ pub(crate) async fn follow(state: &State) {
     }
 }
 
-fn of_tokens() -> Filter {
+fn token_secrets() -> Filter {
     Filter {
         fields: Some(Arc::new(|entry: &Entry| {
             entry.fields.get("type").is_some_and(|kind| kind == KIND)
@@ -84,7 +84,7 @@ async fn account_changed(state: &State, event: &Event) {
     };
     let filter = Filter {
         namespace: Some(account.namespace.clone()),
-        ..of_tokens()
+        ..token_secrets()
     };
     for entry in secrets.list(&filter).0 {
         let secret = entry.value();

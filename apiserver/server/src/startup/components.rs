@@ -142,7 +142,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn the_controllers_have_the_sum_of_the_rights_of_upstreams() {
+    fn the_controllers_have_the_sum_of_the_permissions_of_upstreams() {
         let rule = |verb: &str| json!({"verbs": [verb], "apiGroups": [""], "resources": ["pods"]});
         let role = |name: &str, verbs: &[&str]| {
             let rules: Vec<_> = verbs.iter().map(|verb| rule(verb)).collect();

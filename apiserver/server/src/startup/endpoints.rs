@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-const FOLDER: &str = "/registry/masterleases/";
+const PREFIX: &str = "/registry/masterleases/";
 const ALIVE_FOR: Duration = Duration::from_secs(15);
 /// The value of a replica's key, and that of releases which keep the front proxy's CA in a Secret.
 const VALUE: &[u8] = br#"{"version":2}"#;
@@ -20,8 +20,8 @@ const EARLIER_VALUE: &[u8] = b"{}";
 
 /// Whether another live replica keeps the front proxy's CA in a Secret.
 pub(crate) async fn earlier_release_runs(state: &State) -> Result<bool, ApiError> {
-    let end = crate::cache::prefix_end(FOLDER);
-    let page = state.store.list(FOLDER.as_bytes(), &end, 0, 0).await;
+    let end = crate::cache::prefix_end(PREFIX);
+    let page = state.store.list(PREFIX.as_bytes(), &end, 0, 0).await;
     let replicas = page.map_err(|error| store_error(&error))?.items;
     let own = own_key(state).unwrap_or_default();
     Ok(replicas
@@ -66,22 +66,22 @@ fn own_key(state: &State) -> Option<String> {
         return None;
     }
     Some(format!(
-        "{FOLDER}{ip}|{}",
+        "{PREFIX}{ip}|{}",
         state.config.advertise_port.unwrap_or(6443)
     ))
 }
 
 async fn reconcile(state: &State) -> Result<(), ApiError> {
-    let end = crate::cache::prefix_end(FOLDER);
+    let end = crate::cache::prefix_end(PREFIX);
     let page = state
         .store
-        .list(FOLDER.as_bytes(), &end, 0, 0)
+        .list(PREFIX.as_bytes(), &end, 0, 0)
         .await
         .map_err(|error| store_error(&error))?;
     let mut by_port: BTreeMap<u16, Vec<String>> = BTreeMap::new();
     for stored in page.items {
         let key = String::from_utf8_lossy(&stored.key).into_owned();
-        if let Some((ip, port)) = key.strip_prefix(FOLDER).and_then(|name| name.split_once('|'))
+        if let Some((ip, port)) = key.strip_prefix(PREFIX).and_then(|name| name.split_once('|'))
             && let Ok(port) = port.parse()
         {
             by_port.entry(port).or_default().push(ip.to_owned());
@@ -130,17 +130,17 @@ async fn write(
     state: &State,
     group: &str,
     resource: &str,
-    wanted: Value,
+    desired: Value,
     fields: &[&str],
 ) -> Result<(), ApiError> {
     let resource = built_in(state, group, resource)?;
     let mut change = |current: Option<&Value>| {
         let object = match current {
-            None => wanted.clone(),
+            None => desired.clone(),
             Some(current) => {
                 let mut next = current.clone();
                 for field in fields {
-                    next[*field] = wanted[*field].clone();
+                    next[*field] = desired[*field].clone();
                 }
                 next
             }

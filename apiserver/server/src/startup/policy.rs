@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 const AUTOUPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 
-pub(super) async fn reconcile(state: &State, resource: &str, wanted: Vec<Value>) -> Result<(), ApiError> {
+pub(super) async fn reconcile(state: &State, resource: &str, desired: Vec<Value>) -> Result<(), ApiError> {
     let resource = built_in(state, "rbac.authorization.k8s.io", resource)?;
     let cache = state.cache_of(&resource);
     state
@@ -30,7 +30,7 @@ pub(super) async fn reconcile(state: &State, resource: &str, wanted: Vec<Value>)
         .map(|entry| ((entry.namespace.as_str(), entry.name.as_str()), entry))
         .collect();
     let mut missing = Vec::new();
-    for object in wanted {
+    for object in desired {
         let Some(entry) = present.get(&(tree::namespace(&object), tree::name(&object))) else {
             missing.push(object);
             continue;
@@ -56,14 +56,14 @@ pub(super) async fn reconcile(state: &State, resource: &str, wanted: Vec<Value>)
     create_all(state, &resource, missing).await
 }
 
-/// The current object with the missing parts of the `wanted` one. `None` if nothing is missing.
-fn completed(present: &Value, wanted: &Value) -> Option<Value> {
+/// The current object with the missing parts of the `desired` one. `None` if nothing is missing.
+fn completed(present: &Value, desired: &Value) -> Option<Value> {
     if tree::annotation(present, AUTOUPDATE) == Some("false") {
         return None;
     }
     let mut new = present.clone();
     for field in ["labels", "annotations"] {
-        for (key, value) in tree::strings(wanted, &["metadata", field]) {
+        for (key, value) in tree::strings(desired, &["metadata", field]) {
             if tree::text(present, &["metadata", field, key]) != value {
                 tree::set(&mut new, &["metadata", field, key], value);
             }
@@ -71,9 +71,9 @@ fn completed(present: &Value, wanted: &Value) -> Option<Value> {
     }
     let held = rules_of(present);
     let check = EscalationCheck::new(&held);
-    let lacking: Vec<Value> = tree::list(wanted, &["rules"])
+    let lacking: Vec<Value> = tree::list(desired, &["rules"])
         .iter()
-        .zip(rules_of(wanted))
+        .zip(rules_of(desired))
         .filter(|(_, rule)| check.confirm(std::slice::from_ref(rule)).is_err())
         .map(|(shown, _)| shown.clone())
         .collect();
@@ -85,7 +85,7 @@ fn completed(present: &Value, wanted: &Value) -> Option<Value> {
         );
     }
     let subjects = tree::list(present, &["subjects"]);
-    let absent: Vec<Value> = tree::list(wanted, &["subjects"])
+    let absent: Vec<Value> = tree::list(desired, &["subjects"])
         .iter()
         .filter(|subject| !subjects.contains(subject))
         .cloned()
@@ -104,13 +104,13 @@ mod tests {
     #[test]
     fn what_was_taken_away_comes_back_and_what_was_added_stays() {
         let rule = |verb: &str| json!({"verbs": [verb], "apiGroups": [""], "resources": ["pods"]});
-        let wanted = json!({"metadata": {"name": "r"}, "rules": [rule("get"), rule("list")]});
+        let desired = json!({"metadata": {"name": "r"}, "rules": [rule("get"), rule("list")]});
         let present = json!({"metadata": {"name": "r"}, "rules": [rule("get"), rule("watch")]});
-        let new = completed(&present, &wanted).expect("a change");
+        let new = completed(&present, &desired).expect("a change");
         assert_eq!(new["rules"], json!([rule("get"), rule("watch"), rule("list")]));
-        assert_eq!(completed(&new, &wanted), None);
+        assert_eq!(completed(&new, &desired), None);
         let mut alone = present;
         alone["metadata"]["annotations"] = json!({"rbac.authorization.kubernetes.io/autoupdate": "false"});
-        assert_eq!(completed(&alone, &wanted), None);
+        assert_eq!(completed(&alone, &desired), None);
     }
 }

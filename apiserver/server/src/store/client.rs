@@ -1,7 +1,7 @@
 //! Unary calls to the store. Writes are in [`super::write`].
 
 use super::endpoints::{Endpoint, Endpoints};
-use super::{Codec, Contact, StoreError};
+use super::{Codec, Connectivity, StoreError};
 use crate::config::StoreConfig;
 use bytes::Bytes;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -81,14 +81,14 @@ impl StoreClient {
         self.endpoints.cluster()
     }
 
-    pub(crate) fn contact(&self) -> &Contact {
-        &self.endpoints.contact
+    pub(crate) fn connectivity(&self) -> &Connectivity {
+        &self.endpoints.connectivity
     }
 
     /// Completes only if the store turns out to hold another API server's data.
     pub(crate) async fn foreign_data(&self) -> StoreError {
         loop {
-            match self.endpoints.home().await {
+            match self.endpoints.identity().await {
                 Ok(_) => return std::future::pending().await,
                 Err(error @ StoreError::ForeignData(_)) => return error,
                 Err(_) => tokio::time::sleep(Duration::from_secs(1)).await,
@@ -97,8 +97,8 @@ impl StoreClient {
     }
 
     /// The endpoints that belong to other clusters' stores; empty without any.
-    pub(crate) fn refused_endpoints(&self) -> String {
-        self.endpoints.refused()
+    pub(crate) fn foreign_endpoints(&self) -> String {
+        self.endpoints.foreign_endpoints()
     }
 
     /// Every member's address with a channel to it.
@@ -109,12 +109,12 @@ impl StoreClient {
     }
 
     async fn range(&self, request: RangeRequest) -> Result<RangeResponse, StoreError> {
-        let ask = self.endpoints.attempt(|channel, _| {
+        let call = self.endpoints.attempt(|channel, _| {
             let request = requiring_leader(request.clone());
             async move { kv(channel).range(request).await }
         });
-        let response = traced("etcdserverpb.KV/Range", Box::pin(ask)).await?;
-        self.contact().confirmed();
+        let response = traced("etcdserverpb.KV/Range", Box::pin(call)).await?;
+        self.connectivity().confirmed();
         Ok(response)
     }
 
@@ -227,7 +227,7 @@ impl StoreClient {
     /// Whether progress requests are exact on this store. Upstream's gate: >=3.4.31 <3.5.0 or >=3.5.13
     /// (storage/feature/feature_support_checker.go).
     pub(crate) async fn supports_progress(&self) -> bool {
-        let asked = self
+        let supported = self
             .progress
             .get_or_try_init(|| async {
                 let status = self
@@ -239,7 +239,7 @@ impl StoreClient {
                 Ok::<_, StoreError>(progress_is_exact(&status.version))
             })
             .await;
-        matches!(asked, Ok(true))
+        matches!(supported, Ok(true))
     }
 }
 
@@ -249,12 +249,12 @@ pub(super) async fn traced<T, F: Future<Output = Result<T, StoreError>>>(
     method: &'static str,
     call: Pin<Box<F>>,
 ) -> Result<T, StoreError> {
-    let span = Span::of_call(method);
-    let answer = span.run(call).await;
-    if let Err(error) = &answer {
+    let span = Span::for_call(method);
+    let result = span.run(call).await;
+    if let Err(error) = &result {
         span.fail(error.to_string());
     }
-    answer
+    result
 }
 
 fn progress_is_exact(version: &str) -> bool {

@@ -41,7 +41,7 @@ pub fn reseal(keys: &[[u8; 32]], random: &Random, key: &str, value: &Bytes) -> a
 }
 
 fn is_sealed(key: &str) -> bool {
-    SEALED_FOLDERS.iter().any(|folder| key.starts_with(folder))
+    SEALED_FOLDERS.iter().any(|prefix| key.starts_with(prefix))
 }
 
 pub(crate) struct Codec {

@@ -2,17 +2,17 @@
 //!
 //! - After a failure, the first member that reports a leader is used. During an election, all members refuse, so the next
 //!   one in the list isn't better than the one that failed; it could be the dead one.
-//! - An endpoint whose answers bear the id of another store than ours ([`super::home`]) is refused, until it changes.
-//! - The time limits below are those for a fast store. They grow with its measured answers ([`super::contact`]).
+//! - An endpoint whose answers bear the id of another store than ours ([`super::identity`]) is refused, until it changes.
+//! - The time limits below are those for a fast store. They grow with its measured answers ([`super::connectivity`]).
 //! - The members may change while calls are under way ([`super::membership`]).
 
 mod calls;
 mod identification;
 
-pub(super) use calls::Repeat;
+pub(super) use calls::RetryPolicy;
 
-use super::Contact;
-use super::home::Undecided;
+use super::Connectivity;
+use super::identity::Undecided;
 use crate::config::StoreConfig;
 use bytes::Bytes;
 use futures::StreamExt as _;
@@ -33,7 +33,7 @@ use tonic::transport::Channel;
 /// The first attempt at one member. It doubles after each attempt without an answer.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time limit for finding a member with a leader, and for each question: about the duration of an election.
-const CHOICE: Duration = Duration::from_secs(1);
+const CHOICE_TIMEOUT: Duration = Duration::from_secs(1);
 const CHOICE_PAUSE: Duration = Duration::from_millis(50);
 const MAX_DOUBLINGS: u32 = 3;
 
@@ -52,7 +52,7 @@ impl Endpoint {
     }
 
     /// Remembers whether it belongs to another store than ours, and logs a change.
-    fn judge(&self, cluster: u64, ours: Option<u64>) {
+    fn record_cluster(&self, cluster: u64, ours: Option<u64>) {
         let foreign = ours.is_some_and(|ours| ours != cluster).then_some(cluster);
         let mut known = self.foreign.write().unwrap_or_else(PoisonError::into_inner);
         if std::mem::replace(&mut *known, foreign) == foreign {
@@ -73,7 +73,7 @@ impl Endpoint {
 
 /// The store in use.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Home {
+pub(super) struct StoreIdentity {
     pub cluster: u64,
     /// Its record, which guards every write.
     pub record: Bytes,
@@ -106,18 +106,18 @@ pub(crate) struct Endpoints {
     table: RwLock<Table>,
     /// Held while a member is chosen, so that calls that fail together choose only once. Contains the last result.
     choosing: Mutex<Found>,
-    home: RwLock<Option<Arc<Home>>>,
+    identity: RwLock<Option<Arc<StoreIdentity>>>,
     /// Held while the store is identified, so that calls that begin together do this only once. Contains the reason
     /// of the last failure.
-    looking: Mutex<Option<Undecided>>,
-    looks: AtomicU64,
+    identifying: Mutex<Option<Undecided>>,
+    identifications: AtomicU64,
     /// The id of our store, if it is known before the first answer.
     pub(super) expected: Option<u64>,
     /// How often in a row the store wasn't identified while an endpoint was late.
-    late_looks: AtomicU32,
+    late_probes: AtomicU32,
     /// The highest revision in an answer of the store in use.
     newest_revision: AtomicI64,
-    pub(super) contact: Contact,
+    pub(super) connectivity: Connectivity,
     tls: Option<ClientTls>,
     env: Env,
 }
@@ -158,13 +158,13 @@ impl Endpoints {
         Self {
             table: RwLock::new(Table { members, chosen }),
             choosing: Mutex::new(Found::Member),
-            home: RwLock::default(),
-            looking: Mutex::new(None),
-            looks: AtomicU64::new(0),
+            identity: RwLock::default(),
+            identifying: Mutex::new(None),
+            identifications: AtomicU64::new(0),
             expected: None,
-            late_looks: AtomicU32::new(0),
+            late_probes: AtomicU32::new(0),
             newest_revision: AtomicI64::new(0),
-            contact: Contact::new(),
+            connectivity: Connectivity::new(),
             tls: config.tls.clone(),
             env: env.clone(),
         }
@@ -210,14 +210,14 @@ impl Endpoints {
         table.choose(endpoint);
     }
 
-    fn known(&self) -> Option<Arc<Home>> {
-        let home = self.home.read().unwrap_or_else(PoisonError::into_inner);
-        home.clone()
+    fn known(&self) -> Option<Arc<StoreIdentity>> {
+        let identity = self.identity.read().unwrap_or_else(PoisonError::into_inner);
+        identity.clone()
     }
 
     /// The store's cluster id; `None` before the first answer. It changes when a restored copy takes the store's place.
     pub(crate) fn cluster(&self) -> Option<u64> {
-        self.known().map(|home| home.cluster)
+        self.known().map(|identity| identity.cluster)
     }
 
     /// A revision that the store has reached.
@@ -226,7 +226,7 @@ impl Endpoints {
     }
 
     /// Names the endpoints that belong to other stores; empty without any.
-    pub(crate) fn refused(&self) -> String {
+    pub(crate) fn foreign_endpoints(&self) -> String {
         let mut text = String::new();
         for member in self.members().iter() {
             let foreign = *member.foreign.read().unwrap_or_else(PoisonError::into_inner);
@@ -280,16 +280,20 @@ impl Endpoints {
             };
         }
         // Begins with the member after the failed one, so that not all clients choose the first.
-        let place = members.iter().position(|member| Arc::ptr_eq(member, failed));
-        let (before, after) = members.split_at(place.map_or(0, |place| place + 1));
+        let position = members.iter().position(|member| Arc::ptr_eq(member, failed));
+        let (before, after) = members.split_at(position.map_or(0, |position| position + 1));
         let others = after.iter().chain(before);
         let alive = OnceLock::new();
-        let asked: FuturesUnordered<_> = others
+        let probes: FuturesUnordered<_> = others
             .clone()
             .filter(|member| again || !Arc::ptr_eq(member, failed))
             .map(|member| self.until_it_has_a_leader(member, &alive))
             .collect();
-        let found = timeout(self.contact.patience(CHOICE), asked.into_future()).await;
+        let found = timeout(
+            self.connectivity.scaled_timeout(CHOICE_TIMEOUT),
+            probes.into_future(),
+        )
+        .await;
         let found = found.ok().and_then(|(first, _)| first);
         // A write to a silent member would have an unknown outcome, so one that answers is better even without a leader.
         let next = found
@@ -322,7 +326,7 @@ impl Endpoints {
             if let Ok(status) = client.status(StatusRequest {}).await {
                 let status = status.into_inner();
                 let (cluster, ours) = (cluster_of(status.header.as_ref()), self.cluster());
-                member.judge(cluster, ours);
+                member.record_cluster(cluster, ours);
                 if ours.is_none_or(|ours| ours == cluster) {
                     if status.leader != 0 {
                         return member;

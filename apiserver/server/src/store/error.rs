@@ -21,9 +21,9 @@ pub(crate) enum StoreError {
     Unknown(String),
     /// A write hasn't happened, because the term that it depends on is over.
     #[error("the request depends on a Lease that has changed hands")]
-    Deposed,
+    Fenced,
     #[error("the store refused: {0}")]
-    Refused(String),
+    Rejected(String),
     /// A value can't be read: wrong key or damaged bytes.
     #[error("stored value of {key}: {reason}")]
     Corrupt { key: String, reason: String },
@@ -50,7 +50,7 @@ impl From<Status> for StoreError {
             Code::OutOfRange if text.contains("future revision") => Self::Future,
             Code::InvalidArgument if text.contains("request is too large") => Self::TooLarge,
             _ if is_transient(&status) => Self::Unavailable(text.to_owned()),
-            _ => Self::Refused(text.to_owned()),
+            _ => Self::Rejected(text.to_owned()),
         }
     }
 }

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_fences_are_refused() {
+    fn malformed_fences_are_rejected() {
         for text in ["", "n/l", "l T a", "n/l soon a", "/l T a", "n/l/m T a", "n/l T "] {
             assert_eq!(Fence::parse(&text.replace('T', TIME)), None, "{text}");
         }

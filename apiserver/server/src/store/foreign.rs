@@ -55,7 +55,7 @@ fn check(kv: &KeyValue) -> Result<(), StoreError> {
     if is_ours {
         Ok(())
     } else {
-        Err(StoreError::ForeignData(Defect::of(&kv.value).at(&kv.key)))
+        Err(StoreError::ForeignData(Defect::classify(&kv.value).at(&kv.key)))
     }
 }
 

@@ -23,7 +23,7 @@ pub(crate) struct Unreadable {
 }
 
 impl Defect {
-    pub(super) fn of(value: &[u8]) -> Self {
+    pub(super) fn classify(value: &[u8]) -> Self {
         if kubeschema::protobuf::is_protobuf(value) {
             Self::Protobuf
         } else if value.starts_with(b"k8s:enc:") {
@@ -45,7 +45,7 @@ pub(crate) fn read_object(value: &[u8]) -> Result<Value, Defect> {
     let object = kubeschema::json::parse(value).ok();
     object
         .filter(|object| object["metadata"]["name"].is_string())
-        .ok_or_else(|| Defect::of(value))
+        .ok_or_else(|| Defect::classify(value))
 }
 
 /// Checks a value that is sent on as it is. This is much cheaper than [`read_object`].
@@ -60,6 +60,6 @@ pub(crate) fn check_object(value: &[u8]) -> Result<(), Defect> {
     }
     match serde_json::from_slice::<Object>(value) {
         Ok(object) if object.metadata.name.is_some() => Ok(()),
-        _ => Err(Defect::of(value)),
+        _ => Err(Defect::classify(value)),
     }
 }

@@ -17,22 +17,22 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// How often the members are asked for; the first time sooner.
-const LOOK: Duration = Duration::from_secs(5);
-const FIRST: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_secs(5);
+const FIRST_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an endpoint may take to identify its member.
-const ANSWER: Duration = Duration::from_secs(1);
+const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs until dropped.
-pub(crate) async fn follow_members(store: &StoreClient) {
+pub(crate) async fn sync_members(store: &StoreClient) {
     let configured = store.endpoints.members();
-    let (mut ids, mut pause) = (BTreeMap::new(), FIRST);
+    let (mut ids, mut pause) = (BTreeMap::new(), FIRST_INTERVAL);
     loop {
         sleep(pause).await;
-        pause = LOOK;
-        match look(store, &configured, &mut ids).await {
+        pause = INTERVAL;
+        match list_addresses(store, &configured, &mut ids).await {
             Ok(addresses) => store.endpoints.replace(&addresses),
             Err(error) => {
-                pause = FIRST;
+                pause = FIRST_INTERVAL;
                 tracing::debug!(%error, "asking for the store's members");
             }
         }
@@ -40,7 +40,7 @@ pub(crate) async fn follow_members(store: &StoreClient) {
 }
 
 /// The addresses to use. `ids` are the members that the configured endpoints have turned out to be.
-async fn look(
+async fn list_addresses(
     store: &StoreClient,
     configured: &[Arc<Endpoint>],
     ids: &mut BTreeMap<String, u64>,
@@ -62,10 +62,10 @@ async fn look(
         .iter()
         .filter_map(|member| Some((member.id, advertised(member, scheme)?)))
         .collect();
-    let asked = configured
+    let probes = configured
         .iter()
         .map(|endpoint| identify(endpoint, &advertised, cluster));
-    for (endpoint, id) in configured.iter().zip(join_all(asked).await) {
+    for (endpoint, id) in configured.iter().zip(join_all(probes).await) {
         if let Some(id) = id {
             ids.insert(endpoint.address.clone(), id);
         }
@@ -93,7 +93,7 @@ async fn identify(endpoint: &Endpoint, advertised: &[(u64, &str)], cluster: Opti
         return Some(*id);
     }
     let mut client = MaintenanceClient::new(endpoint.channel.clone());
-    let status = timeout(ANSWER, client.status(StatusRequest {}))
+    let status = timeout(IDENTIFY_TIMEOUT, client.status(StatusRequest {}))
         .await
         .ok()?
         .ok()?;

@@ -8,7 +8,7 @@
 
 use super::client::{bytes_of, kv, requiring_leader, revision_of};
 use super::write::{belongs_to, put_of};
-use super::{StoreClient, StoreError, StoreEvent, StoreWatch, WatchMessage, home};
+use super::{StoreClient, StoreError, StoreEvent, StoreWatch, WatchMessage, identity};
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::{Compare, RequestOp, TxnRequest};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 /// How long a fast store may take to show the history of a key.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(5);
 /// etcd drops progress requests while a watch catches up, so they are repeated.
-const ASK_AGAIN: Duration = Duration::from_millis(50);
+const PROGRESS_RETRY: Duration = Duration::from_millis(50);
 
 /// A creation that may have been sent.
 pub(super) struct Creation<'a> {
@@ -33,7 +33,7 @@ pub(super) fn not_revoked(since: i64) -> Compare {
     Compare {
         result: CompareResult::Less.into(),
         target: CompareTarget::Mod.into(),
-        key: bytes_of(home::KEY),
+        key: bytes_of(identity::KEY),
         range_end: bytes::Bytes::new(),
         target_union: Some(TargetUnion::ModRevision(since + 1)),
     }
@@ -52,7 +52,7 @@ impl StoreClient {
                 }
             }
         };
-        match timeout(self.contact().patience(HISTORY_TIMEOUT), next_change).await {
+        match timeout(self.connectivity().scaled_timeout(HISTORY_TIMEOUT), next_change).await {
             Ok(Some(StoreEvent::Put { stored })) => Some(&stored.value[..]) != value,
             Ok(Some(StoreEvent::Delete { .. })) => value.is_some(),
             Ok(None) | Err(_) => false,
@@ -61,15 +61,15 @@ impl StoreClient {
 
     /// The revision at which the key got this value. `None` if it didn't, and never will.
     pub(super) async fn outcome_of(&self, creation: &Creation<'_>) -> Result<Option<i64>, StoreError> {
-        let revoked = self.endpoints.attempt(|channel, home| {
-            let put = put_of(home::KEY, home.record.clone(), 0);
+        let revoked = self.endpoints.attempt(|channel, identity| {
+            let put = put_of(identity::KEY, identity.record.clone(), 0);
             let request = requiring_leader(TxnRequest {
-                compare: belongs_to(&home)
+                compare: belongs_to(&identity)
                     .into_iter()
                     .chain([not_revoked(creation.since)])
                     .collect(),
                 success: vec![RequestOp { request: Some(put) }],
-                failure: vec![super::write::read_of(home::KEY)],
+                failure: vec![super::write::read_of(identity::KEY)],
             });
             async move { kv(channel).txn(request).await }
         });
@@ -84,12 +84,12 @@ impl StoreClient {
         let history = async {
             loop {
                 match self.find_in_history(creation, revoked_at).await {
-                    Err(StoreError::Unavailable(_)) => sleep(ASK_AGAIN).await,
+                    Err(StoreError::Unavailable(_)) => sleep(PROGRESS_RETRY).await,
                     found => return found,
                 }
             }
         };
-        let found = timeout(self.contact().patience(HISTORY_TIMEOUT), history).await;
+        let found = timeout(self.connectivity().scaled_timeout(HISTORY_TIMEOUT), history).await;
         found.map_err(|_| StoreError::Unavailable("no answer in time".to_owned()))?
     }
 
@@ -97,7 +97,7 @@ impl StoreClient {
         let (key, next_key) = (creation.key.as_bytes(), format!("{}\0", creation.key));
         let mut watch = StoreWatch::open(self, key, next_key.as_bytes(), creation.since + 1).await?;
         loop {
-            let seen = match timeout(ASK_AGAIN, watch.next(self))
+            let seen = match timeout(PROGRESS_RETRY, watch.next(self))
                 .await
                 .unwrap_or(Ok(WatchMessage::Created))?
             {

@@ -9,10 +9,10 @@
 //!   nothing, because two clients can make the same change.
 
 use super::client::{bytes_of, guarded, kv, requiring_leader, revision_of, traced};
-use super::endpoints::{Home, Repeat};
+use super::endpoints::{RetryPolicy, StoreIdentity};
 use super::fence::{Fence, begins_with};
 use super::outcome::{Creation, not_revoked};
-use super::{StoreClient, StoreError, Stored, home};
+use super::{StoreClient, StoreError, Stored, identity};
 use bytes::Bytes;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request as Op;
@@ -52,7 +52,7 @@ impl From<i64> for Guard<'_> {
 }
 
 /// The store's last word on a write.
-enum Answered {
+enum TxnResult {
     Done(i64),
     Failed {
         found: Option<KeyValue>,
@@ -78,8 +78,8 @@ impl StoreClient {
         if guard.revision == 0 && !self.sabotage.is(Bug::UnknownWriteRepeated) {
             return Box::pin(self.create(request, key, value, guard)).await;
         }
-        let answered = self.txn(request, guard, Repeat::Always, None).await?;
-        self.outcome(answered, key, guard, Some(value)).await
+        let result = self.txn(request, guard, RetryPolicy::Always, None).await?;
+        self.outcome(result, key, guard, Some(value)).await
     }
 
     async fn create(
@@ -91,8 +91,8 @@ impl StoreClient {
     ) -> Result<Put, StoreError> {
         // Only progress requests can show that a history has no further event.
         if !self.knows_progress() || !self.can_fence() {
-            let answered = self.txn(request, guard, Repeat::NeverButWait, None).await?;
-            return self.outcome(answered, key, guard, Some(value)).await;
+            let result = self.txn(request, guard, RetryPolicy::NeverButWait, None).await?;
+            return self.outcome(result, key, guard, Some(value)).await;
         }
         for _ in 0..CREATION_ATTEMPTS {
             let mut creation = Creation {
@@ -101,11 +101,16 @@ impl StoreClient {
                 since: 0,
                 cluster: self.cluster(),
             };
-            let answered = self
-                .txn(request.clone(), guard, Repeat::Never, Some(&mut creation.since))
+            let result = self
+                .txn(
+                    request.clone(),
+                    guard,
+                    RetryPolicy::Never,
+                    Some(&mut creation.since),
+                )
                 .await;
-            let Err(unknown @ StoreError::Unknown(_)) = answered else {
-                return self.outcome(answered?, key, guard, Some(value)).await;
+            let Err(unknown @ StoreError::Unknown(_)) = result else {
+                return self.outcome(result?, key, guard, Some(value)).await;
             };
             if let Some(revision) = self.outcome_of(&creation).await.map_err(|_| unknown)? {
                 return Ok(Put::Done { revision });
@@ -122,8 +127,8 @@ impl StoreClient {
             ..Default::default()
         };
         let request = guarded(key, guard.revision, Op::RequestDeleteRange(delete));
-        let answered = self.txn(request, guard, Repeat::Always, None).await?;
-        self.outcome(answered, key, guard, None).await
+        let result = self.txn(request, guard, RetryPolicy::Always, None).await?;
+        self.outcome(result, key, guard, None).await
     }
 
     /// Whether writes can depend on a Lease. Stores without an id know only a few forms of a `Txn`.
@@ -134,14 +139,14 @@ impl StoreClient {
     /// `value` is what the write puts; `None` for a deletion.
     async fn outcome(
         &self,
-        answered: Answered,
+        result: TxnResult,
         key: &str,
         guard: Guard<'_>,
         value: Option<&[u8]>,
     ) -> Result<Put, StoreError> {
-        let (found, in_doubt) = match answered {
-            Answered::Done(revision) => return Ok(Put::Done { revision }),
-            Answered::Failed { found, in_doubt } => (found.map(|kv| self.codec.read(kv)), in_doubt),
+        let (found, in_doubt) = match result {
+            TxnResult::Done(revision) => return Ok(Put::Done { revision }),
+            TxnResult::Failed { found, in_doubt } => (found.map(|kv| self.codec.read(kv)), in_doubt),
         };
         if in_doubt && self.sabotage.is(Bug::UnknownWriteRepeated) {
             let same = found.as_ref().filter(|found| Some(&found.value[..]) == value);
@@ -164,25 +169,25 @@ impl StoreClient {
         &self,
         mut request: TxnRequest,
         guard: Guard<'_>,
-        repeat: Repeat,
+        repeat: RetryPolicy,
         mut revocable: Option<&mut i64>,
-    ) -> Result<Answered, StoreError> {
+    ) -> Result<TxnResult, StoreError> {
         let term = guard.term.filter(|_| !self.sabotage.is(Bug::UnfencedLeader));
         let mut beginning = term.map(|(_, fence)| fence.beginning()).unwrap_or_default();
         request.failure.extend(term.map(|(key, _)| read_of(key)));
         request
             .failure
-            .extend(revocable.is_some().then(|| read_of(home::KEY)));
-        let (mut in_doubt, mut has_looked) = (false, false);
+            .extend(revocable.is_some().then(|| read_of(identity::KEY)));
+        let (mut in_doubt, mut has_reidentified) = (false, false);
         loop {
-            let seen = self.endpoints.home().await.ok();
+            let seen = self.endpoints.identity().await.ok();
             let since = revocable.as_deref_mut().map(|since| {
                 *since = self.endpoints.newest_revision();
                 *since
             });
-            let write = self.endpoints.attempt_write(repeat, |channel, home| {
+            let write = self.endpoints.attempt_write(repeat, |channel, identity| {
                 let mut request = request.clone();
-                request.compare.extend(belongs_to(&home));
+                request.compare.extend(belongs_to(&identity));
                 request.compare.extend(since.map(not_revoked));
                 request
                     .compare
@@ -192,19 +197,19 @@ impl StoreClient {
             });
             let written = traced("etcdserverpb.KV/Txn", Box::pin(write)).await;
             let (response, was_repeated) = written.map_err(|error| error.after_doubt(in_doubt))?;
-            self.contact().confirmed();
+            self.connectivity().confirmed();
             in_doubt |= was_repeated;
             if response.succeeded {
-                return Ok(Answered::Done(revision_of(response.header.as_ref())));
+                return Ok(TxnResult::Done(revision_of(response.header.as_ref())));
             }
             let found = found_by(&response, 0);
             if found.map_or(0, |kv| kv.mod_revision) != guard.revision {
                 let found = found.cloned();
-                return Ok(Answered::Failed { found, in_doubt });
+                return Ok(TxnResult::Failed { found, in_doubt });
             }
             if let Some((_, fence)) = term {
                 let lease = found_by(&response, 1).filter(|lease| fence.is_named_in(&lease.value));
-                let lease = lease.ok_or_else(|| StoreError::Deposed.after_doubt(in_doubt))?;
+                let lease = lease.ok_or_else(|| StoreError::Fenced.after_doubt(in_doubt))?;
                 if !lease.value.starts_with(&beginning) {
                     beginning = lease.value.clone();
                     continue;
@@ -219,11 +224,11 @@ impl StoreClient {
                 continue;
             }
             // All else is as expected, so the store's own record has changed: the store was emptied.
-            let looked = match std::mem::replace(&mut has_looked, true) {
+            let reidentified = match std::mem::replace(&mut has_reidentified, true) {
                 true => Err(StoreError::Unavailable("the store's record changes".to_owned())),
-                false => self.endpoints.look_again(seen.as_ref()).await,
+                false => self.endpoints.reidentify(seen.as_ref()).await,
             };
-            looked.map_err(|error| error.after_doubt(in_doubt))?;
+            reidentified.map_err(|error| error.after_doubt(in_doubt))?;
         }
     }
 }
@@ -255,13 +260,13 @@ pub(super) fn found_by(response: &TxnResponse, index: usize) -> Option<&KeyValue
     }
 }
 
-/// Holds in the store that `home` is the record of. Stores that have no ids, and know few forms of a `Txn`, have none.
-pub(super) fn belongs_to(home: &Home) -> Option<Compare> {
-    (home.cluster != 0).then(|| Compare {
+/// Holds in the store that `identity` is the record of. Stores that have no ids, and know few forms of a `Txn`, have none.
+pub(super) fn belongs_to(identity: &StoreIdentity) -> Option<Compare> {
+    (identity.cluster != 0).then(|| Compare {
         result: CompareResult::Equal.into(),
         target: CompareTarget::Value.into(),
-        key: Bytes::from_static(home::KEY.as_bytes()),
+        key: Bytes::from_static(identity::KEY.as_bytes()),
         range_end: Bytes::new(),
-        target_union: Some(TargetUnion::Value(home.record.clone())),
+        target_union: Some(TargetUnion::Value(identity.record.clone())),
     })
 }

@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 /// The time for each step. A new connection or a read takes about 1.5 s with round trips of 300 ms and syncs of 200 ms.
-const PATIENCE: Duration = Duration::from_secs(4);
+const STEP_TIMEOUT: Duration = Duration::from_secs(4);
 const PAUSE: Duration = Duration::from_millis(100);
 /// A key that is never written.
 const ABSENT: &str = "/registry/trireme/absent";
@@ -34,11 +34,11 @@ pub struct Observation {
 pub(super) struct Endpoint {
     /// `host:port`.
     pub address: String,
-    pub answer: Result<Answer, String>,
+    pub report: Result<MemberReport, String>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Answer {
+pub(super) struct MemberReport {
     /// The last one, from after the read if that passed.
     pub status: StatusResponse,
     /// Whether it passed a linearizable read.
@@ -49,28 +49,28 @@ pub(super) struct Answer {
 }
 
 impl Observation {
-    pub(super) fn answers(&self) -> impl Iterator<Item = &Answer> {
+    pub(super) fn reports(&self) -> impl Iterator<Item = &MemberReport> {
         self.endpoints
             .iter()
-            .filter_map(|endpoint| endpoint.answer.as_ref().ok())
+            .filter_map(|endpoint| endpoint.report.as_ref().ok())
     }
 
     /// The answer of the member that knows most.
-    pub(super) fn newest(&self) -> Option<&Answer> {
-        self.answers()
-            .max_by_key(|answer| (answer.has_read, answer.status.raft_applied_index))
+    pub(super) fn newest(&self) -> Option<&MemberReport> {
+        self.reports()
+            .max_by_key(|report| (report.has_read, report.status.raft_applied_index))
     }
 
     /// The leader's answer. A former one may still claim to lead in an older term.
-    pub(super) fn leader(&self) -> Option<&Answer> {
+    pub(super) fn leader(&self) -> Option<&MemberReport> {
         let leaders = self
-            .answers()
-            .filter(|answer| answer.status.leader == answer.id());
-        leaders.max_by_key(|answer| answer.status.raft_term)
+            .reports()
+            .filter(|report| report.status.leader == report.id());
+        leaders.max_by_key(|report| report.status.raft_term)
     }
 }
 
-impl Answer {
+impl MemberReport {
     pub fn id(&self) -> u64 {
         self.status.header.as_ref().map_or(0, |header| header.member_id)
     }
@@ -88,13 +88,13 @@ pub async fn observe(
     connect: impl Fn(&str) -> Option<Channel>,
 ) -> Observation {
     let mut observation = Observation {
-        endpoints: join_all(known.iter().map(greet)).await,
+        endpoints: join_all(known.iter().map(query_member)).await,
         ..Observation::default()
     };
     let listed = observation
         .newest()
         .into_iter()
-        .flat_map(|answer| &answer.members);
+        .flat_map(|report| &report.members);
     let further: Vec<(String, Channel)> = listed
         .filter_map(|member| addresses(member).next())
         .filter(|address| known.iter().all(|(asked, _)| asked != address))
@@ -102,44 +102,44 @@ pub async fn observe(
         .collect();
     observation
         .endpoints
-        .extend(join_all(further.iter().map(greet)).await);
+        .extend(join_all(further.iter().map(query_member)).await);
     let channels = || known.iter().chain(&further).map(|(_, channel)| channel);
 
     let committed = observation.leader().map_or(0, |leader| leader.status.raft_index);
     observation.committed = committed;
-    let answered = observation.endpoints.iter_mut().zip(channels());
-    let following = answered.filter_map(|(endpoint, channel)| {
-        let answer = endpoint.answer.as_mut().ok()?;
-        Some(timeout(PATIENCE, follow(channel, answer, committed)))
+    let reported = observation.endpoints.iter_mut().zip(channels());
+    let progress = reported.filter_map(|(endpoint, channel)| {
+        let report = endpoint.report.as_mut().ok()?;
+        Some(timeout(STEP_TIMEOUT, await_progress(channel, report, committed)))
     });
-    join_all(following).await;
+    join_all(progress).await;
 
     // The missing members may only be cut off from this machine. A write decides that.
     let readers = observation.endpoints.iter().zip(channels());
     let readers =
-        readers.filter(|(endpoint, _)| endpoint.answer.as_ref().is_ok_and(|answer| answer.has_read));
+        readers.filter(|(endpoint, _)| endpoint.report.as_ref().is_ok_and(|report| report.has_read));
     let writes: Vec<_> = readers.map(|(_, channel)| Box::pin(write(channel))).collect();
     if !writes.is_empty() && judge(&observation).quorum == Quorum::Lost {
-        observation.written = matches!(timeout(PATIENCE, select_ok(writes)).await, Ok(Ok(_)));
+        observation.written = matches!(timeout(STEP_TIMEOUT, select_ok(writes)).await, Ok(Ok(_)));
     }
     observation
 }
 
 /// Asks for what a member can tell without the others.
-async fn greet((address, channel): &(String, Channel)) -> Endpoint {
-    let asking = async {
+async fn query_member((address, channel): &(String, Channel)) -> Endpoint {
+    let query = async {
         let mut cluster = ClusterClient::new(channel.clone());
         let listing = cluster.member_list(MemberListRequest { linearizable: false });
         let (status, listed, machines) = tokio::join!(status(channel), listing, machines(channel));
-        Ok::<_, Status>(Answer {
+        Ok::<_, Status>(MemberReport {
             status: status?,
             has_read: false,
             members: listed?.into_inner().members,
             machines: machines?,
         })
     };
-    let answer = match timeout(PATIENCE, asking).await {
-        Ok(answer) => answer.map_err(|status| match status.code() {
+    let report = match timeout(STEP_TIMEOUT, query).await {
+        Ok(report) => report.map_err(|status| match status.code() {
             Code::Unavailable | Code::Unknown | Code::Cancelled
                 if !status.message().starts_with("etcdserver") =>
             {
@@ -151,7 +151,7 @@ async fn greet((address, channel): &(String, Channel)) -> Endpoint {
     };
     Endpoint {
         address: address.clone(),
-        answer,
+        report,
     }
 }
 
@@ -163,20 +163,20 @@ fn root_cause(status: &Status) -> String {
 }
 
 /// Ends once the member has passed a read and applied `committed`. It goes on through an election.
-async fn follow(channel: &Channel, answer: &mut Answer, committed: u64) {
+async fn await_progress(channel: &Channel, report: &mut MemberReport, committed: u64) {
     loop {
         // etcd's learners refuse such reads.
-        if !answer.has_read && !answer.status.is_learner {
+        if !report.has_read && !report.status.is_learner {
             let request = RangeRequest {
                 key: ABSENT.into(),
                 ..RangeRequest::default()
             };
-            answer.has_read = KvClient::new(channel.clone()).range(request).await.is_ok();
+            report.has_read = KvClient::new(channel.clone()).range(request).await.is_ok();
         }
         if let Ok(status) = status(channel).await {
-            answer.status = status;
+            report.status = status;
         }
-        if (answer.has_read || answer.status.is_learner) && answer.status.raft_applied_index >= committed {
+        if (report.has_read || report.status.is_learner) && report.status.raft_applied_index >= committed {
             return;
         }
         sleep(PAUSE).await;

@@ -1,4 +1,4 @@
-use super::probe::{Answer, Endpoint, Observation};
+use super::probe::{Endpoint, MemberReport, Observation};
 use super::{Machine, Quorum, judge};
 use proto::etcdserverpb::{Member, ResponseHeader, StatusResponse};
 
@@ -15,7 +15,7 @@ fn store(size: u64) -> Observation {
     };
     let endpoint = |id| Endpoint {
         address: format!("10.0.0.{id}:2379"),
-        answer: Ok(Answer {
+        report: Ok(MemberReport {
             status: StatusResponse {
                 header: Some(ResponseHeader {
                     member_id: id,
@@ -38,16 +38,16 @@ fn store(size: u64) -> Observation {
     }
 }
 
-fn answers(observation: &mut Observation) -> impl Iterator<Item = &mut Answer> {
+fn reports(observation: &mut Observation) -> impl Iterator<Item = &mut MemberReport> {
     observation
         .endpoints
         .iter_mut()
-        .filter_map(|endpoint| endpoint.answer.as_mut().ok())
+        .filter_map(|endpoint| endpoint.report.as_mut().ok())
 }
 
 fn silence(observation: &mut Observation, count: usize) {
     for endpoint in &mut observation.endpoints[..count] {
-        endpoint.answer = Err("doesn't answer".to_owned());
+        endpoint.report = Err("doesn't answer".to_owned());
     }
 }
 
@@ -68,15 +68,15 @@ fn a_quorum_is_more_than_half_of_the_voters() {
         [kept(2), Quorum::Lost, kept(0)]
     );
     let mut with_learner = store(3);
-    answers(&mut with_learner).for_each(|answer| answer.members[2].is_learner = true);
+    reports(&mut with_learner).for_each(|report| report.members[2].is_learner = true);
     assert_eq!(judge(&with_learner).quorum, kept(0));
 }
 
 #[test]
 fn a_member_that_knows_its_leader_but_makes_no_progress_is_not_healthy() {
-    let error = |change: fn(&mut Answer)| {
+    let error = |change: fn(&mut MemberReport)| {
         let mut observation = store(3);
-        change(answers(&mut observation).next().expect("m3"));
+        change(reports(&mut observation).next().expect("m3"));
         let health = judge(&observation);
         assert_eq!(health.quorum, Quorum::Kept { spare: 0 });
         health.members[2].error.clone().expect("a reason")
@@ -138,8 +138,8 @@ fn members_that_cannot_be_seen_from_here_are_no_proof_of_a_lost_quorum() {
 #[test]
 fn an_alarm_belongs_to_the_store() {
     let mut observation = store(3);
-    answers(&mut observation)
-        .for_each(|answer| answer.status.errors = vec!["memberID:2 alarm:NOSPACE ".to_owned()]);
+    reports(&mut observation)
+        .for_each(|report| report.status.errors = vec!["memberID:2 alarm:NOSPACE ".to_owned()]);
     let health = judge(&observation);
     assert_eq!(health.alarms, ["NOSPACE"]);
     assert_eq!(health.quorum, Quorum::Kept { spare: 1 });
@@ -158,6 +158,6 @@ fn a_machine_leaves_with_its_member() {
         machine("10.0.0.9", true),
     ];
     let mut observation = store(1);
-    answers(&mut observation).for_each(|answer| answer.machines = records.to_vec());
+    reports(&mut observation).for_each(|report| report.machines = records.to_vec());
     assert_eq!(judge(&observation).machines, records[..2]);
 }

@@ -1,7 +1,7 @@
 //! Judges what the members have answered.
 
 use super::machine::{Machine, host};
-use super::probe::{Answer, Endpoint, Observation, addresses};
+use super::probe::{Endpoint, MemberReport, Observation, addresses};
 use proto::etcdserverpb::Member;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -64,12 +64,12 @@ pub fn majority(voters: usize) -> usize {
 
 pub fn judge(observation: &Observation) -> StoreHealth {
     let newest = observation.newest();
-    let listed = newest.map_or(&[][..], |answer| &answer.members);
+    let listed = newest.map_or(&[][..], |report| &report.members);
     let mut members: Vec<MemberHealth> = (observation.endpoints.iter())
-        .map(|endpoint| asked(endpoint, listed, observation))
+        .map(|endpoint| from_endpoint(endpoint, listed, observation))
         .collect();
     for member in listed {
-        let other = not_asked(member);
+        let other = from_member_list(member);
         if members.iter().all(|asked| asked.id != other.id) {
             members.push(other);
         }
@@ -80,9 +80,9 @@ pub fn judge(observation: &Observation) -> StoreHealth {
             .iter()
             .any(|member| member.peer.as_ref() == Some(&machine.address))
     };
-    let mut machines = newest.map(|answer| answer.machines.clone()).unwrap_or_default();
+    let mut machines = newest.map(|report| report.machines.clone()).unwrap_or_default();
     machines.retain(|machine| !machine.member || is_listed(machine));
-    let errors = newest.into_iter().flat_map(|answer| &answer.status.errors);
+    let errors = newest.into_iter().flat_map(|report| &report.status.errors);
     let alarms = errors.filter_map(|error| Some(error.split_once("alarm:")?.1.trim().to_owned()));
     StoreHealth {
         quorum: quorum(&members, observation),
@@ -113,23 +113,23 @@ fn quorum(members: &[MemberHealth], observation: &Observation) -> Quorum {
     }
 }
 
-fn asked(endpoint: &Endpoint, listed: &[Member], observation: &Observation) -> MemberHealth {
-    let cluster = |answer: &Answer| answer.status.header.as_ref().map(|header| header.cluster_id);
-    let is_ours = |answer: &Answer| cluster(answer) == observation.newest().and_then(cluster);
+fn from_endpoint(endpoint: &Endpoint, listed: &[Member], observation: &Observation) -> MemberHealth {
+    let cluster = |report: &MemberReport| report.status.header.as_ref().map(|header| header.cluster_id);
+    let is_ours = |report: &MemberReport| cluster(report) == observation.newest().and_then(cluster);
     let found = endpoint
-        .answer
+        .report
         .as_ref()
         .map_err(String::clone)
-        .and_then(|answer| {
+        .and_then(|report| {
             let member = listed
                 .iter()
-                .find(|member| member.id == answer.id() && is_ours(answer));
+                .find(|member| member.id == report.id() && is_ours(report));
             Ok((
-                answer,
+                report,
                 member.ok_or("what answers here isn't a member of this store")?,
             ))
         });
-    let (answer, member) = match found {
+    let (report, member) = match found {
         Ok(found) => found,
         Err(error) => {
             let is_here = |member: &&Member| addresses(member).any(|address| address == endpoint.address);
@@ -141,14 +141,14 @@ fn asked(endpoint: &Endpoint, listed: &[Member], observation: &Observation) -> M
                 endpoint: Some(endpoint.address.clone()),
                 healthy: Some(false),
                 error: Some(error),
-                ..listed.iter().find(is_here).map_or(stranger, not_asked)
+                ..listed.iter().find(is_here).map_or(stranger, from_member_list)
             };
         }
     };
-    let status = &answer.status;
+    let status = &report.status;
     let leader = observation.leader();
     let lag = leader.map(|_| observation.committed.saturating_sub(status.raft_applied_index));
-    let error = trouble(answer, lag.unwrap_or(0));
+    let error = unhealthy_reason(report, lag.unwrap_or(0));
     MemberHealth {
         endpoint: Some(endpoint.address.clone()),
         healthy: Some(error.is_none()),
@@ -159,13 +159,13 @@ fn asked(endpoint: &Endpoint, listed: &[Member], observation: &Observation) -> M
         bytes: Some(status.db_size),
         version: Some(status.version.clone()),
         error,
-        ..not_asked(member)
+        ..from_member_list(member)
     }
 }
 
 /// Why a member that answers isn't healthy.
-fn trouble(answer: &Answer, lag: u64) -> Option<String> {
-    let status = &answer.status;
+fn unhealthy_reason(report: &MemberReport, lag: u64) -> Option<String> {
+    let status = &report.status;
     if status.leader == 0 {
         return Some("has no leader".to_owned());
     }
@@ -175,11 +175,11 @@ fn trouble(answer: &Answer, lag: u64) -> Option<String> {
     if lag > 0 {
         return Some(format!("doesn't catch up: {lag} entries behind"));
     }
-    (!answer.has_read && !status.is_learner).then(|| "doesn't complete a linearizable read".to_owned())
+    (!report.has_read && !status.is_learner).then(|| "doesn't complete a linearizable read".to_owned())
 }
 
 /// What the list says about a member.
-fn not_asked(member: &Member) -> MemberHealth {
+fn from_member_list(member: &Member) -> MemberHealth {
     let (healthy, error) = match addresses(member).next() {
         Some(_) => (None, "unknown: it isn't among the endpoints"),
         None => (Some(false), "hasn't been started"),

@@ -8,12 +8,12 @@ use std::time::Duration;
 use support::BoxedIo;
 use support::tls::ClientTls;
 
-const CONNECT_WITHIN: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const AGENT_PORT: i64 = 10250;
 
 /// How a backend is spoken to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Speaks {
+pub(super) enum Protocol {
     /// As the cluster's own client, over TLS: a node agent.
     Agent,
     Plain,
@@ -26,12 +26,12 @@ pub(super) enum Speaks {
 pub(super) struct Backend {
     /// `host:port`
     pub address: String,
-    pub speaks: Speaks,
+    pub protocol: Protocol,
 }
 
 impl Backend {
     /// The agent of a node object.
-    pub(super) fn of_node(node: &Value) -> Result<Self, ApiError> {
+    pub(super) fn for_node(node: &Value) -> Result<Self, ApiError> {
         let addresses = tree::list(node, &["status", "addresses"]);
         let of_type = |wanted: &str| {
             addresses
@@ -52,7 +52,7 @@ impl Backend {
             .unwrap_or(AGENT_PORT);
         Ok(Self {
             address: join(&host, port),
-            speaks: Speaks::Agent,
+            protocol: Protocol::Agent,
         })
     }
 
@@ -75,17 +75,17 @@ impl Backend {
         }
         Ok(Self {
             address: join(host, port),
-            speaks: Speaks::Plain,
+            protocol: Protocol::Plain,
         })
     }
 
     pub(super) async fn connect(&self, state: &State) -> Result<BoxedIo, ApiError> {
         let connecting = async {
             let stream = state.env.net.connect(&self.address).await?;
-            match self.speaks {
-                Speaks::Agent => {}
-                Speaks::Plain => return Ok(stream),
-                Speaks::Tls => return super::unverified::connect(&self.address, stream).await,
+            match self.protocol {
+                Protocol::Agent => {}
+                Protocol::Plain => return Ok(stream),
+                Protocol::Tls => return super::unverified::connect(&self.address, stream).await,
             }
             match &state.config.kubelet {
                 // Upgrades exist in HTTP/1.1 only.
@@ -99,13 +99,13 @@ impl Backend {
                 )),
             }
         };
-        let why = match tokio::time::timeout(CONNECT_WITHIN, connecting).await {
+        let why = match tokio::time::timeout(CONNECT_TIMEOUT, connecting).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => error.to_string(),
             Err(_) => "no answer in time".to_owned(),
         };
-        Err(match self.speaks {
-            Speaks::Agent => ApiError::internal(format!("error dialing backend: {}: {why}", self.address)),
+        Err(match self.protocol {
+            Protocol::Agent => ApiError::internal(format!("error dialing backend: {}: {why}", self.address)),
             _ => ApiError::service_unavailable(format!(
                 "error trying to reach service: {}: {why}",
                 self.address

@@ -16,7 +16,7 @@ use support::BoxedIo;
 use tokio_util::sync::CancellationToken;
 
 /// More than any list of resources, OpenAPI document or report of a node has.
-const ANSWER_BYTES: usize = 16 << 20;
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
 /// Bytes on the way from one end to the other, each direction.
 const COPY_BUFFER: usize = 64 << 10;
 
@@ -27,7 +27,7 @@ pub(super) async fn forward(
 ) -> Result<Response, ApiError> {
     let stream = target.backend.connect(state).await?;
     let (host, path) = (&target.backend.address, &target.path_and_query);
-    pass_on(state, stream, host, path, HeaderMap::new(), request).await
+    proxy_request(state, stream, host, path, HeaderMap::new(), request).await
 }
 
 /// Sends a request on over `stream`, without the client's credentials and with `add` to its headers, and gives the answer
@@ -35,7 +35,7 @@ pub(super) async fn forward(
 ///
 /// # Errors
 /// 500 when the backend doesn't speak HTTP.
-pub(crate) async fn pass_on(
+pub(crate) async fn proxy_request(
     state: &State,
     stream: BoxedIo,
     host: &str,
@@ -56,11 +56,11 @@ pub(crate) async fn pass_on(
     let (parts, body) = request.into_parts();
     let mut outgoing = Request::builder().method(parts.method).uri(path_and_query);
     if let Some(headers) = outgoing.headers_mut() {
-        *headers = passed_on(&parts.headers, upgrading);
+        *headers = forwarded_headers(&parts.headers, upgrading);
         let host = HeaderValue::from_str(host);
         headers.insert(HOST, host.map_err(ApiError::internal)?);
         headers.extend(add);
-        support::traces::continue_in(headers);
+        support::traces::propagate(headers);
     }
     let body: Body = if upgrading {
         empty()
@@ -68,9 +68,9 @@ pub(crate) async fn pass_on(
         body.map_err(std::io::Error::other).boxed_unsync()
     };
     let outgoing = outgoing.body(body).map_err(ApiError::internal)?;
-    let mut answer = sender.send_request(outgoing).await.map_err(failed)?;
-    if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
-        let (mut parts, body) = answer.into_parts();
+    let mut backend_response = sender.send_request(outgoing).await.map_err(failed)?;
+    if backend_response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        let (mut parts, body) = backend_response.into_parts();
         for name in [
             CONNECTION,
             TRANSFER_ENCODING,
@@ -89,10 +89,10 @@ pub(crate) async fn pass_on(
             "the backend switched protocols without being asked",
         ));
     };
-    let backend = hyper::upgrade::on(&mut answer);
+    let backend = hyper::upgrade::on(&mut backend_response);
     let mut response = Response::new(empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-    *response.headers_mut() = answer.headers().clone();
+    *response.headers_mut() = backend_response.headers().clone();
     let cancel = state.cancel.clone();
     support::panics::spawn("backend connection", async move {
         // The client's half is there only once it got our answer.
@@ -126,9 +126,9 @@ pub(crate) async fn exchange(
         .map_err(|error| broken(&error))?;
     // Ends with the sender.
     support::panics::spawn("backend connection", connection);
-    let answer = sender.send_request(request).await;
-    let (parts, body) = answer.map_err(|error| broken(&error))?.into_parts();
-    let body = Limited::new(body, ANSWER_BYTES).collect().await;
+    let backend_response = sender.send_request(request).await;
+    let (parts, body) = backend_response.map_err(|error| broken(&error))?.into_parts();
+    let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
     Ok((parts, body.map_err(|error| broken(&error))?.to_bytes()))
 }
 
@@ -151,7 +151,7 @@ where
 }
 
 /// The client's headers without those that are about this connection, and without its credentials.
-fn passed_on(headers: &HeaderMap, upgrading: bool) -> HeaderMap {
+fn forwarded_headers(headers: &HeaderMap, upgrading: bool) -> HeaderMap {
     let mut passed = HeaderMap::new();
     for (name, value) in headers {
         let about_connection = name == CONNECTION

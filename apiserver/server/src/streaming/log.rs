@@ -26,12 +26,12 @@ const BASE64: &str = "base64.binary.k8s.io";
 const PROTOCOLS: [&str; 2] = ["binary.k8s.io", BASE64];
 
 /// `target`: `None` for a pod without a node, which has no logs.
-pub(super) async fn answer(
+pub(super) async fn handle(
     state: &State,
     target: Option<Target>,
     mut request: Request<Incoming>,
 ) -> Result<Response, ApiError> {
-    let socket = WantedSocket::of(request.headers())?;
+    let socket = WebSocketRequest::from_headers(request.headers())?;
     let upgrade = socket.is_some().then(|| hyper::upgrade::on(&mut request));
     for header in [UPGRADE, CONNECTION, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL] {
         request.headers_mut().remove(header);
@@ -43,7 +43,7 @@ pub(super) async fn answer(
     let (Some(socket), Some(upgrade)) = (socket, upgrade) else {
         return Ok(logs);
     };
-    let response = socket.answer();
+    let response = socket.handshake_response();
     let cancel = state.cancel.clone();
     support::panics::spawn("WebSocket", async move {
         match upgrade.await {
@@ -85,15 +85,15 @@ async fn checked(response: Response) -> Result<Response, ApiError> {
     })
 }
 
-struct WantedSocket {
+struct WebSocketRequest {
     key: String,
     /// The one that client and server have in common; `None` if the client named none.
     protocol: Option<String>,
     base64: bool,
 }
 
-impl WantedSocket {
-    fn of(headers: &HeaderMap) -> Result<Option<Self>, ApiError> {
+impl WebSocketRequest {
+    fn from_headers(headers: &HeaderMap) -> Result<Option<Self>, ApiError> {
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
         let upgrade = text(UPGRADE).unwrap_or_default();
         let (true, Some(key)) = (upgrade.eq_ignore_ascii_case("websocket"), text(SEC_WEBSOCKET_KEY)) else {
@@ -120,7 +120,7 @@ impl WantedSocket {
         }))
     }
 
-    fn answer(&self) -> Response {
+    fn handshake_response(&self) -> Response {
         let mut response = Response::new(empty());
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
         let headers = response.headers_mut();
@@ -171,7 +171,7 @@ where
 
 #[cfg(test)]
 mod tests {
-    use super::{WantedSocket, checked};
+    use super::{WebSocketRequest, checked};
     use crate::http::text_response;
     use http::{HeaderMap, HeaderValue, StatusCode};
 
@@ -193,7 +193,7 @@ mod tests {
             if let Some(protocols) = protocols {
                 headers.insert("sec-websocket-protocol", HeaderValue::from_static(protocols));
             }
-            WantedSocket::of(&headers).map(|socket| {
+            WebSocketRequest::from_headers(&headers).map(|socket| {
                 let socket = socket.expect("a socket");
                 (socket.protocol.unwrap_or_default(), socket.base64)
             })
@@ -205,6 +205,10 @@ mod tests {
             ("base64.binary.k8s.io".to_owned(), true)
         );
         assert!(wanted(Some("channel.k8s.io")).is_err());
-        assert!(WantedSocket::of(&HeaderMap::new()).expect("fine").is_none());
+        assert!(
+            WebSocketRequest::from_headers(&HeaderMap::new())
+                .expect("fine")
+                .is_none()
+        );
     }
 }

@@ -2,8 +2,8 @@
 
 use super::Target;
 use super::links::View;
-use super::pass_on;
-use crate::front::{Charge, Transfer};
+use super::proxy_request;
+use crate::handler_chain::{Charge, Transfer};
 use crate::http::{Body, Response, full, stream_body};
 use crate::state::State;
 use apiserver_core::{ApiError, RequestInfo};
@@ -17,7 +17,7 @@ use hyper::body::Incoming;
 /// Pages above this size pass through as they are.
 const LARGEST_PAGE: usize = 16 << 20;
 
-pub(super) async fn answer(
+pub(super) async fn handle(
     state: &State,
     target: Target,
     info: &RequestInfo,
@@ -31,19 +31,19 @@ pub(super) async fn answer(
             .to_owned()
     };
     let (prefix, below) = info.split_after_subresource();
-    let asked = request
+    let requested_host = request
         .uri()
         .authority()
         .map_or_else(|| text(HOST), ToString::to_string);
     let wants_page = text(ACCEPT).contains("text/html");
     let view = View {
         prefix: prefix.to_owned(),
-        hosts: vec![target.backend.address.clone(), asked.clone()],
+        hosts: vec![target.backend.address.clone(), requested_host.clone()],
     };
     let mut add = HeaderMap::new();
     for (name, value) in [
         ("x-forwarded-uri", format!("{prefix}{below}")),
-        ("x-forwarded-host", asked),
+        ("x-forwarded-host", requested_host),
     ] {
         if let Ok(value) = HeaderValue::from_str(&value) {
             add.insert(HeaderName::from_static(name), value);
@@ -53,14 +53,14 @@ pub(super) async fn answer(
         // Uncompressed, because the links have to be read.
         request.headers_mut().remove(ACCEPT_ENCODING);
     }
-    let charge = Transfer::of(request.extensions())?.reserve(0)?;
+    let charge = Transfer::from_extensions(request.extensions())?.reserve(0)?;
     let stream = target.backend.connect(state).await?;
     let (host, path) = (&target.backend.address, &target.path_and_query);
-    let response = pass_on(state, stream, host, path, add, request).await?;
-    Ok(seen(response, &view, charge).await)
+    let response = proxy_request(state, stream, host, path, add, request).await?;
+    Ok(rewrite(response, &view, charge).await)
 }
 
-async fn seen(mut response: Response, view: &View, charge: Charge) -> Response {
+async fn rewrite(mut response: Response, view: &View, charge: Charge) -> Response {
     let headers = response.headers_mut();
     if let Some(location) = headers.get(LOCATION).and_then(|value| value.to_str().ok())
         && let Ok(location) = HeaderValue::from_str(&view.link(location))

@@ -24,7 +24,7 @@ async fn fetch_built_in(
 }
 
 pub(super) async fn node_backend(state: &State, node: &str) -> Result<Backend, ApiError> {
-    Backend::of_node(&fetch_built_in(state, "nodes", "", node).await?)
+    Backend::for_node(&fetch_built_in(state, "nodes", "", node).await?)
 }
 
 /// exec, attach and portforward.
@@ -171,8 +171,8 @@ fn container(pod: &Value, query: &str) -> Result<String, ApiError> {
             .collect()
     };
     let containers = named("containers");
-    let asked = query_value(query, "container").unwrap_or_default();
-    if asked.is_empty() {
+    let requested = query_value(query, "container").unwrap_or_default();
+    if requested.is_empty() {
         if let [only] = containers.as_slice() {
             return Ok((*only).to_owned());
         }
@@ -193,12 +193,12 @@ fn container(pod: &Value, query: &str) -> Result<String, ApiError> {
     }
     let known = ["containers", "initContainers", "ephemeralContainers"]
         .into_iter()
-        .any(|field| named(field).contains(&asked.as_str()));
+        .any(|field| named(field).contains(&requested.as_str()));
     if known {
-        Ok(asked)
+        Ok(requested)
     } else {
         Err(ApiError::bad_request(format!(
-            "container {asked} is not valid for pod {pod_name}"
+            "container {requested} is not valid for pod {pod_name}"
         )))
     }
 }

@@ -1,7 +1,7 @@
 //! `proxy` of pods, services and nodes: any method, any path below.
 
 use super::Target;
-use super::backend::{Backend, Speaks};
+use super::backend::{Backend, Protocol};
 use super::pod::node_backend;
 use crate::http::Response;
 use crate::state::State;
@@ -35,7 +35,7 @@ pub(super) async fn target(state: &State, info: &RequestInfo, parts: &Parts) -> 
         _ => super::service::pod_backend(state, &info.namespace, name, port).await?,
     };
     if scheme == "https" && info.resource != "nodes" {
-        backend.speaks = Speaks::Tls;
+        backend.protocol = Protocol::Tls;
     }
     let (_, below) = info.split_after_subresource();
     let below = if below.is_empty() { "/" } else { below };
@@ -51,8 +51,8 @@ pub(super) async fn target(state: &State, info: &RequestInfo, parts: &Parts) -> 
 /// A browser takes the links of a page for relative to its path, so that path has to end with a slash.
 pub(super) fn redirect(parts: &Parts, info: &RequestInfo) -> Option<Response> {
     let path = parts.uri.path();
-    let asks = matches!(parts.method, http::Method::GET | http::Method::HEAD);
-    if !asks
+    let is_read = matches!(parts.method, http::Method::GET | http::Method::HEAD);
+    if !is_read
         || parts.headers.contains_key(http::header::UPGRADE)
         || !info.split_after_subresource().1.is_empty()
     {

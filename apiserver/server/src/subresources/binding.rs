@@ -3,7 +3,7 @@
 //! Follows pkg/registry/core/pod/storage/storage.go, BindingREST (Kubernetes 1.36).
 
 use crate::admission;
-use crate::front::{Call, value_response};
+use crate::handler_chain::{Call, value_response};
 use crate::http::Response;
 use crate::state::State;
 use crate::verbs::{Next, Ownership, Writer, change_object};
@@ -63,14 +63,14 @@ async fn bind(state: &State, pods: &Resource, call: &mut Call, name: &str) -> Re
     if !errors.is_empty() {
         return Err(ApiError::invalid("", "Binding", &name, &errors));
     }
-    let mut writer = Writer::of(call, &options);
+    let mut writer = Writer::from_call(call, &options);
     writer.subresource = "binding".to_owned();
     let now = writer.now_text();
     let namespace = call.info.namespace.clone();
     tree::set(&mut binding, &["metadata", "name"], name.as_str());
     tree::set(&mut binding, &["metadata", "namespace"], namespace.as_str());
-    let place = topology_labels(state, &node).await?;
-    place
+    let topology = topology_labels(state, &node).await?;
+    topology
         .iter()
         .for_each(|(label, value)| tree::set(&mut binding, &["metadata", "labels", label], value.as_str()));
     // Others see the creation of a binding, not the change of the pod that follows.

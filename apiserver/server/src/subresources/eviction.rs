@@ -4,7 +4,7 @@
 
 use crate::admission::{self, Operation};
 use crate::cache::Filter;
-use crate::front::{Call, decode_body, value_response};
+use crate::handler_chain::{Call, decode_body, value_response};
 use crate::http::Response;
 use crate::state::{State, read_error};
 use crate::verbs::{Next, Ownership, Writer, change_object, convert, delete_object, fetch};
@@ -32,7 +32,7 @@ pub(super) async fn create(state: &State, pods: &Resource, call: &mut Call) -> R
     }
     let mut delete_options = DeleteOptions::read("", tree::at(&eviction, &["deleteOptions"]))?;
     delete_options.dry_run |= options.dry_run;
-    let mut writer = Writer::of(call, &options);
+    let mut writer = Writer::from_call(call, &options);
     writer.dry_run = delete_options.dry_run;
     let pod = fetch(state, pods, &namespace, &name).await?;
     tree::set(&mut eviction, &["metadata", "name"], name.as_str());
@@ -48,7 +48,7 @@ pub(super) async fn create(state: &State, pods: &Resource, call: &mut Call) -> R
         .precondition_uid
         .get_or_insert_with(|| tree::uid(&pod).to_owned());
     if !delete_options.dry_run {
-        tell_why(state, pods, &pod, &writer).await?;
+        mark_disrupted(state, pods, &pod, &writer).await?;
     }
     writer.subresource.clear();
     delete_object(state, pods, &mut writer, &namespace, &name, &delete_options).await?;
@@ -78,7 +78,12 @@ fn newest_version(body: &Bytes, kind: &GroupVersionKind) -> Bytes {
 }
 
 /// Marks the pod as disrupted, so that its Job doesn't count a failure.
-async fn tell_why(state: &State, pods: &Resource, pod: &Value, writer: &Writer) -> Result<(), ApiError> {
+async fn mark_disrupted(
+    state: &State,
+    pods: &Resource,
+    pod: &Value,
+    writer: &Writer,
+) -> Result<(), ApiError> {
     let mut writer = writer.clone_without_warnings();
     writer.subresource = "status".to_owned();
     let (now, uid) = (writer.now_text(), tree::uid(pod));
@@ -253,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_budget_is_spent_once_a_disruption_and_refuses_beyond() {
+    fn a_budget_is_spent_once_a_disruption_and_rejects_beyond() {
         let budget = json!({"metadata": {"name": "b", "generation": 1}, "status": {"observedGeneration": 1,
             "disruptionsAllowed": 1, "currentHealthy": 2, "desiredHealthy": 1}});
         let once = spent(&budget, "p", true, "2026-01-01T00:00:00Z").expect("allowed");

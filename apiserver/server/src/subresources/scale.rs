@@ -2,7 +2,7 @@
 //!
 //! Follows pkg/registry/apps/deployment/storage/storage.go, ScaleREST (Kubernetes 1.36).
 
-use crate::front::{Call, value_response};
+use crate::handler_chain::{Call, value_response};
 use crate::http::Response;
 use crate::patching::Patcher;
 use crate::state::State;
@@ -34,7 +34,7 @@ pub(super) async fn change(
         WriteKind::Update
     };
     let options = WriteOptions::from_query(call.query(), write_kind)?;
-    let mut writer = Writer::of(call, &options);
+    let mut writer = Writer::from_call(call, &options);
     let view = writer.clone_without_warnings();
     let (namespace, name) = (call.info.namespace.clone(), call.info.name.clone());
     let body = if patching {

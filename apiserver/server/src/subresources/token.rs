@@ -4,7 +4,7 @@
 
 use crate::admission::{self, Operation};
 use crate::authn::{Claims, ObjectRef, PrivateClaims};
-use crate::front::{Call, value_response};
+use crate::handler_chain::{Call, value_response};
 use crate::http::Response;
 use crate::state::State;
 use crate::verbs::{Writer, fetch};
@@ -33,7 +33,7 @@ pub(super) async fn create(
     tree::set(&mut request, &["metadata", "name"], name.as_str());
     tree::set(&mut request, &["metadata", "namespace"], namespace.as_str());
     // A node gets tokens for its own pods only.
-    let mut writer = Writer::of(call, &options);
+    let mut writer = Writer::from_call(call, &options);
     admission::admit_posted(state, accounts, &mut writer, &mut request).await?;
     admission::validate(
         state,

@@ -1,9 +1,9 @@
 //! POST: a new object.
 
-use super::object::{parse, set_resource_version, shown, to_storage};
+use super::object::{parse, set_resource_version, to_served_version, to_storage};
 use super::write::{Ownership, Writer};
 use crate::admission::{self, Operation};
-use crate::front::{Call, object_response};
+use crate::handler_chain::{Call, object_response};
 use crate::http::Response;
 use crate::services;
 use crate::state::{State, store_error};
@@ -22,7 +22,7 @@ pub(crate) async fn create(
 ) -> Result<Response, ApiError> {
     let options = WriteOptions::from_query(call.query(), WriteKind::Create)?;
     let object = call.decode_object(&resource.gvk(), options.field_validation)?;
-    let mut writer = Writer::of(call, &options);
+    let mut writer = Writer::from_call(call, &options);
     let namespace = call.info.namespace.clone();
     let created = create_object(
         state,
@@ -114,7 +114,7 @@ pub(crate) async fn create_object(
                     && let Some(ours) = ours(&found, &uid)
                 {
                     writer.warnings.extend(warnings);
-                    return shown(state, ours, resource).await;
+                    return to_served_version(state, ours, resource).await;
                 }
                 return Err(reserved.fail(state, &error).await);
             }

@@ -1,10 +1,10 @@
 //! DELETE of one object.
 
+use super::existing::{Attempt, Attempts, Existing, Step};
 use super::object::{set_resource_version, to_storage};
-use super::present::{Attempt, Attempts, Present, Step};
 use super::write::{Writer, pause};
 use crate::admission::{self, Operation};
-use crate::front::{Call, decode_body, object_response};
+use crate::handler_chain::{Call, decode_body, object_response};
 use crate::http::Response;
 use crate::state::{State, store_error};
 use crate::store::Put;
@@ -35,7 +35,7 @@ pub(crate) async fn delete(
     if options.ignore_read_errors {
         return super::unreadable::delete(state, resource, call, &options).await;
     }
-    let mut writer = Writer::of(
+    let mut writer = Writer::from_call(
         call,
         &WriteOptions {
             dry_run: options.dry_run,
@@ -129,31 +129,31 @@ pub(crate) async fn delete_object(
     let mut attempts = Attempts::new(state, resource, (namespace, name), !writer.dry_run).await?;
     for attempt in 0.. {
         pause(state, attempt).await;
-        let present = match attempts.step().await? {
+        let existing = match attempts.step().await? {
             Step::Done(outcome) => return outcome,
-            Step::Start(Some(present)) => present,
+            Step::Start(Some(existing)) => existing,
             Step::Start(None) => return Err(ApiError::not_found(&resource.group_resource(), name)),
         };
         let key = resource.key(namespace, name);
-        let attempt = delete_from(state, resource, writer, &key, &present, options).await;
+        let attempt = delete_from(state, resource, writer, &key, &existing, options).await;
         let attempt = attempt.unwrap_or_else(|error| Attempt::Nothing(Err(error)));
-        if let Some(outcome) = attempts.note(&present, attempt).await? {
+        if let Some(outcome) = attempts.note(&existing, attempt).await? {
             return outcome;
         }
     }
     Err(ApiError::modified(&resource.group_resource(), name))
 }
 
-/// Attempts to delete the object on condition that it is still as in `present`.
+/// Attempts to delete the object on condition that it is still as in `existing`.
 async fn delete_from(
     state: &State,
     resource: &Resource,
     writer: &mut Writer,
     key: &str,
-    present: &Present,
+    existing: &Existing,
     options: &DeleteOptions,
 ) -> Result<Attempt<Deleted>, ApiError> {
-    let (old, revision) = (&present.value, present.revision);
+    let (old, revision) = (&existing.value, existing.revision);
     admission::validate(state, resource, writer, Operation::Delete, None, Some(old)).await?;
     Ok(match deletion::delete(old, resource, options, writer.now)? {
         DeletionOutcome::AlreadyDeleting => Attempt::Nothing(Ok(Deleted::Waiting(old.clone()))),
@@ -164,7 +164,7 @@ async fn delete_from(
             match deleted {
                 Ok(Put::Done { revision }) => {
                     set_resource_version(&mut last, revision);
-                    crate::services::give_back(state, resource, None, old).await;
+                    crate::services::release_unused(state, resource, None, old).await;
                     Attempt::Written(Deleted::Removed(last))
                 }
                 Ok(Put::Conflict(found)) => Attempt::Conflict(found),
@@ -175,7 +175,7 @@ async fn delete_from(
             let bytes = to_storage(state, &new, resource).await?;
             let put = state
                 .store
-                .put(key, &bytes, writer.guard(revision), present.lease)
+                .put(key, &bytes, writer.guard(revision), existing.lease)
                 .await;
             match put {
                 Ok(Put::Done { revision }) => {

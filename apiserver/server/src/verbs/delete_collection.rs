@@ -3,7 +3,7 @@
 use super::delete::{Deleted, delete_object, delete_options};
 use super::list::{Listed, list_entries};
 use super::write::Writer;
-use crate::front::Call;
+use crate::handler_chain::Call;
 use crate::http::{Response, View};
 use crate::state::State;
 use apiserver_core::options::{ListOptions, WriteOptions};
@@ -26,7 +26,7 @@ pub(crate) async fn delete_collection(
         ..WriteOptions::default()
     };
     let listed = list_entries(state, resource, &call.info.namespace, &call.info.name, &selected).await?;
-    let writer = Writer::of(call, &write_options);
+    let writer = Writer::from_call(call, &write_options);
     let (writer, options) = (&writer, &options);
     let deletions = futures::stream::iter(listed.entries).map(|entry| async move {
         let mut own = writer.clone_without_warnings();

@@ -1,8 +1,8 @@
 //! GET of one object.
 
-use super::object::{parse, shown};
+use super::object::{parse, to_served_version};
 use crate::cache::Filter;
-use crate::front::Call;
+use crate::handler_chain::Call;
 use crate::http::{Encoding, Response, View, bytes_response};
 use crate::state::{State, read_error, store_error};
 use crate::store::check_object;
@@ -49,7 +49,7 @@ pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Resu
                 .await
                 .map_err(|error| read_error(&error.into()))?;
             cache
-                .wait_until(revision, state.caches.patience())
+                .wait_until(revision, state.caches.wait_timeout())
                 .await
                 .map_err(|error| read_error(&error.into()))?;
             let key = resource.key(namespace, name);
@@ -70,8 +70,8 @@ pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Resu
     if let Some(json) = json {
         return Ok(bytes_response(StatusCode::OK, Encoding::Json.media_type(), json));
     }
-    let value = shown(state, value.unwrap_or_default(), resource).await?;
-    crate::front::object_response(call, resource, 200, &value)
+    let value = to_served_version(state, value.unwrap_or_default(), resource).await?;
+    crate::handler_chain::object_response(call, resource, 200, &value)
 }
 
 /// The stored bytes are the answer.

@@ -1,9 +1,9 @@
 //! LIST: from the watch cache; from the store only at revisions whose history the cache has lost.
 
-use super::object::all_shown;
+use super::object::all_to_served_version;
 use super::selection::{after_conversion, filter};
 use crate::cache::{Entry, Filter, Page, WatchCache};
-use crate::front::Call;
+use crate::handler_chain::Call;
 use crate::http::Response;
 use crate::state::{State, read_error, store_error};
 use crate::store::StoreError;
@@ -56,9 +56,9 @@ pub(super) async fn list_entries(
     if !selector.is_empty() {
         // A page may have fewer objects than the client allows.
         let values = listed.entries.iter().map(|entry| entry.value()).collect();
-        let mut shown = all_shown(state, values, resource).await?.into_iter();
+        let mut converted = all_to_served_version(state, values, resource).await?.into_iter();
         listed.entries.retain(|_| {
-            shown
+            converted
                 .next()
                 .is_some_and(|value| selector.matches(&value, &resource.field_rule))
         });
@@ -120,7 +120,7 @@ async fn select_entries(
                 .await
                 .map_err(|error| read_error(&error.into()))?;
             cache
-                .wait_until(revision, state.caches.patience())
+                .wait_until(revision, state.caches.wait_timeout())
                 .await
                 .map_err(|error| read_error(&error.into()))?;
         }
@@ -170,7 +170,10 @@ async fn at_revision(
         let cache = state.cache_of(resource);
         // Another replica, whose cache was further, may have answered the page before.
         let there = state.caches.ready(&cache).await.is_ok()
-            && cache.wait_until(revision, state.caches.patience()).await.is_ok();
+            && cache
+                .wait_until(revision, state.caches.wait_timeout())
+                .await
+                .is_ok();
         let first = format!("{prefix}{start}");
         let first = first.strip_prefix(&cache.prefix).unwrap_or_default();
         if there && let Ok(page) = cache.page(filter, first, limit, revision) {
@@ -198,7 +201,7 @@ async fn from_store(
 ) -> Result<Listed, ApiError> {
     let _turn = state.store_lists.acquire().await.map_err(ApiError::internal)?;
     let all = resource.key_prefix("");
-    let reading = state.reading_of(resource);
+    let decoding = state.decoding_of(resource);
     let end = crate::cache::prefix_end(prefix);
     let mut next = format!("{prefix}{start}").into_bytes();
     let mut pinned = revision;
@@ -227,7 +230,7 @@ async fn from_store(
             if !filter.could_match(&key) {
                 continue;
             }
-            let entry = Entry::decode(key, &stored.value, stored.mod_revision, &reading)
+            let entry = Entry::decode(key, &stored.value, stored.mod_revision, &decoding)
                 .map_err(|defect| defect.at(&stored.key))?;
             if filter.matches(&entry) {
                 entries.push(Arc::new(entry));

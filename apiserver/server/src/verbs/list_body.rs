@@ -2,9 +2,9 @@
 
 use super::chunk::Chunks;
 use super::list::Listed;
-use super::object::{all_shown, convert};
+use super::object::{all_to_served_version, convert};
 use super::tables::{table, table_options};
-use crate::front::{Call, Charge, Transfer, partial};
+use crate::handler_chain::{Call, Charge, Transfer, partial};
 use crate::http::{Compressible, Encoding, Response, View, bytes_response, encode, full, stream_body};
 use crate::state::State;
 use apiserver_core::table::{TableOptions, partial_list};
@@ -26,8 +26,8 @@ pub(super) async fn respond(
     resource: &Arc<Resource>,
     listed: Listed,
 ) -> Result<Response, ApiError> {
-    let transfer = Transfer::of(&call.parts.extensions)?;
-    let shape = Shape::of(call)?;
+    let transfer = Transfer::from_extensions(&call.parts.extensions)?;
+    let shape = Shape::from_call(call)?;
     let head = shape.empty_list(resource, listed.metadata());
     let mut items: Vec<Bytes> = listed
         .entries
@@ -44,7 +44,7 @@ pub(super) async fn respond(
         // A failure must be known before the status is sent. The review and its response are copies.
         let _copies = reserve(size * 4)?;
         let values = items.iter().map(parse).collect();
-        let converted = all_shown(state, values, resource).await?;
+        let converted = all_to_served_version(state, values, resource).await?;
         items = converted
             .into_iter()
             .map(|item| item.to_string().into())
@@ -93,7 +93,7 @@ enum Shape {
 }
 
 impl Shape {
-    fn of(call: &Call) -> Result<Self, ApiError> {
+    fn from_call(call: &Call) -> Result<Self, ApiError> {
         Ok(match call.accepted.view {
             View::Object | View::Discovery(_) => Self::Objects,
             View::PartialMetadata(version) => Self::Metadata(version),

@@ -34,16 +34,20 @@ pub(crate) fn convert(mut value: Value, resource: &Resource) -> Value {
 ///
 /// # Errors
 /// 500 when that fails.
-pub(crate) async fn shown(state: &State, value: Value, resource: &Resource) -> Result<Value, ApiError> {
-    let mut one = all_shown(state, vec![value], resource).await?;
+pub(crate) async fn to_served_version(
+    state: &State,
+    value: Value,
+    resource: &Resource,
+) -> Result<Value, ApiError> {
+    let mut one = all_to_served_version(state, vec![value], resource).await?;
     Ok(one.pop().unwrap_or_default())
 }
 
-/// As [`shown`], of many objects: a webhook is asked once for all.
+/// As [`to_served_version`], of many objects: a webhook is asked once for all.
 ///
 /// # Errors
 /// As there.
-pub(crate) async fn all_shown(
+pub(crate) async fn all_to_served_version(
     state: &State,
     values: Vec<Value>,
     resource: &Resource,
@@ -108,6 +112,6 @@ pub(crate) async fn fetch_for_update(
         .await
         .map_err(|error| store_error(&error))?;
     let Some(stored) = stored else { return Ok(None) };
-    let value = shown(state, parse(&stored)?, resource).await?;
+    let value = to_served_version(state, parse(&stored)?, resource).await?;
     Ok(Some((value, stored.mod_revision, stored.lease)))
 }

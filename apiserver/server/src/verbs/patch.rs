@@ -1,7 +1,7 @@
 //! PATCH in its four forms.
 
 use super::write::{Next, Ownership, Writer, change_object};
-use crate::front::{Call, object_response};
+use crate::handler_chain::{Call, object_response};
 use crate::http::Response;
 use crate::patching::Patcher;
 use crate::state::State;
@@ -18,7 +18,7 @@ pub(crate) async fn patch(state: &State, resource: &Resource, call: &mut Call) -
         WriteKind::Patch
     };
     let options = WriteOptions::from_query(call.query(), write_kind)?;
-    let mut writer = Writer::of(call, &options);
+    let mut writer = Writer::from_call(call, &options);
     let view = writer.clone_without_warnings();
     let (namespace, name) = (call.info.namespace.clone(), call.info.name.clone());
     let patcher = Patcher::new(kind, resource.gvk(), &call.body, &options);

@@ -1,9 +1,9 @@
 //! Writes while a stored value is unreadable, and the deletion of such a value.
 
-use super::write::check_right;
+use super::write::check_permission;
 use crate::audit::Annotations;
 use crate::cache::Filter;
-use crate::front::{Call, value_response};
+use crate::handler_chain::{Call, value_response};
 use crate::http::Response;
 use crate::state::{State, store_error};
 use crate::store::{Put, read_object};
@@ -63,7 +63,7 @@ pub(super) async fn delete(
     options: &DeleteOptions,
 ) -> Result<Response, ApiError> {
     let (namespace, name) = (call.info.namespace.as_str(), call.info.name.as_str());
-    check_right(
+    check_permission(
         state,
         &call.user,
         "unsafe-delete-ignore-read-errors",
@@ -71,7 +71,8 @@ pub(super) async fn delete(
         (namespace, name),
     )
     .await?;
-    Annotations::of(&call.parts).add("apiserver.k8s.io/unsafe-delete-ignore-read-error".to_owned(), "");
+    Annotations::from_parts(&call.parts)
+        .add("apiserver.k8s.io/unsafe-delete-ignore-read-error".to_owned(), "");
     let invalid = |why: &str| {
         let error = FieldError::invalid(&FieldPath::new(IGNORE_READ_ERRORS), true, why);
         ApiError::invalid("meta.k8s.io", "DeleteOptions", name, &[error])
@@ -86,7 +87,7 @@ pub(super) async fn delete(
         return Err(invalid("the object is readable; delete it without this option"));
     }
     if !options.dry_run {
-        let writer = super::Writer::of(call, &apiserver_core::options::WriteOptions::default());
+        let writer = super::Writer::from_call(call, &apiserver_core::options::WriteOptions::default());
         let deleted = state.store.delete(&key, writer.guard(stored.mod_revision)).await;
         if let Put::Conflict(_) = deleted.map_err(|error| store_error(&error))? {
             return Err(ApiError::modified(&group_resource, name));

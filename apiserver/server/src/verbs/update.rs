@@ -1,7 +1,7 @@
 //! PUT: the whole object, or the part that a subresource shows.
 
 use super::write::{Changed, Next, Ownership, Writer, change_object};
-use crate::front::{Call, object_response};
+use crate::handler_chain::{Call, object_response};
 use crate::http::Response;
 use crate::state::State;
 use apiserver_core::options::{WriteKind, WriteOptions};
@@ -15,7 +15,7 @@ pub(crate) async fn update(
 ) -> Result<Response, ApiError> {
     let options = WriteOptions::from_query(call.query(), WriteKind::Update)?;
     let object = call.decode_object(&resource.gvk(), options.field_validation)?;
-    let mut writer = Writer::of(call, &options);
+    let mut writer = Writer::from_call(call, &options);
     let (namespace, name) = (call.info.namespace.clone(), call.info.name.clone());
     let changed = update_object(state, resource, &mut writer, &namespace, &name, object).await;
     call.warnings.append(&mut writer.warnings);

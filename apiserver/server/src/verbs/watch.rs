@@ -2,11 +2,11 @@
 
 use super::chunk::Chunks;
 use super::get::is_plain;
-use super::object::shown;
+use super::object::to_served_version;
 use super::selection::{after_conversion, filter};
 use super::tables::{table_of_one, table_options};
 use crate::cache::{Change, Entry, Event, Filter, Start, Subscription, WatchCache, watch_line};
-use crate::front::{Call, Charge, Transfer, partial};
+use crate::handler_chain::{Call, Charge, Transfer, partial};
 use crate::http::{Encoding, Response, View, stream_body};
 use crate::state::{State, read_error};
 use apiserver_core::field_selector::FieldSelector;
@@ -63,7 +63,7 @@ pub(crate) async fn watch(
     };
     let now = Instant::now();
     let initial = Initial {
-        _charge: Transfer::of(&call.parts.extensions)?
+        _charge: Transfer::from_extensions(&call.parts.extensions)?
             .reserve(subscription.initial.len() * size_of::<Event>())?,
         events: subscription.initial.into_iter(),
         end_bookmark: (options.send_initial_events == Some(true) && options.allow_watch_bookmarks)
@@ -146,7 +146,7 @@ async fn open(
         (WatchFrom::After(revision), Some(true)) => {
             let revision = i64::try_from(revision).unwrap_or(i64::MAX);
             cache
-                .wait_until(revision, state.caches.patience())
+                .wait_until(revision, state.caches.wait_timeout())
                 .await
                 .map_err(failed)?;
         }
@@ -185,12 +185,12 @@ impl WatchView {
         }
         let before = change != Change::Added && self.selects(event.previous.as_deref()).await?;
         let after = change != Change::Deleted && self.selects(event.current.as_deref()).await?;
-        Ok(Change::of(before, after))
+        Ok(Change::from_matches(before, after))
     }
 
     async fn selects(&self, entry: Option<&Entry>) -> Result<bool, ApiError> {
         let Some(entry) = entry else { return Ok(false) };
-        let value = shown(&self.state, entry.value(), &self.resource).await?;
+        let value = to_served_version(&self.state, entry.value(), &self.resource).await?;
         Ok(self.selector.matches(&value, &self.resource.field_rule))
     }
 
@@ -199,8 +199,8 @@ impl WatchView {
             return Ok(event.line(change));
         }
         let value = kubeschema::json::parse(&event.object(change)).map_err(ApiError::internal)?;
-        let value = shown(&self.state, value, &self.resource).await?;
-        let shown = match self.call.accepted.view {
+        let value = to_served_version(&self.state, value, &self.resource).await?;
+        let object = match self.call.accepted.view {
             View::Object | View::Discovery(_) => value,
             View::PartialMetadata(version) => partial(&value, version),
             View::Table(version) => {
@@ -209,7 +209,7 @@ impl WatchView {
                 table_of_one(&self.resource, &value, options)
             }
         };
-        Ok(self.encode(change.name(), &shown))
+        Ok(self.encode(change.name(), &object))
     }
 
     fn bookmark(&self, revision: i64, initial_events_end: bool) -> Bytes {

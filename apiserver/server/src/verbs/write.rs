@@ -3,11 +3,11 @@
 //! Read, change, default, track ownership, admit, validate, and write on condition that the revision is unchanged. After
 //! a conflict, start again. Follows registry/generic/registry/store.go (Kubernetes 1.36).
 
+use super::existing::{Attempt, Attempts, Existing, Step};
 use super::object::{set_resource_version, to_storage};
-use super::present::{Attempt, Attempts, Present, Step};
 use crate::admission::{self, Operation};
 use crate::audit::Annotations;
-use crate::front::{Call, Term};
+use crate::handler_chain::{Call, Term};
 use crate::services::{self, Reserved};
 use crate::state::{State, store_error};
 use crate::store::{Guard, Put};
@@ -43,7 +43,7 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    pub(crate) fn of(call: &Call, options: &WriteOptions) -> Self {
+    pub(crate) fn from_call(call: &Call, options: &WriteOptions) -> Self {
         Self {
             user: call.user.clone(),
             now: call.now,
@@ -53,7 +53,7 @@ impl Writer {
             options: options_object(&call.info.verb, options),
             admitted: false,
             warnings: Vec::new(),
-            annotations: Annotations::of(&call.parts),
+            annotations: Annotations::from_parts(&call.parts),
             term: call.parts.extensions.get().cloned(),
         }
     }
@@ -207,12 +207,12 @@ pub(crate) async fn change_object(
     for attempt in 0.. {
         pause(state, attempt).await;
         writer.warnings.truncate(warnings);
-        let present = match attempts.step().await? {
+        let existing = match attempts.step().await? {
             Step::Done(outcome) => return outcome,
-            Step::Start(Some(present)) => present,
+            Step::Start(Some(existing)) => existing,
             Step::Start(None) => {
                 let next = change.next(None)?;
-                check_right(state, &writer.user, "create", resource, (namespace, name)).await?;
+                check_permission(state, &writer.user, "create", resource, (namespace, name)).await?;
                 match super::create_object(state, resource, writer, namespace, next.object, next.ownership)
                     .await
                 {
@@ -223,9 +223,9 @@ pub(crate) async fn change_object(
             }
         };
         let key = resource.key(namespace, name);
-        let attempt = change_from(state, resource, writer, &key, &present, change).await;
+        let attempt = change_from(state, resource, writer, &key, &existing, change).await;
         let attempt = attempt.unwrap_or_else(|error| Attempt::Nothing(Err(error)));
-        if let Some(outcome) = attempts.note(&present, attempt).await? {
+        if let Some(outcome) = attempts.note(&existing, attempt).await? {
             return outcome;
         }
     }
@@ -233,7 +233,7 @@ pub(crate) async fn change_object(
 }
 
 /// Authorizes a further verb for a request that turns out to need it.
-pub(crate) async fn check_right(
+pub(crate) async fn check_permission(
     state: &State,
     user: &UserInfo,
     verb: &str,
@@ -253,16 +253,16 @@ pub(crate) async fn check_right(
     crate::authz::authorize(state, user, &request, "").await
 }
 
-/// Attempts to write the object's next state on condition that it is still as in `present`.
+/// Attempts to write the object's next state on condition that it is still as in `existing`.
 async fn change_from(
     state: &State,
     resource: &Resource,
     writer: &mut Writer,
     key: &str,
-    present: &Present,
+    existing: &Existing,
     change: &mut dyn Change,
 ) -> Result<Attempt<Changed>, ApiError> {
-    let (old, revision) = (&present.value, present.revision);
+    let (old, revision) = (&existing.value, existing.revision);
     let next = change.next(Some(old))?;
     let (mut new, reserved) = prepare(state, resource, writer, next, old).await?;
     if deletion::is_released(&new, resource) {
@@ -273,7 +273,7 @@ async fn change_from(
         return Ok(match deleted {
             Ok(Put::Done { revision }) => {
                 set_resource_version(&mut new, revision);
-                services::give_back(state, resource, None, old).await;
+                services::release_unused(state, resource, None, old).await;
                 Attempt::Written(Changed::Removed(new))
             }
             Ok(Put::Conflict(found)) => Attempt::Conflict(found),
@@ -289,7 +289,7 @@ async fn change_from(
     }
     let bytes = to_storage(state, &new, resource).await?;
     // A changed event lives on for as long as a new one.
-    let lease = if present.lease == 0 {
+    let lease = if existing.lease == 0 {
         0
     } else {
         let lease = state.event_leases.lease(&state.store).await;
@@ -299,7 +299,7 @@ async fn change_from(
     Ok(match put {
         Ok(Put::Done { revision }) => {
             set_resource_version(&mut new, revision);
-            services::give_back(state, resource, Some(&new), old).await;
+            services::release_unused(state, resource, Some(&new), old).await;
             Attempt::Written(Changed::Updated(new))
         }
         Ok(Put::Conflict(found)) => {

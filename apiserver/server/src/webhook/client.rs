@@ -13,7 +13,7 @@ use std::time::Duration;
 use support::traces::{self, Span};
 
 /// Bytes of an answer, at most: the largest object with room for a patch that repeats it.
-const LONGEST_ANSWER: usize = 16 << 20;
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 /// What is kept between calls.
 #[derive(Default)]
@@ -22,44 +22,44 @@ pub(crate) struct Client {
     pub metrics: Metrics,
 }
 
-/// Posts `question` to where `config` (a `clientConfig`) says, and reads the answer.
+/// Posts `review` to where `config` (a `clientConfig`) says, and reads the answer.
 ///
 /// # Errors
 /// There is no answer, it isn't a success, or it isn't JSON.
 pub(crate) async fn call(
     state: &State,
     config: &Value,
-    question: &Value,
+    review: &Value,
     timeout: Duration,
 ) -> Result<Value, String> {
     let (target, path) = target::read(config)?;
     let path = format!("{path}?timeout={}s", timeout.as_secs());
-    let shown = format!("Post \"https://{}{path}\"", target.host);
-    let body = Bytes::from(question.to_string());
-    let span = Span::of_call("webhook");
+    let description = format!("Post \"https://{}{path}\"", target.host);
+    let body = Bytes::from(review.to_string());
+    let span = Span::for_call("webhook");
     span.set("server.address", target.host.clone());
     let exchange = tokio::time::timeout(timeout, exchange(state, &target, &path, &body));
     // Boxed, because it is awaited deep inside the handling of a request, where the stack is scarce.
-    let answer = span.run(Box::pin(exchange)).await;
-    if !matches!(&answer, Ok(Ok((status, _))) if status.is_success()) {
+    let response = span.run(Box::pin(exchange)).await;
+    if !matches!(&response, Ok(Ok((status, _))) if status.is_success()) {
         span.fail("the webhook didn't answer with a success".to_owned());
     }
-    match answer {
-        Ok(Ok((status, answer))) if status.is_success() => {
-            kubeschema::json::parse(&answer).map_err(|error| format!("couldn't decode the answer: {error}"))
+    match response {
+        Ok(Ok((status, response))) if status.is_success() => {
+            kubeschema::json::parse(&response).map_err(|error| format!("couldn't decode the answer: {error}"))
         }
         Ok(Ok((StatusCode::NOT_FOUND, _))) => {
             Err("the server could not find the requested resource".to_owned())
         }
-        Ok(Ok((status, answer))) => {
-            let text = String::from_utf8_lossy(&answer);
+        Ok(Ok((status, response))) => {
+            let text = String::from_utf8_lossy(&response);
             let text: String = text.chars().take(1024).collect();
             Err(format!(
                 "an error on the server ({text:?}) has prevented the request from succeeding: status {status}"
             ))
         }
-        Ok(Err(why)) => Err(format!("{shown}: {why}")),
-        Err(_) => Err(format!("{shown}: context deadline exceeded")),
+        Ok(Err(why)) => Err(format!("{description}: {why}")),
+        Err(_) => Err(format!("{description}: context deadline exceeded")),
     }
 }
 
@@ -78,27 +78,27 @@ async fn exchange(
     };
     if let Some(mut connection) = pool.idle(target) {
         match send(&mut connection, &message).await {
-            Ok(answer) => {
+            Ok(response) => {
                 pool.give_back(target, connection);
-                return Ok(answer);
+                return Ok(response);
             }
             // It was closed while it was idle.
-            Err(Lost::Unsent) => {}
-            Err(Lost::Failed(why)) => return Err(why),
+            Err(SendError::Unsent) => {}
+            Err(SendError::Failed(why)) => return Err(why),
         }
     }
     let mut connection = pool.open(state, target).await?;
     match send(&mut connection, &message).await {
-        Ok(answer) => {
+        Ok(response) => {
             pool.give_back(target, connection);
-            Ok(answer)
+            Ok(response)
         }
-        Err(Lost::Unsent) => Err("EOF".to_owned()),
-        Err(Lost::Failed(why)) => Err(why),
+        Err(SendError::Unsent) => Err("EOF".to_owned()),
+        Err(SendError::Failed(why)) => Err(why),
     }
 }
 
-pub(super) enum Lost {
+pub(super) enum SendError {
     /// The connection ended before anything came back.
     Unsent,
     Failed(String),
@@ -115,7 +115,7 @@ pub(super) struct Message<'a> {
 pub(super) async fn send(
     connection: &mut Connection,
     message: &Message<'_>,
-) -> Result<(StatusCode, Bytes), Lost> {
+) -> Result<(StatusCode, Bytes), SendError> {
     let mut request = Request::post(message.path)
         .header(HOST, message.host)
         .header(CONTENT_TYPE, "application/json")
@@ -126,19 +126,19 @@ pub(super) async fn send(
     }
     let mut request = request
         .body(Full::new(message.body.clone()))
-        .map_err(|error| Lost::Failed(error.to_string()))?;
-    traces::continue_in(request.headers_mut());
+        .map_err(|error| SendError::Failed(error.to_string()))?;
+    traces::propagate(request.headers_mut());
     // A connection that was just used needs a moment.
-    connection.ready().await.map_err(|_| Lost::Unsent)?;
-    let answer = connection.send_request(request).await.map_err(|error| {
+    connection.ready().await.map_err(|_| SendError::Unsent)?;
+    let response = connection.send_request(request).await.map_err(|error| {
         if error.is_canceled() || error.is_closed() || error.is_incomplete_message() {
-            Lost::Unsent
+            SendError::Unsent
         } else {
-            Lost::Failed(error.to_string())
+            SendError::Failed(error.to_string())
         }
     })?;
-    let (parts, body) = answer.into_parts();
-    let body = Limited::new(body, LONGEST_ANSWER).collect().await;
-    let body = body.map_err(|error| Lost::Failed(format!("reading the answer: {error}")))?;
+    let (parts, body) = response.into_parts();
+    let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
+    let body = body.map_err(|error| SendError::Failed(format!("reading the answer: {error}")))?;
     Ok((parts.status, body.to_bytes()))
 }

@@ -20,10 +20,10 @@ const TARGETS: usize = 256;
 
 #[derive(Default)]
 pub(super) struct Pool {
-    targets: Mutex<BTreeMap<Target, Known>>,
+    targets: Mutex<BTreeMap<Target, TargetPool>>,
 }
 
-struct Known {
+struct TargetPool {
     tls: ClientTls,
     idle: Vec<Connection>,
 }
@@ -75,20 +75,20 @@ impl Pool {
             return Ok(known.tls.clone());
         }
         let system;
-        let authority = if target.authority.is_empty() {
+        let ca_pem = if target.ca_pem.is_empty() {
             system = Trust::System
                 .read()
                 .map_err(|error| error.to_string())?
                 .unwrap_or_default();
             &system
         } else {
-            &target.authority
+            &target.ca_pem
         };
-        let tls = ClientTls::with_alpn(authority, None, &[b"http/1.1"]).map_err(|error| error.to_string())?;
+        let tls = ClientTls::with_alpn(ca_pem, None, &[b"http/1.1"]).map_err(|error| error.to_string())?;
         if targets.len() >= TARGETS {
             targets.clear();
         }
-        let known = Known {
+        let known = TargetPool {
             tls: tls.clone(),
             idle: Vec::new(),
         };
@@ -96,7 +96,7 @@ impl Pool {
         Ok(tls)
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<Target, Known>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<Target, TargetPool>> {
         self.targets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Follows `client-go/tools/clientcmd` and `apiserver/pkg/util/webhook` (Kubernetes 1.36).
 
-use super::client::{Lost, Message, send};
+use super::client::{Message, SendError, send};
 use super::connection::{Connection, open};
 use anyhow::{Context as _, bail, ensure};
 use base64::Engine as _;
@@ -39,8 +39,8 @@ fn read_file(path: &Path) -> anyhow::Result<String> {
 /// Certificates of both sides.
 struct Security {
     /// `None`: the system's certificate authorities.
-    authority: Option<Pem>,
-    trusts_anyone: bool,
+    ca: Option<Pem>,
+    skips_verification: bool,
     identity: Option<(Pem, Pem)>,
 }
 
@@ -54,14 +54,14 @@ impl Security {
             None => None,
         };
         let alpn: &[&[u8]] = &[b"http/1.1"];
-        if self.trusts_anyone {
+        if self.skips_verification {
             return Ok(ClientTls::trusting_anyone(identity.as_ref(), alpn)?);
         }
-        let authority = match &self.authority {
+        let ca_pem = match &self.ca {
             Some(source) => text(source)?,
             None => Trust::System.read()?.unwrap_or_default(),
         };
-        Ok(ClientTls::with_alpn(&authority, identity.as_ref(), alpn)?)
+        Ok(ClientTls::with_alpn(&ca_pem, identity.as_ref(), alpn)?)
     }
 }
 
@@ -73,9 +73,9 @@ enum Authorization {
 }
 
 impl Authorization {
-    fn read(user: &User, folder: &Path) -> anyhow::Result<Self> {
+    fn read(user: &User, directory: &Path) -> anyhow::Result<Self> {
         if !user.token_file.is_empty() {
-            return Ok(Self::TokenFile(folder.join(&user.token_file)));
+            return Ok(Self::TokenFile(directory.join(&user.token_file)));
         }
         if !user.token.is_empty() {
             return Ok(Self::Fixed(secret(&format!("Bearer {}", user.token))?));
@@ -127,13 +127,13 @@ impl ReviewServer {
     pub(crate) fn read(file: &Path, env: &Env) -> anyhow::Result<Self> {
         let read = || {
             let config = Kubeconfig::parse(&std::fs::read(file)?)?;
-            let folder = file.parent().unwrap_or(Path::new("."));
-            Self::of_config(config, folder, env)
+            let directory = file.parent().unwrap_or(Path::new("."));
+            Self::from_config(config, directory, env)
         };
         read().with_context(|| format!("kubeconfig {}", file.display()))
     }
 
-    fn of_config(config: Kubeconfig, folder: &Path, env: &Env) -> anyhow::Result<Self> {
+    fn from_config(config: Kubeconfig, directory: &Path, env: &Env) -> anyhow::Result<Self> {
         let (cluster, user) = config.into_current()?;
         for (field, is_absent) in [
             ("exec", user.exec.is_none()),
@@ -161,17 +161,17 @@ impl ReviewServer {
             "" => host.clone(),
             name => format!("{name}:{port}"),
         };
-        let identity = match (user.certificate(folder)?, user.key(folder)?) {
+        let identity = match (user.certificate(directory)?, user.key(directory)?) {
             (Some(cert), Some(key)) => Some((cert, key)),
             (None, None) => None,
             _ => bail!("client-certificate and client-key belong together"),
         };
         let security = Security {
-            authority: cluster.ca(folder)?,
-            trusts_anyone: cluster.insecure_skip_tls_verify,
+            ca: cluster.ca(directory)?,
+            skips_verification: cluster.insecure_skip_tls_verify,
             identity,
         };
-        let authorization = Authorization::read(&user, folder)?;
+        let authorization = Authorization::read(&user, directory)?;
         // Mistakes are reported now, not at the first request.
         if encrypted {
             security.tls()?;
@@ -192,29 +192,29 @@ impl ReviewServer {
     ///
     /// # Errors
     /// No usable answer has come within `timeout`.
-    pub(crate) async fn ask(&self, review: &Value, timeout: Duration) -> Result<Value, String> {
+    pub(crate) async fn post(&self, review: &Value, timeout: Duration) -> Result<Value, String> {
         let body = Bytes::from(review.to_string());
         let attempts = async {
             let mut pauses = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE, self.env.random.fork());
             let mut left = ATTEMPTS;
             loop {
                 left -= 1;
-                let (status, answer) = self.exchange(&body).await?;
+                let (status, response) = self.exchange(&body).await?;
                 if status.is_success() {
-                    return kubeschema::json::parse(&answer)
+                    return kubeschema::json::parse(&response)
                         .map_err(|error| format!("couldn't decode the answer: {error}"));
                 }
                 // Upstream's DefaultShouldRetry.
                 let later = matches!(status.as_u16(), 429 | 500 | 504);
                 if !later || left == 0 {
-                    let text: String = String::from_utf8_lossy(&answer).chars().take(1024).collect();
+                    let text: String = String::from_utf8_lossy(&response).chars().take(1024).collect();
                     return Err(format!("status {status}: {text}"));
                 }
                 tokio::time::sleep(pauses.delay()).await;
             }
         };
         match tokio::time::timeout(timeout, attempts).await {
-            Ok(answer) => answer.map_err(|why| format!("webhook {}: {why}", self.host)),
+            Ok(response) => response.map_err(|why| format!("webhook {}: {why}", self.host)),
             Err(_) => Err(format!("webhook {}: no answer in {timeout:?}", self.host)),
         }
     }
@@ -242,13 +242,13 @@ impl ReviewServer {
         };
         if let Some(mut connection) = idle() {
             match send(&mut connection, &message).await {
-                Ok(answer) => {
+                Ok(response) => {
                     keep(connection);
-                    return Ok(answer);
+                    return Ok(response);
                 }
                 // It was closed while it was idle.
-                Err(Lost::Unsent) => {}
-                Err(Lost::Failed(why)) => return Err(why),
+                Err(SendError::Unsent) => {}
+                Err(SendError::Failed(why)) => return Err(why),
             }
         }
         let stream = self.env.net.connect(&self.host).await;
@@ -259,12 +259,12 @@ impl ReviewServer {
         };
         let mut connection = open(stream, tls.as_ref(), &self.certified).await?;
         match send(&mut connection, &message).await {
-            Ok(answer) => {
+            Ok(response) => {
                 keep(connection);
-                Ok(answer)
+                Ok(response)
             }
-            Err(Lost::Unsent) => Err("EOF".to_owned()),
-            Err(Lost::Failed(why)) => Err(why),
+            Err(SendError::Unsent) => Err("EOF".to_owned()),
+            Err(SendError::Failed(why)) => Err(why),
         }
     }
 }
@@ -289,7 +289,7 @@ mod tests {
 
     fn read(config: &Value) -> Result<ReviewServer, String> {
         let config = Kubeconfig::parse(config.to_string().as_bytes()).expect("a kubeconfig");
-        ReviewServer::of_config(config, Path::new("/nowhere"), &Env::production())
+        ReviewServer::from_config(config, Path::new("/nowhere"), &Env::production())
             .map_err(|error| format!("{error:#}"))
     }
 

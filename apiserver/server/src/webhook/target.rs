@@ -14,7 +14,7 @@ pub(super) struct Target {
     /// `host:port`: what the request names, and the certificate must.
     pub host: String,
     /// PEM; if empty, the machine's authorities are trusted.
-    pub authority: String,
+    pub ca_pem: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,7 +34,7 @@ pub(super) fn read(config: &Value) -> Result<(Target, String), String> {
     let bundle = tree::text(config, &["caBundle"]);
     let bundle = base64::engine::general_purpose::STANDARD.decode(bundle);
     let bundle = bundle.map_err(|error| format!("caBundle: {error}"))?;
-    let authority = String::from_utf8(bundle).map_err(|_| "caBundle: not PEM".to_owned())?;
+    let ca_pem = String::from_utf8(bundle).map_err(|_| "caBundle: not PEM".to_owned())?;
     if let Some(service) = tree::at(config, &["service"]) {
         let text = |field: &str| tree::text(service, &[field]).to_owned();
         let (namespace, name) = (text("namespace"), text("name"));
@@ -49,7 +49,7 @@ pub(super) fn read(config: &Value) -> Result<(Target, String), String> {
                 name,
                 port,
             },
-            authority,
+            ca_pem,
         };
         return Ok((target, if path.is_empty() { "/".to_owned() } else { path }));
     }
@@ -58,17 +58,17 @@ pub(super) fn read(config: &Value) -> Result<(Target, String), String> {
         return Err("webhook configuration must have either service or URL".to_owned());
     }
     let parsed: Uri = url.parse().map_err(|error| format!("Unparsable URL: {error}"))?;
-    let (Some("https"), Some(authority_part)) = (parsed.scheme_str(), parsed.authority()) else {
+    let (Some("https"), Some(authority)) = (parsed.scheme_str(), parsed.authority()) else {
         return Err(format!("Unparsable URL: {url:?} is no https URL"));
     };
-    let host = match authority_part.port() {
-        Some(_) => authority_part.to_string(),
-        None => format!("{authority_part}:{HTTPS}"),
+    let host = match authority.port() {
+        Some(_) => authority.to_string(),
+        None => format!("{authority}:{HTTPS}"),
     };
     let target = Target {
         route: Route::Direct,
         host,
-        authority,
+        ca_pem,
     };
     Ok((target, parsed.path().to_owned()))
 }

@@ -31,9 +31,9 @@ async fn create_many(client: Client, prefix: String) -> Vec<u16> {
             .body(Full::new(Bytes::from(body.to_string())))
             .expect("a request");
         sender.ready().await.expect("an open connection");
-        let answer = sender.send_request(request).await.expect("an answer");
-        let status = answer.status().as_u16();
-        answer.into_body().collect().await.expect("a body");
+        let response = sender.send_request(request).await.expect("an answer");
+        let status = response.status().as_u16();
+        response.into_body().collect().await.expect("a body");
         if status != 201 {
             failed.push(status);
         }

@@ -51,7 +51,7 @@ async fn serve_things(cluster: &Cluster, client_ca: &str) -> (String, JoinHandle
         validity: Duration::from_secs(3600),
     };
     let identity = cluster
-        .authority
+        .ca
         .issue(&request, jiff::Timestamp::now())
         .expect("a certificate");
     let tls = ServerTls::new(&identity, Some(client_ca), true).expect("TLS");
@@ -65,14 +65,14 @@ async fn serve_things(cluster: &Cluster, client_ca: &str) -> (String, JoinHandle
             assert_eq!(peer.common_name, "front-proxy-client");
             tokio::spawn(
                 hyper::server::conn::http1::Builder::new()
-                    .serve_connection(TokioIo::new(stream), hyper::service::service_fn(answer)),
+                    .serve_connection(TokioIo::new(stream), hyper::service::service_fn(reply)),
             );
         }
     });
     (address, serving)
 }
 
-async fn answer(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
+async fn reply(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
     let header = |name: &str| {
         let value = request.headers().get(name);
         value
@@ -134,10 +134,10 @@ pub async fn with_things() -> (Cluster, JoinHandle<()>) {
         config["data"]["requestheader-username-headers"],
         "[\"X-Remote-User\"]"
     );
-    let authority = config["data"]["requestheader-client-ca-file"]
+    let ca = config["data"]["requestheader-client-ca-file"]
         .as_str()
         .expect("a text");
-    let (address, serving) = serve_things(&cluster, authority).await;
+    let (address, serving) = serve_things(&cluster, ca).await;
     *network.0.lock().expect("no panic") = address;
 
     let namespace = "/api/v1/namespaces/default";
@@ -160,7 +160,7 @@ pub async fn with_things() -> (Cluster, JoinHandle<()>) {
 /// Makes the server behind the API server answer for a group version.
 async fn register(cluster: &Cluster, group: &str, version: &str) {
     let client = cluster.client();
-    let bundle = STANDARD.encode(cluster.authority.cert_pem());
+    let bundle = STANDARD.encode(cluster.ca.cert_pem());
     let name = format!("{version}.{group}");
     let api = json!({"metadata": {"name": name}, "spec": {"group": group,
         "version": version, "groupPriorityMinimum": 100, "versionPriority": 100, "caBundle": bundle,

@@ -12,7 +12,7 @@ const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 #[tokio::test(flavor = "multi_thread")]
 async fn webhooks_and_policies_annotate_the_events_of_what_they_have_seen() {
     let mut cluster = Cluster::without_server().await;
-    let path = cluster.folder().join("audit.log");
+    let path = cluster.directory().join("audit.log");
     let policy = "{apiVersion: audit.k8s.io/v1, kind: Policy, omitStages: [RequestReceived], \
         rules: [{level: Request, resources: [{group: '', resources: [configmaps]}]}]}";
     let log = AuditLog::open(policy, &path).expect("a log");
@@ -47,9 +47,9 @@ async fn webhooks_and_policies_annotate_the_events_of_what_they_have_seen() {
     admin
         .create(&format!("{GROUP}/validatingadmissionpolicybindings"), binding)
         .await;
-    let refused = json!({"metadata": {"name": "refused"}});
+    let rejected = json!({"metadata": {"name": "refused"}});
     until("the policy is in effect", async || {
-        admin.post(MAPS, refused.clone()).await.0 == 422
+        admin.post(MAPS, rejected.clone()).await.0 == 422
     })
     .await;
     admin.create(MAPS, json!({"metadata": {"name": "m"}})).await;

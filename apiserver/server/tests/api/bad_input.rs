@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 const CONFIGMAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wrong_requests_are_refused_and_change_nothing() {
+async fn wrong_requests_are_rejected_and_change_nothing() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
     let post = async |content_type: &'static str, body: &'static str, query: &str| {

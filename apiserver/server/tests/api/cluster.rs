@@ -30,22 +30,22 @@ pub struct Etcd {
     child: Child,
     pub address: String,
     peer: u16,
-    folder: TempDir,
+    directory: TempDir,
     /// The folder for its data, below the test's folder.
     data: &'static str,
 }
 
 impl Etcd {
     pub async fn start() -> Self {
-        let folder = TempDir::new().expect("a folder");
+        let directory = TempDir::new().expect("a folder");
         let (address, peer) = (format!("127.0.0.1:{}", free_port()), free_port());
         let data = "data";
-        let child = Self::spawn(&folder.path().join(data), &address, peer, &[]);
+        let child = Self::spawn(&directory.path().join(data), &address, peer, &[]);
         let etcd = Self {
             child,
             address,
             peer,
-            folder,
+            directory,
             data,
         };
         etcd.listening().await;
@@ -54,7 +54,7 @@ impl Etcd {
 
     /// One more member of the same store, which begins as `default`.
     pub async fn grow(&self) -> Self {
-        let folder = TempDir::new().expect("a folder");
+        let directory = TempDir::new().expect("a folder");
         let (address, peer, data) = (format!("127.0.0.1:{}", free_port()), free_port(), "data");
         let url = format!("http://127.0.0.1:{peer}");
         self.etcdctl(&["member", "add", "second", &format!("--peer-urls={url}")]);
@@ -64,12 +64,12 @@ impl Etcd {
             "--initial-cluster-state=existing",
             &format!("--initial-cluster={all}"),
         ];
-        let child = Self::spawn(&folder.path().join(data), &address, peer, &joins);
+        let child = Self::spawn(&directory.path().join(data), &address, peer, &joins);
         let etcd = Self {
             child,
             address,
             peer,
-            folder,
+            directory,
             data,
         };
         etcd.listening().await;
@@ -82,8 +82,8 @@ impl Etcd {
         let line = members.lines().find(|line| line.contains(&format!(", {name},")));
         let id = line.and_then(|line| line.split(',').next()).expect("a member");
         let deadline = Instant::now() + DEADLINE;
-        while let Err(refusal) = self.try_etcdctl(&["member", "remove", id]) {
-            assert!(Instant::now() < deadline, "{refusal}");
+        while let Err(rejection) = self.try_etcdctl(&["member", "remove", id]) {
+            assert!(Instant::now() < deadline, "{rejection}");
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     }
@@ -136,14 +136,14 @@ impl Etcd {
 
     /// Comes back with its data.
     pub async fn restart(&mut self) {
-        let data = self.folder.path().join(self.data);
+        let data = self.directory.path().join(self.data);
         self.child = Self::spawn(&data, &self.address, self.peer, &[]);
         self.listening().await;
     }
 
     /// Saves what it holds now.
     pub fn save(&self) {
-        let file = self.folder.path().join("snapshot");
+        let file = self.directory.path().join("snapshot");
         self.etcdctl(&["snapshot", "save", &file.display().to_string()]);
     }
 
@@ -152,8 +152,8 @@ impl Etcd {
         self.kill();
         self.data = "restored";
         let (file, data) = (
-            self.folder.path().join("snapshot"),
-            self.folder.path().join(self.data),
+            self.directory.path().join("snapshot"),
+            self.directory.path().join(self.data),
         );
         let peer = format!("http://127.0.0.1:{}", self.peer);
         self.etcdctl(&[
@@ -201,9 +201,9 @@ impl Drop for Etcd {
 /// One authority, one store, any number of API servers.
 pub struct Cluster {
     pub etcd: Etcd,
-    pub authority: CertificateAuthority,
+    pub ca: CertificateAuthority,
     signing_key: String,
-    folder: TempDir,
+    directory: TempDir,
     pub servers: Vec<Server>,
     /// The store endpoints of the servers that are added from now on; else those of `etcd`.
     pub stores: Option<Vec<String>>,
@@ -247,9 +247,9 @@ impl Cluster {
     pub async fn without_server() -> Self {
         Self {
             etcd: Etcd::start().await,
-            authority: CertificateAuthority::generate("kubernetes", jiff::Timestamp::now()).expect("a root"),
+            ca: CertificateAuthority::generate("kubernetes", jiff::Timestamp::now()).expect("a root"),
             signing_key: rcgen::KeyPair::generate().expect("a key").serialize_pem(),
-            folder: TempDir::new().expect("a folder"),
+            directory: TempDir::new().expect("a folder"),
             servers: Vec::new(),
             stores: None,
             network: Arc::new(TokioNetwork),
@@ -264,7 +264,7 @@ impl Cluster {
             usage,
             validity: Duration::from_secs(3600),
         };
-        self.authority
+        self.ca
             .issue(&request, jiff::Timestamp::now())
             .expect("a certificate")
     }
@@ -296,7 +296,7 @@ impl Cluster {
             advertise_port: (advertised != "127.0.0.1").then_some(6443),
             serving: Some(self.issue("apiserver", "trireme", Usage::Server)),
             static_tokens: std::collections::BTreeMap::new(),
-            client_ca_pem: self.authority.cert_pem().to_owned(),
+            client_ca_pem: self.ca.cert_pem().to_owned(),
             store: StoreConfig {
                 endpoints: self.stores.clone().unwrap_or_else(|| self.etcd.endpoints()),
                 tls: None,
@@ -312,7 +312,7 @@ impl Cluster {
             kubelet: Some(KubeletConfig {
                 client: self.issue("kube-apiserver-kubelet-client", "system:masters", Usage::Client),
                 client_files: None,
-                ca_pem: self.authority.cert_pem().to_owned(),
+                ca_pem: self.ca.cert_pem().to_owned(),
             }),
             limits: FrontLimits::default(),
         };
@@ -353,7 +353,7 @@ impl Cluster {
     pub fn client_to(&self, server: usize, identity: Option<&Identity>) -> Client {
         Client {
             address: self.servers[server].address.to_string(),
-            tls: ClientTls::with_alpn(self.authority.cert_pem(), identity, &[b"http/1.1"]).expect("TLS"),
+            tls: ClientTls::with_alpn(self.ca.cert_pem(), identity, &[b"http/1.1"]).expect("TLS"),
             token: None,
         }
     }
@@ -371,18 +371,18 @@ impl Cluster {
         let text = serde_json::json!({
             "apiVersion": "v1", "kind": "Config", "current-context": "t",
             "clusters": [{"name": "t", "cluster": {"server": format!("https://{}", self.servers[0].address),
-                "certificate-authority-data": encode(self.authority.cert_pem())}}],
+                "certificate-authority-data": encode(self.ca.cert_pem())}}],
             "users": [{"name": "admin", "user": {"client-certificate-data": encode(&admin.cert_pem),
                 "client-key-data": encode(&admin.key_pem)}}],
             "contexts": [{"name": "t", "context": {"cluster": "t", "user": "admin"}}],
         });
-        let path = self.folder.path().join("kubeconfig");
+        let path = self.directory.path().join("kubeconfig");
         std::fs::write(&path, text.to_string()).expect("a kubeconfig");
         path
     }
 
-    pub fn folder(&self) -> &std::path::Path {
-        self.folder.path()
+    pub fn directory(&self) -> &std::path::Path {
+        self.directory.path()
     }
 }
 

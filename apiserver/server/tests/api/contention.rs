@@ -70,8 +70,8 @@ async fn a_drain_evicts_all_pods_of_one_budget_and_says_why() {
             client.post(&format!("{PODS}/p{i}/eviction"), eviction).await
         }
     });
-    for (code, answer) in join_all(evictions).await {
-        assert_eq!(code, 201, "{answer}");
+    for (code, response) in join_all(evictions).await {
+        assert_eq!(code, 201, "{response}");
     }
     let (_, budget) = client.get(&format!("{budgets}/b")).await;
     assert_eq!(budget["status"]["disruptionsAllowed"], 0);

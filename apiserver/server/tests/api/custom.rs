@@ -8,11 +8,11 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::Instant;
 
-const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const TOYS: &str = "/apis/example.com/v1/namespaces/default/toys";
 
 /// Toys in two versions, with a status and a scale.
-pub fn definition(plural: &str, kind: &str) -> Value {
+pub fn crd(plural: &str, kind: &str) -> Value {
     let spec = json!({"type": "object", "required": ["size"], "properties": {
         "size": {"type": "integer", "minimum": 0, "maximum": 10},
         "color": {"type": "string", "default": "red"}}});
@@ -37,12 +37,9 @@ pub fn definition(plural: &str, kind: &str) -> Value {
 }
 
 /// Creates a definition and waits until it is established.
-pub async fn define(client: &Client, definition: Value) {
-    let created = client.create(DEFINITIONS, definition).await;
-    let path = format!(
-        "{DEFINITIONS}/{}",
-        created["metadata"]["name"].as_str().expect("a name")
-    );
+pub async fn define(client: &Client, crd: Value) {
+    let created = client.create(CRDS, crd).await;
+    let path = format!("{CRDS}/{}", created["metadata"]["name"].as_str().expect("a name"));
     until(&format!("{path} is established"), async || {
         let (_, found) = client.get(&path).await;
         let conditions = found["status"]["conditions"]
@@ -69,11 +66,11 @@ fn toy(name: &str, spec: Value) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_definition_serves_its_resources_like_built_in_ones() {
+async fn a_crd_serves_its_resources_like_built_in_ones() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
     assert_eq!(client.get(TOYS).await.0, 404);
-    define(&client, definition("toys", "Toy")).await;
+    define(&client, crd("toys", "Toy")).await;
     let mut watch = client.watch(&format!("{TOYS}?watch=true")).await;
 
     let created = client
@@ -81,19 +78,19 @@ async fn a_definition_serves_its_resources_like_built_in_ones() {
         .await;
     assert_eq!(created["spec"], json!({"size": 2, "color": "red"}));
     assert_eq!(created["metadata"]["generation"], 1);
-    let (code, refused) = client.post(TOYS, toy("b", json!({"size": 11}))).await;
-    assert_eq!((code, &refused["reason"]), (422, &json!("Invalid")));
+    let (code, rejected) = client.post(TOYS, toy("b", json!({"size": 11}))).await;
+    assert_eq!((code, &rejected["reason"]), (422, &json!("Invalid")));
     assert_eq!(
-        refused["message"],
+        rejected["message"],
         "Toy.example.com \"b\" is invalid: spec.size: Invalid value: 11: spec.size in body should be less than or equal to 10"
     );
     let strict = format!("{TOYS}?fieldValidation=Strict");
-    let (code, refused) = client
+    let (code, rejected) = client
         .post(&strict, toy("b", json!({"size": 1, "unknown": 1})))
         .await;
-    assert_eq!(code, 400, "{refused}");
+    assert_eq!(code, 400, "{rejected}");
     assert!(
-        refused["message"]
+        rejected["message"]
             .as_str()
             .is_some_and(|text| text.contains("unknown field \"spec.unknown\""))
     );
@@ -191,15 +188,15 @@ async fn a_definition_serves_its_resources_like_built_in_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deleted_definition_takes_its_objects_with_it() {
+async fn a_deleted_crd_takes_its_objects_with_it() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
-    define(&client, definition("toys", "Toy")).await;
+    define(&client, crd("toys", "Toy")).await;
     let mut held = toy("held", json!({"size": 1}));
     held["metadata"]["finalizers"] = json!(["example.com/mine"]);
     client.create(TOYS, held).await;
     client.create(TOYS, toy("free", json!({"size": 1}))).await;
-    let path = format!("{DEFINITIONS}/toys.example.com");
+    let path = format!("{CRDS}/toys.example.com");
     let (code, deleting) = client.json(Method::DELETE, &path, &Value::Null).await;
     assert_eq!(code, 200);
     assert!(
@@ -222,22 +219,22 @@ async fn a_deleted_definition_takes_its_objects_with_it() {
     })
     .await;
     until("the resource is gone", async || client.get(TOYS).await.0 == 404).await;
-    define(&client, definition("toys", "Toy")).await;
+    define(&client, crd("toys", "Toy")).await;
     assert_eq!(client.get(TOYS).await.1["items"], json!([]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_changed_definition_holds_at_once_on_every_replica() {
+async fn a_changed_crd_holds_at_once_on_every_replica() {
     let mut cluster = Cluster::start().await;
     cluster.add_server().await;
     let (here, there) = (cluster.client(), cluster.client_to(1, Some(&cluster.admin())));
-    define(&here, definition("toys", "Toy")).await;
+    define(&here, crd("toys", "Toy")).await;
     there.create(TOYS, toy("a", json!({"size": 1}))).await;
     let mut watch = there.watch(&format!("{TOYS}?watch=true")).await;
     assert_eq!(watch.next_name().await.1, "a");
 
     // After a new field with a default is added, existing objects show it, and watches start again.
-    let path = format!("{DEFINITIONS}/toys.example.com");
+    let path = format!("{CRDS}/toys.example.com");
     let (_, mut changed) = here.get(&path).await;
     let schema = "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties";
     let properties = changed.pointer_mut(schema).expect("a schema");
@@ -253,11 +250,11 @@ async fn a_changed_definition_holds_at_once_on_every_replica() {
     while watch.next().await.is_some() {}
 
     // Names that are taken.
-    let mut rival = definition("rivals", "Toy");
+    let mut rival = crd("rivals", "Toy");
     rival["spec"]["names"]["listKind"] = json!("RivalList");
-    here.create(DEFINITIONS, rival).await;
+    here.create(CRDS, rival).await;
     until("the conflict is told", async || {
-        let (_, rival) = here.get(&format!("{DEFINITIONS}/rivals.example.com")).await;
+        let (_, rival) = here.get(&format!("{CRDS}/rivals.example.com")).await;
         rival["status"]["conditions"][0]["reason"] == "KindConflict"
     })
     .await;
@@ -283,7 +280,7 @@ pub fn converted_toys(request: &Value) -> Value {
 
 /// Toys with a size in v1 and a length in v1beta1, converted by the webhook.
 pub fn toys_in_two_versions(webhook: &WebhookServer) -> Value {
-    let mut toys = definition("toys", "Toy");
+    let mut toys = crd("toys", "Toy");
     let older = json!({"type": "object", "properties": {"spec": {"type": "object",
         "properties": {"length": {"type": "integer"}}}}});
     toys["spec"]["versions"][1]["schema"]["openAPIV3Schema"] = older;

@@ -178,7 +178,7 @@ async fn a_token_in_a_secret_is_good_until_the_secret_goes() {
         String::from_utf8(bytes.expect("base64")).expect("text")
     };
     assert_eq!(text("namespace"), "default");
-    assert_eq!(text("ca.crt"), cluster.authority.cert_pem());
+    assert_eq!(text("ca.crt"), cluster.ca.cert_pem());
     let mut robot = cluster.client_to(0, None);
     robot.token = Some(text("token"));
     let reviews = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
@@ -222,8 +222,8 @@ async fn every_cluster_lets_nodes_join_by_token() {
         ("system:authenticated", "create", "nodeclient", false),
     ] {
         let reviews = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
-        let answer = admin.create(reviews, review(group, verb, subresource)).await;
-        assert_eq!(answer["status"]["allowed"], allowed, "{group} {subresource}");
+        let response = admin.create(reviews, review(group, verb, subresource)).await;
+        assert_eq!(response["status"]["allowed"], allowed, "{group} {subresource}");
     }
 }
 
@@ -346,7 +346,7 @@ async fn a_node_reads_only_what_its_pods_refer_to() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_audit_log_contains_users_requests_and_results() {
     let mut cluster = Cluster::without_server().await;
-    let path = cluster.folder().join("audit.log");
+    let path = cluster.directory().join("audit.log");
     let policy = "{apiVersion: audit.k8s.io/v1, kind: Policy, omitStages: [RequestReceived], rules: [\
         {level: None, users: ['system:apiserver']}, {level: Metadata, resources: [{group: '', resources: [secrets]}]}, \
         {level: RequestResponse, resources: [{group: '', resources: [configmaps]}]}]}";
@@ -380,9 +380,9 @@ async fn the_audit_log_contains_users_requests_and_results() {
     assert_eq!(map["responseObject"]["metadata"]["name"], "m");
     assert_eq!(map["responseStatus"]["code"], 201);
     assert!(of("create", "secrets").get("requestObject").is_none());
-    let refused = of("get", "secrets");
-    assert_eq!(refused["user"]["username"], "system:anonymous");
-    assert_eq!(refused["annotations"]["authorization.k8s.io/decision"], "forbid");
+    let rejected = of("get", "secrets");
+    assert_eq!(rejected["user"]["username"], "system:anonymous");
+    assert_eq!(rejected["annotations"]["authorization.k8s.io/decision"], "forbid");
 }
 
 /// An issuer of ID tokens with one key, which answers each connection once.
@@ -412,8 +412,8 @@ async fn issuer(cluster: &Cluster, key: &rcgen::KeyPair) -> String {
                 &discovery
             }
             .to_string();
-            let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-            stream.write_all(answer.as_bytes()).await.expect("an answer");
+            let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+            stream.write_all(response.as_bytes()).await.expect("an answer");
             stream.flush().await.expect("an answer");
         }
     });
@@ -428,7 +428,7 @@ async fn an_id_token_of_the_issuer_identifies_its_user() {
     let config = OidcConfig {
         issuer: issuer.clone(),
         client_id: "trireme".to_owned(),
-        ca_pem: cluster.authority.cert_pem().to_owned(),
+        ca_pem: cluster.ca.cert_pem().to_owned(),
         username_claim: "sub".to_owned(),
         username_prefix: Some("oidc:".to_owned()),
         groups_claim: Some("groups".to_owned()),
@@ -466,8 +466,8 @@ async fn nothing_outlives_the_certificate_that_opened_it() {
     use base64::Engine as _;
     let cluster = Cluster::start().await;
     let client = cluster.client();
-    let answer = client.send(Method::POST, "/console/api/token", &[], Bytes::new());
-    let (status, _, token) = answer.await;
+    let response = client.send(Method::POST, "/console/api/token", &[], Bytes::new());
+    let (status, _, token) = response.await;
     assert_eq!(status, StatusCode::OK);
     let claims = token.split(|byte| *byte == b'.').nth(1).expect("a JWT");
     let claims = base64::engine::general_purpose::URL_SAFE_NO_PAD.decode(claims);
@@ -486,7 +486,7 @@ async fn nothing_outlives_the_certificate_that_opened_it() {
         validity: Duration::from_secs(3),
     };
     let short = cluster
-        .authority
+        .ca
         .issue(&request, jiff::Timestamp::now())
         .expect("a certificate");
     let client = cluster.client_to(0, Some(&short));
@@ -495,12 +495,12 @@ async fn nothing_outlives_the_certificate_that_opened_it() {
     let request = Request::get("/api/v1/nodes")
         .header("host", &client.address)
         .body(Full::default());
-    let answer = sender
+    let response = sender
         .send_request(request.expect("a request"))
         .await
         .expect("an answer");
-    assert_eq!(answer.status(), StatusCode::OK);
-    answer.into_body().collect().await.expect("a body");
+    assert_eq!(response.status(), StatusCode::OK);
+    response.into_body().collect().await.expect("a body");
     let ended = tokio::time::timeout(DEADLINE, ended).await;
     ended
         .expect("the server ends it")

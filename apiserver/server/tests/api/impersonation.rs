@@ -8,9 +8,9 @@ use http::Method;
 use serde_json::{Value, json};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn impersonation_is_constrained_and_audited_even_if_refused() {
+async fn impersonation_is_constrained_and_audited_even_if_rejected() {
     let mut cluster = Cluster::without_server().await;
-    let path = cluster.folder().join("audit.log");
+    let path = cluster.directory().join("audit.log");
     let policy = "{apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Metadata}]}";
     let log = AuditLog::open(policy, &path).expect("a log");
     cluster.add_server_with(|server| server.with_audit(log)).await;

@@ -11,7 +11,7 @@ use support::Env;
 pub fn client(cluster: &Cluster) -> kube::Client {
     let config = ClientConfig {
         servers: vec![cluster.servers[0].address.to_string()],
-        ca_pem: Some(cluster.authority.cert_pem().to_owned()),
+        ca_pem: Some(cluster.ca.cert_pem().to_owned()),
         credentials: Credentials::Certificate(cluster.admin()),
         user_agent: "trireme-test".to_owned(),
     };

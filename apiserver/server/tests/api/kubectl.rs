@@ -1,7 +1,7 @@
 //! Stock kubectl, as a user types it.
 
 use crate::cluster::Cluster;
-use crate::custom::{define, definition};
+use crate::custom::{crd, define};
 use std::path::Path;
 use std::process::Stdio;
 use tokio::process::Command;
@@ -64,7 +64,7 @@ async fn kubectl_creates_shows_changes_and_deletes() {
         .parse()
         .expect("a port");
     assert!((30000..=32767).contains(&port));
-    let manifest = cluster.folder().join("map.yaml");
+    let manifest = cluster.directory().join("map.yaml");
     let write = |text: &str| std::fs::write(&manifest, text).expect("a manifest");
     write("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: app}\ndata: {a: b}\n");
     let apply = format!("apply -f {}", manifest.display());
@@ -125,7 +125,7 @@ async fn kubectl_creates_shows_changes_and_deletes() {
 async fn kubectl_applies_lists_and_names_unknown_kinds() {
     let cluster = Cluster::start().await;
     let kubeconfig = cluster.kubeconfig();
-    let manifest = cluster.folder().join("list.yaml");
+    let manifest = cluster.directory().join("list.yaml");
     let map = |name: &str| format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: {name}}}\n");
     let item = |name: &str| format!("- {{apiVersion: v1, kind: ConfigMap, metadata: {{name: {name}}}}}\n");
     let list = format!("apiVersion: v1\nkind: List\nitems:\n{}{}", item("a"), item("b"));
@@ -150,9 +150,9 @@ async fn kubectl_applies_lists_and_names_unknown_kinds() {
 #[tokio::test(flavor = "multi_thread")]
 async fn kubectl_applies_diffs_and_edits_a_changed_custom_resource() {
     let cluster = Cluster::start().await;
-    define(&cluster.client(), definition("toys", "Toy")).await;
+    define(&cluster.client(), crd("toys", "Toy")).await;
     let kubeconfig = cluster.kubeconfig();
-    let manifest = cluster.folder().join("toy.yaml");
+    let manifest = cluster.directory().join("toy.yaml");
     let run = async |command: &str, size: u8| {
         let toy =
             format!("apiVersion: example.com/v1\nkind: Toy\nmetadata: {{name: t}}\nspec: {{size: {size}}}\n");

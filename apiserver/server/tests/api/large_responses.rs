@@ -101,7 +101,7 @@ async fn a_user_who_reads_nothing_holds_little_memory_and_then_gets_429() {
     .await;
     // With a window of one byte, no buffer of the kernel takes a response.
     let identity = cluster.issue("viewer", "people", Usage::Client);
-    let tls = ClientTls::with_alpn(cluster.authority.cert_pem(), Some(&identity), &[b"h2"]).expect("TLS");
+    let tls = ClientTls::with_alpn(cluster.ca.cert_pem(), Some(&identity), &[b"h2"]).expect("TLS");
     let stream = TokioNetwork.connect(&viewer.address).await.expect("a connection");
     let stream = TokioIo::new(tls.connect(&viewer.address, stream).await.expect("a handshake"));
     let mut http2 = hyper::client::conn::http2::Builder::new(TokioExecutor::new());

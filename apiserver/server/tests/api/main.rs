@@ -20,7 +20,7 @@ mod listing;
 mod operator;
 mod pods;
 mod policies;
-mod refusals;
+mod rejections;
 mod replicas;
 mod reviewers;
 mod rights;

@@ -1,7 +1,7 @@
 //! A typical operator written with the kube crate: a controller, a finalizer, owned objects, a status.
 
 use crate::cluster::{Cluster, DEADLINE};
-use crate::custom::{define, definition};
+use crate::custom::{crd, define};
 use crate::kube_client::client;
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::ConfigMap;
@@ -60,7 +60,7 @@ async fn reconcile(toy: Arc<DynamicObject>, context: Arc<Context>) -> Result<Act
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_of_the_kube_crate_runs_on_a_custom_resource() {
     let cluster = Cluster::start().await;
-    define(&cluster.client(), definition("toys", "Toy")).await;
+    define(&cluster.client(), crd("toys", "Toy")).await;
     let client = client(&cluster);
     let toys = ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk("example.com", "v1", "Toy"), "toys");
     let context = Arc::new(Context {

@@ -117,7 +117,7 @@ async fn agent(cluster: &Cluster) -> u16 {
     let listener = TokioNetwork.listen("127.0.0.1:0").await.expect("listens");
     let port = listener.local_addr().expect("an address").port();
     let identity = cluster.issue("system:node:n1", "system:nodes", Usage::Server);
-    let tls = ServerTls::new(&identity, Some(cluster.authority.cert_pem()), true).expect("TLS");
+    let tls = ServerTls::new(&identity, Some(cluster.ca.cert_pem()), true).expect("TLS");
     let mut incoming = support::incoming(listener, Some(tls));
     tokio::spawn(async move {
         while let Some(Ok(connection)) = incoming.recv().await {

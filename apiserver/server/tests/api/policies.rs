@@ -25,13 +25,13 @@ fn constraints() -> Value {
 async fn until(client: &Client, replicas: u32, done: impl Fn(u16, &Value) -> bool) -> (u16, Value) {
     let deadline = Instant::now() + DEADLINE;
     for round in 0.. {
-        let (code, answer) = client
+        let (code, response) = client
             .post(DEPLOYMENTS, deployment(&format!("wait-{round}"), replicas))
             .await;
-        if done(code, &answer) {
-            return (code, answer);
+        if done(code, &response) {
+            return (code, response);
         }
-        assert!(Instant::now() < deadline, "no effect: {answer}");
+        assert!(Instant::now() < deadline, "no effect: {response}");
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
     unreachable!("the deadline ends it")
@@ -58,9 +58,9 @@ async fn a_policy_limits_replicas_by_its_parameter() {
     client
         .create(&format!("{GROUP}/validatingadmissionpolicybindings"), binding)
         .await;
-    let (code, refused) = until(&client, 5, |code, _| code != 201).await;
-    assert_eq!((code, refused["reason"].as_str()), (422, Some("Invalid")));
-    let message = refused["message"].as_str().expect("a message");
+    let (code, rejected) = until(&client, 5, |code, _| code != 201).await;
+    assert_eq!((code, rejected["reason"].as_str()), (422, Some("Invalid")));
+    let message = rejected["message"].as_str().expect("a message");
     let end = "ValidatingAdmissionPolicy 'replicas' with binding 'here' denied request: at most 3 replicas";
     assert!(message.ends_with(end), "{message}");
     client.create(DEPLOYMENTS, deployment("small", 3)).await;
@@ -92,8 +92,8 @@ async fn a_policy_adds_what_is_missing() {
     client
         .create(&format!("{GROUP}/mutatingadmissionpolicybindings"), binding)
         .await;
-    let (_, made) = until(&client, 1, |_, answer| {
-        answer["metadata"]["labels"]["by"] == "policy"
+    let (_, made) = until(&client, 1, |_, response| {
+        response["metadata"]["labels"]["by"] == "policy"
     })
     .await;
     let container = &made["spec"]["template"]["spec"]["containers"][0];
@@ -143,9 +143,9 @@ async fn a_policy_sees_and_changes_the_version_that_its_rules_name() {
     })
     .await;
     until_true("what is too large is refused", async || {
-        let (code, refused) = client.post(&dry_run, toy("a", 5)).await;
+        let (code, rejected) = client.post(&dry_run, toy("a", 5)).await;
         code == 422
-            && refused["message"]
+            && rejected["message"]
                 .as_str()
                 .is_some_and(|text| text.ends_with("too large"))
     })
@@ -159,11 +159,11 @@ async fn what_is_wrong_with_a_policy_is_said_when_it_is_written() {
     let client = cluster.client();
     let policy = json!({"metadata": {"name": "wrong"}, "spec": {"matchConstraints": constraints(),
         "validations": [{"expression": "object.spec.replicas <= max"}]}});
-    let (code, refused) = client
+    let (code, rejected) = client
         .post(&format!("{GROUP}/validatingadmissionpolicies"), policy)
         .await;
     assert_eq!(code, 422);
-    let message = refused["message"].as_str().expect("a message");
+    let message = rejected["message"].as_str().expect("a message");
     assert!(
         message.contains("undeclared reference to 'max' (in container '')"),
         "{message}"
@@ -198,7 +198,7 @@ async fn the_status_tells_what_does_not_fit_a_kind() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn warnings_come_with_refusals_and_with_deprecated_apis() {
+async fn warnings_come_with_rejections_and_with_deprecated_apis() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
     for (name, action) in [("advice", "Warn"), ("law", "Deny")] {

@@ -125,10 +125,10 @@ async fn one_of_many_writers_wins_each_round() {
 }
 
 /// A network on which answers take some time.
-struct SlowAnswers;
+struct SlowResponses;
 
 #[async_trait::async_trait]
-impl Network for SlowAnswers {
+impl Network for SlowResponses {
     async fn connect(&self, address: &str) -> io::Result<BoxedIo> {
         let (mut answers, mut requests) = tokio::io::split(TokioNetwork.connect(address).await?);
         let (client, server) = tokio::io::duplex(64 << 10);
@@ -165,7 +165,7 @@ impl Network for SlowAnswers {
 #[tokio::test(flavor = "multi_thread")]
 async fn conditions_of_writes_are_judged_by_what_other_replicas_have_written() {
     let mut cluster = Cluster::start().await;
-    cluster.network = Arc::new(SlowAnswers);
+    cluster.network = Arc::new(SlowResponses);
     cluster.add_server().await;
     let admin = cluster.admin();
     let clients = [
@@ -188,10 +188,10 @@ async fn conditions_of_writes_are_judged_by_what_other_replicas_have_written() {
                     {"op": "replace", "path": "/data/n", "value": n.to_string()}])
             };
             if n > 1 {
-                let (code, refused) = client
+                let (code, rejected) = client
                     .typed(http::Method::PATCH, &counter, patch, &change(n - 2))
                     .await;
-                assert_eq!(code, 422, "{refused}");
+                assert_eq!(code, 422, "{rejected}");
             }
             let (code, changed) = client
                 .typed(http::Method::PATCH, &counter, patch, &change(n - 1))

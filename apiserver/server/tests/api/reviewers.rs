@@ -15,14 +15,14 @@ const REVIEWS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
 
 /// A kubeconfig that leads to a port of this machine.
 fn kubeconfig(cluster: &Cluster, port: u16) -> PathBuf {
-    let ca = cluster.folder().join("reviewer-ca.crt");
+    let ca = cluster.directory().join("reviewer-ca.crt");
     std::fs::write(&ca, cluster.authority.cert_pem()).expect("a file");
     let config = json!({"apiVersion": "v1", "kind": "Config", "current-context": "c",
         "contexts": [{"name": "c", "context": {"cluster": "s", "user": "u"}}],
         "clusters": [{"name": "s", "cluster": {"server": format!("https://127.0.0.1:{port}/review"),
             "certificate-authority": "reviewer-ca.crt"}}],
         "users": [{"name": "u", "user": {"token": "t"}}]});
-    let path = cluster.folder().join(format!("reviewer-{port}"));
+    let path = cluster.directory().join(format!("reviewer-{port}"));
     std::fs::write(&path, config.to_string()).expect("a file");
     path
 }
@@ -139,8 +139,8 @@ async fn a_webhook_decides_where_it_stands_among_the_authorizers() {
     })
     .await;
     // The webhook comes before RBAC, which would have allowed it.
-    let (code, refusal) = bob.get(&path("secrets")).await;
-    let message = refusal["message"].as_str().unwrap_or_default();
+    let (code, rejection) = bob.get(&path("secrets")).await;
+    let message = rejection["message"].as_str().unwrap_or_default();
     assert_eq!(code, 403);
     assert!(message.ends_with(": secrets are secret"), "{message}");
     let asked = asked.lock().expect("no panic").clone();

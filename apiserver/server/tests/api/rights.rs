@@ -27,7 +27,7 @@ async fn admission_restricts_a_node_whatever_its_roles_allow() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_grants_rights_that_they_lack() {
+async fn nobody_grants_permissions_that_they_lack() {
     run("escalation").await;
 }
 

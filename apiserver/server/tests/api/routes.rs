@@ -151,7 +151,7 @@ async fn a_proxy_leads_only_to_pods_and_sandboxes_their_pages() {
         assert!(policy.starts_with("sandbox ") && !policy.contains("allow-same-origin"));
     }
     let proxy = format!("{DEFAULT}/services/things/proxy/");
-    let is_refused = async || admin.text(&proxy).await.1.contains("no endpoints available");
+    let is_rejected = async || admin.text(&proxy).await.1.contains("no endpoints available");
     let patch = async |path: &str, patch: Value| {
         let (code, status) = admin
             .typed(Method::PATCH, path, "application/merge-patch+json", &patch)
@@ -162,7 +162,7 @@ async fn a_proxy_leads_only_to_pods_and_sandboxes_their_pages() {
         let status = json!({"status": {"podIP": ip, "podIPs": [{"ip": ip}]}});
         patch(&format!("{DEFAULT}/pods/p/status"), status).await;
     };
-    assert!(is_refused().await, "the endpoint names no pod");
+    assert!(is_rejected().await, "the endpoint names no pod");
     let endpoint = json!({"addresses": ["10.244.0.5"], "targetRef": {"namespace": "default", "name": "p"}});
     patch(
         "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/things-1",
@@ -170,9 +170,9 @@ async fn a_proxy_leads_only_to_pods_and_sandboxes_their_pages() {
     )
     .await;
     move_pod("10.244.0.5").await;
-    until("the pod is reached", async || !is_refused().await).await;
+    until("the pod is reached", async || !is_rejected().await).await;
     move_pod("10.244.0.6").await;
-    until("the pod's former address is refused", is_refused).await;
+    until("the pod's former address is refused", is_rejected).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -15,14 +15,14 @@ async fn a_service_cidr_that_is_ready_adds_addresses() {
         json!({"metadata": {"name": "s"}, "spec": {"clusterIP": "10.97.0.9", "ports": [{"port": 80}]}});
     let range = json!({"metadata": {"name": "more"}, "spec": {"cidrs": ["10.97.0.0/24"]}});
     client.create(ranges, range).await;
-    let (code, refused) = client.post(services, service.clone()).await;
-    let message = refused["message"].as_str().unwrap_or_default();
+    let (code, rejected) = client.post(services, service.clone()).await;
+    let message = rejected["message"].as_str().unwrap_or_default();
     assert_eq!(code, 422);
     assert!(message.contains("not in the valid range"), "{message}");
     // The controllers say so.
     let ready = json!({"status": {"conditions": [{"type": "Ready", "status": "True", "reason": "", "message": "",
         "lastTransitionTime": "2026-01-01T00:00:00Z"}]}});
-    let (code, answer) = client
+    let (code, response) = client
         .typed(
             Method::PATCH,
             &format!("{ranges}/more/status"),
@@ -30,7 +30,7 @@ async fn a_service_cidr_that_is_ready_adds_addresses() {
             &ready,
         )
         .await;
-    assert_eq!(code, 200, "{answer}");
+    assert_eq!(code, 200, "{response}");
     until("the address can be had", async || {
         client.post(services, service.clone()).await.0 == 201
     })

@@ -70,8 +70,8 @@ async fn a_server_never_uses_the_store_of_another_cluster() {
     client
         .create(MAPS, json!({"metadata": {"name": "precious"}}))
         .await;
-    let refused = format!("refused {}: it belongs to another store", other.address);
-    let text = readiness(&client, "?verbose", &refused).await;
+    let rejected = format!("refused {}: it belongs to another store", other.address);
+    let text = readiness(&client, "?verbose", &rejected).await;
     assert!(text.contains("[+]etcd ok"), "{text}");
     // A fresh server finds the store in use, wherever it stands in the list.
     cluster.stores = Some(vec![other.address.clone(), cluster.etcd.address.clone()]);
@@ -83,7 +83,7 @@ async fn a_server_never_uses_the_store_of_another_cluster() {
     cluster.etcd.kill();
     for client in [&client, &second] {
         let text = readiness(client, "", "[-]etcd failed").await;
-        assert!(text.contains(&refused), "{text}");
+        assert!(text.contains(&rejected), "{text}");
         let (code, status) = client.post(MAPS, json!({"metadata": {"name": "stray"}})).await;
         assert_eq!(code, 503, "{status}");
     }
@@ -151,8 +151,8 @@ async fn members_that_join_are_used_and_those_that_leave_are_not() {
 async fn members(client: &Client, wanted: &[&str]) {
     let deadline = Instant::now() + DEADLINE;
     loop {
-        let (_, answer) = client.get("/console/api/store").await;
-        let shown = answer["members"].as_array().into_iter().flatten();
+        let (_, response) = client.get("/console/api/store").await;
+        let shown = response["members"].as_array().into_iter().flatten();
         let mut shown: Vec<&str> = shown.filter_map(|member| member["endpoint"].as_str()).collect();
         shown.sort_unstable();
         let mut wanted = wanted.to_vec();
@@ -160,7 +160,7 @@ async fn members(client: &Client, wanted: &[&str]) {
         if shown == wanted {
             return;
         }
-        assert!(Instant::now() < deadline, "{answer}");
+        assert!(Instant::now() < deadline, "{response}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

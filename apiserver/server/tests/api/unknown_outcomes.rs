@@ -16,7 +16,7 @@ const MERGE: &str = "application/merge-patch+json";
 #[derive(Clone, Copy, PartialEq)]
 enum Lost {
     Request,
-    Answer,
+    Reply,
 }
 
 /// Once armed, it loses the next request that contains a mark, or its answer.
@@ -44,13 +44,13 @@ impl Network for Relay {
 }
 
 async fn relay(mut server: BoxedIo, mut store: BoxedIo, trap: Arc<Trap>) -> io::Result<()> {
-    let (mut request, mut answer) = (Vec::with_capacity(1 << 20), Vec::with_capacity(1 << 20));
+    let (mut request, mut response) = (Vec::with_capacity(1 << 20), Vec::with_capacity(1 << 20));
     loop {
         request.clear();
-        answer.clear();
+        response.clear();
         let count = tokio::select! {
             count = server.read_buf(&mut request) => count?,
-            count = store.read_buf(&mut answer) => count?,
+            count = store.read_buf(&mut response) => count?,
         };
         if count == 0 {
             return Ok(());
@@ -63,7 +63,7 @@ async fn relay(mut server: BoxedIo, mut store: BoxedIo, trap: Arc<Trap>) -> io::
             .take_if(|(mark, _)| text.contains(*mark));
         if let Some((_, lost)) = sprung {
             trap.sprung.notify_one();
-            if lost == Lost::Answer {
+            if lost == Lost::Reply {
                 store.write_all(&request).await?;
                 // The end of the request may follow in a frame of its own.
                 let rest = tokio::io::copy(&mut server, &mut store);
@@ -77,7 +77,7 @@ async fn relay(mut server: BoxedIo, mut store: BoxedIo, trap: Arc<Trap>) -> io::
             return Ok(());
         }
         store.write_all(&request).await?;
-        server.write_all(&answer).await?;
+        server.write_all(&response).await?;
     }
 }
 
@@ -163,7 +163,7 @@ async fn a_write_takes_effect_once_and_an_unknown_outcome_is_reported_as_unknown
         {"op": "add", "path": "/data/n", "value": "mark-3"}]);
     let patch = broken.typed(Method::PATCH, path, "application/json-patch+json", &patch);
     let stored = pair.shows(path, "mark-3");
-    assert_eq!(pair.lose(("mark-3", Lost::Answer), patch, stored).await, 500);
+    assert_eq!(pair.lose(("mark-3", Lost::Reply), patch, stored).await, 500);
     assert_eq!(
         other.get(path).await.1["metadata"]["finalizers"],
         json!(["a.b/2"])
@@ -173,7 +173,7 @@ async fn a_write_takes_effect_once_and_an_unknown_outcome_is_reported_as_unknown
     let path = &format!("{MAPS}/mark-4");
     let create = broken.post(MAPS, json!({"metadata": {"name": "mark-4"}}));
     let stored = pair.shows(path, "mark-4");
-    assert_eq!(pair.lose(("mark-4", Lost::Answer), create, stored).await, 201);
+    assert_eq!(pair.lose(("mark-4", Lost::Reply), create, stored).await, 201);
 
     // Of two deletions, only one may win.
     assert_eq!(broken.get(MAPS).await.0, 200);
@@ -189,7 +189,7 @@ async fn a_write_takes_effect_once_and_an_unknown_outcome_is_reported_as_unknown
         pair.shows(path, "mark-5").await;
         assert_eq!(other.json(Method::DELETE, path, &nothing).await.0, 200);
     };
-    assert_eq!(pair.lose(("mark-5", Lost::Answer), create, deleted).await, 500);
+    assert_eq!(pair.lose(("mark-5", Lost::Reply), create, deleted).await, 500);
     assert_eq!(other.get(path).await.0, 404);
 
     // A Service that may still be stored keeps its address.

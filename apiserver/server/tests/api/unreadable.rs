@@ -132,7 +132,7 @@ async fn a_server_stops_on_foreign_data_before_it_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_very_deep_object_is_refused_but_a_stored_one_is_read_and_deleted() {
+async fn a_very_deep_object_is_rejected_but_a_stored_one_is_read_and_deleted() {
     let cluster = Cluster::start().await;
     let admin = cluster.client();
     let mut crd = definition("toys", "Toy");

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 use support::tls::{ServerTls, Usage};
 use support::{Network as _, TokioNetwork};
 
-type Answer = dyn Fn(&str, Value) -> Value + Send + Sync;
+type Reply = dyn Fn(&str, Value) -> Value + Send + Sync;
 
 pub struct WebhookServer {
     pub port: u16,
@@ -22,8 +22,8 @@ pub struct WebhookServer {
 }
 
 impl WebhookServer {
-    /// `answer` makes the `response` of a `request`; its uid is added.
-    pub async fn start(cluster: &Cluster, answer: impl Fn(&Value) -> Value + Send + Sync + 'static) -> Self {
+    /// `reply` makes the `response` of a `request`; its uid is added.
+    pub async fn start(cluster: &Cluster, reply: impl Fn(&Value) -> Value + Send + Sync + 'static) -> Self {
         use base64::Engine as _;
         let seen: Arc<Mutex<Vec<Value>>> = Arc::default();
         let calls = Arc::clone(&seen);
@@ -31,7 +31,7 @@ impl WebhookServer {
             let mut asked = review["request"].take();
             asked["path"] = json!(path);
             calls.lock().expect("no panic").push(asked.clone());
-            let mut response = answer(&asked);
+            let mut response = reply(&asked);
             response["uid"] = asked["uid"].clone();
             review["response"] = response;
             review
@@ -39,7 +39,7 @@ impl WebhookServer {
         .await;
         Self {
             port,
-            ca_bundle: base64::engine::general_purpose::STANDARD.encode(cluster.authority.cert_pem()),
+            ca_bundle: base64::engine::general_purpose::STANDARD.encode(cluster.ca.cert_pem()),
             seen,
         }
     }
@@ -64,21 +64,21 @@ impl WebhookServer {
 /// Answers POST requests for any path with JSON. Returns its port on loopback.
 pub async fn serve_json(
     cluster: &Cluster,
-    answer: impl Fn(&str, Value) -> Value + Send + Sync + 'static,
+    reply: impl Fn(&str, Value) -> Value + Send + Sync + 'static,
 ) -> u16 {
     let identity = cluster.issue("webhook", "webhooks", Usage::Server);
     let tls = ServerTls::new(&identity, None, false).expect("TLS");
     let listener = TokioNetwork.listen("127.0.0.1:0").await.expect("a port");
     let port = listener.local_addr().expect("an address").port();
-    let answer: Arc<Answer> = Arc::new(answer);
+    let reply: Arc<Reply> = Arc::new(reply);
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (tls, answer) = (tls.clone(), Arc::clone(&answer));
+            let (tls, reply) = (tls.clone(), Arc::clone(&reply));
             tokio::spawn(async move {
                 let Ok((stream, _)) = tls.accept(stream).await else {
                     return;
                 };
-                let service = hyper::service::service_fn(move |request| treat(request, Arc::clone(&answer)));
+                let service = hyper::service::service_fn(move |request| treat(request, Arc::clone(&reply)));
                 // It doesn't matter if a client disconnects early.
                 let _ = hyper::server::conn::http1::Builder::new()
                     .serve_connection(TokioIo::new(stream), service)
@@ -89,11 +89,11 @@ pub async fn serve_json(
     port
 }
 
-async fn treat(request: Request<Incoming>, answer: Arc<Answer>) -> Result<Response<Full<Bytes>>, Infallible> {
+async fn treat(request: Request<Incoming>, reply: Arc<Reply>) -> Result<Response<Full<Bytes>>, Infallible> {
     let path = request.uri().path().to_owned();
     let body = request.into_body().collect().await.expect("a body").to_bytes();
     let posted: Value = serde_json::from_slice(&body).expect("JSON");
-    Ok(Response::new(Full::from(answer(&path, posted).to_string())))
+    Ok(Response::new(Full::from(reply(&path, posted).to_string())))
 }
 
 /// The response that changes an object.

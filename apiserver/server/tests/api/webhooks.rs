@@ -24,18 +24,18 @@ async fn install(client: &Client, kind: &str, name: &str, hooks: Vec<Value>) {
 async fn until(client: &Client, path: &str, done: impl Fn(u16, &Value) -> bool) -> (u16, Value) {
     let deadline = Instant::now() + DEADLINE;
     for round in 0.. {
-        let (code, answer) = client.post(path, config_map(&format!("wait-{round}"))).await;
-        if done(code, &answer) {
-            return (code, answer);
+        let (code, response) = client.post(path, config_map(&format!("wait-{round}"))).await;
+        if done(code, &response) {
+            return (code, response);
         }
-        assert!(Instant::now() < deadline, "no effect: {answer}");
+        assert!(Instant::now() < deadline, "no effect: {response}");
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
     unreachable!("the deadline ends it")
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_webhook_refuses_and_is_told_everything() {
+async fn a_webhook_rejects_and_is_told_everything() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
     let server = WebhookServer::start(&cluster, |request| {
@@ -52,19 +52,19 @@ async fn a_webhook_refuses_and_is_told_everything() {
     install(&client, "validating", "judge", vec![hook]).await;
     let bad = json!({"metadata": {"generateName": "bad-"}, "data": {"k": "bad"}});
     let deadline = Instant::now() + DEADLINE;
-    let refused = loop {
-        let (code, answer) = client.post(CONFIG_MAPS, bad.clone()).await;
+    let rejected = loop {
+        let (code, response) = client.post(CONFIG_MAPS, bad.clone()).await;
         if code != 201 {
-            break answer;
+            break response;
         }
         assert!(Instant::now() < deadline, "never called");
     };
     assert_eq!(
-        (refused["code"].as_u64(), refused["reason"].as_str()),
+        (rejected["code"].as_u64(), rejected["reason"].as_str()),
         (Some(403), Some("Forbidden"))
     );
     assert_eq!(
-        refused["message"],
+        rejected["message"],
         "admission webhook \"judge.example.com\" denied the request: bad data"
     );
 
@@ -154,8 +154,8 @@ async fn mutating_webhooks_run_in_order_and_see_later_changes_again() {
         vec![server.hook("b", &["CREATE"], &["configmaps"], &Value::Null)],
     )
     .await;
-    let (_, made) = until(&client, CONFIG_MAPS, |_, answer| {
-        answer["metadata"]["labels"]["b"] == "b"
+    let (_, made) = until(&client, CONFIG_MAPS, |_, response| {
+        response["metadata"]["labels"]["b"] == "b"
     })
     .await;
     assert_eq!(made["metadata"]["labels"]["a"], "saw-b");
@@ -189,9 +189,9 @@ async fn selectors_conditions_and_the_failure_policy_decide() {
         json!([{"name": "no-exempt", "expression": "!object.metadata.name.startsWith('exempt')"}]);
     let hook = nowhere(json!({"objectSelector": deny, "matchConditions": condition}));
     install(&client, "validating", "closed", vec![hook]).await;
-    let (code, refused) = until(&client, CONFIG_MAPS, |code, _| code != 201).await;
+    let (code, rejected) = until(&client, CONFIG_MAPS, |code, _| code != 201).await;
     assert_eq!(code, 500);
-    let message = refused["message"].as_str().expect("a message");
+    let message = rejected["message"].as_str().expect("a message");
     let start = "Internal error occurred: failed calling webhook \"gone.example.com\": failed to call webhook: Post \"https://127.0.0.1:1/";
     assert!(message.starts_with(start), "{message}");
     client.create(CONFIG_MAPS, config_map("exempt-1")).await;
@@ -269,7 +269,7 @@ async fn a_scale_is_shown_and_changed_as_such() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_connection_to_a_pod_can_be_refused() {
+async fn a_connection_to_a_pod_can_be_rejected() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
     let server = WebhookServer::start(&cluster, |_| json!({"allowed": false})).await;
@@ -278,14 +278,14 @@ async fn a_connection_to_a_pod_can_be_refused() {
     let path = "/api/v1/namespaces/default/pods/p/exec?command=ls&command=-l&stdout=true";
     let deadline = Instant::now() + DEADLINE;
     loop {
-        let (code, answer) = client.post(path, Value::Null).await;
-        if answer["message"]
+        let (code, response) = client.post(path, Value::Null).await;
+        if response["message"]
             .as_str()
             .is_some_and(|message| message.contains("denied the request"))
         {
             break;
         }
-        assert!(Instant::now() < deadline, "never asked: {code} {answer}");
+        assert!(Instant::now() < deadline, "never asked: {code} {response}");
     }
     let asked = server.seen().pop().expect("a call");
     assert_eq!(

@@ -150,7 +150,7 @@ async fn a_service_gets_an_address_of_its_own_and_gives_it_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_quota_refuses_what_goes_beyond_it() {
+async fn a_quota_rejects_what_goes_beyond_it() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
     let quotas = "/api/v1/namespaces/default/resourcequotas";

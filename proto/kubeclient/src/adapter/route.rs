@@ -19,7 +19,7 @@ pub(super) struct Route {
 
 impl Route {
     /// `None` if the request isn't about objects.
-    pub(super) fn of(request: &Parts) -> Option<Self> {
+    pub(super) fn from_request(request: &Parts) -> Option<Self> {
         let segments: Vec<&str> = request.uri.path().trim_matches('/').split('/').collect();
         let (group, version, rest) = match segments.as_slice() {
             ["api", version, rest @ ..] => ("", *version, rest),

@@ -33,10 +33,10 @@ pub(super) enum Slot {
 
 impl Slot {
     pub(super) fn root(schema: Root) -> Self {
-        schema.map_or(Self::Foreign, Self::of)
+        schema.map_or(Self::Foreign, Self::from_schema)
     }
 
-    fn of(schema: Schema<'static>) -> Self {
+    fn from_schema(schema: Schema<'static>) -> Self {
         match schema.shape() {
             Shape::Scalar(scalar) => Self::Scalar(scalar),
             Shape::List { item, .. } => Self::Array(item),
@@ -49,7 +49,9 @@ impl Slot {
     }
 
     fn named(name: &str) -> Self {
-        kubeschema::builtin().schema_named(name).map_or(OPAQUE, Self::of)
+        kubeschema::builtin()
+            .schema_named(name)
+            .map_or(OPAQUE, Self::from_schema)
     }
 
     /// Whether a JSON object belongs here.
@@ -72,9 +74,11 @@ impl Slot {
                 ([kind], "apiVersion") => Self::ApiVersion(kind),
                 ([kind], "kind") => Self::Kind(kind),
                 ([kind], "data") if kind.kind == "ControllerRevision" => Self::Revision,
-                _ => object.field(key).map_or(OPAQUE, |(_, schema)| Self::of(schema)),
+                _ => object
+                    .field(key)
+                    .map_or(OPAQUE, |(_, schema)| Self::from_schema(schema)),
             },
-            (Self::Map(value), _) => Self::of(value),
+            (Self::Map(value), _) => Self::from_schema(value),
             (Self::Opaque { levels }, _) => Self::Opaque {
                 levels: levels.saturating_sub(1),
             },
@@ -89,7 +93,7 @@ impl Slot {
     /// `None` if no JSON array belongs here.
     pub(super) fn item(self) -> Option<Self> {
         match self {
-            Self::Array(item) => Some(Self::of(item)),
+            Self::Array(item) => Some(Self::from_schema(item)),
             Self::Items(root) => Some(Self::root(root)),
             Self::Opaque { levels } => levels.checked_sub(1).map(|levels| Self::Opaque { levels }),
             _ => None,

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 const LAST_SECOND: &str = "9999-12-31T23:59:59Z";
 
 fn route(path: &str) -> Option<Route> {
-    Route::of(&http::Request::get(path).body(()).unwrap().into_parts().0)
+    Route::from_request(&http::Request::get(path).body(()).unwrap().into_parts().0)
 }
 
 fn read<T: DeserializeOwned>(path: &str, response: &Value) -> (T, Vec<Unreadable>) {
@@ -213,12 +213,12 @@ fn an_unreadable_object_stays_in_its_list_and_cannot_be_written_back() {
         let (list, unreadable) = read::<ObjectList<Service>>("/api/v1/services", &list);
         let marks: Vec<bool> = list.iter().map(|item| is_unreadable(&item.metadata)).collect();
         assert_eq!(marks, [true, false]);
-        let refusal = write("/api/v1/services", &list.items[0]).unwrap_err();
+        let rejection = write("/api/v1/services", &list.items[0]).unwrap_err();
         assert_eq!(
-            refusal.to_string(),
+            rejection.to_string(),
             "the field .spec.ports.targetPort of a/bad doesn't fit its schema"
         );
-        assert_eq!(unreadable, [refusal]);
+        assert_eq!(unreadable, [rejection]);
     }
 }
 

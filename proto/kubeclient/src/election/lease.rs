@@ -17,7 +17,7 @@ const EXACT_DURATION: &str = "trireme/lease-duration-ms";
 const PRESENCE: &str = "trireme/holder-address";
 
 /// Annotation with the reason why the holder isn't working, and the holder. API servers read it for their health checks.
-const TROUBLE: &str = "trireme/holder-trouble";
+const DEGRADED_ANNOTATION: &str = "trireme/holder-trouble";
 
 /// No leader is configured with a longer lease. Honouring one would leave the cluster without a leader for that long.
 const MAX_DURATION: Duration = Duration::from_secs(600);
@@ -35,7 +35,7 @@ pub(super) struct LeaseRecord<'a> {
 }
 
 impl<'a> LeaseRecord<'a> {
-    pub(super) fn of(lease: &'a Lease) -> Self {
+    pub(super) fn from_lease(lease: &'a Lease) -> Self {
         let spec = lease.spec.as_ref();
         let seconds = spec.and_then(|spec| spec.lease_duration_seconds).unwrap_or(0);
         let holder = spec
@@ -99,7 +99,11 @@ pub(super) fn taken(
 }
 
 pub(super) fn renewed(lease: &Lease, duration: Duration, now: Timestamp) -> Lease {
-    let exact = format!("{} {}", duration.as_millis(), LeaseRecord::of(lease).holder);
+    let exact = format!(
+        "{} {}",
+        duration.as_millis(),
+        LeaseRecord::from_lease(lease).holder
+    );
     let mut lease = lease.clone();
     stamp(
         lease.spec.get_or_insert_default(),
@@ -122,7 +126,7 @@ pub(super) fn is_same_term(one: &Lease, other: &Lease) -> bool {
 /// The value of the header that makes a write depend on the term of `lease`.
 pub(super) fn fence(lease: &Lease, config: &LeaderElectionConfig) -> Option<HeaderValue> {
     let acquired = serde_json::to_value(lease.spec.as_ref()?.acquire_time.as_ref()?).ok()?;
-    let (acquired, holder) = (acquired.as_str()?, LeaseRecord::of(lease).holder);
+    let (acquired, holder) = (acquired.as_str()?, LeaseRecord::from_lease(lease).holder);
     HeaderValue::try_from(format!(
         "{}/{} {acquired} {holder}",
         config.namespace, config.name
@@ -130,12 +134,12 @@ pub(super) fn fence(lease: &Lease, config: &LeaderElectionConfig) -> Option<Head
     .ok()
 }
 
-pub(super) fn set_trouble(lease: &mut Lease, trouble: Option<Trouble>) {
-    let text = trouble.map(|trouble| format!("{trouble} {}", LeaseRecord::of(lease).holder));
+pub(super) fn set_degraded(lease: &mut Lease, trouble: Option<Trouble>) {
+    let text = trouble.map(|trouble| format!("{trouble} {}", LeaseRecord::from_lease(lease).holder));
     let annotations = lease.metadata.annotations.get_or_insert_default();
     match text {
-        Some(text) => annotations.insert(TROUBLE.to_owned(), text),
-        None => annotations.remove(TROUBLE),
+        Some(text) => annotations.insert(DEGRADED_ANNOTATION.to_owned(), text),
+        None => annotations.remove(DEGRADED_ANNOTATION),
     };
 }
 
@@ -196,7 +200,7 @@ mod tests {
         let slow = Duration::from_millis(30_750);
         for (duration, seconds) in [(EXACT, 10), (slow, 31)] {
             let lease = renewed(&take(None, 0), duration, Timestamp::UNIX_EPOCH);
-            assert_eq!(LeaseRecord::of(&lease).duration, duration);
+            assert_eq!(LeaseRecord::from_lease(&lease).duration, duration);
             assert_eq!(lease.spec.expect("a spec").lease_duration_seconds, Some(seconds));
         }
     }
@@ -216,7 +220,7 @@ mod tests {
             annotated(EXACT_DURATION, "soon"),
             annotated(PRESENCE, "10.0.0.1:4000 a_1"),
         ] {
-            assert_eq!(LeaseRecord::of(&lease).duration, Duration::from_secs(10));
+            assert_eq!(LeaseRecord::from_lease(&lease).duration, Duration::from_secs(10));
         }
     }
 
@@ -241,7 +245,10 @@ mod tests {
             let lease = serde_json::json!({"metadata": {"annotations": {super::EXACT_DURATION: exact}},
                 "spec": {"holderIdentity": "a", "leaseDurationSeconds": seconds}});
             let lease = serde_json::from_value(lease).expect("a lease");
-            assert_eq!(LeaseRecord::of(&lease).duration, Duration::from_secs(expected));
+            assert_eq!(
+                LeaseRecord::from_lease(&lease).duration,
+                Duration::from_secs(expected)
+            );
         }
     }
 }

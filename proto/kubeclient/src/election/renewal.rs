@@ -38,8 +38,10 @@ impl Renewal {
         }
         // From here on, this leader does nothing more. The next one may start as soon as the release arrives.
         self.term.lost.cancel();
-        let patience = lease::LeaseRecord::of(&self.lease).duration.min(RELEASE_TIMEOUT);
-        match timeout(patience, self.release()).await {
+        let time_limit = lease::LeaseRecord::from_lease(&self.lease)
+            .duration
+            .min(RELEASE_TIMEOUT);
+        match timeout(time_limit, self.release()).await {
             Ok(Ok(())) => tracing::info!(lease = self.requests.name, "released"),
             _ => tracing::debug!(
                 lease = self.requests.name,
@@ -69,9 +71,9 @@ impl Renewal {
                 }
                 Ok(None) => return LeadershipLost,
                 Err(error) => {
-                    let patience = lease::LeaseRecord::of(&self.lease).duration.max(GIVE_UP);
+                    let time_limit = lease::LeaseRecord::from_lease(&self.lease).duration.max(GIVE_UP);
                     // One failure is never enough, so that a leader that was paused tries again.
-                    if failing_since.is_some_and(|since: Instant| since.elapsed() >= patience) {
+                    if failing_since.is_some_and(|since: Instant| since.elapsed() >= time_limit) {
                         tracing::warn!(lease = self.requests.name, %error, "failed to renew the lease");
                         return LeadershipLost;
                     }
@@ -90,7 +92,7 @@ impl Renewal {
             .term
             .announce(|protection| self.requests.times().lease_duration(protection));
         let mut renewed = lease::renewed(&self.lease, announced.1, self.env.clock.now());
-        lease::set_trouble(&mut renewed, (self.check)(self.elected_at.elapsed()));
+        lease::set_degraded(&mut renewed, (self.check)(self.elected_at.elapsed()));
         match self.requests.write(&renewed).await {
             Ok(reply) => self.adopt(reply),
             // Another candidate has the lease, or another copy of this renewal was stored, or an earlier one.

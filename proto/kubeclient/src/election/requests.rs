@@ -115,8 +115,8 @@ impl LeaseRequests {
                 can_fence: head.headers.contains_key(FENCE),
             }),
             status => {
-                let refusal = serde_json::from_slice::<kube::core::Status>(&body);
-                let message = refusal.map(|refusal| refusal.message).unwrap_or_default();
+                let rejection = serde_json::from_slice::<kube::core::Status>(&body);
+                let message = rejection.map(|rejection| rejection.message).unwrap_or_default();
                 Err(Failure::Other(format!("{status}: {message}")))
             }
         }

@@ -82,16 +82,16 @@ impl Progress {
 
 /// The messages of decoders and servers may quote objects.
 fn without_values(error: &Error) -> String {
-    let refusal = |status: &kube::core::Status| format!("{} {}", status.code, status.reason);
+    let rejection = |status: &kube::core::Status| format!("{} {}", status.code, status.reason);
     match error {
         Error::InitialListFailed(cause) | Error::WatchStartFailed(cause) | Error::WatchFailed(cause) => {
             match cause {
                 kube::Error::SerdeError(_) => "failed to deserialize the response".to_owned(),
-                kube::Error::Api(status) => refusal(status),
+                kube::Error::Api(status) => rejection(status),
                 other => other.to_string(),
             }
         }
-        Error::WatchError(status) => refusal(status),
+        Error::WatchError(status) => rejection(status),
         Error::NoResourceVersion => error.to_string(),
     }
 }

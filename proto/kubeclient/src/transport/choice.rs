@@ -54,7 +54,7 @@ impl Choice {
     }
 
     /// The best of `servers`, if it has answered a probe and hasn't failed since.
-    pub(super) fn favourite(&self, servers: &[String]) -> Option<String> {
+    pub(super) fn preferred(&self, servers: &[String]) -> Option<String> {
         let best = self.order(servers, &[]).into_iter().next()?;
         (!self.is_suspect(&best) && self.round_trips.contains_key(&best)).then_some(best)
     }
@@ -68,7 +68,7 @@ impl Choice {
     }
 
     /// Whether a request has failed there, and no probe has told yet if the server is the cause.
-    pub(super) fn is_in_question(&self, server: &str) -> bool {
+    pub(super) fn is_unconfirmed_suspect(&self, server: &str) -> bool {
         self.suspects
             .get(server)
             .is_some_and(|suspect| !suspect.is_confirmed)
@@ -79,7 +79,7 @@ impl Choice {
         self.suspicions += 1;
         let suspect = Suspect {
             number: self.suspicions,
-            is_confirmed: self.is_suspect(server) && !self.is_in_question(server),
+            is_confirmed: self.is_suspect(server) && !self.is_unconfirmed_suspect(server),
         };
         self.suspects.insert(server.to_owned(), suspect);
     }
@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn clients_spread_evenly_over_the_near_servers() {
-        let favourites = (0..1000).filter_map(|seed| measured(seed, [80, 1, 3]).favourite(&servers()));
+        let favourites = (0..1000).filter_map(|seed| measured(seed, [80, 1, 3]).preferred(&servers()));
         let favourites: String = favourites.collect();
         let count = |name: &str| favourites.matches(name).count();
         assert_eq!((count("a"), count("b") + count("c")), (0, 1000));
@@ -158,13 +158,13 @@ mod tests {
     fn noise_moves_no_client_but_distance_does() {
         for seed in 0..20 {
             let mut choice = measured(seed, [2, 2, 80]);
-            let favourite = choice.favourite(&servers());
+            let preferred = choice.preferred(&servers());
             for noisy in [[12, 2, 80], [2, 12, 80]] {
                 measure(&mut choice, noisy);
-                assert_eq!(choice.favourite(&servers()), favourite);
+                assert_eq!(choice.preferred(&servers()), preferred);
             }
             measure(&mut choice, [80, 80, 2]);
-            assert_eq!(choice.favourite(&servers()).as_deref(), Some("c"));
+            assert_eq!(choice.preferred(&servers()).as_deref(), Some("c"));
         }
     }
 

@@ -34,7 +34,7 @@ impl Outage {
         }
     }
 
-    pub(super) fn answered(&self, server: &str) {
+    pub(super) fn responded(&self, server: &str) {
         if self.times().take().is_some_and(|times| times.warned.is_some()) {
             tracing::info!(server, "reached an API server again");
         }

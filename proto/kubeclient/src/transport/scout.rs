@@ -17,7 +17,7 @@ const FIRST: Duration = Duration::from_secs(5);
 const ROUND: Duration = Duration::from_secs(2);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// How often the round trip to a working server is measured.
-const SURVEY: Duration = Duration::from_secs(600);
+const REMEASURE_INTERVAL: Duration = Duration::from_secs(600);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The round trip is the shortest of this many.
 const PINGS: usize = 3;
@@ -39,7 +39,7 @@ pub(super) async fn scout(transport: Weak<Inner>) {
                         >= if transport.choice().is_suspect(server) {
                             *pause
                         } else {
-                            SURVEY
+                            REMEASURE_INTERVAL
                         }
                 })
             });
@@ -58,9 +58,9 @@ pub(super) async fn scout(transport: Weak<Inner>) {
             if !results.is_empty() {
                 transport.choice().probed(&servers, results);
             }
-            let favourite = transport.choice().favourite(&servers);
-            if let Some(favourite) = favourite {
-                transport.move_to(&favourite);
+            let preferred = transport.choice().preferred(&servers);
+            if let Some(preferred) = preferred {
+                transport.move_to(&preferred);
             }
         }
         drop(transport);

@@ -25,12 +25,12 @@ pub enum Purpose<'a> {
 
 /// Authorities to trust.
 #[derive(Debug, Clone)]
-pub struct Authorities {
+pub struct TrustedCas {
     certificates: Vec<CertificateDer<'static>>,
     pub roots: Arc<RootCertStore>,
 }
 
-impl Authorities {
+impl TrustedCas {
     /// Every certificate of a text.
     ///
     /// # Errors

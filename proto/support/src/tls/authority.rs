@@ -13,7 +13,7 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 /// The clocks of members may differ by this much before a new certificate is "not yet valid".
 const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(5);
-const AUTHORITY_VALIDITY: SignedDuration = SignedDuration::from_hours(24 * 365 * 10);
+const CA_VALIDITY: SignedDuration = SignedDuration::from_hours(24 * 365 * 10);
 
 /// A certificate chain with its private key, both PEM.
 #[derive(Clone)]
@@ -74,7 +74,7 @@ impl CertificateAuthority {
     /// When a key can't be generated.
     pub fn generate(common_name: &str, now: Timestamp) -> Result<Self, TlsError> {
         let key = KeyPair::generate()?;
-        let cert_pem = authority_params(common_name, now)?.self_signed(&key)?.pem();
+        let cert_pem = ca_params(common_name, now)?.self_signed(&key)?.pem();
         Self::from_pem(&cert_pem, &key.serialize_pem())
     }
 
@@ -88,7 +88,7 @@ impl CertificateAuthority {
             .ok()
             .and_then(|chain| peer_identity(chain.first()?))
             .ok_or_else(|| TlsError::Pem("certificate authority: it has no name".to_owned()))?;
-        let params = authority_params(&name.common_name, now)?;
+        let params = ca_params(&name.common_name, now)?;
         Ok(params.signed_by(other.issuer.key(), &self.issuer)?.pem())
     }
 
@@ -199,7 +199,7 @@ impl std::fmt::Debug for CertificateAuthority {
     }
 }
 
-fn authority_params(common_name: &str, now: Timestamp) -> Result<CertificateParams, TlsError> {
+fn ca_params(common_name: &str, now: Timestamp) -> Result<CertificateParams, TlsError> {
     let mut params = CertificateParams::default();
     params.distinguished_name = subject(common_name, &[]);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -208,7 +208,7 @@ fn authority_params(common_name: &str, now: Timestamp) -> Result<CertificatePara
         KeyUsagePurpose::CrlSign,
         KeyUsagePurpose::DigitalSignature,
     ];
-    set_validity(&mut params, now, AUTHORITY_VALIDITY)?;
+    set_validity(&mut params, now, CA_VALIDITY)?;
     Ok(params)
 }
 

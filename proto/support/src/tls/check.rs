@@ -1,6 +1,6 @@
 //! Requirements for a peer's certificate in addition to a trusted signature: allowed names, and not revoked.
 
-use super::authorities::{Authorities, Purpose};
+use super::authorities::{Purpose, TrustedCas};
 use super::peer_identity;
 use super::policy::Allowed;
 use super::revocation::Revoked;
@@ -55,7 +55,7 @@ impl Conditions {
 pub struct ClientCheck {
     pub inner: Arc<dyn ClientCertVerifier>,
     /// The authorities that `inner` trusts.
-    pub authorities: Authorities,
+    pub cas: TrustedCas,
     pub conditions: Conditions,
 }
 
@@ -79,16 +79,16 @@ impl ClientCertVerifier for ClientCheck {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let verified = match Version1::parse(end_entity) {
-            Some(certificate) => certificate.verify_client(intermediates, &self.authorities.roots, now),
+            Some(certificate) => certificate.verify_client(intermediates, &self.cas.roots, now),
             None => self
                 .inner
                 .verify_client_cert(end_entity, intermediates, now)
                 .map(drop),
         };
-        if let Err(refused) = verified
-            && !self.authorities.include(end_entity, Purpose::Client, now)
+        if let Err(rejected) = verified
+            && !self.cas.include(end_entity, Purpose::Client, now)
         {
-            return Err(refused);
+            return Err(rejected);
         }
         self.conditions.check(end_entity, intermediates)?;
         Ok(ClientCertVerified::assertion())
@@ -123,7 +123,7 @@ impl ClientCertVerifier for ClientCheck {
 /// is encrypted but not authenticated, as between etcd members with `--peer-auto-tls`.
 #[derive(Debug)]
 pub struct ServerCheck {
-    pub inner: Option<(Arc<dyn ServerCertVerifier>, Authorities)>,
+    pub inner: Option<(Arc<dyn ServerCertVerifier>, TrustedCas)>,
     pub conditions: Conditions,
     pub provider: Arc<CryptoProvider>,
 }
@@ -137,12 +137,12 @@ impl ServerCertVerifier for ServerCheck {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if let Some((inner, authorities)) = &self.inner
-            && let Err(refused) =
+        if let Some((inner, cas)) = &self.inner
+            && let Err(rejected) =
                 inner.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
-            && !authorities.include(end_entity, Purpose::Server(server_name), now)
+            && !cas.include(end_entity, Purpose::Server(server_name), now)
         {
-            return Err(refused);
+            return Err(rejected);
         }
         self.conditions.check(end_entity, intermediates)?;
         Ok(ServerCertVerified::assertion())

@@ -1,6 +1,6 @@
 //! Both ends of a TLS connection over any byte stream.
 
-use super::authorities::Authorities;
+use super::authorities::TrustedCas;
 use super::check::{ClientCheck, Conditions, ServerCheck};
 use super::files::TlsFiles;
 use super::pem_text::parse;
@@ -81,14 +81,14 @@ impl ClientTls {
     /// # Errors
     /// When a file can't be read or doesn't fit the others.
     pub fn from_files(files: TlsFiles, policy: TlsPolicy) -> Result<Self, TlsError> {
-        let config = Reloading::following(files.paths(), move || {
-            let (authorities, identity) = (files.read_authorities()?, files.identity.read()?);
+        let config = Reloading::from_files(files.paths(), move || {
+            let (cas, identity) = (files.read_cas()?, files.identity.read()?);
             let conditions = Conditions {
                 allowed: policy.allowed.clone(),
                 revoked: files.read_revoked()?,
             };
-            let authorities = authorities.as_deref();
-            client_config(authorities, Some(&identity), conditions, &policy, &[b"h2"])
+            let cas = cas.as_deref();
+            client_config(cas, Some(&identity), conditions, &policy, &[b"h2"])
         })?;
         Ok(Self {
             config: Arc::new(config),
@@ -150,13 +150,13 @@ impl ServerTls {
     /// # Errors
     /// When a file can't be read or doesn't fit the others.
     pub fn from_files(files: TlsFiles, policy: TlsPolicy) -> Result<Self, TlsError> {
-        let config = Reloading::following(files.paths(), move || {
-            let (authorities, identity) = (files.read_authorities()?, files.identity.read()?);
+        let config = Reloading::from_files(files.paths(), move || {
+            let (cas, identity) = (files.read_cas()?, files.identity.read()?);
             let conditions = Conditions {
                 allowed: policy.allowed.clone(),
                 revoked: files.read_revoked()?,
             };
-            server_config(&identity, authorities.as_deref(), true, conditions, &policy)
+            server_config(&identity, cas.as_deref(), true, conditions, &policy)
         })?;
         Ok(Self {
             config: Arc::new(config),
@@ -221,13 +221,13 @@ fn client_config(
     alpn: &[&[u8]],
 ) -> Result<ClientConfig, TlsError> {
     let provider = policy.provider()?;
-    let inner: Option<(Arc<dyn ServerCertVerifier>, Authorities)> = match ca_pem {
+    let inner: Option<(Arc<dyn ServerCertVerifier>, TrustedCas)> = match ca_pem {
         Some(ca_pem) => {
-            let authorities = Authorities::from_pem(ca_pem)?;
-            let roots = Arc::clone(&authorities.roots);
+            let cas = TrustedCas::from_pem(ca_pem)?;
+            let roots = Arc::clone(&cas.roots);
             let verifier =
                 WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider)).build()?;
-            Some((verifier, authorities))
+            Some((verifier, cas))
         }
         None => None,
     };
@@ -272,8 +272,8 @@ fn server_config(
     let builder = match client_ca {
         None => builder.with_no_client_auth(),
         Some(ca_pem) => {
-            let authorities = Authorities::from_pem(ca_pem)?;
-            let roots = Arc::clone(&authorities.roots);
+            let cas = TrustedCas::from_pem(ca_pem)?;
+            let roots = Arc::clone(&cas.roots);
             let verifier = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider));
             let verifier = if client_required {
                 verifier
@@ -282,7 +282,7 @@ fn server_config(
             };
             builder.with_client_cert_verifier(Arc::new(ClientCheck {
                 inner: verifier.build()?,
-                authorities,
+                cas,
                 conditions,
             }))
         }
@@ -342,7 +342,7 @@ mod tests {
 
     /// While an authority is being replaced, some clients know only the old one.
     #[tokio::test]
-    async fn a_client_of_an_old_authority_trusts_one_that_it_has_signed() {
+    async fn a_client_of_an_old_ca_trusts_one_that_it_has_signed() {
         let now = Timestamp::now();
         let old = CertificateAuthority::generate("old", now).expect("a root");
         let new = CertificateAuthority::generate("new", now).expect("a root");
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_of_another_authority_is_recognized() {
+    async fn a_server_of_another_ca_is_recognized() {
         let now = Timestamp::now();
         let ours = CertificateAuthority::generate("store", now).expect("a root");
         for name in ["store", "another name"] {
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stranger_is_refused() {
+    async fn a_stranger_is_rejected() {
         let ca = CertificateAuthority::generate("test", Timestamp::now()).expect("a root");
         let other = CertificateAuthority::generate("other", Timestamp::now()).expect("a root");
         let server =

@@ -5,7 +5,7 @@ use super::{Identity, TlsError};
 use std::path::{Path, PathBuf};
 
 /// Where Linux distributions keep the public authorities.
-const SYSTEM_AUTHORITIES: [&str; 3] = [
+const SYSTEM_CA_BUNDLES: [&str; 3] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/ssl/cert.pem",
@@ -47,7 +47,7 @@ impl Trust {
         match self {
             Self::File(path) => text(path).map(Some),
             Self::System => {
-                let found = SYSTEM_AUTHORITIES
+                let found = SYSTEM_CA_BUNDLES
                     .iter()
                     .find_map(|path| std::fs::read_to_string(path).ok());
                 found.map(Some).ok_or_else(|| {
@@ -86,7 +86,7 @@ impl TlsFiles {
         }
     }
 
-    pub(super) fn read_authorities(&self) -> Result<Option<String>, TlsError> {
+    pub(super) fn read_cas(&self) -> Result<Option<String>, TlsError> {
         match &self.trust {
             Some(trust) => trust.read(),
             None => Ok(None),

@@ -46,7 +46,7 @@ impl<C> Reloading<C> {
     ///
     /// # Errors
     /// When the first build fails.
-    pub fn following(
+    pub fn from_files(
         files: Vec<PathBuf>,
         build: impl Fn() -> Result<C, TlsError> + Send + Sync + 'static,
     ) -> Result<Self, TlsError> {
@@ -65,7 +65,7 @@ impl<C> Reloading<C> {
     /// The newest valid configuration.
     pub fn current(&self) -> Arc<C> {
         if let Some(source) = &self.source {
-            self.follow(source);
+            self.reload_if_changed(source);
         }
         Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
     }
@@ -74,7 +74,7 @@ impl<C> Reloading<C> {
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(config);
     }
 
-    fn follow(&self, source: &Source<C>) {
+    fn reload_if_changed(&self, source: &Source<C>) {
         let now = stamps(&source.files);
         // Held while reading, so that a second handshake waits for the new configuration.
         let mut seen = source.seen.lock().unwrap_or_else(PoisonError::into_inner);

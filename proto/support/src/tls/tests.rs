@@ -16,9 +16,9 @@ use std::time::Duration;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 /// A folder that is removed after the test.
-struct Folder(PathBuf);
+struct TempDir(PathBuf);
 
-impl Folder {
+impl TempDir {
     fn new(name: &str) -> Self {
         let path = std::env::temp_dir().join(format!("support-tls-{name}-{}", std::process::id()));
         std::fs::create_dir_all(&path).expect("a folder");
@@ -39,7 +39,7 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for TempDir {
     fn drop(&mut self) {
         let _gone = std::fs::remove_dir_all(&self.0);
     }
@@ -85,9 +85,9 @@ async fn connected(client: &ClientTls, server: &ServerTls) -> bool {
 
 #[tokio::test]
 async fn a_server_follows_its_files_and_keeps_what_worked() {
-    let folder = Folder::new("follow");
+    let directory = TempDir::new("follow");
     let (old, new) = (authority(), authority());
-    let server_files = folder.identity("server", &issue(&old, "server", "a"));
+    let server_files = directory.identity("server", &issue(&old, "server", "a"));
     let server = ServerTls::from_files(files(server_files.clone(), None), TlsPolicy::default()).expect("tls");
     let trusting = |ca: &CertificateAuthority| ClientTls::new(ca.cert_pem(), None).expect("tls");
     assert!(connected(&trusting(&old), &server).await);
@@ -109,26 +109,26 @@ async fn a_server_follows_its_files_and_keeps_what_worked() {
 
 #[tokio::test]
 async fn a_client_follows_its_files() {
-    let folder = Folder::new("client");
+    let directory = TempDir::new("client");
     let (old, new) = (authority(), authority());
-    let trusted = folder.write("trusted.crt", new.cert_pem());
-    let server_files = folder.identity("server", &issue(&new, "server", "a"));
+    let trusted = directory.write("trusted.crt", new.cert_pem());
+    let server_files = directory.identity("server", &issue(&new, "server", "a"));
     let server =
         ServerTls::from_files(files(server_files, Some(&trusted)), TlsPolicy::default()).expect("tls");
-    let client_files = folder.identity("client", &issue(&old, "client", "b"));
+    let client_files = directory.identity("client", &issue(&old, "client", "b"));
     let client =
         ClientTls::from_files(files(client_files, Some(&trusted)), TlsPolicy::default()).expect("tls");
     assert!(!connected(&client, &server).await, "a stranger");
-    folder.identity("client", &issue(&new, "client", "b"));
+    directory.identity("client", &issue(&new, "client", "b"));
     assert!(connected(&client, &server).await);
 }
 
 #[tokio::test]
 async fn only_allowed_names_are_let_in() {
-    let folder = Folder::new("names");
+    let directory = TempDir::new("names");
     let ca = authority();
-    let trusted = folder.write("ca.crt", ca.cert_pem());
-    let identity = folder.identity("server", &issue(&ca, "server", "a"));
+    let trusted = directory.write("ca.crt", ca.cert_pem());
+    let identity = directory.identity("server", &issue(&ca, "server", "a"));
     let client = ClientTls::new(ca.cert_pem(), Some(&issue(&ca, "m1", "m1.example.com"))).expect("tls");
     let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
     for (allowed, let_in) in [
@@ -151,21 +151,21 @@ async fn only_allowed_names_are_let_in() {
 
 #[tokio::test]
 async fn a_revoked_certificate_is_turned_away_as_soon_as_the_list_says_so() {
-    let folder = Folder::new("revoked");
+    let directory = TempDir::new("revoked");
     let ca = authority();
     let client_identity = issue(&ca, "m1", "b");
     let client = ClientTls::new(ca.cert_pem(), Some(&client_identity)).expect("tls");
-    let list = folder.write("list.crl", revocation_list(&ca, None));
+    let list = directory.write("list.crl", revocation_list(&ca, None));
     let server = TlsFiles {
         revoked: Some(list),
         ..files(
-            folder.identity("server", &issue(&ca, "server", "a")),
-            Some(&folder.write("ca.crt", ca.cert_pem())),
+            directory.identity("server", &issue(&ca, "server", "a")),
+            Some(&directory.write("ca.crt", ca.cert_pem())),
         )
     };
     let server = ServerTls::from_files(server, TlsPolicy::default()).expect("tls");
     assert!(connected(&client, &server).await);
-    folder.write("list.crl", revocation_list(&ca, Some(&client_identity)));
+    directory.write("list.crl", revocation_list(&ca, Some(&client_identity)));
     assert!(!connected(&client, &server).await);
 }
 
@@ -200,10 +200,10 @@ fn revocation_list(ca: &CertificateAuthority, revoked: Option<&Identity>) -> Vec
 
 #[tokio::test]
 async fn versions_that_have_nothing_in_common_do_not_meet() {
-    let folder = Folder::new("versions");
+    let directory = TempDir::new("versions");
     let ca = authority();
-    let identity = folder.identity("server", &issue(&ca, "server", "a"));
-    let trusted = folder.write("ca.crt", ca.cert_pem());
+    let identity = directory.identity("server", &issue(&ca, "server", "a"));
+    let trusted = directory.write("ca.crt", ca.cert_pem());
     let policy = |min, max| TlsPolicy {
         min,
         max,
@@ -222,9 +222,9 @@ async fn versions_that_have_nothing_in_common_do_not_meet() {
 
 #[tokio::test]
 async fn a_certificate_that_vouches_for_itself_can_be_trusted_by_itself_or_by_anyone() {
-    let folder = Folder::new("self");
+    let directory = TempDir::new("self");
     let made = self_signed(&request("m1", "localhost"), Timestamp::now()).expect("a certificate");
-    let identity = folder.identity("self", &made);
+    let identity = directory.identity("self", &made);
     let server = ServerTls::from_files(files(identity.clone(), None), TlsPolicy::default()).expect("tls");
     let knowing = ClientTls::new(&made.cert_pem, None).expect("tls");
     assert!(connected(&knowing, &server).await);
@@ -251,7 +251,7 @@ fn authority_of_itself(host: &str, change: impl FnOnce(&mut CertificateParams)) 
 }
 
 #[tokio::test]
-async fn an_authority_that_is_trusted_may_be_an_end_itself() {
+async fn a_ca_that_is_trusted_may_be_an_end_itself() {
     let day = time::Duration::days(1);
     let (own, other) = ("127.0.0.1", "localhost");
     let good = || authority_of_itself(own, |_| ());

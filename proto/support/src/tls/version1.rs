@@ -58,10 +58,10 @@ impl Version1 {
             .iter()
             .map(|algorithm| algorithm as &dyn SignatureVerificationAlgorithm)
             .collect();
-        let end = EndEntityCert::try_from(&self.copy).map_err(refusal)?;
+        let end = EndEntityCert::try_from(&self.copy).map_err(to_rustls_error)?;
         let usage = KeyUsage::client_auth();
         end.verify_for_usage(&algorithms, &roots.roots, intermediates, now, usage, None, None)
-            .map_err(refusal)?;
+            .map_err(to_rustls_error)?;
         Ok(())
     }
 }
@@ -74,7 +74,7 @@ pub fn readable<'a>(certificate: &CertificateDer<'a>) -> CertificateDer<'a> {
     }
 }
 
-fn refusal(error: webpki::Error) -> Error {
+fn to_rustls_error(error: webpki::Error) -> Error {
     Error::InvalidCertificate(match error {
         webpki::Error::CertExpired { .. } => CertificateError::Expired,
         webpki::Error::CertNotValidYet { .. } => CertificateError::NotValidYet,

@@ -131,9 +131,8 @@ impl TraceExport {
 
 fn collector_tls() -> Result<ClientTls, TraceError> {
     let file = std::env::var_os("OTEL_EXPORTER_OTLP_CERTIFICATE").map(PathBuf::from);
-    let authorities = file.map_or(Trust::System, Trust::File).read();
-    authorities
-        .and_then(|authorities| ClientTls::with_alpn(&authorities.unwrap_or_default(), None, &[b"h2"]))
+    let cas = file.map_or(Trust::System, Trust::File).read();
+    cas.and_then(|cas| ClientTls::with_alpn(&cas.unwrap_or_default(), None, &[b"h2"]))
         .map_err(TraceError::Tls)
 }
 
@@ -181,11 +180,12 @@ mod tests {
     }
 
     #[test]
-    fn addresses_and_protocols_that_cannot_work_are_refused() {
+    fn addresses_and_protocols_that_cannot_work_are_rejected() {
         let endpoint = ("OTEL_EXPORTER_OTLP_ENDPOINT", "collector:4317");
         let found = of(&[endpoint]).expect("valid").expect("a collector");
         assert!(matches!(found.address(), Err(TraceError::Address(_))));
-        let refused = of(&[endpoint, ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf")]).expect_err("refused");
-        assert!(refused.to_string().contains("http/protobuf"), "{refused}");
+        let rejected =
+            of(&[endpoint, ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf")]).expect_err("refused");
+        assert!(rejected.to_string().contains("http/protobuf"), "{rejected}");
     }
 }

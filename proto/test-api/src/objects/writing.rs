@@ -8,7 +8,7 @@ use std::sync::Arc;
 /// Clients that aren't processes under test: users, schedulers and node agents.
 const USERS: &str = "users";
 /// Number of writes that are printed with a broken promise.
-const TOLD: usize = 25;
+const PRINTED_WRITES: usize = 25;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Subresource {
@@ -263,13 +263,13 @@ impl Api {
             by: by.to_owned(),
         });
         let new = Some(object.as_ref()).filter(|_| !gone);
-        judge(state, by, revision, &place, old.as_deref(), new);
+        check_invariants(state, by, revision, &place, old.as_deref(), new);
         self.0.revisions.send_replace(revision);
         object.as_ref().clone()
     }
 }
 
-fn judge(
+fn check_invariants(
     state: &mut State,
     by: &str,
     revision: u64,
@@ -280,7 +280,7 @@ fn judge(
     if state.broken.is_some() {
         return;
     }
-    let mut judges = std::mem::take(&mut state.judges);
+    let mut checks = std::mem::take(&mut state.checks);
     let objects = &state.objects;
     let write = Write {
         revision,
@@ -290,8 +290,8 @@ fn judge(
         new,
         objects,
     };
-    let broken = judges.iter_mut().find_map(|judge| judge(&write).err());
-    state.judges = judges;
+    let broken = checks.iter_mut().find_map(|check| check(&write).err());
+    state.checks = checks;
     state.broken = broken.map(|broken| {
         let interesting = state
             .log
@@ -299,9 +299,9 @@ fn judge(
             .enumerate()
             .filter(|(_, event)| event.place.plural != "leases");
         let mut last: Vec<String> = interesting
-            .map(|(at, event)| format!("{} {}", at + 1, event.told()))
+            .map(|(at, event)| format!("{} {}", at + 1, event.describe()))
             .collect();
-        last.drain(..last.len().saturating_sub(TOLD));
+        last.drain(..last.len().saturating_sub(PRINTED_WRITES));
         format!("{broken}\n{}", last.join("\n"))
     });
 }

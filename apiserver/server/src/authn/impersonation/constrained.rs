@@ -1,8 +1,8 @@
 //! Constrained impersonation needs two rights: `impersonate:MODE` for the identity, and `impersonate-on:MODE:VERB` for
 //! the request.
 
-use super::{GROUP, Impersonation, questions, refusal, service_account};
-use crate::authz::Question;
+use super::{GROUP, Impersonation, access_requests, denial, service_account};
+use crate::authz::AccessRequest;
 use crate::state::State;
 use crate::user::UserInfo;
 use apiserver_core::{ApiError, names};
@@ -33,28 +33,28 @@ impl Mode {
 pub(super) async fn grant(
     state: &State,
     requester: &UserInfo,
-    mut wanted: UserInfo,
-    request: &Question,
+    mut requested: UserInfo,
+    request: &AccessRequest,
 ) -> Result<Option<Impersonation>, ApiError> {
-    for &mode in modes(requester, &wanted) {
+    for &mode in modes(requester, &requested) {
         let verb = format!("impersonate:{}", mode.name());
-        let mut needed = vec![Question {
+        let mut needed = vec![AccessRequest {
             verb: format!("impersonate-on:{}:{}", mode.name(), request.verb),
             ..request.clone()
         }];
-        match node(&wanted.username) {
+        match node(&requested.username) {
             Some(name) => {
                 let name = if mode == Mode::AssociatedNode { "*" } else { name };
-                needed.push(Question::resource(&verb, GROUP, "nodes", "", "", name));
+                needed.push(AccessRequest::resource(&verb, GROUP, "nodes", "", "", name));
             }
-            None => needed.extend(questions(&wanted, &verb, GROUP)),
+            None => needed.extend(access_requests(&requested, &verb, GROUP)),
         }
-        if refusal(state, requester, &needed).await?.is_none() {
+        if denial(state, requester, &needed).await?.is_none() {
             if matches!(mode, Mode::AssociatedNode | Mode::ArbitraryNode) {
-                wanted.groups.push("system:nodes".to_owned());
+                requested.groups.push("system:nodes".to_owned());
             }
             return Ok(Some(Impersonation {
-                user: wanted,
+                user: requested,
                 constraint: Some(verb),
             }));
         }
@@ -63,8 +63,8 @@ pub(super) async fn grant(
 }
 
 /// The modes that can grant an identity.
-fn modes(requester: &UserInfo, wanted: &UserInfo) -> &'static [Mode] {
-    let is_name_only = wanted.uid.is_empty() && wanted.groups.is_empty() && wanted.extra.is_empty();
+fn modes(requester: &UserInfo, requested: &UserInfo) -> &'static [Mode] {
+    let is_name_only = requested.uid.is_empty() && requested.groups.is_empty() && requested.extra.is_empty();
     let runs_on = |node: &str| {
         service_account(&requester.username).is_some()
             && requester
@@ -72,11 +72,11 @@ fn modes(requester: &UserInfo, wanted: &UserInfo) -> &'static [Mode] {
                 .get(NODE_NAME)
                 .is_some_and(|names| *names == [node])
     };
-    match (node(&wanted.username), service_account(&wanted.username)) {
+    match (node(&requested.username), service_account(&requested.username)) {
         (Some(node), _) if is_name_only && runs_on(node) => &[Mode::AssociatedNode, Mode::ArbitraryNode],
         (Some(_), _) if is_name_only => &[Mode::ArbitraryNode],
         (_, Some(_)) if is_name_only => &[Mode::ServiceAccount],
-        (None, None) if is_ordinary(wanted) => &[Mode::UserInfo],
+        (None, None) if is_ordinary(requested) => &[Mode::UserInfo],
         _ => &[],
     }
 }

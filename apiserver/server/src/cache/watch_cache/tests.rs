@@ -1,18 +1,18 @@
 use super::{CacheError, RING_BYTES, Start, Update, WATCHER_QUEUE, WatchCache};
-use crate::cache::{Change, Entry, Filter, Reading, stored_bytes};
+use crate::cache::{Change, Decoding, Entry, Filter, stored_bytes};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 fn entry(name: &str, tier: &str, revision: i64) -> Entry {
-    let reading = Reading {
+    let decoding = Decoding {
         fields: Arc::new(|_| BTreeMap::new()),
-        definition: None,
+        crd: None,
     };
     let object = json!({"kind": "ConfigMap", "apiVersion": "v1",
             "metadata": {"name": name, "namespace": "ns", "labels": {"tier": tier}}});
-    Entry::decode(format!("ns/{name}"), &stored_bytes(&object), revision, &reading).expect("an object")
+    Entry::decode(format!("ns/{name}"), &stored_bytes(&object), revision, &decoding).expect("an object")
 }
 
 fn put(cache: &WatchCache, name: &str, tier: &str, revision: i64) {

@@ -1,11 +1,11 @@
 //! Calls to the store, and when they are sent again.
 //!
 //! - If an answer is late, the member is asked whether it is alive. A slow answer is waited for, but not a dead member.
-//! - The time limits are those for a fast store. They grow with its measured answers ([`crate::store::contact`]).
+//! - The time limits are those for a fast store. They grow with its measured answers ([`crate::store::connectivity`]).
 
-use super::{ATTEMPT_TIMEOUT, Endpoint, Endpoints, Found, Home, cluster_of, doubled};
+use super::{ATTEMPT_TIMEOUT, Endpoint, Endpoints, Found, StoreIdentity, cluster_of, doubled};
 use crate::store::error::{is_not_executed, is_transient};
-use crate::store::home::Undecided;
+use crate::store::identity::Undecided;
 use crate::store::{StoreError, client};
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::{
@@ -21,9 +21,9 @@ use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 /// After this time without an answer, a member is asked whether it is alive.
-const SUSPICION: Duration = Duration::from_secs(1);
+const LIVENESS_CHECK_AFTER: Duration = Duration::from_secs(1);
 /// A member answers this without asking others, however busy it is.
-const SIGN_OF_LIFE: Duration = Duration::from_secs(1);
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
 /// All attempts of one call together.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// A call fails after this time if no member has a leader. An election would be over by then.
@@ -31,7 +31,7 @@ const LEADERLESS: Duration = Duration::from_secs(5);
 
 /// Whether a call is sent again after an attempt that may have been executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::store) enum Repeat {
+pub(in crate::store) enum RetryPolicy {
     Always,
     Never,
     /// As `Never`, but a silent member is waited for as long as the connection lasts, because only it can tell the outcome.
@@ -39,7 +39,7 @@ pub(in crate::store) enum Repeat {
 }
 
 /// A response that contains the id of its store.
-pub(in crate::store) trait Answer {
+pub(in crate::store) trait StoreResponse {
     fn header(&self) -> Option<&ResponseHeader>;
 
     /// Whether the request has changed an object.
@@ -48,7 +48,7 @@ pub(in crate::store) trait Answer {
     }
 }
 
-impl Answer for TxnResponse {
+impl StoreResponse for TxnResponse {
     fn header(&self) -> Option<&ResponseHeader> {
         self.header.as_ref()
     }
@@ -58,9 +58,9 @@ impl Answer for TxnResponse {
     }
 }
 
-macro_rules! answers {
+macro_rules! store_responses {
     ($($message:ty),*) => {$(
-        impl Answer for $message {
+        impl StoreResponse for $message {
             fn header(&self) -> Option<&ResponseHeader> {
                 self.header.as_ref()
             }
@@ -68,7 +68,7 @@ macro_rules! answers {
     )*};
 }
 
-answers!(
+store_responses!(
     CompactionResponse,
     LeaseGrantResponse,
     MemberListResponse,
@@ -80,73 +80,80 @@ impl Endpoints {
     /// Runs a call that does no harm if it is repeated, until it succeeds, fails permanently, or the time is up.
     pub(in crate::store) async fn attempt<T, F, Fut>(&self, call: F) -> Result<T, StoreError>
     where
-        T: Answer,
-        F: Fn(Channel, Arc<Home>) -> Fut,
+        T: StoreResponse,
+        F: Fn(Channel, Arc<StoreIdentity>) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
-        self.repeat(Repeat::Always, call, &mut false).await
+        self.repeat(RetryPolicy::Always, call, &mut false).await
     }
 
     /// As [`Endpoints::attempt`], for a write. The flag says that an earlier attempt may have been applied. In that case,
     /// every error is [`StoreError::Unknown`].
     pub(in crate::store) async fn attempt_write<T, F, Fut>(
         &self,
-        repeat: Repeat,
+        repeat: RetryPolicy,
         call: F,
     ) -> Result<(T, bool), StoreError>
     where
-        T: Answer,
-        F: Fn(Channel, Arc<Home>) -> Fut,
+        T: StoreResponse,
+        F: Fn(Channel, Arc<StoreIdentity>) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
         let mut in_doubt = false;
-        let answer = self.repeat(repeat, call, &mut in_doubt).await;
-        Ok((answer.map_err(|error| error.after_doubt(in_doubt))?, in_doubt))
+        let reply = self.repeat(repeat, call, &mut in_doubt).await;
+        Ok((reply.map_err(|error| error.after_doubt(in_doubt))?, in_doubt))
     }
 
-    async fn repeat<T, F, Fut>(&self, repeat: Repeat, call: F, in_doubt: &mut bool) -> Result<T, StoreError>
+    async fn repeat<T, F, Fut>(
+        &self,
+        repeat: RetryPolicy,
+        call: F,
+        in_doubt: &mut bool,
+    ) -> Result<T, StoreError>
     where
-        T: Answer,
-        F: Fn(Channel, Arc<Home>) -> Fut,
+        T: StoreResponse,
+        F: Fn(Channel, Arc<StoreIdentity>) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
         let began = Instant::now();
-        let deadline = began + self.contact.patience(CALL_TIMEOUT);
+        let deadline = began + self.connectivity.scaled_timeout(CALL_TIMEOUT);
         let mut backoff = Backoff::new(
             Duration::from_millis(20),
             Duration::from_millis(500),
             self.env.random.clone(),
         );
         // The member that has refused this call already.
-        let mut refused: Option<Arc<Endpoint>> = None;
-        let mut unanswered = 0;
+        let mut rejected_by: Option<Arc<Endpoint>> = None;
+        let mut timeouts = 0;
         loop {
-            let failure = match timeout_at(deadline, self.home()).await {
+            let failure = match timeout_at(deadline, self.identity()).await {
                 Err(_) => None,
                 Ok(Err(StoreError::Unavailable(why))) => Some(why),
                 Ok(Err(error)) => return Err(error),
-                Ok(Ok(home)) => {
+                Ok(Ok(identity)) => {
                     let (chosen, channel) = self.channel();
-                    let (sent_at, sent) = (Instant::now(), call(channel.clone(), Arc::clone(&home)));
-                    let patience = |time| doubled(self.contact.patience(time), unanswered);
-                    let answer = timeout_at(deadline.max(sent_at + patience(ATTEMPT_TIMEOUT)), async {
+                    let (sent_at, sent) = (Instant::now(), call(channel.clone(), Arc::clone(&identity)));
+                    let time_limit = |time| doubled(self.connectivity.scaled_timeout(time), timeouts);
+                    let reply = timeout_at(deadline.max(sent_at + time_limit(ATTEMPT_TIMEOUT)), async {
                         match repeat {
-                            Repeat::Always | Repeat::Never => await_answer(sent, channel, patience).await,
-                            Repeat::NeverButWait => Some(sent.await),
+                            RetryPolicy::Always | RetryPolicy::Never => {
+                                await_reply(sent, channel, time_limit).await
+                            }
+                            RetryPolicy::NeverButWait => Some(sent.await),
                         }
                     });
-                    let failure = match answer.await.ok().flatten() {
+                    let failure = match reply.await.ok().flatten() {
                         Some(Ok(response)) => {
                             let cluster = cluster_of(response.get_ref().header());
-                            if cluster == home.cluster {
-                                self.contact.answered(sent_at.elapsed());
+                            if cluster == identity.cluster {
+                                self.connectivity.record_latency(sent_at.elapsed());
                                 let revision = client::revision_of(response.get_ref().header());
                                 self.newest_revision.fetch_max(revision, Ordering::Relaxed);
                                 return Ok(response.into_inner());
                             }
                             // A restored copy has the record of the original, so it accepts writes.
                             *in_doubt |= response.get_ref().has_written();
-                            chosen.endpoint.judge(cluster, Some(home.cluster));
+                            chosen.endpoint.record_cluster(cluster, Some(identity.cluster));
                             Some(Undecided::Foreign(cluster).to_string())
                         }
                         Some(Err(status)) if is_transient(&status) => {
@@ -155,29 +162,33 @@ impl Endpoints {
                         }
                         Some(Err(status)) => return Err(status.into()),
                         None => {
-                            (*in_doubt, unanswered) = (true, unanswered + 1);
+                            (*in_doubt, timeouts) = (true, timeouts + 1);
                             None
                         }
                     };
                     let again = failure.is_some()
-                        && refused
+                        && rejected_by
                             .replace(Arc::clone(&chosen.endpoint))
                             .is_none_or(|before| !Arc::ptr_eq(&before, &chosen.endpoint));
                     match self.choose(&chosen, again).await {
-                        Found::NoLeader if began.elapsed() >= self.contact.patience(LEADERLESS) => {
+                        Found::NoLeader
+                            if began.elapsed() >= self.connectivity.scaled_timeout(LEADERLESS) =>
+                        {
                             return Err(self.unavailable("the store has no leader".to_owned()));
                         }
                         Found::Member | Found::NoLeader => failure,
                         // Has a restored one taken the place of ours?
-                        Found::Foreign => match timeout_at(deadline, self.look_again(Some(&home))).await {
-                            Ok(Err(StoreError::Unavailable(why))) => Some(why),
-                            _ => failure,
-                        },
+                        Found::Foreign => {
+                            match timeout_at(deadline, self.reidentify(Some(&identity))).await {
+                                Ok(Err(StoreError::Unavailable(why))) => Some(why),
+                                _ => failure,
+                            }
+                        }
                     }
                 }
             };
             let delay = backoff.delay();
-            if Instant::now() + delay >= deadline || (*in_doubt && repeat != Repeat::Always) {
+            if Instant::now() + delay >= deadline || (*in_doubt && repeat != RetryPolicy::Always) {
                 let failure = failure.unwrap_or_else(|| "no answer in time".to_owned());
                 return Err(self.unavailable(failure));
             }
@@ -186,40 +197,40 @@ impl Endpoints {
     }
 
     fn unavailable(&self, why: String) -> StoreError {
-        let refused = self.refused();
-        StoreError::Unavailable(match refused.is_empty() {
+        let foreign = self.foreign_endpoints();
+        StoreError::Unavailable(match foreign.is_empty() {
             true => why,
-            false => format!("{why}; {refused}"),
+            false => format!("{why}; {foreign}"),
         })
     }
 }
 
-/// `None` if the time is up or the member is dead. `patience` stretches the time limits.
-async fn await_answer<T>(
+/// `None` if the time is up or the member is dead. `time_limit` stretches the time limits.
+async fn await_reply<T>(
     call: impl Future<Output = Result<Response<T>, Status>>,
     channel: Channel,
-    patience: impl Fn(Duration) -> Duration,
+    time_limit: impl Fn(Duration) -> Duration,
 ) -> Option<Result<Response<T>, Status>> {
-    let deadline = Instant::now() + patience(ATTEMPT_TIMEOUT);
+    let deadline = Instant::now() + time_limit(ATTEMPT_TIMEOUT);
     let mut call = std::pin::pin!(call);
     loop {
         tokio::select! {
             biased;
-            answer = &mut call => return Some(answer),
-            () = sleep(SUSPICION) => {}
+            reply = &mut call => return Some(reply),
+            () = sleep(LIVENESS_CHECK_AFTER) => {}
         }
         tokio::select! {
             biased;
-            answer = &mut call => return Some(answer),
+            reply = &mut call => return Some(reply),
             () = sleep_until(deadline) => return None,
-            lives = gives_sign_of_life(channel.clone(), patience(SIGN_OF_LIFE)) => if !lives {
+            lives = is_alive(channel.clone(), time_limit(LIVENESS_TIMEOUT)) => if !lives {
                 return None;
             }
         }
     }
 }
 
-async fn gives_sign_of_life(channel: Channel, within: Duration) -> bool {
+async fn is_alive(channel: Channel, within: Duration) -> bool {
     let mut member = MaintenanceClient::new(channel);
     match timeout(within, member.status(StatusRequest {})).await {
         Ok(Ok(_)) => true,
@@ -231,7 +242,7 @@ async fn gives_sign_of_life(channel: Channel, within: Duration) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{ATTEMPT_TIMEOUT, await_answer};
+    use super::{ATTEMPT_TIMEOUT, await_reply};
     use std::sync::Arc;
     use support::{CutNetwork, Env};
     use tokio::time::Instant;
@@ -244,13 +255,13 @@ mod tests {
             ..Env::production()
         };
         let (began, channel) = (Instant::now(), support::grpc_channel(&env, "store:2379", None));
-        let answer = await_answer(
+        let reply = await_reply(
             std::future::pending::<Result<tonic::Response<()>, _>>(),
             channel,
             |time| time,
         )
         .await;
-        assert!(answer.is_none());
+        assert!(reply.is_none());
         assert!(began.elapsed() < ATTEMPT_TIMEOUT / 2, "{:?}", began.elapsed());
     }
 }

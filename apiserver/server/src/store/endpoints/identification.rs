@@ -1,7 +1,7 @@
-//! Asks the endpoints which store they belong to, and records the one that is ours. [`home`] has the rules.
+//! Asks the endpoints which store they belong to, and records the one that is ours. [`identity`] has the rules.
 
-use super::{ATTEMPT_TIMEOUT, Endpoint, Endpoints, Home, cluster_of, doubled};
-use crate::store::home::{self, Seen};
+use super::{ATTEMPT_TIMEOUT, Endpoint, Endpoints, StoreIdentity, cluster_of, doubled};
+use crate::store::identity::{self, ObservedStore};
 use crate::store::{StoreError, client, foreign, write};
 use bytes::Bytes;
 use futures::future::join_all;
@@ -13,24 +13,24 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// How long an endpoint may take to identify its store. It doubles each time that this wasn't enough.
-const LOOK: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Endpoints {
     /// The store in use. Identifies it first if it isn't known.
-    pub(in crate::store) async fn home(&self) -> Result<Arc<Home>, StoreError> {
+    pub(in crate::store) async fn identity(&self) -> Result<Arc<StoreIdentity>, StoreError> {
         match self.known() {
-            Some(home) => Ok(home),
-            None => self.look_again(None).await,
+            Some(identity) => Ok(identity),
+            None => self.reidentify(None).await,
         }
     }
 
     /// Looks which store is ours, unless another call has changed `seen` meanwhile.
-    pub(in crate::store) async fn look_again(
+    pub(in crate::store) async fn reidentify(
         &self,
-        seen: Option<&Arc<Home>>,
-    ) -> Result<Arc<Home>, StoreError> {
-        let looks = self.looks.load(Ordering::Acquire);
-        let mut failure = self.looking.lock().await;
+        seen: Option<&Arc<StoreIdentity>>,
+    ) -> Result<Arc<StoreIdentity>, StoreError> {
+        let identifications = self.identifications.load(Ordering::Acquire);
+        let mut failure = self.identifying.lock().await;
         let known = self.known();
         if let Some(known) = &known
             && seen.is_none_or(|seen| !Arc::ptr_eq(seen, known))
@@ -38,29 +38,30 @@ impl Endpoints {
             return Ok(Arc::clone(known));
         }
         if let Some(failure) = *failure
-            && self.looks.load(Ordering::Acquire) != looks
+            && self.identifications.load(Ordering::Acquire) != identifications
         {
             return Err(StoreError::Unavailable(failure.to_string()));
         }
         let members = self.members();
-        let asked = members.iter().enumerate();
-        let late_looks = self.late_looks.load(Ordering::Relaxed);
-        let patience = doubled(LOOK, late_looks);
-        let stores = join_all(asked.map(|(index, member)| timeout(patience, look(index, member)))).await;
+        let probed = members.iter().enumerate();
+        let late_probes = self.late_probes.load(Ordering::Relaxed);
+        let time_limit = doubled(PROBE_TIMEOUT, late_probes);
+        let stores = join_all(probed.map(|(index, member)| timeout(time_limit, probe(index, member)))).await;
         let is_late = stores.iter().any(Result::is_err);
-        let stores: Vec<(Seen, Option<(Bytes, i64)>)> = stores.into_iter().flatten().flatten().collect();
-        let seen: Vec<Seen> = stores.iter().map(|(seen, _)| seen.clone()).collect();
+        let stores: Vec<(ObservedStore, Option<(Bytes, i64)>)> =
+            stores.into_iter().flatten().flatten().collect();
+        let seen: Vec<ObservedStore> = stores.iter().map(|(seen, _)| seen.clone()).collect();
         let cluster = known.as_ref().map(|known| known.cluster);
-        let decided = home::decide(&seen, members.len(), cluster.or(self.expected));
+        let decided = identity::decide(&seen, members.len(), cluster.or(self.expected));
         let ours = decided.as_ref().ok().map(|ours| ours.cluster).or(cluster);
         for seen in &seen {
-            members[seen.endpoint].judge(seen.cluster, ours);
+            members[seen.endpoint].record_cluster(seen.cluster, ours);
         }
         *failure = decided.err();
         let is_late = is_late && failure.is_some();
-        let late_looks = if is_late { late_looks.saturating_add(1) } else { 0 };
-        self.late_looks.store(late_looks, Ordering::Relaxed);
-        self.looks.fetch_add(1, Ordering::Release);
+        let late_probes = if is_late { late_probes.saturating_add(1) } else { 0 };
+        self.late_probes.store(late_probes, Ordering::Relaxed);
+        self.identifications.fetch_add(1, Ordering::Release);
         let ours = decided.map_err(|why| StoreError::Unavailable(why.to_string()))?;
         let (_, record) = stores
             .iter()
@@ -73,30 +74,30 @@ impl Endpoints {
                 None => foreign::check_all(&endpoint.channel).await?,
             }
         }
-        let record = settle(endpoint, ours, record.as_ref()).await?;
+        let record = write_record(endpoint, ours, record.as_ref()).await?;
         if cluster != Some(ours.cluster) {
             tracing::info!(cluster = %format!("{:016x}", ours.cluster), "store found");
         }
-        let home = Arc::new(Home {
+        let identity = Arc::new(StoreIdentity {
             cluster: ours.cluster,
             record,
         });
-        *self.home.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&home));
+        *self.identity.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&identity));
         self.newest_revision.store(0, Ordering::Relaxed);
         self.choose_now(endpoint);
-        Ok(home)
+        Ok(identity)
     }
 }
 
 /// The state of the endpoint's store, with the record and its revision. `None` if it doesn't answer.
-async fn look(index: usize, member: &Endpoint) -> Option<(Seen, Option<(Bytes, i64)>)> {
+async fn probe(index: usize, member: &Endpoint) -> Option<(ObservedStore, Option<(Bytes, i64)>)> {
     let mut store = client::kv(member.channel.clone());
     let request = RangeRequest {
-        key: Bytes::from_static(home::KEY.as_bytes()),
+        key: Bytes::from_static(identity::KEY.as_bytes()),
         ..RangeRequest::default()
     };
-    let answer = store.range(request).await.ok()?.into_inner();
-    let record = answer.kvs.into_iter().next();
+    let response = store.range(request).await.ok()?.into_inner();
+    let record = response.kvs.into_iter().next();
     let used = record.is_some() || {
         let request = RangeRequest {
             key: Bytes::from_static(b"/registry/"),
@@ -107,37 +108,44 @@ async fn look(index: usize, member: &Endpoint) -> Option<(Seen, Option<(Bytes, i
         };
         !store.range(request).await.ok()?.into_inner().kvs.is_empty()
     };
-    let seen = Seen {
+    let seen = ObservedStore {
         endpoint: index,
-        cluster: cluster_of(answer.header.as_ref()),
-        lineage: record.as_ref().map(|kv| home::ids(&kv.value)).unwrap_or_default(),
+        cluster: cluster_of(response.header.as_ref()),
+        lineage: record
+            .as_ref()
+            .map(|kv| identity::ids(&kv.value))
+            .unwrap_or_default(),
         used,
     };
     Some((seen, record.map(|kv| (kv.value, kv.mod_revision))))
 }
 
 /// Writes the store's id to the store, unless it is there. Returns the record.
-async fn settle(member: &Endpoint, ours: &Seen, record: Option<&(Bytes, i64)>) -> Result<Bytes, StoreError> {
+async fn write_record(
+    member: &Endpoint,
+    ours: &ObservedStore,
+    record: Option<&(Bytes, i64)>,
+) -> Result<Bytes, StoreError> {
     if let Some((record, _)) = record
         && ours.lineage.first() == Some(&ours.cluster)
     {
         return Ok(record.clone());
     }
-    let text = Bytes::from(home::record(ours.cluster, &ours.lineage));
+    let text = Bytes::from(identity::record(ours.cluster, &ours.lineage));
     let put = PutRequest {
-        key: Bytes::from_static(home::KEY.as_bytes()),
+        key: Bytes::from_static(identity::KEY.as_bytes()),
         value: text.clone(),
         ..PutRequest::default()
     };
     let expected = record.map_or(0, |(_, revision)| *revision);
-    let request = client::guarded(home::KEY, expected, Op::RequestPut(put));
+    let request = client::guarded(identity::KEY, expected, Op::RequestPut(put));
     let mut store = client::kv(member.channel.clone());
     let written = timeout(ATTEMPT_TIMEOUT, store.txn(request)).await;
-    let answer = written
+    let response = written
         .map_err(|_| StoreError::Unavailable("no answer in time".to_owned()))??
         .into_inner();
     // Usually, another replica wrote the same. Otherwise, read it again.
-    if answer.succeeded || write::found_by(&answer, 0).is_some_and(|kv| kv.value == text) {
+    if response.succeeded || write::found_by(&response, 0).is_some_and(|kv| kv.value == text) {
         Ok(text)
     } else {
         Err(StoreError::Unavailable("the store's record changes".to_owned()))

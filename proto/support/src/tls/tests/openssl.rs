@@ -1,6 +1,6 @@
 //! Certificates that the program `openssl` has made.
 
-use super::{Folder, authority, connected, files, issue};
+use super::{TempDir, authority, connected, files, issue};
 use crate::tls::version1::Version1;
 use crate::tls::{
     CertificateAuthority, ClientTls, Identity, ServerTls, TlsPolicy, TlsVersion, peer_identity,
@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 const NEW_KEY: &str = "-nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256";
 
-impl Folder {
+impl TempDir {
     fn openssl(&self, words: &str) {
         let output = Command::new("openssl")
             .args(words.split_whitespace())
@@ -81,13 +81,13 @@ fn client(identity: &Identity) -> ClientTls {
 
 #[tokio::test]
 async fn a_version_1_certificate_is_verified_like_any_other() {
-    let folder = Folder::new("version-1");
-    folder.ca("ca", "/CN=ca", "");
-    folder.ca("namesake", "/CN=ca", "");
-    let middle = folder.ca("middle", "/CN=middle", "-CA ca.crt -CAkey ca.key");
-    let ann = folder.version_1("ann", "ca", "");
+    let directory = TempDir::new("version-1");
+    directory.ca("ca", "/CN=ca", "");
+    directory.ca("namesake", "/CN=ca", "");
+    let middle = directory.ca("middle", "/CN=middle", "-CA ca.crt -CAkey ca.key");
+    let ann = directory.version_1("ann", "ca", "");
     let below = |name, issuer: &Identity| {
-        let mut identity = folder.version_1("bob", name, "");
+        let mut identity = directory.version_1("bob", name, "");
         identity.cert_pem += &issuer.cert_pem;
         identity
     };
@@ -102,17 +102,21 @@ async fn a_version_1_certificate_is_verified_like_any_other() {
         ("plain", &ann, true),
         ("of an intermediate CA", &below("middle", &middle), true),
         ("issued by a user", &below("ann", &ann), false),
-        ("of another CA", &folder.version_1("eve", "namesake", ""), false),
+        (
+            "of another CA",
+            &directory.version_1("eve", "namesake", ""),
+            false,
+        ),
         (
             "signed with SHA-1",
-            &folder.version_1("old", "ca", "-sha1"),
+            &directory.version_1("old", "ca", "-sha1"),
             false,
         ),
         ("altered", &altered, false),
     ] {
         for version in [TlsVersion::V1_2, TlsVersion::V1_3] {
             assert_eq!(
-                connected(&client(identity), &folder.server(version)).await,
+                connected(&client(identity), &directory.server(version)).await,
                 accepted,
                 "{case}"
             );
@@ -122,12 +126,12 @@ async fn a_version_1_certificate_is_verified_like_any_other() {
 
 #[test]
 fn a_version_1_certificate_is_valid_only_in_its_time() {
-    let folder = Folder::new("version-1-time");
+    let directory = TempDir::new("version-1-time");
     let mut roots = rustls::RootCertStore::empty();
     roots
-        .add(der(&folder.ca("ca", "/CN=ca", "")).into())
+        .add(der(&directory.ca("ca", "/CN=ca", "")).into())
         .expect("a CA");
-    let ann = der(&folder.version_1("ann", "ca", "-days 1"));
+    let ann = der(&directory.version_1("ann", "ca", "-days 1"));
     let end = peer_identity(&ann)
         .expect("an identity")
         .expires_at
@@ -142,11 +146,11 @@ fn a_version_1_certificate_is_valid_only_in_its_time() {
 
 #[tokio::test]
 async fn a_version_1_certificate_is_useless_without_its_key() {
-    let folder = Folder::new("version-1-key");
-    folder.ca("ca", "/CN=ca", "");
+    let directory = TempDir::new("version-1-key");
+    directory.ca("ca", "/CN=ca", "");
     let (ann, eve) = (
-        folder.version_1("ann", "ca", ""),
-        folder.version_1("eve", "ca", ""),
+        directory.version_1("ann", "ca", ""),
+        directory.version_1("eve", "ca", ""),
     );
     for (holder, accepted) in [(&ann, true), (&eve, false)] {
         let (_, key) = crate::tls::pem_text::parse(holder).expect("PEM");
@@ -156,7 +160,7 @@ async fn a_version_1_certificate_is_useless_without_its_key() {
         config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(presented));
         let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
         for version in [TlsVersion::V1_2, TlsVersion::V1_3] {
-            let (server, (near, far)) = (folder.server(version), tokio::io::duplex(64 << 10));
+            let (server, (near, far)) = (directory.server(version), tokio::io::duplex(64 << 10));
             let name = "a".try_into().expect("a name");
             let (_, outcome) = tokio::join!(connector.connect(name, near), server.accept(Box::new(far)));
             assert_eq!(outcome.is_ok(), accepted);
@@ -172,14 +176,14 @@ fn a_huge_length_is_no_certificate() {
 
 #[test]
 fn a_subject_is_read_as_go_reads_it() {
-    let folder = Folder::new("subjects");
+    let directory = TempDir::new("subjects");
     // These choose UTF8String, T61String and BMPString.
     for mask in ["utf8only", "nombstr", "MASK:0x800"] {
-        folder.write(
+        directory.write(
             "config",
             format!("[req]\nstring_mask={mask}\ndistinguished_name=name\n[name]\n"),
         );
-        let made = folder.ca("ca", "/CN=first/O=dev_1/O=ops/CN=zoë", "-utf8 -config config");
+        let made = directory.ca("ca", "/CN=first/O=dev_1/O=ops/CN=zoë", "-utf8 -config config");
         let identity = peer_identity(&der(&made)).expect("an identity");
         assert_eq!(identity.common_name, "zoë");
         assert_eq!(identity.organizations, ["dev_1", "ops"]);
@@ -188,9 +192,9 @@ fn a_subject_is_read_as_go_reads_it() {
 
 #[test]
 fn a_ca_with_repeated_attributes_issues_certificates_that_openssl_verifies() {
-    let folder = Folder::new("issuer");
-    let ca = folder.ca("ca", "/DC=com/DC=example/CN=ca", "");
+    let directory = TempDir::new("issuer");
+    let ca = directory.ca("ca", "/DC=com/DC=example/CN=ca", "");
     let ca = CertificateAuthority::from_pem(&ca.cert_pem, &ca.key_pem).expect("a CA");
-    folder.identity("ann", &issue(&ca, "ann", "a"));
-    folder.openssl("verify -CAfile ca.crt ann.crt");
+    directory.identity("ann", &issue(&ca, "ann", "a"));
+    directory.openssl("verify -CAfile ca.crt ann.crt");
 }

@@ -1,8 +1,8 @@
 //! Calls the verb that answers a request.
 
 use super::call::Call;
-use super::handler::Front;
-use super::render::refusal;
+use super::handler::HandlerChain;
+use super::render::error_response;
 use super::warnings::add_warnings;
 use crate::http::{Response, negotiate, websocket_upgrade};
 use crate::state::State;
@@ -36,12 +36,12 @@ pub(super) async fn find_route(
 }
 
 pub(super) async fn dispatch(
-    front: &Front,
+    chain: &HandlerChain,
     resource: Arc<Resource>,
     verb: Verb,
     mut call: Call,
 ) -> Result<Response, ApiError> {
-    let state = &front.state;
+    let state = &chain.state;
     call.resource = Some(Arc::clone(&resource));
     if let Some(text) = resource.deprecation() {
         call.warn(text);
@@ -54,13 +54,13 @@ pub(super) async fn dispatch(
     call.accepted =
         negotiate(&call.parts.headers, views, pretty).ok_or_else(|| ApiError::not_acceptable(&ACCEPTABLE))?;
     let response = if call.info.subresource.is_empty() {
-        main_resource(front, &resource, verb, &mut call).await
+        main_resource(chain, &resource, verb, &mut call).await
     } else {
-        crate::subresources::answer(state, &resource, verb, &mut call).await
+        crate::subresources::handle(state, &resource, verb, &mut call).await
     };
     let mut response = match response {
         // Warnings of policies and webhooks are also sent for refused requests.
-        Err(error) if !call.warnings.is_empty() => refusal(&error, &call.parts.headers),
+        Err(error) if !call.warnings.is_empty() => error_response(&error, &call.parts.headers),
         other => other?,
     };
     add_warnings(&mut response, &call.warnings);
@@ -68,14 +68,14 @@ pub(super) async fn dispatch(
 }
 
 async fn main_resource(
-    front: &Front,
+    chain: &HandlerChain,
     resource: &Arc<Resource>,
     verb: Verb,
     call: &mut Call,
 ) -> Result<Response, ApiError> {
-    let state = &front.state;
+    let state = &chain.state;
     if !resource.is_stored() {
-        return crate::reviews::answer(state, resource, call).await;
+        return crate::reviews::handle(state, resource, call).await;
     }
     match verb {
         Verb::Get => verbs::get(state, resource, call).await,

@@ -8,9 +8,9 @@ use http::HeaderValue;
 use http::header::WARNING;
 
 /// Characters of all warnings that are sent whole.
-const MOST: usize = 4 << 10;
+const MAX_TOTAL_CHARS: usize = 4 << 10;
 /// Characters of each warning when they are more.
-const SHORTENED: usize = 256;
+const MAX_SHORTENED_CHARS: usize = 256;
 
 /// Adds each warning once.
 pub(super) fn add_warnings(response: &mut Response, warnings: &[String]) {
@@ -34,13 +34,13 @@ fn sent(warnings: &[String]) -> Vec<String> {
         }
     }
     let length = |text: &String| text.chars().count();
-    if texts.iter().map(length).sum::<usize>() <= MOST {
+    if texts.iter().map(length).sum::<usize>() <= MAX_TOTAL_CHARS {
         return texts;
     }
-    let mut left = MOST;
+    let mut left = MAX_TOTAL_CHARS;
     let shortened = texts
         .into_iter()
-        .map(|text| text.chars().take(SHORTENED).collect());
+        .map(|text| text.chars().take(MAX_SHORTENED_CHARS).collect());
     let fitting = shortened.take_while(|text| {
         let fits = left > 0;
         left = left.saturating_sub(length(text));

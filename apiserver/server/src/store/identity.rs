@@ -49,7 +49,7 @@ pub(super) fn ids(record: &[u8]) -> Vec<u64> {
 
 /// The state of an endpoint's store.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct ObservedStore {
     pub endpoint: usize,
     pub cluster: u64,
     /// The ids of its record; empty without one.
@@ -69,7 +69,7 @@ pub(super) enum Undecided {
     Foreign(u64),
 }
 
-impl Seen {
+impl ObservedStore {
     /// Whether its record was written for this store, and not for the one from which it was restored.
     fn is_settled(&self) -> bool {
         self.lineage.first() == Some(&self.cluster)
@@ -85,15 +85,19 @@ impl Seen {
 }
 
 /// The store to use, of those that `seen` tells of, for a server with `endpoints` endpoints that used `known` so far.
-pub(super) fn decide(seen: &[Seen], endpoints: usize, known: Option<u64>) -> Result<&Seen, Undecided> {
-    let most_answer = seen.len() * 2 > endpoints;
+pub(super) fn decide(
+    seen: &[ObservedStore],
+    endpoints: usize,
+    known: Option<u64>,
+) -> Result<&ObservedStore, Undecided> {
+    let majority_responded = seen.len() * 2 > endpoints;
     if let Some(known) = known {
         if let Some(same) = seen.iter().find(|seen| seen.cluster == known) {
             return Ok(same);
         }
         let heir = seen.iter().find(|seen| seen.descends_from(known));
         return match (heir, seen.first()) {
-            (Some(heir), _) if heir.is_settled() || most_answer => Ok(heir),
+            (Some(heir), _) if heir.is_settled() || majority_responded => Ok(heir),
             (Some(heir), _) => Err(Undecided::Copy(heir.cluster)),
             (None, Some(other)) => Err(Undecided::Foreign(other.cluster)),
             (None, None) => Err(Undecided::Silent),
@@ -103,7 +107,7 @@ pub(super) fn decide(seen: &[Seen], endpoints: usize, known: Option<u64>) -> Res
     // A store whose settled copy is here has been replaced by it.
     let replaced =
         |cluster: u64| (seen.iter()).any(|other| other.is_settled() && other.descends_from(cluster));
-    let rank = |seen: &Seen| {
+    let rank = |seen: &ObservedStore| {
         let kind = match seen {
             seen if replaced(seen.cluster) => 0,
             seen if seen.is_settled() => 4,
@@ -117,7 +121,7 @@ pub(super) fn decide(seen: &[Seen], endpoints: usize, known: Option<u64>) -> Res
         .iter()
         .max_by_key(|seen| rank(seen))
         .ok_or(Undecided::Silent)?;
-    if best.is_settled() || most_answer || (best.used && !best.is_copy()) {
+    if best.is_settled() || majority_responded || (best.used && !best.is_copy()) {
         Ok(best)
     } else if best.is_copy() {
         Err(Undecided::Copy(best.cluster))
@@ -146,10 +150,10 @@ impl std::fmt::Display for Undecided {
 
 #[cfg(test)]
 mod tests {
-    use super::{Seen, Undecided, decide, ids, record, store_record};
+    use super::{ObservedStore, Undecided, decide, ids, record, store_record};
 
-    fn store(endpoint: usize, cluster: u64, lineage: &[u64], used: bool) -> Seen {
-        Seen {
+    fn store(endpoint: usize, cluster: u64, lineage: &[u64], used: bool) -> ObservedStore {
+        ObservedStore {
             endpoint,
             cluster,
             lineage: lineage.to_vec(),
@@ -157,7 +161,7 @@ mod tests {
         }
     }
 
-    fn chosen(seen: &[Seen], endpoints: usize, known: Option<u64>) -> Result<u64, Undecided> {
+    fn chosen(seen: &[ObservedStore], endpoints: usize, known: Option<u64>) -> Result<u64, Undecided> {
         decide(seen, endpoints, known).map(|seen| seen.cluster)
     }
 

@@ -2,7 +2,7 @@
 
 use super::conversions::Conversions;
 use crate::authz::{
-    Answer, Question, WebhookAnswer, WebhookAuthorizer, field_requirements, label_requirements,
+    AccessDecision, AccessRequest, WebhookAuthorizer, WebhookDecision, field_requirements, label_requirements,
 };
 use crate::cache::Filter;
 use crate::state::State;
@@ -16,71 +16,84 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// The variable `authorizer`: asks for the user of the request, or for a service account.
 ///
-/// An expression can't wait for an authorization webhook. Its question is noted, [`Asker::complete`] asks the webhook, and
+/// An expression can't wait for an authorization webhook. Its question is noted, [`DeferredAuthorizer::complete`] asks the webhook, and
 /// the expressions are evaluated again.
-pub(super) struct Asker<'a> {
+pub(super) struct DeferredAuthorizer<'a> {
     state: &'a State,
     user: &'a UserInfo,
-    answers: Mutex<BTreeMap<String, Vec<WebhookAnswer>>>,
-    open: Mutex<Vec<(UserInfo, Question)>>,
+    webhook_results: Mutex<BTreeMap<String, Vec<WebhookDecision>>>,
+    pending: Mutex<Vec<(UserInfo, AccessRequest)>>,
 }
 
-impl<'a> Asker<'a> {
+impl<'a> DeferredAuthorizer<'a> {
     pub(super) fn new(state: &'a State, user: &'a UserInfo) -> Self {
         Self {
             state,
             user,
-            answers: Mutex::default(),
-            open: Mutex::default(),
+            webhook_results: Mutex::default(),
+            pending: Mutex::default(),
         }
     }
 
     /// Asks webhooks what the last evaluation would have needed; false if it needed nothing.
     pub(super) async fn complete(&self) -> bool {
-        let open = std::mem::take(&mut *self.open.lock().unwrap_or_else(PoisonError::into_inner));
-        for (user, question) in &open {
-            if let Err(webhook) = self.decide(user, question) {
-                let answer = webhook.ask(user, question).await;
-                let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
-                answers.entry(key(user, question)).or_default().push(answer);
+        let pending = std::mem::take(&mut *self.pending.lock().unwrap_or_else(PoisonError::into_inner));
+        for (user, access) in &pending {
+            if let Err(webhook) = self.decide(user, access) {
+                let result = webhook.authorize(user, access).await;
+                let mut webhook_results = self
+                    .webhook_results
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner);
+                webhook_results.entry(key(user, access)).or_default().push(result);
             }
         }
-        !open.is_empty()
+        !pending.is_empty()
     }
 
     /// Whether the user of the request is allowed to do this. Also false while the decision of a webhook is pending.
-    pub(super) fn allows(&self, question: Question) -> bool {
-        self.answer(self.user, question)
-            .is_some_and(|answer| answer.allowed)
+    pub(super) fn allows(&self, access: AccessRequest) -> bool {
+        self.try_authorize(self.user, access)
+            .is_some_and(|result| result.allowed)
     }
 
     /// `None`, and the question is noted, if a webhook has to be asked.
-    fn answer(&self, user: &UserInfo, question: Question) -> Option<Answer> {
-        if let Ok(answer) = self.decide(user, &question) {
-            return Some(answer);
+    fn try_authorize(&self, user: &UserInfo, access: AccessRequest) -> Option<AccessDecision> {
+        if let Ok(result) = self.decide(user, &access) {
+            return Some(result);
         }
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        open.push((user.clone(), question));
+        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        pending.push((user.clone(), access));
         None
     }
 
-    fn decide(&self, user: &UserInfo, question: &Question) -> Result<Answer, &'a WebhookAuthorizer> {
-        let answers = {
-            let answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
-            answers.get(&key(user, question)).cloned().unwrap_or_default()
+    fn decide(
+        &self,
+        user: &UserInfo,
+        access: &AccessRequest,
+    ) -> Result<AccessDecision, &'a WebhookAuthorizer> {
+        let webhook_results = {
+            let webhook_results = self
+                .webhook_results
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            webhook_results
+                .get(&key(user, access))
+                .cloned()
+                .unwrap_or_default()
         };
         let state = self.state;
         state
             .authorizers
-            .decide(&state.authorizer, &question.attributes(user), &answers)
+            .decide(&state.authorizer, &access.attributes(user), &webhook_results)
     }
 }
 
-fn key(user: &UserInfo, question: &Question) -> String {
-    format!("{user:?} {question:?}")
+fn key(user: &UserInfo, access: &AccessRequest) -> String {
+    format!("{user:?} {access:?}")
 }
 
-impl Authorizer for Asker<'_> {
+impl Authorizer for DeferredAuthorizer<'_> {
     fn authorize(&self, check: &Check<'_>) -> Decision {
         let account = check.service_account.as_ref().map(|(namespace, name)| UserInfo {
             username: format!("system:serviceaccount:{namespace}:{name}"),
@@ -105,7 +118,7 @@ impl Authorizer for Asker<'_> {
             .into_iter()
             .filter(|requirement| !requirement.negated)
             .map(|requirement| (requirement.field, requirement.value));
-        let question = Question {
+        let access = AccessRequest {
             verb: check.verb.clone(),
             path: check.path.clone(),
             group: check.group.clone(),
@@ -118,11 +131,11 @@ impl Authorizer for Asker<'_> {
             field_selector: field_requirements(&check.field_selector),
             label_selector: label_requirements(&check.label_selector),
         };
-        match self.answer(user, question) {
-            Some(answer) => Decision {
-                allowed: answer.allowed,
-                reason: answer.reason,
-                error: Some(answer.error).filter(|error| !error.is_empty()),
+        match self.try_authorize(user, access) {
+            Some(result) => Decision {
+                allowed: result.allowed,
+                reason: result.reason,
+                error: Some(result.error).filter(|error| !error.is_empty()),
             },
             None => Decision {
                 error: Some("a webhook has to be asked".to_owned()),

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 /// A request that needs permission.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Question {
+pub(crate) struct AccessRequest {
     pub verb: String,
     /// Empty for resources.
     pub path: String,
@@ -27,7 +27,7 @@ pub(crate) struct Question {
 }
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Answer {
+pub(crate) struct AccessDecision {
     pub allowed: bool,
     pub denied: bool,
     pub reason: String,
@@ -35,7 +35,7 @@ pub(crate) struct Answer {
     pub error: String,
 }
 
-impl Question {
+impl AccessRequest {
     pub(crate) fn resource(
         verb: &str,
         group: &str,
@@ -55,7 +55,7 @@ impl Question {
         }
     }
 
-    pub(crate) fn of(attributes: &Attributes<'_>) -> Self {
+    pub(crate) fn from_attributes(attributes: &Attributes<'_>) -> Self {
         Self {
             path: attributes.path.to_owned(),
             field_equals: attributes.field_equals.to_vec(),
@@ -70,7 +70,7 @@ impl Question {
         }
     }
 
-    pub(crate) fn of_request(info: &RequestInfo, query: &str) -> Self {
+    pub(crate) fn from_request(info: &RequestInfo, query: &str) -> Self {
         let selects = matches!(info.verb.as_str(), "list" | "watch" | "deletecollection");
         let selector = |name: &str| query_value(query, name).filter(|_| selects).unwrap_or_default();
         Self {

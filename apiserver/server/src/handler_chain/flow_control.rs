@@ -21,15 +21,15 @@ const GROUP: &str = "flowcontrol.apiserver.k8s.io";
 const SCHEMAS: &str = "flowschemas";
 const LEVELS: &str = "prioritylevelconfigurations";
 
-pub(crate) struct Lanes {
+pub(crate) struct FlowController {
     schemas: RwLock<FlowSchemas>,
-    turns: Mutex<Turns>,
+    queues: Mutex<QueueSet>,
     /// How long a request waits at most: a quarter of the time that it has, as upstream.
-    patience: Duration,
+    max_wait: Duration,
 }
 
 #[derive(Default)]
-struct Turns {
+struct QueueSet {
     levels: FlowLevels,
     waiting: BTreeMap<u64, oneshot::Sender<()>>,
     next_ticket: u64,
@@ -37,7 +37,7 @@ struct Turns {
     counts: BTreeMap<(String, String, &'static str), u64>,
 }
 
-impl Turns {
+impl QueueSet {
     fn leave(&mut self, level: &str) {
         for ticket in self.levels.leave(level) {
             if let Some(waiting) = self.waiting.remove(&ticket) {
@@ -54,13 +54,13 @@ impl Turns {
 }
 
 /// A place, given back when it is dropped.
-pub(crate) struct Place {
-    lanes: Arc<Lanes>,
+pub(crate) struct Seat {
+    flow_controller: Arc<FlowController>,
     pub flow: Flow,
     holds: bool,
 }
 
-impl Place {
+impl Seat {
     /// The headers with the request's level and flow schema. Their UIDs reveal nothing to users who may not read the
     /// objects.
     pub(super) fn headers(&self) -> Vec<(HeaderName, HeaderValue)> {
@@ -77,17 +77,17 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for Seat {
     fn drop(&mut self) {
         if self.holds {
-            self.lanes.turns().leave(&self.flow.level);
+            self.flow_controller.queues().leave(&self.flow.level);
         }
     }
 }
 
 /// A request in a queue. If it is dropped before its turn, it leaves the queue; after that, it releases its place.
 struct Waiting<'a> {
-    lanes: &'a Lanes,
+    flow_controller: &'a FlowController,
     level: &'a str,
     ticket: u64,
     served: bool,
@@ -98,31 +98,31 @@ impl Drop for Waiting<'_> {
         if self.served {
             return;
         }
-        let mut turns = self.lanes.turns();
-        turns.waiting.remove(&self.ticket);
-        if !turns.levels.give_up(self.level, self.ticket) {
-            turns.leave(self.level);
+        let mut queues = self.flow_controller.queues();
+        queues.waiting.remove(&self.ticket);
+        if !queues.levels.give_up(self.level, self.ticket) {
+            queues.leave(self.level);
         }
     }
 }
 
-impl Lanes {
+impl FlowController {
     pub(super) fn new(limits: &FrontLimits) -> Self {
         let mut defaults = kubeschema::startup_objects();
         let mut of = |resource: &str| defaults.remove(resource).unwrap_or_default();
         let levels = of(LEVELS);
         Self {
             schemas: RwLock::new(FlowSchemas::new(of(SCHEMAS), &levels)),
-            turns: Mutex::new(Turns {
+            queues: Mutex::new(QueueSet {
                 levels: FlowLevels::new(limits.max_reads + limits.max_writes, &levels),
-                ..Turns::default()
+                ..QueueSet::default()
             }),
-            patience: limits.request_timeout / 4,
+            max_wait: limits.request_timeout / 4,
         }
     }
 
-    fn turns(&self) -> MutexGuard<'_, Turns> {
-        self.turns.lock().unwrap_or_else(PoisonError::into_inner)
+    fn queues(&self) -> MutexGuard<'_, QueueSet> {
+        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A place for the request, held while it runs.
@@ -133,7 +133,7 @@ impl Lanes {
         self: &Arc<Self>,
         user: &UserInfo,
         info: &RequestInfo,
-    ) -> Result<Place, ApiError> {
+    ) -> Result<Seat, ApiError> {
         let request = FlowRequest {
             user: user.subject(),
             info,
@@ -142,35 +142,35 @@ impl Lanes {
             let schemas = self.schemas.read().unwrap_or_else(PoisonError::into_inner);
             schemas.classify(&request)
         };
-        let refused = || ApiError::too_many_requests("Too many requests, please try again later.", 1);
-        let place = |flow: Flow, holds: bool| Place {
-            lanes: Arc::clone(self),
+        let rejected = || ApiError::too_many_requests("Too many requests, please try again later.", 1);
+        let seat = |flow: Flow, holds: bool| Seat {
+            flow_controller: Arc::clone(self),
             flow,
             holds,
         };
         // Administrators can repair the rules, whatever is stored.
         if user.in_group("system:masters") {
-            return Ok(place(flow, false));
+            return Ok(seat(flow, false));
         }
         let (waiting, turn) = {
-            let mut turns = self.turns();
-            turns.next_ticket += 1;
-            let ticket = turns.next_ticket;
-            match turns.levels.enter(&flow.level, flow.hash, ticket) {
-                Admission::Exempt => return Ok(place(flow, false)),
+            let mut queues = self.queues();
+            queues.next_ticket += 1;
+            let ticket = queues.next_ticket;
+            match queues.levels.enter(&flow.level, flow.hash, ticket) {
+                Admission::Exempt => return Ok(seat(flow, false)),
                 Admission::Runs => {
-                    turns.count(&flow, "dispatched");
-                    return Ok(place(flow, true));
+                    queues.count(&flow, "dispatched");
+                    return Ok(seat(flow, true));
                 }
                 Admission::Refused => {
-                    turns.count(&flow, "queue-full");
-                    return Err(refused());
+                    queues.count(&flow, "queue-full");
+                    return Err(rejected());
                 }
                 Admission::Waits => {
-                    let (told, turn) = oneshot::channel();
-                    turns.waiting.insert(ticket, told);
+                    let (wake, turn) = oneshot::channel();
+                    queues.waiting.insert(ticket, wake);
                     let waiting = Waiting {
-                        lanes: self,
+                        flow_controller: self,
                         level: &flow.level,
                         ticket,
                         served: false,
@@ -180,29 +180,29 @@ impl Lanes {
             }
         };
         let mut waiting = waiting;
-        waiting.served = matches!(tokio::time::timeout(self.patience, turn).await, Ok(Ok(())));
+        waiting.served = matches!(tokio::time::timeout(self.max_wait, turn).await, Ok(Ok(())));
         let served = waiting.served;
         drop(waiting);
-        self.turns()
+        self.queues()
             .count(&flow, if served { "dispatched" } else { "time-out" });
         if served {
-            Ok(place(flow, true))
+            Ok(seat(flow, true))
         } else {
-            Err(refused())
+            Err(rejected())
         }
     }
 
     /// Follows the cluster's schemas and levels until dropped.
-    pub(crate) async fn follow(&self, state: &State) {
+    pub(crate) async fn run(&self, state: &State) {
         loop {
-            if let (Some((mut schemas, of_schemas)), Some((mut levels, of_levels))) =
+            if let (Some((mut schemas, schema_objects)), Some((mut levels, level_objects))) =
                 (subscribe(state, SCHEMAS).await, subscribe(state, LEVELS).await)
             {
                 // Before the start-up objects are there the defaults hold.
-                if !of_schemas.is_empty() && !of_levels.is_empty() {
+                if !schema_objects.is_empty() && !level_objects.is_empty() {
                     *self.schemas.write().unwrap_or_else(PoisonError::into_inner) =
-                        FlowSchemas::new(of_schemas, &of_levels);
-                    self.turns().levels.configure(&of_levels);
+                        FlowSchemas::new(schema_objects, &level_objects);
+                    self.queues().levels.configure(&level_objects);
                 }
                 tokio::select! {
                     biased;
@@ -217,7 +217,7 @@ impl Lanes {
 
     /// Upstream's metrics of priority levels.
     pub(crate) fn write_metrics(&self, text: &mut String) {
-        let turns = self.turns();
+        let queues = self.queues();
         // Writing to a String can't fail.
         for (name, of) in [
             ("current_executing_requests", 0),
@@ -225,21 +225,21 @@ impl Lanes {
             ("nominal_limit_seats", 2),
         ] {
             let _ = writeln!(text, "# TYPE apiserver_flowcontrol_{name} gauge");
-            for (level, running, waiting, places) in turns.levels.figures() {
-                let value = [running, waiting, places][of];
+            for (level, running, waiting, seats) in queues.levels.figures() {
+                let value = [running, waiting, seats][of];
                 let _ = writeln!(
                     text,
                     "apiserver_flowcontrol_{name}{{priority_level={level:?}}} {value}"
                 );
             }
         }
-        for (name, is_of) in [("dispatched", true), ("rejected", false)] {
+        for (name, is_dispatched) in [("dispatched", true), ("rejected", false)] {
             let _ = writeln!(text, "# TYPE apiserver_flowcontrol_{name}_requests_total counter");
-            for ((level, schema, what), count) in &turns.counts {
-                if (*what == "dispatched") != is_of {
+            for ((level, schema, what), count) in &queues.counts {
+                if (*what == "dispatched") != is_dispatched {
                     continue;
                 }
-                let reason = if is_of {
+                let reason = if is_dispatched {
                     String::new()
                 } else {
                     format!(",reason={what:?}")
@@ -265,7 +265,7 @@ async fn subscribe(state: &State, resource: &str) -> Option<(Subscription, Vec<V
 
 #[cfg(test)]
 mod tests {
-    use super::Lanes;
+    use super::FlowController;
     use crate::config::FrontLimits;
     use crate::user::UserInfo;
     use apiserver_core::RequestInfo;
@@ -287,35 +287,41 @@ mod tests {
             max_writes: 0,
             ..FrontLimits::default()
         };
-        let lanes = Arc::new(Lanes::new(&limits));
+        let flow_controller = Arc::new(FlowController::new(&limits));
         let write = RequestInfo::read("POST", "/api/v1/namespaces/default/pods", "").expect("a request");
         let (ann, node) = (of("ann", "people"), of("system:node:n", "system:nodes"));
         // Every level has one place of its own, and global-default may borrow.
         let mut held = Vec::new();
-        while let Ok(place) = tokio::time::timeout(Duration::from_millis(1), lanes.enter(&ann, &write)).await
+        while let Ok(seat) =
+            tokio::time::timeout(Duration::from_millis(1), flow_controller.enter(&ann, &write)).await
         {
-            held.push(place.expect("a place"));
+            held.push(seat.expect("a place"));
             assert!(held.len() < 10);
         }
-        assert!(lanes.enter(&node, &write).await.is_ok());
-        assert!(lanes.enter(&of("root", "system:masters"), &write).await.is_ok());
+        assert!(flow_controller.enter(&node, &write).await.is_ok());
+        assert!(
+            flow_controller
+                .enter(&of("root", "system:masters"), &write)
+                .await
+                .is_ok()
+        );
         let waiting = tokio::spawn({
-            let (lanes, ann, write) = (Arc::clone(&lanes), ann.clone(), write.clone());
-            async move { lanes.enter(&ann, &write).await.map(drop) }
+            let (flow_controller, ann, write) = (Arc::clone(&flow_controller), ann.clone(), write.clone());
+            async move { flow_controller.enter(&ann, &write).await.map(drop) }
         });
         tokio::task::yield_now().await;
         drop(held.pop());
         waiting.await.expect("no panic").expect("its turn came");
-        held.push(lanes.enter(&ann, &write).await.expect("a place"));
-        let refused = lanes
+        held.push(flow_controller.enter(&ann, &write).await.expect("a place"));
+        let rejected = flow_controller
             .enter(&ann, &write)
             .await
             .map(drop)
             .expect_err("nobody leaves");
-        assert_eq!(refused.code, 429);
+        assert_eq!(rejected.code, 429);
         drop(held);
         let mut text = String::new();
-        lanes.write_metrics(&mut text);
+        flow_controller.write_metrics(&mut text);
         assert!(
             text.contains("current_executing_requests{priority_level=\"global-default\"} 0"),
             "{text}"

@@ -1,6 +1,6 @@
 //! A response body whose frames are charged until the connection drops them.
 
-use super::{Charge, Kind, MARGIN_BYTES, Place, Transfer, overloaded};
+use super::{Charge, Kind, MARGIN_BYTES, Seat, Transfer, overloaded};
 use crate::http::{Body, Response, buffered_size};
 use apiserver_core::ApiError;
 use bytes::Bytes;
@@ -17,14 +17,18 @@ const SMALL_BYTES: usize = 16 << 10;
 impl Transfer {
     /// # Errors
     /// 429 for a large or streamed response, if the user is at the limit.
-    pub(in crate::front) fn admit(&self, response: Response) -> Result<Response, ApiError> {
+    pub(in crate::handler_chain) fn admit(&self, response: Response) -> Result<Response, ApiError> {
         if !is_small(&response) {
             self.check()?;
         }
         Ok(response)
     }
 
-    pub(in crate::front) fn send(self: Arc<Self>, response: Response, seat: Option<Place>) -> Response {
+    pub(in crate::handler_chain) fn send(
+        self: Arc<Self>,
+        response: Response,
+        seat: Option<Seat>,
+    ) -> Response {
         if is_small(&response) {
             return response;
         }

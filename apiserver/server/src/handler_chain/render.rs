@@ -50,7 +50,7 @@ pub(crate) fn api_error_response(error: &ApiError, accepted: Accepted) -> Respon
 }
 
 /// An error in the encoding that the client asked for.
-pub(crate) fn refusal(error: &ApiError, headers: &HeaderMap) -> Response {
+pub(crate) fn error_response(error: &ApiError, headers: &HeaderMap) -> Response {
     let accepted = negotiate(headers, false, None).unwrap_or(PLAIN);
     api_error_response(
         error,

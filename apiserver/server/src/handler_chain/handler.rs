@@ -1,12 +1,12 @@
 //! The order in which every request is treated.
 
 use super::call::Call;
-use super::conditions::{FENCE, require_store, term_of};
 use super::dispatch::{dispatch, find_route};
+use super::flow_control::{FlowController, Seat};
 use super::in_flight::{InFlight, Kind, Transfer};
-use super::lanes::{Lanes, Place};
-use super::render::{PLAIN, api_error_response, refusal};
-use crate::audit::{Asked, AuditLog, Record};
+use super::preconditions::{FENCE, require_store, term_of};
+use super::render::{PLAIN, api_error_response, error_response};
+use crate::audit::{AuditLog, AuditedRequest, Record};
 use crate::authn::{authenticate, impersonated};
 use crate::authz::authorize;
 use crate::health::Health;
@@ -32,16 +32,16 @@ const MIN_CONNECTION_AGE: Duration = Duration::from_secs(5);
 
 /// Properties of a request that are needed after its response.
 #[derive(Default)]
-struct Seen {
+struct RequestState {
     label: Label,
     long_running: bool,
     audit_id: String,
     record: Option<Record>,
-    seat: Option<Place>,
+    seat: Option<Seat>,
     transfer: Option<Arc<Transfer>>,
 }
 
-impl Seen {
+impl RequestState {
     fn admit(&self, response: Response) -> Result<Response, ApiError> {
         match &self.transfer {
             Some(transfer) => transfer.admit(response),
@@ -49,7 +49,7 @@ impl Seen {
         }
     }
 
-    fn refused(&mut self, error: &ApiError) {
+    fn record_denial(&mut self, error: &ApiError) {
         if let Some(record) = &mut self.record {
             record.decided(Some(&error.message));
         }
@@ -57,17 +57,17 @@ impl Seen {
 }
 
 /// The entry point for all requests.
-pub(crate) struct Front {
+pub(crate) struct HandlerChain {
     pub state: Arc<State>,
     pub health: Arc<Health>,
     pub metrics: Metrics,
     more_metrics: Option<MoreMetrics>,
     audit: Option<Arc<AuditLog>>,
-    lanes: Arc<Lanes>,
+    flow_controller: Arc<FlowController>,
     in_flight: InFlight,
 }
 
-impl Front {
+impl HandlerChain {
     pub(crate) fn new(
         state: Arc<State>,
         health: Arc<Health>,
@@ -75,7 +75,7 @@ impl Front {
         audit: Option<Arc<AuditLog>>,
     ) -> Self {
         Self {
-            lanes: Arc::new(Lanes::new(&state.config.limits)),
+            flow_controller: Arc::new(FlowController::new(&state.config.limits)),
             in_flight: InFlight::default(),
             more_metrics,
             audit,
@@ -86,11 +86,15 @@ impl Front {
     }
 
     /// Follows the cluster's rules of priority and fairness, and looks for stalled clients, until dropped.
-    pub(crate) async fn follow(&self) {
-        futures::future::join(self.lanes.follow(&self.state), self.in_flight.watch_clients()).await;
+    pub(crate) async fn run(&self) {
+        futures::future::join(
+            self.flow_controller.run(&self.state),
+            self.in_flight.watch_clients(),
+        )
+        .await;
     }
 
-    async fn answer(&self, peer: Peer, request: Request<Incoming>) -> Response {
+    async fn respond(&self, peer: Peer, request: Request<Incoming>) -> Response {
         let started = Instant::now();
         let remote = peer.remote;
         let (parts, body) = request.into_parts();
@@ -101,22 +105,22 @@ impl Front {
             .get("audit-id")
             .cloned()
             .or_else(|| HeaderValue::from_str(&self.state.env.random.uuid()).ok());
-        let mut seen = Seen {
+        let mut request_state = RequestState {
             audit_id: audit_id
                 .as_ref()
                 .and_then(|id| id.to_str().ok())
                 .unwrap_or_default()
                 .to_owned(),
-            ..Seen::default()
+            ..RequestState::default()
         };
-        let span = Span::of_request(&request_headers, method.as_str());
+        let span = Span::for_request(&request_headers, method.as_str());
         // Boxed, so that the handling of a request isn't on the stack several times.
-        let treated = Box::pin(self.treat(peer, parts, body, &mut seen));
-        let guarded = panics::contained("request", treated);
+        let processed = Box::pin(self.process(peer, parts, body, &mut request_state));
+        let guarded = panics::contained("request", processed);
         let outcome = span.run(guarded).await;
-        let mut response = match outcome.map(|response| seen.admit(response?)) {
+        let mut response = match outcome.map(|response| request_state.admit(response?)) {
             Ok(Ok(response)) => response,
-            Ok(Err(error)) => refusal(&error, &request_headers),
+            Ok(Err(error)) => error_response(&error, &request_headers),
             Err(_) => {
                 tracing::error!(%method, %path, "request handler panicked");
                 api_error_response(
@@ -128,7 +132,7 @@ impl Front {
             }
         };
         let headers = response.headers_mut();
-        for (name, value) in seen.seat.iter().flat_map(Place::headers) {
+        for (name, value) in request_state.seat.iter().flat_map(Seat::headers) {
             headers.insert(name, value);
         }
         if let Some(audit_id) = audit_id {
@@ -137,32 +141,35 @@ impl Front {
         headers
             .entry(CACHE_CONTROL)
             .or_insert(HeaderValue::from_static("no-cache, private"));
-        self.metrics
-            .observe(&seen.label, response.status().as_u16(), started.elapsed());
+        self.metrics.observe(
+            &request_state.label,
+            response.status().as_u16(),
+            started.elapsed(),
+        );
         if span.is_recording() {
-            describe(&span, &seen, (&method, &path), response.status());
+            describe(&span, &request_state, (&method, &path), response.status());
         }
         drop(span);
         tracing::debug!(%remote, %method, %path, status = response.status().as_u16(), "answered");
-        if let Some(record) = seen.record.take() {
-            response = record.answered(response, seen.long_running).await;
+        if let Some(record) = request_state.record.take() {
+            response = record.complete(response, request_state.long_running).await;
         }
         let mut response = compress(&request_headers, response).await;
         if method == Method::HEAD {
             *response.body_mut() = crate::http::empty();
         }
-        match seen.transfer {
-            Some(transfer) => transfer.send(response, seen.seat),
+        match request_state.transfer {
+            Some(transfer) => transfer.send(response, request_state.seat),
             None => response,
         }
     }
 
-    async fn treat(
+    async fn process(
         &self,
         peer: Peer,
         mut parts: http::request::Parts,
         body: Incoming,
-        seen: &mut Seen,
+        request_state: &mut RequestState,
     ) -> Result<Response, ApiError> {
         let state = &self.state;
         let uri = parts.uri.clone();
@@ -176,35 +183,35 @@ impl Front {
             kind.to_str()
                 .is_ok_and(|kind| kind.starts_with("application/apply-patch"))
         });
-        seen.label = Label::of(&info, applies, &state.registry());
+        request_state.label = Label::from_request(&info, applies, &state.registry());
         let long_running = is_long_running(&info);
-        seen.long_running = long_running;
+        request_state.long_running = long_running;
         if let Some(response) = crate::console::file(&parts) {
             return Ok(response);
         }
-        let user = self.identify(&peer, &mut parts, &info, seen).await?;
+        let user = self.identify(&peer, &mut parts, &info, request_state).await?;
         if info.path == crate::console::TOKEN_PATH && parts.method == Method::POST {
-            if let Some(record) = &mut seen.record {
+            if let Some(record) = &mut request_state.record {
                 record.decided(None);
             }
             return crate::console::sign_in(state, &peer, &user);
         }
-        let _under_way = self.metrics.begin(&info, long_running);
+        let _in_flight = self.metrics.begin(&info, long_running);
         let timeout = match long_running {
             true => state.config.limits.request_timeout,
             false => request_timeout(query, state.config.limits.request_timeout)?,
         };
         if !long_running {
-            seen.seat = Some(self.lanes.enter(&user, &info).await?);
+            request_state.seat = Some(self.flow_controller.enter(&user, &info).await?);
         }
         let transfer =
             self.in_flight
                 .begin(&user, transfer_kind(&parts.method, &info), peer.hang_up.clone())?;
         parts.extensions.insert(Arc::clone(&transfer));
-        seen.transfer = Some(transfer);
+        request_state.transfer = Some(transfer);
         within(timeout, Box::pin(require_store(state, &info, query))).await?;
         let authorized = authorize(state, &user, &info, selectors(&info, query)).await;
-        if let Some(record) = &mut seen.record {
+        if let Some(record) = &mut request_state.record {
             record.decided(authorized.as_ref().err().map(|error| error.message.as_str()));
         }
         authorized?;
@@ -230,7 +237,7 @@ impl Front {
             true => Bytes::new(),
             false => within(timeout, read_body(body, state.config.limits.body_bytes)).await?,
         };
-        if let Some(record) = &mut seen.record {
+        if let Some(record) = &mut request_state.record {
             record.sent(&body);
         }
         let call = Call {
@@ -246,7 +253,7 @@ impl Front {
         };
         match target {
             Some((resource, verb)) => within(timeout, Box::pin(dispatch(self, resource, verb, call))).await,
-            None => within(timeout, crate::discovery::answer(state, &call)).await,
+            None => within(timeout, crate::discovery::handle(state, &call)).await,
         }
     }
 
@@ -256,26 +263,27 @@ impl Front {
         peer: &Peer,
         parts: &mut http::request::Parts,
         info: &RequestInfo,
-        seen: &mut Seen,
+        request_state: &mut RequestState,
     ) -> Result<UserInfo, ApiError> {
         let user = authenticate(&self.state, peer, parts)
             .await
             .inspect_err(|error| {
                 if error.code == 401 {
-                    seen.record = self.record(seen, parts, peer, info, &UserInfo::default());
-                    seen.refused(error);
+                    request_state.record =
+                        self.record(request_state, parts, peer, info, &UserInfo::default());
+                    request_state.record_denial(error);
                 }
             })?;
-        seen.record = self.record(seen, parts, peer, info, &user);
-        if let Some(record) = &seen.record {
+        request_state.record = self.record(request_state, parts, peer, info, &user);
+        if let Some(record) = &request_state.record {
             parts.extensions.insert(record.annotations());
         }
         let query = selectors(info, parts.uri.query().unwrap_or_default());
         let other = impersonated(&self.state, &user, &parts.headers, info, query).await;
-        let Some(other) = other.inspect_err(|error| seen.refused(error))? else {
+        let Some(other) = other.inspect_err(|error| request_state.record_denial(error))? else {
             return Ok(user);
         };
-        if let Some(record) = &mut seen.record {
+        if let Some(record) = &mut request_state.record {
             record.impersonates(&other.user, other.constraint.as_deref());
         }
         Ok(other.user)
@@ -284,21 +292,21 @@ impl Front {
     /// Begins an audit event, if the policy selects the request.
     fn record(
         &self,
-        seen: &Seen,
+        request_state: &RequestState,
         parts: &http::request::Parts,
         peer: &Peer,
         info: &RequestInfo,
         user: &UserInfo,
     ) -> Option<Record> {
-        let asked = Asked {
-            id: &seen.audit_id,
+        let audited = AuditedRequest {
+            id: &request_state.audit_id,
             uri: &parts.uri,
             headers: &parts.headers,
             remote: peer.remote,
             info,
             user,
         };
-        Record::begin(self.audit.as_ref()?, &self.state.env, &asked)
+        Record::begin(self.audit.as_ref()?, &self.state.env, &audited)
     }
 
     async fn health_or_metrics(&self, info: &RequestInfo, query: &str) -> Option<Response> {
@@ -310,7 +318,7 @@ impl Front {
                 let mut text = String::new();
                 self.metrics.write(&mut text);
                 text.push_str(&crate::leaders::metrics(&self.state).await);
-                self.lanes.write_metrics(&mut text);
+                self.flow_controller.write_metrics(&mut text);
                 self.state.webhooks.metrics.render(&mut text);
                 text.push_str(&self.state.caches.metrics());
                 text.push_str(&self.in_flight.metrics());
@@ -319,42 +327,46 @@ impl Front {
                 let kind = "text/plain; version=0.0.4; charset=utf-8";
                 Some(bytes_response(StatusCode::OK, kind, text))
             }
-            path => self.health.answer(path, query).await,
+            path => self.health.handle(path, query).await,
         }
     }
 }
 
-impl Handler for Front {
+impl Handler for HandlerChain {
     async fn handle(self: Arc<Self>, peer: Peer, request: Request<Incoming>) -> Response {
-        let front = Arc::clone(&self);
+        let chain = Arc::clone(&self);
         let (connected_at, retire) = (peer.connected_at, peer.retire.clone());
-        let mut response = self.answer(peer, request).await;
-        if front.state.store.can_fence() {
+        let mut response = self.respond(peer, request).await;
+        if chain.state.store.can_fence() {
             response
                 .headers_mut()
                 .insert(FENCE, HeaderValue::from_static("v1"));
         }
         // A new connection through a load balancer or a Service reaches a server that works.
-        if front.state.caches.are_stale() && connected_at.elapsed() >= MIN_CONNECTION_AGE {
+        if chain.state.caches.are_stale() && connected_at.elapsed() >= MIN_CONNECTION_AGE {
             retire.cancel();
         }
         response
             .headers_mut()
             .entry(http::header::DATE)
-            .or_insert_with(|| http_date(front.state.now()));
+            .or_insert_with(|| http_date(chain.state.now()));
         response
     }
 }
 
 /// Names the span of a request and adds the attributes of OpenTelemetry's conventions for HTTP.
-fn describe(span: &Span, seen: &Seen, (method, path): (&Method, &str), status: StatusCode) {
-    if let Some(name) = seen.label.span_name().filter(|_| status != StatusCode::NOT_FOUND) {
+fn describe(span: &Span, request_state: &RequestState, (method, path): (&Method, &str), status: StatusCode) {
+    if let Some(name) = request_state
+        .label
+        .span_name()
+        .filter(|_| status != StatusCode::NOT_FOUND)
+    {
         span.rename(name);
     }
     span.set("http.request.method", method.to_string());
     span.set("url.path", path.to_owned());
     span.set("http.response.status_code", i64::from(status.as_u16()));
-    span.set("audit-id", seen.audit_id.clone());
+    span.set("audit-id", request_state.audit_id.clone());
     if status.is_server_error() {
         span.fail(status.to_string());
     }

@@ -119,14 +119,11 @@ async fn define(admin: &Client) {
             json!({"name": name, "served": true, "storage": storage, "schema": schema, "subresources": {"status": {},
                 "scale": {"specReplicasPath": ".spec.replicas", "statusReplicasPath": ".status.replicas"}}})
         };
-        let definition = json!({"metadata": {"name": format!("{plural}.example.com")}, "spec": {"group": "example.com",
+        let crd = json!({"metadata": {"name": format!("{plural}.example.com")}, "spec": {"group": "example.com",
             "scope": scope, "names": {"plural": plural, "kind": kind},
             "versions": [version("v1", true), version("v1beta1", false)]}});
         admin
-            .create(
-                "/apis/apiextensions.k8s.io/v1/customresourcedefinitions",
-                definition,
-            )
+            .create("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", crd)
             .await;
         until("the custom resource is served", async || {
             admin.get(&format!("/apis/example.com/v1/{plural}")).await.0 == 200
@@ -136,7 +133,7 @@ async fn define(admin: &Client) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_subject_without_rights_is_refused_everywhere() {
+async fn a_subject_without_permissions_is_rejected_everywhere() {
     let (cluster, _serving) = with_things().await;
     let admin = cluster.client();
     define(&admin).await;
@@ -170,9 +167,9 @@ async fn a_subject_without_rights_is_refused_everywhere() {
                     .send(method.clone(), &path, &[header], Bytes::new())
                     .await;
                 // JSON quotes the name otherwise than protobuf and YAML do.
-                let answer = String::from_utf8_lossy(&body).replace('\\', "");
-                let refused = status == 403 && answer.contains("User \"stranger\" cannot ");
-                (!refused).then(|| format!("{method} {path} {}: {status} {answer}", header.1))
+                let response = String::from_utf8_lossy(&body).replace('\\', "");
+                let rejected = status == 403 && response.contains("User \"stranger\" cannot ");
+                (!rejected).then(|| format!("{method} {path} {}: {status} {response}", header.1))
             }
         })
         .buffer_unordered(16)

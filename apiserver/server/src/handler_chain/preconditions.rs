@@ -51,6 +51,6 @@ pub(super) async fn term_of(state: &State, user: &UserInfo, parts: &Parts) -> Re
     let leases = registry
         .lookup("coordination.k8s.io", "v1", "leases")
         .ok_or_else(|| ApiError::internal("no built-in resource leases"))?;
-    crate::verbs::check_right(state, user, "get", leases, (&fence.namespace, &fence.name)).await?;
+    crate::verbs::check_permission(state, user, "get", leases, (&fence.namespace, &fence.name)).await?;
     Ok(Some(Arc::new((leases.key(&fence.namespace, &fence.name), fence))))
 }

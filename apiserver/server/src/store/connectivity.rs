@@ -21,7 +21,7 @@ const LOSS: Duration = Duration::from_secs(8);
 /// Pause after the store has refused a check.
 const RETRY: Duration = Duration::from_millis(200);
 
-pub(crate) struct Contact {
+pub(crate) struct Connectivity {
     measured: Mutex<Measured>,
     is_lost: watch::Sender<bool>,
 }
@@ -33,7 +33,7 @@ struct Measured {
     confirmed_at: Instant,
 }
 
-impl Contact {
+impl Connectivity {
     pub(super) fn new() -> Self {
         let now = Instant::now();
         Self {
@@ -47,27 +47,27 @@ impl Contact {
     }
 
     /// The time limit for something that a fast store does within `base`: up to three times as much.
-    pub(crate) fn patience(&self, base: Duration) -> Duration {
+    pub(crate) fn scaled_timeout(&self, base: Duration) -> Duration {
         let [now, before] = self.measured().slowest;
         base + base.mul_f64(now.max(before).div_duration_f64(SLOW))
     }
 
     /// How long a copy of the store's data is served without news from the store.
     pub(crate) fn time_to_loss(&self) -> Duration {
-        self.patience(LOSS)
+        self.scaled_timeout(LOSS)
     }
 
     pub(crate) fn is_lost(&self) -> bool {
         *self.is_lost.borrow()
     }
 
-    /// The value of [`Contact::is_lost`] and its changes.
+    /// The value of [`Connectivity::is_lost`] and its changes.
     pub(crate) fn losses(&self) -> watch::Receiver<bool> {
         self.is_lost.subscribe()
     }
 
     /// A member has answered a call in this time.
-    pub(super) fn answered(&self, took: Duration) {
+    pub(super) fn record_latency(&self, took: Duration) {
         let mut measured = self.measured();
         if measured.window_began.elapsed() >= WINDOW {
             measured.window_began = Instant::now();
@@ -90,47 +90,47 @@ impl Contact {
 }
 
 /// Notices the loss of the store also while no client asks for anything. Runs until dropped.
-pub(crate) async fn keep_contact(store: &StoreClient) {
-    let contact = store.contact();
+pub(crate) async fn monitor_connectivity(store: &StoreClient) {
+    let connectivity = store.connectivity();
     loop {
-        let confirmed_at = contact.measured().confirmed_at;
+        let confirmed_at = connectivity.measured().confirmed_at;
         if confirmed_at.elapsed() < CHECK {
             sleep_until(confirmed_at + CHECK).await;
             continue;
         }
-        let mut answer = std::pin::pin!(async {
+        let mut probe = std::pin::pin!(async {
             while store.current_revision().await.is_err() {
                 sleep(RETRY).await;
             }
         });
-        let patience = contact.time_to_loss();
-        if timeout(patience, &mut answer).await.is_ok() {
+        let time_limit = connectivity.time_to_loss();
+        if timeout(time_limit, &mut probe).await.is_ok() {
             continue;
         }
-        if contact.measured().confirmed_at == confirmed_at {
-            tracing::warn!(waited = ?patience, "failed to reach a quorum of the store; ending all watches");
-            contact.is_lost.send_replace(true);
-            answer.await;
+        if connectivity.measured().confirmed_at == confirmed_at {
+            tracing::warn!(waited = ?time_limit, "failed to reach a quorum of the store; ending all watches");
+            connectivity.is_lost.send_replace(true);
+            probe.await;
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Contact, Duration, WINDOW};
+    use super::{Connectivity, Duration, WINDOW};
 
     #[tokio::test(start_paused = true)]
     async fn time_limits_grow_with_slow_answers_up_to_a_bound_and_shrink_again() {
-        let (contact, base) = (Contact::new(), Duration::from_secs(4));
-        assert_eq!(contact.patience(base), base);
-        contact.answered(Duration::from_millis(500));
-        contact.answered(Duration::ZERO);
-        assert_eq!(contact.patience(base), Duration::from_secs(6));
-        contact.answered(Duration::from_secs(60));
+        let (connectivity, base) = (Connectivity::new(), Duration::from_secs(4));
+        assert_eq!(connectivity.scaled_timeout(base), base);
+        connectivity.record_latency(Duration::from_millis(500));
+        connectivity.record_latency(Duration::ZERO);
+        assert_eq!(connectivity.scaled_timeout(base), Duration::from_secs(6));
+        connectivity.record_latency(Duration::from_secs(60));
         for expected in [base * 3, base] {
             tokio::time::advance(WINDOW).await;
-            contact.answered(Duration::ZERO);
-            assert_eq!(contact.patience(base), expected);
+            connectivity.record_latency(Duration::ZERO);
+            assert_eq!(connectivity.scaled_timeout(base), expected);
         }
     }
 }

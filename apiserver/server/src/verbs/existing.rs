@@ -4,14 +4,14 @@
 //! brings the newer state with it. What an attempt comes to without a write (an error, or that nothing changes) counts only
 //! if the store has confirmed the state. Follows `GuaranteedUpdate` in etcd3/store.go (Kubernetes 1.36).
 
-use super::object::{fetch_for_update, parse, shown};
+use super::object::{fetch_for_update, parse, to_served_version};
 use crate::state::State;
 use crate::store::Stored;
 use apiserver_core::{ApiError, Resource};
 use serde_json::Value;
 
 /// An object as it is stored, in the version of the resource that was asked for.
-pub(super) struct Present {
+pub(super) struct Existing {
     pub value: Value,
     pub revision: i64,
     pub lease: i64,
@@ -19,10 +19,10 @@ pub(super) struct Present {
     is_confirmed: bool,
 }
 
-impl Present {
-    async fn of(state: &State, resource: &Resource, stored: &Stored) -> Result<Self, ApiError> {
+impl Existing {
+    async fn from_stored(state: &State, resource: &Resource, stored: &Stored) -> Result<Self, ApiError> {
         Ok(Self {
-            value: shown(state, parse(stored)?, resource).await?,
+            value: to_served_version(state, parse(stored)?, resource).await?,
             revision: stored.mod_revision,
             lease: stored.lease,
             is_confirmed: true,
@@ -47,7 +47,7 @@ pub(super) struct Attempts<'a, T> {
     resource: &'a Resource,
     namespace: &'a str,
     name: &'a str,
-    next: Option<Present>,
+    next: Option<Existing>,
     /// The outcome of an attempt whose start wasn't confirmed, and the revision that it started from.
     unconfirmed: Option<(i64, Result<T, ApiError>)>,
 }
@@ -55,7 +55,7 @@ pub(super) struct Attempts<'a, T> {
 /// What to do next.
 pub(super) enum Step<T> {
     /// Attempt to write, from this state (`None`: the object isn't there).
-    Start(Option<Present>),
+    Start(Option<Existing>),
     Done(Result<T, ApiError>),
 }
 
@@ -87,26 +87,26 @@ impl<'a, T> Attempts<'a, T> {
             return Ok(Step::Start(Some(next)));
         }
         let found = fetch_for_update(self.state, self.resource, self.namespace, self.name).await?;
-        let present = found.map(|(value, revision, lease)| Present {
+        let existing = found.map(|(value, revision, lease)| Existing {
             value,
             revision,
             lease,
             is_confirmed: true,
         });
         if let Some((revision, outcome)) = self.unconfirmed.take()
-            && present
+            && existing
                 .as_ref()
-                .is_some_and(|present| present.revision == revision)
+                .is_some_and(|existing| existing.revision == revision)
         {
             return Ok(Step::Done(outcome));
         }
-        Ok(Step::Start(present))
+        Ok(Step::Start(existing))
     }
 
     /// Takes note of an attempt. Returns its outcome if it is final.
     pub(super) async fn note(
         &mut self,
-        from: &Present,
+        from: &Existing,
         attempt: Attempt<T>,
     ) -> Result<Option<Result<T, ApiError>>, ApiError> {
         match attempt {
@@ -115,7 +115,7 @@ impl<'a, T> Attempts<'a, T> {
             Attempt::Nothing(outcome) if from.is_confirmed => return Ok(Some(outcome)),
             Attempt::Nothing(outcome) => self.unconfirmed = Some((from.revision, outcome)),
             Attempt::Conflict(Some(stored)) => {
-                self.next = Some(Present::of(self.state, self.resource, &stored).await?);
+                self.next = Some(Existing::from_stored(self.state, self.resource, &stored).await?);
             }
             Attempt::Conflict(None) => {}
         }
@@ -129,7 +129,7 @@ async fn cached(
     resource: &Resource,
     namespace: &str,
     name: &str,
-) -> Result<Option<Present>, ApiError> {
+) -> Result<Option<Existing>, ApiError> {
     if resource.custom || resource.gvr.resource == "events" {
         return Ok(None);
     }
@@ -144,8 +144,8 @@ async fn cached(
     let Some(entry) = cache.get(&key) else {
         return Ok(None);
     };
-    Ok(Some(Present {
-        value: shown(state, entry.value(), resource).await?,
+    Ok(Some(Existing {
+        value: to_served_version(state, entry.value(), resource).await?,
         revision: entry.revision,
         lease: 0,
         is_confirmed: false,

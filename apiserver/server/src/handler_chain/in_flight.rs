@@ -8,7 +8,7 @@ mod body;
 #[cfg(test)]
 mod tests;
 
-use super::lanes::Place;
+use super::flow_control::Seat;
 use crate::user::UserInfo;
 use apiserver_core::ApiError;
 use std::collections::BTreeMap;
@@ -60,7 +60,7 @@ pub(crate) struct Transfer {
     user: Arc<AtomicUsize>,
     total: Arc<AtomicUsize>,
     stalled_seconds: AtomicU32,
-    seat: Mutex<Option<Place>>,
+    seat: Mutex<Option<Seat>>,
     hang_up: CancellationToken,
 }
 
@@ -121,7 +121,7 @@ impl InFlight {
 }
 
 impl Transfer {
-    pub(crate) fn of(extensions: &http::Extensions) -> Result<Arc<Self>, ApiError> {
+    pub(crate) fn from_extensions(extensions: &http::Extensions) -> Result<Arc<Self>, ApiError> {
         extensions
             .get()
             .cloned()
@@ -168,7 +168,7 @@ impl Transfer {
         }
     }
 
-    fn set_seat(&self, seat: Option<Place>) {
+    fn set_seat(&self, seat: Option<Seat>) {
         *self.seat.lock().unwrap_or_else(PoisonError::into_inner) = seat;
     }
 
