@@ -1,8 +1,8 @@
-//! Admission: plugins, policies and webhooks, which may change or refuse a write.
+//! Admission control: plugins, policies and webhooks that may change or reject a write.
 //!
-//! Upstream's order: the mutating plugins, mutating policies and webhooks, then again those that want to see later
-//! changes; then, on the object to be stored, the validating plugins, policies and webhooks. If the caches lacked
-//! something, plugins run again, but webhooks aren't called again for that.
+//! The order is upstream's. First come the mutating plugins, policies and webhooks, then those that asked for
+//! reinvocation. The validating plugins, policies and webhooks then check the final object. After a cache miss the
+//! plugins run again, but webhooks aren't called again for that reason.
 
 mod absences;
 mod cel_inputs;
@@ -30,7 +30,7 @@ pub(crate) use apiserver_core::admission::Operation;
 pub(crate) use configurations::Configurations;
 pub(crate) use type_checking::check_types;
 
-/// Everything that may change an object that is created or updated.
+/// Runs mutating admission on an object that is created or updated.
 pub(crate) async fn mutate(
     state: &State,
     resource: &Resource,
@@ -45,7 +45,7 @@ pub(crate) async fn mutate(
         return Ok(());
     }
     if writer.subresource == "scale" {
-        // Others see the `Scale`, not the workload behind it.
+        // Policies and webhooks see the `Scale`, not the workload behind it.
         let (mut scale, old) = (scale_of(new, resource), old.map(|old| scale_of(old, resource)));
         mutate_posted(state, resource, writer, operation, &mut scale, old.as_ref()).await?;
         *new = scaled(new, &scale, tree::name(new), resource)?;
@@ -61,7 +61,7 @@ pub(crate) async fn mutate(
     Ok(())
 }
 
-/// Everything that may still refuse the write; `new` is absent for a deletion.
+/// Runs validating admission. `new` is `None` for a deletion.
 pub(crate) async fn validate(
     state: &State,
     resource: &Resource,
@@ -88,15 +88,15 @@ pub(crate) async fn validate(
     let object_or_old = visible.or(visible_old).unwrap_or(&Value::Null);
     let subject = Subject::new(state, resource, writer, operation, object_or_old, visible_old).await?;
     if deletes {
-        // There is nothing to change, but mutating webhooks may refuse a deletion as well.
+        // A deletion has no object to mutate, but mutating webhooks may still reject it.
         hooks::mutate(state, &subject, writer, None, &mut ReinvocationOrder::default()).await?;
     }
     plugins::validate(state, resource, writer, operation, new, old).await?;
     hooks::validate(state, &subject, writer, visible).await
 }
 
-/// Policies and webhooks for an object that is posted to a subresource: a `Binding`, an `Eviction`, a `TokenRequest`.
-/// Its effects on other objects are then the server's own writes.
+/// Runs policies and webhooks on an object that is posted to a subresource: a `Binding`, an `Eviction` or a
+/// `TokenRequest`. The writes that result from it aren't sent to them again.
 pub(crate) async fn admit_posted(
     state: &State,
     resource: &Resource,
@@ -113,7 +113,7 @@ pub(crate) async fn admit_posted(
     Ok(())
 }
 
-/// Lets policies and webhooks change an object that was sent to a subresource. No plugin applies to it.
+/// Runs mutating policies and webhooks on an object that was sent to a subresource. Plugins don't apply to it.
 async fn mutate_posted(
     state: &State,
     resource: &Resource,
@@ -131,7 +131,7 @@ async fn mutate_posted(
     Ok(())
 }
 
-/// `exec`, `attach`, `portforward` and `proxy`: what the query asks for, as an object.
+/// Runs admission for `exec`, `attach`, `portforward` and `proxy`. The admitted object is built from the query.
 pub(crate) async fn connect(
     state: &State,
     info: &RequestInfo,
@@ -154,7 +154,7 @@ pub(crate) async fn connect(
     let subresource = resource.subresource(&info.subresource);
     let kind = subresource.map_or_else(|| resource.gvk(), |subresource| subresource.kind.clone());
     let options = connect_options(&kind, parts.uri.query().unwrap_or_default(), info);
-    // The object has no name of its own.
+    // An options object has no metadata, so the name and the namespace come from the request.
     let mut about = options.clone();
     tree::set(&mut about, &["metadata", "name"], info.name.as_str());
     tree::set(&mut about, &["metadata", "namespace"], info.namespace.as_str());
@@ -171,7 +171,7 @@ pub(crate) async fn connect(
     hooks::validate(state, &subject, &mut writer, Some(&options)).await
 }
 
-/// `PodExecOptions` and its like.
+/// Builds `PodExecOptions` or a similar object from the query.
 fn connect_options(kind: &GroupVersionKind, query: &str, info: &RequestInfo) -> Value {
     let mut options = json!({"kind": kind.kind, "apiVersion": kind.api_version()});
     let mut lists: std::collections::BTreeMap<&str, Vec<Value>> = std::collections::BTreeMap::new();

@@ -1,8 +1,8 @@
 //! Aggregated API servers, which serve the group versions of APIServices.
 //!
-//! Every replica asks the Services behind the APIServices for their resources, includes these in its own discovery,
-//! and forwards requests with the name of the user (`X-Remote-User` and similar headers) and a client certificate
-//! that only API servers have. A server that doesn't answer is unavailable, and its resources stay as they were.
+//! Every replica fetches the discovery documents of these servers, merges them into its own discovery, and forwards
+//! requests with the name of the user (`X-Remote-User` and similar headers) and a client certificate that only API
+//! servers have. A server that doesn't respond is marked unavailable, but its resources stay in discovery.
 //!
 //! Follows kube-aggregator (Kubernetes 1.36).
 
@@ -33,49 +33,49 @@ use support::BoxedIo;
 use support::tls::{ClientTls, Identity};
 use tokio_util::sync::CancellationToken;
 
-/// Interval between checks of all APIServices. Changes of one are processed at once.
+/// The interval between checks of all APIServices. A change of an APIService triggers a check at once.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// After a failure of the store.
+/// The delay before a retry after a store error.
 const RETRY: Duration = Duration::from_secs(1);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The group versions that other servers serve.
+/// The state of API aggregation: the group versions that other servers serve.
 #[derive(Default)]
 pub(crate) struct Aggregation {
     remotes: RwLock<Arc<BTreeMap<GroupVersion, Remote>>>,
     documents: openapi::Documents,
-    /// Our client certificate for them.
+    /// The client certificate that this server presents to aggregated servers.
     identity: RwLock<Option<Arc<Identity>>>,
 }
 
 impl Aggregation {
-    /// Their parts of OpenAPI v2.
+    /// Returns the aggregated servers' parts of the OpenAPI v2 document.
     pub(crate) fn documents(&self) -> Vec<Arc<Value>> {
         self.documents.parts()
     }
 }
 
-/// `metrics.k8s.io`, `v1beta1`.
+/// A group and a version, such as `metrics.k8s.io` and `v1beta1`.
 type GroupVersion = (String, String);
 
-/// An APIService with a Service.
+/// An APIService that is backed by a Service.
 #[derive(Clone, Debug)]
 struct Remote {
-    /// Of the APIService.
+    /// The name of the APIService.
     name: String,
     group: String,
     version: String,
     namespace: String,
     service: String,
     port: i64,
-    /// PEM of the authorities for its certificate. `None` accepts any certificate.
+    /// The CA bundle for the server's certificate, in PEM. `None` accepts any certificate.
     ca_pem: Option<String>,
-    /// Why requests aren't passed on now.
+    /// Why the server is unavailable. Requests aren't proxied while this is set.
     unavailable: Option<String>,
 }
 
 impl Remote {
-    /// `None` for an APIService of this server itself.
+    /// Reads an APIService. Returns `None` for a local one, which has no Service.
     fn from_api_service(object: &Value) -> Option<Self> {
         let spec = object.get("spec")?;
         let service = tree::at(spec, &["service"])?;
@@ -96,7 +96,7 @@ impl Remote {
         })
     }
 
-    /// The name that its certificate has.
+    /// Returns the DNS name that the server's certificate must have.
     fn host(&self) -> String {
         format!("{}.{}.svc", self.service, self.namespace)
     }
@@ -129,7 +129,8 @@ impl Remote {
     }
 }
 
-/// The server that answers for `path`, which is one below `/apis/GROUP/VERSION` or that of its OpenAPI document.
+/// Returns the aggregated server for `path`, which is below `/apis/GROUP/VERSION` or is that version's OpenAPI
+/// document.
 fn remote_of(state: &State, path: &str) -> Option<Remote> {
     let remotes = Arc::clone(
         &state
@@ -147,12 +148,12 @@ fn remote_of(state: &State, path: &str) -> Option<Remote> {
     remotes.get(&wanted).cloned()
 }
 
-/// Whether another server serves `path`.
+/// Whether an aggregated server serves `path`.
 pub(crate) fn is_aggregated(state: &State, path: &str) -> bool {
     remote_of(state, path).is_some()
 }
 
-/// Passes a request on to the server that answers for its path.
+/// Proxies a request to the aggregated server for its path.
 pub(crate) async fn proxy(
     state: &State,
     parts: Parts,
@@ -181,7 +182,7 @@ pub(crate) async fn proxy(
     .await
 }
 
-/// Headers with the user, for a server that trusts our certificate (`RequestHeader` authentication).
+/// Returns the headers that identify the user to an aggregated server (`RequestHeader` authentication).
 fn user_headers(user: &UserInfo) -> HeaderMap {
     let mut headers = HeaderMap::new();
     let mut add = |name: &str, value: &str| {
@@ -211,12 +212,12 @@ fn user_headers(user: &UserInfo) -> HeaderMap {
     headers
 }
 
-/// Follows the APIServices until cancelled.
+/// Watches the APIServices until cancelled.
 pub(crate) async fn run(state: Arc<State>, cancel: CancellationToken) {
     let work = async {
         loop {
             if let Err(error) = sync_api_services(&state).await {
-                // In a new cluster, the necessary objects are created a moment later.
+                // A 404 isn't logged: in a new cluster, the necessary objects are created a moment later.
                 if error.code != 404 {
                     tracing::warn!(%error, "aggregated API servers, trying again");
                 }
@@ -242,7 +243,7 @@ async fn sync_api_services(state: &State) -> Result<(), ApiError> {
         .map_err(|error| read_error(&error.into()))?
         .queue;
     loop {
-        // A server without TLS is part of a simulation, in which keys would make two runs different.
+        // Only simulations run without TLS. They skip this, because generated keys would make them nondeterministic.
         if state.config.serving.is_some() {
             match front_proxy::refresh(state, &mut ca).await {
                 Ok(()) => {}
@@ -267,7 +268,7 @@ async fn sync_api_services(state: &State) -> Result<(), ApiError> {
     }
 }
 
-/// Asks all of them, and serves their resources.
+/// Checks all aggregated servers and updates the registry with their resources.
 async fn check_all(state: &State, remotes: Vec<Remote>) -> Result<(), ApiError> {
     let checks = futures::future::join_all(remotes.into_iter().map(|mut remote| async move {
         let result = availability::discover(state, &remote).await;
@@ -287,7 +288,7 @@ async fn check_all(state: &State, remotes: Vec<Remote>) -> Result<(), ApiError> 
         found.insert(key.clone(), resources);
         known.insert(key, remote);
     }
-    // Without an identity towards nodes, there is nothing to serve.
+    // The built-in `metrics.k8s.io` needs a client certificate for the node agents.
     if state.config.kubelet.is_some() {
         let group_version = (usage::GROUP.to_owned(), usage::VERSION.to_owned());
         found
@@ -301,7 +302,7 @@ async fn check_all(state: &State, remotes: Vec<Remote>) -> Result<(), ApiError> 
         .map(|resource| resource.gvr.clone())
         .collect();
     let wanted: Vec<&Resource> = found.values().flatten().flatten().collect();
-    // If a server doesn't answer, its resources stay.
+    // The resources of a server that doesn't respond stay registered.
     let silent = |gvr: &GroupVersionResource| {
         matches!(found.get(&(gvr.group.clone(), gvr.version.clone())), Some(None))
     };
@@ -334,7 +335,7 @@ async fn check_all(state: &State, remotes: Vec<Remote>) -> Result<(), ApiError> 
         .write()
         .unwrap_or_else(PoisonError::into_inner) = Arc::new(known.clone());
     if openapi::update(state, &known).await {
-        // Makes the documents anew.
+        // An empty change of the registry invalidates the cached OpenAPI documents.
         state.change_registry(|_| {});
     }
     Ok(())

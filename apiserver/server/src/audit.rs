@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use support::Env;
 
-/// Upstream's size of a log file before it is put aside (`--audit-log-maxsize`), and how many are kept.
+/// The size at which the log is rotated (upstream's `--audit-log-maxsize`), and the number of rotated files to keep.
 const LARGEST_FILE: u64 = 100 << 20;
 const KEPT_FILES: usize = 10;
 
@@ -44,7 +44,7 @@ impl AuditLog {
     /// Reads the policy, and opens the log to append to it.
     ///
     /// # Errors
-    /// When the policy isn't one, or the file can't be opened.
+    /// When the policy is invalid, or the file can't be opened.
     pub fn open(policy: &str, path: &Path) -> anyhow::Result<Self> {
         let yaml::Object {
             value: policy,
@@ -77,7 +77,7 @@ impl LogFile {
             .mode(0o600)
             .open(path)?;
         make_private(path);
-        // The log works even in a directory that can't be listed.
+        // A failure to list the directory is ignored, because the log works without that.
         for old in old_files(path).unwrap_or_default() {
             make_private(&old);
         }
@@ -99,7 +99,7 @@ impl LogFile {
         Ok(())
     }
 
-    /// Begins a new file; the old ones have the time in their names.
+    /// Renames the log with a timestamp, starts a new file, and removes the oldest rotated files.
     fn rotate(&mut self, now: Timestamp) -> std::io::Result<()> {
         let name = self
             .path
@@ -120,7 +120,7 @@ impl LogFile {
     }
 }
 
-/// The files that were put aside, the oldest first.
+/// Returns the rotated files, oldest first.
 fn old_files(log: &Path) -> std::io::Result<Vec<PathBuf>> {
     let prefix = format!("{}-", log.file_name().unwrap_or_default().to_string_lossy());
     let mut old: Vec<PathBuf> = std::fs::read_dir(log.with_file_name("."))?
@@ -142,12 +142,12 @@ fn make_private(path: &Path) {
     }
 }
 
-/// Annotations of webhooks and policies for a request that is logged. They are attached to the request.
+/// The audit annotations that webhooks and policies add. They are kept in the request's extensions.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Annotations {
-    /// `None` if they aren't read.
+    /// The annotations so far. `None` if the request isn't audited.
     kept: Option<Arc<Mutex<BTreeMap<String, String>>>>,
-    /// Those that repeat what was sent are wanted, too.
+    /// Whether to keep annotations that contain request data, such as patches. True at level `Request` and above.
     detailed: bool,
 }
 
@@ -156,7 +156,7 @@ impl Annotations {
         parts.extensions.get::<Self>().cloned().unwrap_or_default()
     }
 
-    /// The first value of a key counts.
+    /// Adds an annotation, unless its key is already set.
     pub(crate) fn add(&self, key: String, value: &str) {
         if let Some(kept) = &self.kept {
             let mut kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
@@ -177,7 +177,7 @@ impl Annotations {
     }
 }
 
-/// One request on its way into the log.
+/// The audit event of a request in progress.
 pub(crate) struct Record {
     annotations: Annotations,
     log: Arc<AuditLog>,
@@ -186,7 +186,7 @@ pub(crate) struct Record {
     event: Value,
 }
 
-/// The properties of a request when its user is known.
+/// The attributes of an authenticated request that go into its audit event.
 pub(crate) struct AuditedRequest<'a> {
     pub id: &'a str,
     pub uri: &'a http::Uri,
@@ -244,7 +244,7 @@ impl Record {
         Some(record)
     }
 
-    /// Notes the user whose rights apply, and the verb that allowed a constrained impersonation.
+    /// Records the impersonated user, and the verb that allowed a constrained impersonation.
     pub(crate) fn impersonates(&mut self, user: &UserInfo, constraint: Option<&str>) {
         self.event["impersonatedUser"] = user_json(user);
         if let Some(constraint) = constraint {
@@ -252,7 +252,7 @@ impl Record {
         }
     }
 
-    /// Notes what authorization said.
+    /// Records the authorization decision. `denial` is the reason if the request was denied.
     pub(crate) fn decided(&mut self, denial: Option<&str>) {
         let decision = if denial.is_some() { "forbid" } else { "allow" };
         self.event["annotations"] = json!({
@@ -261,12 +261,12 @@ impl Record {
         });
     }
 
-    /// Collects annotations from others.
+    /// Returns a handle through which admission adds annotations to this event.
     pub(crate) fn annotations(&self) -> Annotations {
         self.annotations.clone()
     }
 
-    /// Notes the object that was sent.
+    /// Records the request body if the audit level requires it.
     pub(crate) fn sent(&mut self, body: &Bytes) {
         if self.wanted.level >= Level::Request
             && let Some(object) = self.object(body)
@@ -275,7 +275,8 @@ impl Record {
         }
     }
 
-    /// Writes how it ended; of an answer that stays open, once it is closed.
+    /// Records the response and writes the final event. For a long-running request, that happens when its body is
+    /// dropped.
     pub(crate) async fn complete(mut self, response: Response, long_running: bool) -> Response {
         let status = response.status().as_u16();
         self.event["responseStatus"] = json!({"metadata": {}, "code": status});
@@ -307,7 +308,7 @@ impl Record {
         http::Response::from_parts(parts, full(body))
     }
 
-    /// The object in JSON or protobuf; `None` for anything else.
+    /// Decodes a JSON or protobuf body for the event. Returns `None` for other formats.
     fn object(&self, body: &Bytes) -> Option<Value> {
         let mut object: Value = if kubeschema::protobuf::is_protobuf(body) {
             kubeschema::protobuf::decode(body).ok()?.1
@@ -340,7 +341,7 @@ impl Record {
     }
 }
 
-/// An answer that stays open.
+/// Writes the `ResponseComplete` event of a long-running request when it is dropped.
 struct Open(Record);
 
 impl Drop for Open {

@@ -1,7 +1,8 @@
 //! Authentication by client certificates, service-account tokens, bootstrap tokens, ID tokens and a webhook;
 //! impersonation.
 //!
-//! A request that shows no credentials is anonymous; one that shows wrong credentials is refused, never downgraded.
+//! A request without credentials is anonymous. A request with invalid credentials is rejected, never treated as
+//! anonymous.
 
 mod bootstrap_token;
 mod claims;

@@ -1,6 +1,6 @@
 //! Authorization: the group system:masters, then the configured authorizers, by default Node and RBAC.
 //!
-//! The rules are kept current from the watch caches; a question never waits for the store.
+//! The rules are indexed from the watch caches, so an authorization check never reads the store.
 
 mod access_request;
 mod chain;
@@ -21,10 +21,10 @@ use crate::user::UserInfo;
 use apiserver_core::authorization::forbidden_reason;
 use apiserver_core::{ApiError, GroupResource, Reason, RequestInfo, field_selector};
 
-/// Whether `user` may do what `access` asks.
+/// Decides whether `user` has the requested access.
 ///
 /// # Errors
-/// 503 while the rules aren't known yet.
+/// 503 until the RBAC rules are loaded.
 pub(crate) async fn allowed(
     state: &State,
     user: &UserInfo,
@@ -47,7 +47,7 @@ pub(crate) async fn allowed(
     Ok(state.authorizers.authorize(&state.authorizer, user, access).await)
 }
 
-/// Upstream's --authorization-always-allow-paths.
+/// Whether the path is a health check, which is always allowed (upstream's `--authorization-always-allow-paths`).
 fn is_health(path: &str) -> bool {
     ["/healthz", "/livez", "/readyz"].iter().any(|known| {
         path.strip_prefix(known)
@@ -55,8 +55,10 @@ fn is_health(path: &str) -> bool {
     })
 }
 
+/// Authorizes a request.
+///
 /// # Errors
-/// 403 in upstream's words; 500 when a webhook that might have allowed it couldn't be asked.
+/// 403 with upstream's message; 500 if a webhook failed that might have allowed the request.
 pub(crate) async fn authorize(
     state: &State,
     user: &UserInfo,
@@ -87,7 +89,7 @@ pub(crate) fn forbidden(user: &UserInfo, access: &AccessRequest, reason: &str) -
     }
 }
 
-/// The equality requirements of a request's field selector.
+/// Returns the equality requirements of a request's field selector.
 fn field_equals(query: &str) -> Vec<(String, String)> {
     let text = apiserver_core::request_info::query_value(query, "fieldSelector").unwrap_or_default();
     let selector = field_selector::parse(&text).unwrap_or_default();

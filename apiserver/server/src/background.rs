@@ -1,4 +1,4 @@
-//! The server's background loops. Each starts again after a panic, and ends with the server.
+//! The server's background loops. Each is restarted after a panic and stops with the server.
 
 use std::sync::Arc;
 use support::panics::supervise;
@@ -11,7 +11,7 @@ pub(crate) struct Background<'a> {
 }
 
 impl Background<'_> {
-    /// `unit` names the loop in the log and in the metric of panics.
+    /// Spawns a background loop. `unit` names it in the log and in the panic metric.
     pub(crate) fn run<S, F>(
         &self,
         unit: &'static str,

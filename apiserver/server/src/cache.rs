@@ -1,13 +1,13 @@
-//! Watch caches: one a resource, fed by one store watch, serving all lists and watches.
+//! Watch caches. Each resource has one, which is fed by one store watch and serves all lists and watches.
 //!
 //! Invariants:
-//! - One task writes a cache; readers get shared entries that never change.
-//! - Everything up to [`WatchCache::revision`] has been applied and handed to every watcher's queue.
-//! - Events are handed on in revision order, each once; a watcher that can't keep up is dropped, and its client
-//!   resumes from its last resourceVersion.
-//! - A cache that has lost its source ends the watches of clients, and serves none until it follows the store again.
-//! - An unreadable value is never absent: clients' lists and watches that could contain it fail. The server's own
-//!   look-ups keep its last readable state.
+//! - Only one task writes to a cache. Readers get shared, immutable entries.
+//! - All changes up to [`WatchCache::revision`] have been applied and are in every watcher's queue.
+//! - Events are delivered once each, in revision order. A watcher that can't keep up is dropped, and its client resumes
+//!   from its last resourceVersion.
+//! - A stale cache ends the watches of clients, and accepts no new ones until its store watch works again.
+//! - An unreadable value is never treated as absent: clients' lists and watches that could contain it fail. The
+//!   server's own lookups see its last readable state.
 //!
 //! Follows apiserver/pkg/storage/cacher (Kubernetes 1.36).
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use support::tls::{ClientTls, Identity, IdentityFiles};
 
-/// Everything that differs between two API servers. Replicas of one cluster share all of it except
-/// addresses and serving identity.
+/// The settings of an API server. The replicas of one cluster share all of them except the addresses and the serving
+/// certificate.
 #[derive(Clone)]
 pub struct ApiServerConfig {
     /// `host:port` pairs to listen on; port 0 picks a free one.
@@ -14,25 +14,26 @@ pub struct ApiServerConfig {
     /// listener's.
     pub advertise_address: String,
     pub advertise_port: Option<u16>,
-    /// `None` serves plain TCP: only for simulations, where bytes on the wire must be repeatable.
+    /// The serving certificate. `None` serves plain TCP, which is only for simulations, where the traffic must be
+    /// deterministic.
     pub serving: Option<Identity>,
-    /// Certificates of clients are checked against this authority.
+    /// The CA bundle that verifies client certificates.
     pub client_ca_pem: String,
     pub store: StoreConfig,
     pub service_account: ServiceAccountConfig,
-    /// Bearer tokens known from the start, and whose they are (upstream's `--token-auth-file`).
+    /// Static bearer tokens and their users (upstream's `--token-auth-file`).
     pub static_tokens: BTreeMap<String, StaticUser>,
-    /// First address is the one of the Service `default/kubernetes`.
+    /// The range of cluster IPs. Its first address belongs to the Service `default/kubernetes`.
     pub service_cidr: ipnet::Ipv4Net,
-    /// The same for IPv6, in a cluster with both families.
+    /// The IPv6 range of cluster IPs in a dual-stack cluster.
     pub service_cidr_v6: Option<ipnet::Ipv6Net>,
     pub node_ports: std::ops::RangeInclusive<u16>,
-    /// Client certificate for node agents, and the authority of their certificates.
+    /// The client certificate and the CA for connections to node agents.
     pub kubelet: Option<KubeletConfig>,
     pub limits: FrontLimits,
 }
 
-/// The owner of a static token.
+/// The user that a static token authenticates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StaticUser {
     pub name: String,
@@ -45,29 +46,30 @@ pub struct StoreConfig {
     /// `host:port` of every member.
     pub endpoints: Vec<String>,
     pub tls: Option<ClientTls>,
-    /// AES-256 key under which Secrets are sealed; `None` stores them in the clear.
+    /// The AES-256 key that encrypts Secrets at rest. With `None`, they are stored in plain text.
     pub encryption_key: Option<[u8; 32]>,
 }
 
-/// The keys behind service-account tokens.
+/// The signing key and the issuer of service account tokens.
 #[derive(Clone)]
 pub struct ServiceAccountConfig {
-    /// ES256 private key, PKCS#8 PEM; signs and verifies.
+    /// The ES256 private key in PKCS#8 PEM that signs and verifies tokens.
     pub signing_key_pem: String,
     pub issuer: String,
 }
 
-/// The client side of the node agents' HTTPS endpoints.
+/// The TLS settings for connections to node agents.
 #[derive(Clone)]
 pub struct KubeletConfig {
     pub client: Identity,
-    /// The same in files, which count more: they are read for each connection, so that a new certificate is used.
+    /// The client certificate in files, which takes precedence over `client`. The files are read for each connection,
+    /// so that a renewed certificate is used.
     pub client_files: Option<IdentityFiles>,
     pub ca_pem: String,
 }
 
 impl ApiServerConfig {
-    /// The ranges of Services, that of the default family first.
+    /// Returns the ranges of cluster IPs, the primary IP family first.
     pub(crate) fn service_networks(&self) -> Vec<ipnet::IpNet> {
         let six = self.service_cidr_v6.map(ipnet::IpNet::V6);
         std::iter::once(ipnet::IpNet::V4(self.service_cidr))
@@ -77,7 +79,7 @@ impl ApiServerConfig {
 }
 
 impl KubeletConfig {
-    /// The identity of now.
+    /// Returns the current client certificate and key.
     pub(crate) fn identity(&self) -> std::io::Result<Identity> {
         let Some(files) = &self.client_files else {
             return Ok(self.client.clone());
@@ -89,16 +91,16 @@ impl KubeletConfig {
     }
 }
 
-/// Bounds at the front door. Beyond them requests are answered 413, 429 or 504.
+/// The limits for incoming requests. Requests beyond them get 413, 429 or 504.
 #[derive(Debug, Clone)]
 pub struct FrontLimits {
-    /// Largest request body, bytes.
+    /// The maximum size of a request body in bytes.
     pub body_bytes: usize,
-    /// Time for everything but watches, logs, exec and the like.
+    /// The timeout of all requests except long-running ones, such as watches, logs and exec.
     pub request_timeout: Duration,
-    /// Requests under way that change nothing; further ones get 429.
+    /// Upstream's `--max-requests-inflight`. Added to `max_writes`, it gives the seats that the priority levels share.
     pub max_reads: usize,
-    /// Requests under way that write; further ones get 429.
+    /// Upstream's `--max-mutating-requests-inflight`. See `max_reads`.
     pub max_writes: usize,
 }
 
@@ -116,7 +118,7 @@ impl Default for FrontLimits {
 
 impl std::fmt::Debug for ApiServerConfig {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Keys stay out of logs.
+        // The other fields are omitted, so that keys never reach a log.
         f.debug_struct("ApiServerConfig")
             .field("listen", &self.listen)
             .field("advertise_address", &self.advertise_address)

@@ -1,10 +1,9 @@
-//! The web console: its files, and the two things that it needs beyond the Kubernetes API.
+//! Serves the web console: its static files, and two endpoints beyond the Kubernetes API.
 //!
 //! - The files are the same for all users and served without credentials. Everything else that the console does is an
-//!   ordinary request with its user's token, so RBAC alone says what it may do.
-//! - `GET /console/api/store` shows the store's members. It is a path like `/metrics`: a role grants it by
-//!   `nonResourceURLs`.
-//! - `POST /console/api/token` changes a client certificate into a token, which browsers need. See [`session`].
+//!   ordinary request with its user's token, so RBAC alone decides what it may do.
+//! - `GET /console/api/store` shows the store's members. Like `/metrics`, it is authorized by `nonResourceURLs`.
+//! - `POST /console/api/token` exchanges a client certificate for a token, which browsers need. See [`session`].
 //!
 //! The source is in `deploy/console`, and its built files are committed there.
 
@@ -23,10 +22,10 @@ use http::request::Parts;
 use http::{HeaderValue, Method, StatusCode};
 use sha2::{Digest as _, Sha256};
 
-/// Where the token of a client certificate's owner is fetched.
+/// The path at which a client certificate is exchanged for a console token.
 pub(crate) const TOKEN_PATH: &str = "/console/api/token";
 
-/// Nothing from elsewhere, nothing inline, and no page around it.
+/// The content security policy: it forbids other origins, inline code, and framing of the page.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; img-src 'self'; \
                       connect-src 'self'; worker-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
@@ -52,7 +51,7 @@ const FILES: &[(&str, &str, &[u8])] = files! {
     "font-license.txt": "text/plain; charset=utf-8",
 };
 
-/// One of the console's files; `None` for other requests.
+/// Serves a static file of the console. Returns `None` for other requests.
 pub(crate) fn file(parts: &Parts) -> Option<Response> {
     if !matches!(parts.method, Method::GET | Method::HEAD) {
         return None;
@@ -76,7 +75,7 @@ pub(crate) fn file(parts: &Parts) -> Option<Response> {
     let headers = response.headers_mut();
     headers.insert(ETAG, HeaderValue::from_str(&tag).expect("hexadecimal digits"));
     for (header, value) in [
-        // Asked again each time: after an upgrade, old and new files must not meet.
+        // Browsers must revalidate each file, so that they never mix old and new files after an upgrade.
         (CACHE_CONTROL, "no-cache"),
         (CONTENT_SECURITY_POLICY, POLICY),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
@@ -91,7 +90,7 @@ pub(crate) fn file(parts: &Parts) -> Option<Response> {
     Some(response)
 }
 
-/// Browsers keep the fragment, which may hold a token, when they follow it.
+/// Redirects `/console` to `/console/`. Browsers keep the URL's fragment, which may hold a token.
 fn redirect_to_directory() -> Response {
     let mut response = Response::new(empty());
     *response.status_mut() = StatusCode::PERMANENT_REDIRECT;

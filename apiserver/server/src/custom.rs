@@ -1,9 +1,9 @@
-//! Custom resources: serves what the CustomResourceDefinitions in the store define.
+//! Serves the custom resources of all CRDs in the store.
 //!
-//! Every replica follows the definitions through its watch cache, and serves a resource as soon as its definition is
-//! established. When a request names an unknown resource, the replica reads the definitions again, so that a client
-//! can create a definition at one replica and use it at another. Each replica also updates the status of definitions
-//! and deletes the objects of deleted ones. If several do the same, nothing changes.
+//! Every replica watches the CRDs and serves a resource as soon as its CRD is established. When a request names an
+//! unknown resource, the replica first catches up with the store, so that a client can create a CRD at one replica and
+//! use it at another. Each replica also updates the status of CRDs and deletes the objects of deleted ones. These
+//! writes are idempotent.
 
 mod cleanup;
 mod conversion;
@@ -22,12 +22,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Delay before statuses are checked again after a failed write.
+/// The delay before a failed watch or status update is retried.
 const RETRY: Duration = Duration::from_secs(1);
-/// How long discovery waits for definitions that it may not know yet; then it answers what it knows.
+/// How long discovery waits for the CRD cache to catch up. After that, it serves the CRDs that it has.
 const CATCH_UP: Duration = Duration::from_secs(1);
 
-/// The definitions that are served, by name, each with the revision that was read.
+/// The served CRDs by name, each with its revision.
 #[derive(Default)]
 pub(crate) struct ServedCrds {
     known: Mutex<BTreeMap<String, (i64, Arc<Definition>)>>,
@@ -40,7 +40,7 @@ impl ServedCrds {
     }
 }
 
-/// The resource that a request is about. One that isn't known may have been defined a moment ago.
+/// Looks up the resource of a request. For an unknown one, catches up with the store first, because its CRD may be new.
 ///
 /// # Errors
 /// 404 only if it is certain that no CRD defines it.
@@ -54,7 +54,7 @@ pub(crate) async fn resource_of(state: &State, info: &RequestInfo) -> Result<Arc
     if let Some(found) = find() {
         return Ok(found);
     }
-    // The groups of Kubernetes itself without a dot are never extended.
+    // The group of a CRD always contains a dot.
     if !info.api_group.contains('.') {
         return Err(ApiError::path_not_found());
     }
@@ -66,7 +66,7 @@ pub(crate) async fn resource_of(state: &State, info: &RequestInfo) -> Result<Arc
     find().ok_or_else(ApiError::path_not_found)
 }
 
-/// As [`catch_up`], for answers that are better a little old than late.
+/// Like [`catch_up`], but gives up after a short time and ignores errors.
 pub(crate) async fn try_catch_up(state: &State) {
     let caught_up = tokio::time::timeout(
         state.store.connectivity().scaled_timeout(CATCH_UP),
@@ -78,7 +78,7 @@ pub(crate) async fn try_catch_up(state: &State) {
     }
 }
 
-/// Serves all definitions that were in the store when this was called.
+/// Updates the registry with all CRDs that were in the store before this call.
 pub(crate) async fn catch_up(state: &State) -> Result<(), ApiError> {
     let cache = cache(state)?;
     state
@@ -103,10 +103,10 @@ fn cache(state: &State) -> Result<Arc<WatchCache>, ApiError> {
     Ok(state.cache_of(&resource))
 }
 
-/// A definition before and after.
+/// The old and the new version of a CRD.
 type Change = (Option<Arc<Definition>>, Option<Arc<Definition>>);
 
-/// Updates the registry according to the definitions in the cache.
+/// Updates the registry with the CRDs in the cache.
 fn serve(state: &State, cache: &WatchCache) {
     let mut known = state.crds.known.lock().unwrap_or_else(PoisonError::into_inner);
     let (entries, _) = cache.list(&Filter::default());
@@ -150,7 +150,7 @@ fn serve(state: &State, cache: &WatchCache) {
             .flat_map(|(_, after)| after)
             .flat_map(Definition::resources)
         {
-            // A definition can't take the place of a built-in resource.
+            // A CRD can't replace a built-in resource.
             if registry.get(&resource.gvr).is_none_or(|present| present.custom) {
                 registry.insert(resource);
             }
@@ -162,7 +162,7 @@ fn serve(state: &State, cache: &WatchCache) {
             Some((crd.storage_prefix(), crd.spec_id()))
         };
         let (before, after) = (served(&before), served(&after));
-        // The schema of the objects has changed, or there are none any more, so watches have to start again.
+        // The CRD's spec has changed or the CRD is gone, so its cache is stopped and its watches must restart.
         if before != after
             && let Some((prefix, _)) = before.or(after)
         {
@@ -171,7 +171,7 @@ fn serve(state: &State, cache: &WatchCache) {
     }
 }
 
-/// Follows the definitions until cancelled.
+/// Watches the CRDs until cancelled.
 pub(crate) async fn run(state: Arc<State>, cancel: CancellationToken) {
     let work = async {
         let mut cleanups = cleanup::Cleanups::new(Arc::clone(&state));
@@ -189,7 +189,7 @@ pub(crate) async fn run(state: Arc<State>, cancel: CancellationToken) {
     }
 }
 
-/// Runs until the cache starts again.
+/// Processes changes of CRDs until the cache ends the subscription.
 async fn watch_crds(state: &State, cleanups: &mut cleanup::Cleanups) -> Result<(), ApiError> {
     let cache = cache(state)?;
     let failed = |error: crate::cache::CacheError| read_error(&error.into());
@@ -222,7 +222,7 @@ async fn watch_crds(state: &State, cleanups: &mut cleanup::Cleanups) -> Result<(
     }
 }
 
-/// Accepts the names of a definition and establishes it, or reports what prevents this.
+/// Accepts the names of a CRD and marks it as established, or reports the conflict in its conditions.
 async fn settle(state: &State, crd: &Definition, known: &[Arc<Definition>]) -> Result<(), ApiError> {
     let mut claimed = Claimed::default();
     for other in known.iter().filter(|other| other.group() == crd.group()) {
@@ -234,7 +234,7 @@ async fn settle(state: &State, crd: &Definition, known: &[Arc<Definition>]) -> R
     .await
 }
 
-/// Changes a definition in the name of the server; one that is gone stays gone.
+/// Updates a CRD as the loopback user. Does nothing if the CRD no longer exists.
 async fn change(
     state: &State,
     name: &str,

@@ -1,4 +1,4 @@
-//! Discovery, version, and the public keys of service account tokens.
+//! Serves discovery, `/version`, and the public keys of service account tokens.
 
 use crate::handler_chain::{Call, value_response};
 use crate::http::{Response, View, bytes_response, negotiate, negotiate_any};
@@ -68,7 +68,7 @@ fn wants_aggregated(call: &Call) -> Option<AggregatedVersion> {
     }
 }
 
-/// A document with its entity tag, or 304 for a client that has it.
+/// Responds with a document and its `ETag`, or with 304 if the client has it already.
 pub(crate) fn document_response(call: &Call, document: Document, content_type: &str) -> Response {
     let known = call.header(IF_NONE_MATCH.as_str()) == document.etag;
     let mut response = if known {

@@ -1,5 +1,5 @@
-//! Rights that depend on what a write contains: users can't grant rights that they don't have, and the parts of a
-//! ResourceClaim's status have different writers.
+//! Permission checks that depend on the content of a write. Users can't grant permissions that they don't have, and
+//! each part of a ResourceClaim's status needs its own permission.
 //!
 //! Follows pkg/registry/rbac/{role,rolebinding,clusterrole,clusterrolebinding}/policybased (Kubernetes 1.36).
 
@@ -15,16 +15,19 @@ use serde_json::Value;
 
 const RBAC: &str = "rbac.authorization.k8s.io";
 const DEVICES: &str = "resource.k8s.io";
-/// What the garbage collector changes. Any other change can grant rights: a label does by aggregation.
+/// The fields that the garbage collector changes, which need no check. Any other change can grant permissions, even a
+/// label through role aggregation.
 const HARMLESS: [[&str; 2]; 3] = [
     ["metadata", "ownerReferences"],
     ["metadata", "finalizers"],
     ["metadata", "managedFields"],
 ];
 
+/// Rejects a write that would escalate the user's privileges.
+///
 /// # Errors
-/// 403 when the writer would grant more than they hold, 404 for a binding to a role that isn't there. 422 for rules
-/// that are too large to check, and for a part of a claim's status that isn't the writer's.
+/// 403 when the write grants permissions that the user lacks, 404 for a binding to a missing role. 422 for rules that
+/// are too large to check, and for a part of a claim's status that the user may not write.
 pub(crate) async fn check(
     state: &State,
     resource: &Resource,
@@ -61,7 +64,7 @@ struct Write<'a> {
 
 impl Write<'_> {
     async fn role(&self, old: Option<&Value>) -> Result<(), ApiError> {
-        // A POST has no name in its path, so a rule for certain names doesn't apply to it.
+        // A POST has no name in its path, so a rule with `resourceNames` doesn't apply to it.
         let name = if self.verb() == "create" {
             ""
         } else {
@@ -77,7 +80,7 @@ impl Write<'_> {
             return Ok(());
         }
         self.holds(&rules_of(self.new), "rules")?;
-        // A role that aggregates others grants whatever will match.
+        // An aggregated ClusterRole can gain any rule later, so writing one needs all permissions.
         let aggregates =
             |role: &Value| !tree::list(role, &["aggregationRule", "clusterRoleSelectors"]).is_empty();
         if (aggregates(self.new) || old.is_some_and(aggregates))
@@ -134,7 +137,7 @@ impl Write<'_> {
         Ok(())
     }
 
-    /// `field` is where the object has the rules, or refers to them.
+    /// Checks that the user holds all `wanted` rules. `field` is the path to report in an error.
     fn holds(&self, wanted: &[Rule], field: &str) -> Result<(), ApiError> {
         let user = &self.writer.user;
         let held = self
@@ -158,7 +161,7 @@ impl Write<'_> {
         Ok(allowed(self.state, &self.writer.user, &access).await?.allowed)
     }
 
-    /// The verb that the request was authorized for.
+    /// Returns the verb for which the request was authorized.
     fn verb(&self) -> &'static str {
         match tree::text(&self.writer.options, &["kind"]) {
             "PatchOptions" => "patch",
@@ -192,7 +195,7 @@ fn everything() -> Rule {
     }
 }
 
-/// The node in the token of a service account.
+/// Returns the node that a service account's token is bound to.
 fn node_of_account(user: &UserInfo) -> Option<&str> {
     match user
         .extra

@@ -1,8 +1,8 @@
-//! Routes HTTP requests to the code that answers them.
+//! The handler chain, which takes each HTTP request to its handler.
 //!
 //! All requests pass the same steps: timeout and panic guard, authentication, impersonation, in-flight limits,
-//! authorization, the table of routes, dispatch
-//! (upstream: server/config.go DefaultBuildHandlerChain, the same order with fewer steps).
+//! authorization, routing, dispatch (upstream: server/config.go DefaultBuildHandlerChain, the same order with fewer
+//! steps).
 
 mod call;
 mod decode;

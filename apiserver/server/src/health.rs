@@ -1,7 +1,8 @@
 //! `/healthz`, `/livez`, `/readyz` with their named checks.
 //!
-//! The checks of the leaders fail at their own paths and in verbose output, but don't change the overall status. They
-//! fail on all servers at once, and load balancers would cut off the API that is needed for the repair.
+//! The leader checks of the scheduler and the controllers fail at their own paths and in verbose output, but don't
+//! change the overall status. They fail on all servers at once, and load balancers would cut off the API that is needed
+//! for the repair.
 
 use crate::http::{Response, text_response};
 use crate::leaders;
@@ -13,17 +14,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// Upstream's --etcd-healthcheck-timeout and --etcd-readycheck-timeout. A slow store gets longer.
+/// Upstream's --etcd-healthcheck-timeout and --etcd-readycheck-timeout. It is scaled up for a slow store.
 const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Health {
     state: Arc<State>,
-    /// Start-up objects are there.
+    /// Whether the start-up objects have been created.
     pub started: AtomicBool,
     pub stopping: AtomicBool,
 }
 
-/// A check's name; whether it counts for liveness too.
+/// The name of each readiness check, and whether it is also a liveness check.
 const CHECKS: [(&str, bool); 5] = [
     ("ping", true),
     ("etcd", true),
@@ -41,7 +42,7 @@ impl Health {
         }
     }
 
-    /// `None` for other paths.
+    /// Serves a health endpoint. Returns `None` for other paths.
     pub(crate) async fn handle(&self, path: &str, query: &str) -> Option<Response> {
         let (endpoint, check) = match path.trim_start_matches('/').split_once('/') {
             Some((endpoint, check)) => (endpoint, Some(check.trim_end_matches('/'))),
@@ -88,7 +89,8 @@ impl Health {
             } else {
                 let passed = self.check(name).await.is_ok();
                 failed |= !passed;
-                // Only an operator can correct a wrong list of endpoints, so they are named here.
+                // Endpoints of another cluster's store are named in the output, because only an operator can correct
+                // them.
                 let foreign = match *name {
                     "etcd" => self.state.store.foreign_endpoints(),
                     _ => String::new(),
@@ -140,7 +142,7 @@ impl Health {
     }
 }
 
-/// Whether the store's quorum answers, and the caches follow it.
+/// Checks that the store's quorum responds and that no cache of a built-in resource is stale.
 pub(crate) async fn check_store(state: &State) -> Result<(), String> {
     let check = async {
         let revision = state.store.current_revision().await;

@@ -1,4 +1,4 @@
-//! The HTTP edge: connections, bodies, content negotiation, compression.
+//! The HTTP layer: connections, bodies, content negotiation and compression.
 
 mod body;
 mod gzip;

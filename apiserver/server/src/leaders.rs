@@ -10,13 +10,15 @@ use serde_json::Value;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// The Lease of each is `kube-system/kube-NAME`.
+/// The components that elect a leader. Each uses the Lease `kube-system/kube-NAME`.
 pub(crate) const COMPONENTS: [&str; 2] = ["scheduler", "controller-manager"];
-/// Written by `kubeclient` as `REASON HOLDER`. A later holder of another release may leave it behind.
+/// The annotation in which a leader reports why it can't work, as `REASON HOLDER`. A later holder of another release
+/// may not remove it, so the holder must match.
 const DEGRADED_ANNOTATION: &str = "trireme/holder-trouble";
-/// A lease counts as renewed for its own duration, within these bounds. A leader with slow writes announces a longer one.
+/// A lease counts as renewed for `leaseDurationSeconds`, clamped to this range. A leader with slow writes sets a longer
+/// duration.
 const RENEWED_WITHIN: RangeInclusive<i64> = 15..=180;
-/// Health checks and metrics have to respond without a store too.
+/// The limit for waiting for the Lease cache, because health checks and metrics must respond even without a store.
 const CACHE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

@@ -1,17 +1,17 @@
-//! The Kubernetes API server: HTTP in front, an etcd v3 store behind, one pipeline between.
+//! The Kubernetes API server. It serves the API over HTTP and keeps its objects in an etcd v3 store.
 //!
-//! A request goes down these layers, each of which knows only the next:
-//! - `http`: connections, bodies, content negotiation. `handler_chain`: the order in which every request is treated
-//!   (`authn`, in-flight limits, `authz`), and dispatch of the resulting [`handler_chain::Call`].
-//! - `verbs`: get, list, watch, create, update, patch, delete, the same for every resource; `subresources`,
-//!   `reviews` and `streaming` for what isn't an object. `admission`, `ownership`, `services`, `quota` and
-//!   `escalation` are the steps of a write. `custom` serves what CustomResourceDefinitions define.
-//! - `cache`: one watch cache a resource. `store`: the etcd v3 client.
+//! A request passes through these layers:
+//! - `http` handles connections, bodies and content negotiation.
+//! - `handler_chain` applies `authn`, flow control and `authz`, and dispatches the resulting [`handler_chain::Call`].
+//! - `verbs` implements get, list, watch, create, update, patch and delete for all resources. `subresources`, `reviews`
+//!   and `streaming` handle requests that aren't about a stored object as a whole. `admission`, `ownership`,
+//!   `services`, `quota` and `escalation` are the steps of a write. `custom` serves the resources of CRDs.
+//! - `cache` has one watch cache for each resource, and `store` is the etcd v3 client.
 //!
-//! `console` serves the web console.
+//! `console` serves the web console, and `startup` maintains the objects that the server itself needs.
 //!
-//! What the objects mean is `apiserver_core`; nothing here decides it. `startup` keeps what the server itself
-//! needs in the store. Replicas share nothing but that store.
+//! The rules of each kind, such as defaults and validation, are in `apiserver_core`. Replicas share nothing but the
+//! store.
 
 mod admission;
 mod aggregation;

@@ -16,7 +16,7 @@ const BUCKETS: [f64; 23] = [
 /// Additional text for `/metrics`, generated for each scrape.
 pub type MoreMetrics = Arc<dyn Fn() -> String + Send + Sync>;
 
-/// What a request is counted as.
+/// The label values under which a request is counted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Label {
     verb: &'static str,
@@ -28,7 +28,8 @@ pub(crate) struct Label {
 }
 
 impl Label {
-    /// Paths that aren't in the registry share a label, so clients can't create new series.
+    /// Returns the labels of a request. All unknown resources share the same labels, so clients can't create new
+    /// series.
     pub(crate) fn from_request(info: &RequestInfo, applies: bool, registry: &Registry) -> Self {
         let verb = match info.verb.as_str() {
             _ if matches!(
@@ -75,7 +76,7 @@ impl Label {
         }
     }
 
-    /// Such as `LIST pods` or `PATCH deployments/status`; `None` for requests that aren't about resources.
+    /// Returns a span name such as `LIST pods` or `PATCH deployments/status`, or `None` for a non-resource request.
     pub(crate) fn span_name(&self) -> Option<String> {
         if self.resource.is_empty() {
             return None;
@@ -110,7 +111,7 @@ impl std::fmt::Display for Label {
 pub(crate) struct Metrics {
     requests: Mutex<BTreeMap<(Label, u16), u64>>,
     durations: Mutex<BTreeMap<Label, Histogram>>,
-    /// Under way: reads, writes, and what stays open.
+    /// The numbers of read, write and long-running requests in flight.
     reading: AtomicI64,
     writing: AtomicI64,
     long_running: AtomicI64,
@@ -123,7 +124,7 @@ struct Histogram {
     sum: f64,
 }
 
-/// A request under way, until it is dropped.
+/// Counts a request as in flight until it is dropped.
 pub(crate) struct InFlightGuard<'a>(&'a AtomicI64);
 
 impl Drop for InFlightGuard<'_> {

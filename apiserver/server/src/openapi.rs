@@ -1,4 +1,4 @@
-//! `/openapi/v2` and `/openapi/v3`: documents kept compressed, made at their first use.
+//! Serves `/openapi/v2` and `/openapi/v3`. The documents are generated at their first use and cached compressed.
 
 use crate::discovery::document_response;
 use crate::handler_chain::Call;

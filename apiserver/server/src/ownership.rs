@@ -6,17 +6,17 @@ use apiserver_core::field_validation::Target;
 use apiserver_core::{ApiError, Resource};
 use serde_json::Value;
 
-/// Makes the writer the owner of the fields that it changed.
+/// Records the writer's field manager as the owner of the fields that it changed.
 pub(crate) fn update(new: &mut Value, old: Option<&Value>, resource: &Resource, writer: &Writer) {
     with_writer(resource, writer, |who| {
         track_update(resource.schema(), old, new, who)
     });
 }
 
-/// Merges an apply configuration into what is there.
+/// Merges an apply configuration into the current object.
 ///
 /// # Errors
-/// 400 for a bad configuration, 409 for fields of other managers.
+/// 400 for an invalid configuration, 409 for conflicts with other field managers.
 pub(crate) fn apply(
     body: &[u8],
     target: Target<'_>,

@@ -1,4 +1,4 @@
-//! The four kinds of patch, over the object that is there.
+//! Applies JSON, merge, strategic merge and apply patches.
 
 use crate::verbs::Writer;
 use apiserver_core::field_validation::Target;
@@ -8,7 +8,7 @@ use apiserver_core::{ApiError, GroupVersionKind, Resource};
 use bytes::Bytes;
 use serde_json::Value;
 
-/// A patch, ready to be applied to whatever state the object is in.
+/// A patch request. It can be applied again after each conflict.
 pub(crate) struct Patcher {
     kind: PatchType,
     body: Bytes,
@@ -17,7 +17,7 @@ pub(crate) struct Patcher {
 }
 
 impl Patcher {
-    /// `target`: the kind that the patch is about, which for some subresources isn't the object's.
+    /// Creates a patcher for the kind `target`, which differs from the object's kind for subresources such as `scale`.
     pub(crate) fn new(
         kind: PatchType,
         target: GroupVersionKind,
@@ -40,7 +40,7 @@ impl Patcher {
         }
     }
 
-    /// The patched object; `warnings` gets texts for the client.
+    /// Returns the patched object, and adds warnings for the client to `warnings`.
     pub(crate) fn change(
         &self,
         current: Option<&Value>,

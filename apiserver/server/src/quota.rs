@@ -1,9 +1,9 @@
-//! ResourceQuota: what a write uses is added to the quotas of its namespace, or the write is refused.
+//! Enforces ResourceQuotas: a write's usage is added to the quotas of its namespace, or the write is rejected.
 //!
-//! The last check before a write, so that refused writes use nothing. Writes that wait for the quotas of one namespace are
-//! charged together: a quota is written once for all of them, so hundreds of parallel creations neither refuse each other
-//! nor stand in line. A write that fails afterwards leaves its share counted until the quota controller counts again, as
-//! upstream. Follows apiserver/pkg/admission/plugin/resourcequota/controller.go (Kubernetes 1.36).
+//! This is the last check before a write, so that rejected writes use no quota. Concurrent writes in one namespace are
+//! charged as a batch with one update of each quota, so hundreds of parallel creations don't conflict with each other.
+//! If a write fails afterwards, its usage stays counted until the quota controller recalculates it, as upstream.
+//! Follows apiserver/pkg/admission/plugin/resourcequota/controller.go (Kubernetes 1.36).
 
 use crate::cache::Filter;
 use crate::state::{State, read_error};
@@ -18,17 +18,17 @@ use support::Backoff;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// How long a write waits for its quotas; upstream's time.
+/// How long a write waits for its quota evaluation, as upstream.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The writes that wait, by namespace.
+/// The queues of writes that wait for quota evaluation, by namespace.
 #[derive(Default)]
 pub(crate) struct QuotaQueues(Mutex<BTreeMap<String, Arc<NamespaceQueue>>>);
 
 #[derive(Default)]
 struct NamespaceQueue {
     waiting: Mutex<Vec<Waiting>>,
-    /// Held by the write that charges the quotas for all that are waiting.
+    /// Held by the write that charges the quotas for the whole queue.
     serving: tokio::sync::Mutex<()>,
 }
 
@@ -58,10 +58,10 @@ impl NamespaceQueue {
     }
 }
 
-/// Charges the quotas of the object's namespace with what `new` uses beyond `old`.
+/// Charges the namespace's quotas with the usage of `new` minus that of `old`.
 ///
 /// # Errors
-/// 403 when a quota doesn't allow it or needs amounts that the object doesn't tell.
+/// 403 when a quota would be exceeded, or requires requests or limits that the object doesn't specify.
 pub(crate) async fn charge(
     state: &State,
     resource: &Resource,
@@ -93,17 +93,17 @@ pub(crate) async fn charge(
         let serving = serving.await.map_err(|_| too_long())?;
         match result.try_recv() {
             Ok(result) => return result,
-            // The serving task ended early, because its client disconnected.
+            // The request that was processing our batch was dropped, because its client disconnected. Queue again.
             Err(oneshot::error::TryRecvError::Closed) => continue,
             Err(oneshot::error::TryRecvError::Empty) => {}
         }
         let batch = queue.take();
         let served = tokio::time::timeout_at(deadline, Box::pin(serve(state, namespace, &batch))).await;
-        // After a failure, a quota may have been charged. So all writes fail, and none is charged again.
+        // After an error, a quota may already have been charged. So the whole batch fails and isn't retried.
         let rejections = served.unwrap_or_else(|_| Err(too_long()));
         let rejections = rejections.unwrap_or_else(|error| vec![Some(error); batch.len()]);
         for (waiting, rejection) in batch.into_iter().zip(rejections) {
-            // The request may have ended meanwhile.
+            // The waiting request may have ended meanwhile.
             let _ = waiting.outcome.send(rejection.map_or(Ok(()), Err));
         }
         drop(serving);
@@ -113,7 +113,8 @@ pub(crate) async fn charge(
     }
 }
 
-/// The store confirms that there are none only for writes that can use more. The renewal of a lease doesn't wait for it.
+/// Whether the namespace has quotas. An empty cache is verified against the store only for writes that can increase
+/// usage, so that a Lease renewal doesn't wait for it.
 async fn has_quotas(
     state: &State,
     resource: &Resource,
@@ -134,7 +135,7 @@ async fn has_quotas(
     state.absences.has_objects(state, &cache, namespace).await
 }
 
-/// The quotas of a namespace as this server knows them.
+/// Returns the cached quotas of a namespace.
 async fn quotas_of(state: &State, namespace: &str) -> Result<Vec<Arc<Value>>, ApiError> {
     let cache = state.filled("", "v1", "resourcequotas").await?;
     let filter = Filter {
@@ -145,11 +146,12 @@ async fn quotas_of(state: &State, namespace: &str) -> Result<Vec<Arc<Value>>, Ap
     Ok(entries.iter().map(|entry| entry.shared()).collect())
 }
 
-/// Charges all quotas of the namespace for all writes in `queue` that fit into every one of them. Returns the refusals.
+/// Charges the namespace's quotas for each queued write that fits into all of them. Returns the rejection of each
+/// write, if any.
 async fn serve(state: &State, namespace: &str, queue: &[Waiting]) -> Result<Vec<Option<ApiError>>, ApiError> {
     let mut rejections = evaluate(&quotas_of(state, namespace).await?, queue);
     if rejections.iter().any(Option::is_some) {
-        // Usage that was released a moment ago may not be visible here yet.
+        // The cache may not show recently released usage yet, so it catches up before a write is rejected.
         let cache = state.filled("", "v1", "resourcequotas").await?;
         let fresh = state.caches.fresh(&cache).await;
         fresh.map_err(|error| read_error(&error))?;
@@ -166,7 +168,7 @@ async fn serve(state: &State, namespace: &str, queue: &[Waiting]) -> Result<Vec<
     Ok(rejections)
 }
 
-/// For each write, why it doesn't fit after those before it, if it doesn't.
+/// Evaluates the writes in order against the quotas, and returns the rejection of each write, if any.
 fn evaluate(quotas: &[Arc<Value>], queue: &[Waiting]) -> Vec<Option<ApiError>> {
     let mut running: Vec<Value> = quotas.iter().map(|quota| Value::clone(quota)).collect();
     let mut evaluate = |waiting: &Waiting| {
@@ -187,8 +189,8 @@ fn evaluate(quotas: &[Arc<Value>], queue: &[Waiting]) -> Vec<Option<ApiError>> {
     queue.iter().map(&mut evaluate).collect()
 }
 
-/// Writes one quota for all waiting requests that fit. If the stored quota has less room than expected, the others are
-/// refused.
+/// Updates one quota for all accepted writes. If the stored quota has less room than the cached one, the writes that no
+/// longer fit are rejected.
 async fn write(
     state: &State,
     namespace: &str,
@@ -229,9 +231,9 @@ async fn write(
     );
     loop {
         match change_object(state, quotas, &mut own, namespace, name, &mut change).await {
-            // Other replicas and the controller write it, too. The time of the writes that wait is the bound.
+            // Other replicas and the quota controller write the quota too. The caller's timeout limits the retries.
             Err(error) if error.code == 409 => tokio::time::sleep(backoff.delay()).await,
-            // The quota went away meanwhile.
+            // The quota was deleted meanwhile.
             Err(error) if error.code == 404 => return Ok(()),
             Err(error) => return Err(error),
             Ok(_) => break,

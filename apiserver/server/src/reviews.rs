@@ -1,4 +1,4 @@
-//! Questions that are asked by creating an object which is never stored.
+//! Serves the review APIs, such as `SubjectAccessReview` and `TokenReview`, whose objects are never stored.
 //!
 //! Follows pkg/registry/{authorization,authentication} (Kubernetes 1.36).
 
@@ -136,7 +136,7 @@ async fn review_access(state: &State, review: &Value, user: &UserInfo) -> Result
     Ok(status)
 }
 
-/// The user that a review is about.
+/// Returns the user in the `spec` of a `SubjectAccessReview`.
 fn subject(review: &Value) -> Result<UserInfo, ApiError> {
     let username = tree::text(review, &["spec", "user"]).to_owned();
     let groups: Vec<String> = texts(tree::list(review, &["spec", "groups"]));

@@ -1,4 +1,4 @@
-//! The running server: listeners in front, background work behind, one clean stop.
+//! Starts the API server's listeners and background tasks, and shuts them down gracefully.
 
 use crate::audit::AuditLog;
 use crate::authn::{
@@ -41,7 +41,7 @@ pub struct ApiServer {
 }
 
 impl ApiServer {
-    /// Checks keys and certificates; nothing is opened yet.
+    /// Validates the keys and certificates. No socket is opened yet.
     ///
     /// # Errors
     /// When a key or certificate can't be used, or an address is missing.
@@ -70,18 +70,18 @@ impl ApiServer {
         })
     }
 
-    /// With other tolerations for pods that don't say how long they stay on a failing node. All replicas of a cluster
-    /// should have the same.
+    /// Sets the default tolerations that pods get for not-ready and unreachable nodes. All replicas of a cluster should
+    /// use the same.
     #[must_use]
     pub fn with_tolerations(self, tolerations: DefaultTolerations) -> Self {
         Self { tolerations, ..self }
     }
 
-    /// Also takes tokens of service accounts that were signed with the private halves of these keys, in PEM: while the key is
-    /// replaced, the replicas don't all sign with the same.
+    /// Adds public keys in PEM that verify service account tokens. During a key rotation, replicas sign with different
+    /// keys.
     ///
     /// # Errors
-    /// When one isn't a P-256 key.
+    /// When a key isn't a P-256 key.
     pub fn with_account_keys(mut self, public_keys_pem: &str) -> anyhow::Result<Self> {
         self.tokens
             .trust(public_keys_pem)
@@ -98,7 +98,7 @@ impl ApiServer {
         }
     }
 
-    /// Writes down who asked for what.
+    /// Enables the audit log.
     #[must_use]
     pub fn with_audit(self, log: AuditLog) -> Self {
         Self {
@@ -116,7 +116,7 @@ impl ApiServer {
         }
     }
 
-    /// Uses only the store with this cluster id, or one that has taken its place.
+    /// Pins the store's cluster ID. The server uses only that store, or a restored copy that has replaced it.
     #[must_use]
     pub fn with_store_cluster(self, cluster: u64) -> Self {
         Self {
@@ -125,7 +125,7 @@ impl ApiServer {
         }
     }
 
-    /// Also reads what was encrypted with these keys: while the key is replaced, the replicas don't all write with the same.
+    /// Adds keys that decrypt stored values. During a key rotation, replicas encrypt with different keys.
     #[must_use]
     pub fn with_encryption_keys(self, more: &[[u8; 32]]) -> Self {
         Self {
@@ -134,19 +134,19 @@ impl ApiServer {
         }
     }
 
-    /// Takes the ID tokens of an OpenID Connect issuer.
+    /// Accepts the ID tokens of an OpenID Connect issuer.
     ///
     /// # Errors
-    /// When the issuer isn't an HTTPS address, or its authorities can't be read.
+    /// When the issuer isn't an HTTPS address, or its CA bundle can't be read.
     pub fn with_oidc(mut self, config: &OidcConfig) -> anyhow::Result<Self> {
         self.authenticators.issuers.push(Oidc::new(config, &self.env)?);
         Ok(self)
     }
 
-    /// Takes what an `AuthenticationConfiguration` says, a document in YAML.
+    /// Configures authentication from an `AuthenticationConfiguration` in YAML.
     ///
     /// # Errors
-    /// What is wrong with it, and where.
+    /// When the document is invalid. The error names the field.
     pub fn with_authentication(mut self, configuration: &str) -> anyhow::Result<Self> {
         self.authenticators.read(configuration, &self.env)?;
         Ok(self)
@@ -162,29 +162,29 @@ impl ApiServer {
         Ok(self)
     }
 
-    /// Says where requests without credentials are let in.
+    /// Sets the paths on which anonymous requests are accepted.
     #[must_use]
     pub fn with_anonymous(mut self, anonymous: Anonymous) -> Self {
         self.authenticators.anonymous = anonymous;
         self
     }
 
-    /// Asks these authorizers in their order, instead of Node and RBAC.
+    /// Uses these authorizers in order, instead of Node and RBAC.
     ///
     /// # Errors
-    /// When there is none, or the configuration of a webhook can't be used.
+    /// When the list is empty, or the configuration of a webhook can't be used.
     pub fn with_authorizers(mut self, authorizers: &[AuthorizerConfig]) -> anyhow::Result<Self> {
         self.authorizers = Authorizers::from_configs(authorizers, &self.env)?;
         Ok(self)
     }
 
-    /// Handle to replace the serving certificate while running; `None` when plain TCP is served.
+    /// Returns a handle that replaces the serving certificate at run time, or `None` for plain TCP.
     pub fn tls(&self) -> Option<ServerTls> {
         self.tls.clone()
     }
 
-    /// Listens and serves until cancelled. Boxed, so that the machine code of it all is made in this crate, and not
-    /// again in every program and test that runs one.
+    /// Listens and serves until cancelled. The future is boxed so that it is compiled once in this crate, and not in
+    /// every program and test that runs a server.
     ///
     /// # Errors
     /// When an address can't be listened on.
@@ -195,7 +195,7 @@ impl ApiServer {
         })
     }
 
-    /// Opens the listeners. The addresses are known from here on.
+    /// Opens the listeners, so that their addresses are known before serving starts.
     ///
     /// # Errors
     /// When an address can't be listened on.
@@ -252,7 +252,7 @@ pub struct BoundApiServer {
 }
 
 impl BoundApiServer {
-    /// The addresses listened on.
+    /// Returns the local addresses of the listeners.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.listeners
             .iter()
@@ -260,7 +260,7 @@ impl BoundApiServer {
             .collect()
     }
 
-    /// Serves until cancelled; boxed as [`ApiServer::run`].
+    /// Serves until cancelled. The future is boxed for the same reason as in [`ApiServer::run`].
     ///
     /// # Errors
     /// When the store holds another API server's data. Other failures are retried and logged.

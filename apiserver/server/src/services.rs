@@ -1,9 +1,8 @@
-//! Addresses and node ports of Services, unique across all replicas.
+//! Allocates cluster IPs and node ports for Services, unique across all replicas.
 //!
-//! Addresses and node ports are reserved before the Service is written: an address by creating the IPAddress object with
-//! its name, a node port by creating a key. So two replicas can't assign the same one, and the repair loop releases what
-//! a crash left behind. Follows
-//! pkg/registry/core/service/{ipallocator,portallocator} (Kubernetes 1.36) with keys in place of bitmaps.
+//! Both are reserved before the Service is written: an IP by creating an IPAddress object, a node port by creating a
+//! store key. So two replicas can't allocate the same one, and the repair loop releases what a crash left behind.
+//! Follows pkg/registry/core/service/{ipallocator,portallocator} (Kubernetes 1.36), with keys in place of bitmaps.
 
 mod repair;
 
@@ -21,10 +20,10 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 pub(super) const PORTS: &str = "/registry/ranges/servicenodeports/";
-/// Tries against other replicas that give things away at the same moment.
+/// How often an allocation is tried while other replicas allocate the same IPs or ports.
 const ATTEMPTS: usize = 10;
 
-/// The reservations for an object that isn't written yet, as store keys.
+/// The store keys of the reservations for a Service that hasn't been written yet.
 #[derive(Debug, Default)]
 pub(crate) struct Reserved(Vec<String>);
 
@@ -36,8 +35,8 @@ impl Reserved {
         }
     }
 
-    /// The error for a failed write of the object. If the object may have been stored, its reservations stay. The repair
-    /// loop releases them if it wasn't.
+    /// Handles a failed write of the Service and returns its API error. If the outcome is unknown, the reservations
+    /// stay, and the repair loop releases them if necessary.
     pub(crate) async fn fail(self, state: &State, error: &StoreError) -> ApiError {
         if !matches!(error, StoreError::Unknown(_)) {
             self.release(state).await;
@@ -73,7 +72,7 @@ impl Taken for Allocations {
     }
 }
 
-/// Completes a Service with addresses and ports and reserves them. Other objects pass untouched.
+/// Allocates and reserves the cluster IPs and node ports of a Service. Does nothing for other objects.
 pub(crate) async fn reserve(
     state: &State,
     resource: &Resource,
@@ -105,7 +104,7 @@ pub(crate) async fn reserve(
                 *new = candidate;
                 return Ok(reserved);
             }
-            // Another Service has it, but the cache didn't know yet.
+            // Another Service has reserved it, but the cache doesn't show that yet.
             Err(Contested::Ip(ip)) => {
                 allocations.ips.insert(ip);
             }
@@ -117,7 +116,7 @@ pub(crate) async fn reserve(
     Err(ApiError::server_timeout(&resource.group_resource(), "create", 1))
 }
 
-/// The ranges of the ServiceCIDRs that are ready.
+/// Returns the ranges of all ready ServiceCIDRs, other than the configured ones.
 async fn more_networks(state: &State) -> Result<Vec<IpNet>, ApiError> {
     let ranges = state.filled("networking.k8s.io", "v1", "servicecidrs").await?;
     let ranges = ranges.list(&Filter::default()).0;
@@ -179,7 +178,7 @@ async fn write_reservations(
     Ok(Ok(reserved))
 }
 
-/// The IPAddress object of an address.
+/// Builds the IPAddress object that reserves `ip` for a Service.
 fn address(state: &State, ip: IpAddr, service: &Value) -> Value {
     json!({
         "kind": "IPAddress",

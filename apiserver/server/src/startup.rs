@@ -1,6 +1,6 @@
 //! Objects that the server creates and maintains: namespaces, default roles, its own address.
 //!
-//! Every replica does all of it, at its start and again in rounds: what is there already is left alone.
+//! Every replica does this at start-up and then periodically. Existing objects are kept.
 
 mod account_tokens;
 mod components;
@@ -34,18 +34,19 @@ const OBJECTS_EVERY: Duration = Duration::from_secs(60);
 const REPAIR_EVERY: Duration = Duration::from_secs(180);
 const RETRY: Duration = Duration::from_millis(300);
 const RETRY_MAX: Duration = Duration::from_secs(3);
-/// Longer than any call to the store. After this time, a reservation without a Service isn't in use.
+/// The interval between repairs during start-up. It is longer than any store call, so a reservation that stays orphaned
+/// for this time isn't in use.
 const REPAIR_AT_START: Duration = Duration::from_secs(20);
 
-/// Runs until cancelled.
+/// Creates the start-up objects, marks the server as started, and maintains the objects until cancelled.
 pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, cancel: CancellationToken) {
     let work = async {
         let mut backoff = Backoff::new(RETRY, RETRY_MAX, state.env.random.fork());
         let (mut suspects, mut repair_at) = (BTreeMap::new(), Instant::now());
         while let Err(error) = objects(&state).await {
             tracing::warn!(%error, "start-up objects, trying again");
-            // The address of `default/kubernetes` may be reserved by a replica that died before it wrote the Service:
-            // no replica would ever become ready.
+            // A replica may have reserved the IP of `default/kubernetes` and died before it wrote the Service. Without
+            // a repair, no replica would ever become ready.
             if Instant::now() >= repair_at {
                 repair_at = Instant::now() + REPAIR_AT_START;
                 log(
@@ -85,7 +86,8 @@ pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, cancel: Cancella
     }
 }
 
-/// Keeps this replica in the endpoints. Its key expires, so the rounds keep their pace however slow other work is.
+/// Keeps this replica in the endpoints of `default/kubernetes`. Its key expires, so this loop must not wait for slower
+/// maintenance work.
 async fn stay_listed(state: &State) {
     loop {
         let next = Instant::now() + INTERVAL;
@@ -100,7 +102,7 @@ async fn stay_listed(state: &State) {
     }
 }
 
-/// Takes this replica out of the endpoints, at a clean stop.
+/// Removes this replica from the endpoints of `default/kubernetes` during a graceful shutdown.
 pub(crate) async fn leave(state: &State) {
     let left = tokio::time::timeout(
         state.store.connectivity().scaled_timeout(Duration::from_secs(3)),
@@ -120,7 +122,7 @@ fn log(what: &str, outcome: Result<(), ApiError>) {
 }
 
 async fn objects(state: &State) -> Result<(), ApiError> {
-    // A ready server serves all custom resources.
+    // The server must not become ready before it serves all existing CRDs.
     crate::custom::catch_up(state).await?;
     let mut all = kubeschema::startup_objects();
     let mut objects_of = |resource: &str| all.remove(resource).unwrap_or_default();
@@ -177,7 +179,7 @@ async fn objects(state: &State) -> Result<(), ApiError> {
     ensure(state, "", "configmaps", authentication_config(state)).await
 }
 
-/// `default/kubernetes`, under which pods reach the API servers.
+/// Builds the Service `default/kubernetes`, through which pods reach the API servers.
 fn kubernetes_service(state: &State) -> Value {
     let ip = first_ip(&ipnet::IpNet::V4(state.config.service_cidr)).to_string();
     let port = state.config.advertise_port.unwrap_or(6443);
@@ -192,7 +194,7 @@ fn kubernetes_service(state: &State) -> Value {
     })
 }
 
-/// The ConfigMap from which extension API servers learn the trusted authorities.
+/// Builds the ConfigMap from which extension API servers read the client CA.
 fn authentication_config(state: &State) -> Value {
     json!({
         "metadata": {"name": "extension-apiserver-authentication", "namespace": "kube-system"},
@@ -200,7 +202,7 @@ fn authentication_config(state: &State) -> Value {
     })
 }
 
-/// A built-in resource.
+/// Looks up a built-in resource in version `v1`.
 fn built_in(state: &State, group: &str, resource: &str) -> Result<Arc<Resource>, ApiError> {
     let registry = state.registry();
     let found = registry.lookup(group, "v1", resource).map(Arc::clone);

@@ -20,7 +20,8 @@ use support::Env;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-/// Lists that read from the store at once. Each makes its own copy of the objects, so further ones wait.
+/// The maximum number of concurrent lists that read from the store. Each copies its objects into memory, so further
+/// ones wait.
 const STORE_LISTS: usize = 4;
 
 pub(crate) struct State {
@@ -33,21 +34,22 @@ pub(crate) struct State {
     pub quotas: crate::quota::QuotaQueues,
     pub absences: crate::admission::AbsenceCache,
     pub tokens: TokenKeys,
-    /// Further authenticators, and the authorizers.
+    /// The configured external authenticators, and the chain of authorizers.
     pub authenticators: Authenticators,
     pub authorizers: Authorizers,
-    /// Roles, bindings, and what nodes may read.
+    /// The indexes of the RBAC and Node authorizers.
     pub authorizer: Authorizer,
-    /// The default tolerations of pods for failing nodes.
+    /// The default tolerations of pods for not-ready and unreachable nodes.
     pub tolerations: DefaultTolerations,
-    /// The API servers behind this one.
+    /// The aggregated API servers.
     pub aggregation: Aggregation,
     pub readings: crate::usage::NodeReadings,
-    /// The definitions of custom resources that are served.
+    /// The CRDs that are served.
     pub crds: ServedCrds,
-    /// The documents with the number of the registry's state. Created at the first request after each change.
+    /// The cached OpenAPI documents and the registry version that they are for. They are rebuilt at the first request
+    /// after a change.
     openapi: Mutex<Option<(u64, Arc<OpenApi>)>>,
-    /// The webhooks and policies in effect.
+    /// The admission webhooks and policies in effect.
     pub configurations: Configurations,
     pub webhooks: crate::webhook::Client,
     admission_ready: AtomicBool,
@@ -56,7 +58,7 @@ pub(crate) struct State {
     registry: RwLock<Served>,
 }
 
-/// The registry, and how often it has changed.
+/// The registry of resources, and a counter of its changes.
 struct Served {
     registry: Arc<Registry>,
     changes: u64,
@@ -113,7 +115,7 @@ impl State {
         change(Arc::make_mut(&mut served.registry));
     }
 
-    /// The OpenAPI documents of what is served now.
+    /// Returns the OpenAPI documents for the current registry.
     pub(crate) fn openapi(&self) -> Arc<OpenApi> {
         let (registry, changes) = {
             let served = self.registry.read().unwrap_or_else(PoisonError::into_inner);
@@ -130,7 +132,7 @@ impl State {
         documents
     }
 
-    /// `host:port` under which clients find this replica.
+    /// Returns the `host:port` at which clients reach this replica.
     pub(crate) fn advertised(&self) -> String {
         format!(
             "{}:{}",
@@ -143,7 +145,7 @@ impl State {
         self.env.clock.now()
     }
 
-    /// The caches that admission reads are filled.
+    /// Whether the caches that admission reads are filled.
     pub(crate) fn admission_ready(&self) -> bool {
         self.admission_ready.load(Ordering::Relaxed)
     }
@@ -152,7 +154,7 @@ impl State {
         self.admission_ready.store(true, Ordering::Relaxed);
     }
 
-    /// The cache behind a served resource; resources that are views of the same objects share one.
+    /// Returns the watch cache of a resource. Resources that share their stored objects share one cache.
     pub(crate) fn cache_of(&self, resource: &Resource) -> Arc<WatchCache> {
         let crd = self.current_crd(resource);
         let decoding_id = crd.as_ref().map_or_else(String::new, |crd| crd.spec_id());
@@ -161,7 +163,7 @@ impl State {
         })
     }
 
-    /// The definition of a custom resource as it is now: a request may have found its resource just before it changed.
+    /// Returns the current CRD of a custom resource, which may have changed since the request looked the resource up.
     fn current_crd(&self, resource: &Resource) -> Option<Arc<Definition>> {
         let found = &resource.defined_by.as_ref()?.definition;
         let registry = self.registry();
@@ -171,7 +173,7 @@ impl State {
         Some(Arc::clone(present.map_or(found, |version| &version.definition)))
     }
 
-    /// How stored objects are read.
+    /// Returns how the cache decodes the stored objects of a resource.
     pub(crate) fn decoding_of(&self, resource: &Resource) -> Decoding {
         let crd = self.current_crd(resource);
         let rule = match &crd {
@@ -194,7 +196,7 @@ impl State {
         }
     }
 
-    /// The cache of a built-in resource, filled. For our own look-ups.
+    /// Returns the cache of a built-in resource once it is filled, for the server's own lookups.
     pub(crate) async fn filled(
         &self,
         group: &str,
@@ -214,7 +216,7 @@ impl State {
     }
 }
 
-/// The one mapping of the store's failures to what clients see.
+/// Maps a store error to the API error that clients see. This is the only such mapping.
 pub(crate) fn store_error(error: &StoreError) -> ApiError {
     match error {
         StoreError::Compacted => {
@@ -227,7 +229,7 @@ pub(crate) fn store_error(error: &StoreError) -> ApiError {
             ApiError::service_unavailable("the store holds another API server's data")
         }
         StoreError::Fenced => ApiError::new(409, Reason::Conflict, error.to_string()),
-        // Without `Retry-After`, which would make clients repeat the write.
+        // These errors have no `Retry-After`, because clients would repeat a write that may have succeeded.
         StoreError::Unknown(_) | StoreError::Rejected(_) | StoreError::Corrupt { .. } => {
             ApiError::internal(error)
         }
@@ -240,7 +242,7 @@ impl From<Unreadable> for ApiError {
     }
 }
 
-/// As [`store_error`], for reads by way of a cache.
+/// Like [`store_error`], for reads from a watch cache.
 pub(crate) fn read_error(error: &ReadError) -> ApiError {
     use crate::cache::CacheError;
     let unsigned = |revision: i64| u64::try_from(revision).unwrap_or(0);
@@ -253,7 +255,8 @@ pub(crate) fn read_error(error: &ReadError) -> ApiError {
             ApiError::resource_version_too_large(unsigned(*wanted), unsigned(*current))
         }
         ReadError::Cache(CacheError::Unreadable(value)) => value.clone().into(),
-        // As upstream's cacher. After 429, client-go resumes its watch; after other errors, it lists again.
+        // Upstream's cacher also returns 429. After it, client-go resumes its watch; after other errors, it lists
+        // again.
         ReadError::Cache(error @ CacheError::Stale) => ApiError::too_many_requests(error.to_string(), 1),
         ReadError::Cache(CacheError::NotReady) => {
             ApiError::service_unavailable("storage is (re)initializing")

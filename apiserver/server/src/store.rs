@@ -1,12 +1,13 @@
-//! The etcd v3 store as the API server uses it: guarded writes, pinned reads, watches.
+//! The API server's client for the etcd v3 store: conditional writes, reads at a revision, and watches.
 //!
 //! Invariants:
-//! - Every write is one `Txn` guarded by the key's `mod_revision`; nothing is written unguarded.
-//! - Every write is guarded by the store's own record, too: it never lands in another cluster's store ([`identity`]).
-//! - A write of unknown outcome is reported as such ([`write`]). A leader's write depends on its Lease ([`fence`]).
-//! - A value never contains `metadata.resourceVersion`: readers add the key's `mod_revision`.
-//! - Only calls that stock kube-apiserver makes are used: Range, Txn, Compact, Watch, LeaseGrant, Status; and
-//!   MemberList, where the members are followed and for the console.
+//! - Every write is one `Txn` that compares the key's `mod_revision`.
+//! - Every write also compares the store's identity record, so it never reaches another cluster's store ([`identity`]).
+//! - A write with an unknown outcome is reported as such ([`write`]). A leader's write depends on its Lease
+//!   ([`fence`]).
+//! - A stored value never contains `metadata.resourceVersion`. Readers add the key's `mod_revision`.
+//! - Only the calls of kube-apiserver are used: Range, Txn, Compact, Watch, LeaseGrant and Status. The exception is
+//!   MemberList, for discovering members and for the console.
 //!
 //! Follows staging/src/k8s.io/apiserver/pkg/storage/etcd3 (Kubernetes 1.36).
 

@@ -1,11 +1,11 @@
-//! The health of the store's members. The console, `trireme status`, upgrades and key rotations all use this one verdict.
+//! The health of the store's members. The console, `trireme status`, upgrades and key rotations all use this one check.
 //!
-//! [`observe`] asks the members, and [`judge`] is a pure function of their answers.
+//! [`observe`] queries the members, and [`judge`] is a pure function of their reports.
 //!
 //! Invariants:
-//! - A member is healthy only if it makes progress: it passes a linearizable read, and applies what the leader had committed
-//!   when the observation began. That it knows a leader isn't enough.
-//! - What a member didn't tell is `None`, never zero.
+//! - A member is healthy only if it makes progress: it passes a linearizable read, and applies what the leader had
+//!   committed when the observation began. Knowing a leader isn't enough.
+//! - A value that a member didn't report is `None`, never zero.
 
 mod machine;
 mod probe;

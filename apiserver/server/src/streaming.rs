@@ -1,7 +1,7 @@
-//! Requests that pass through: logs, exec, attach and port-forward to node agents; proxies to pods, services, nodes.
+//! Proxied requests: logs, exec, attach and port-forward to node agents, and `proxy` to pods, Services and nodes.
 //!
-//! An upgraded connection is two byte streams that are copied into each other: the protocols (websocket channels,
-//! SPDY) are spoken by the ends. Follows pkg/registry/core/pod/{strategy,rest} (Kubernetes 1.36).
+//! After an upgrade, the server only copies bytes in both directions. The client and the backend speak the protocol
+//! (WebSocket channels or SPDY). Follows pkg/registry/core/pod/{strategy,rest} (Kubernetes 1.36).
 
 mod backend;
 mod forward;
@@ -29,16 +29,16 @@ use hyper::body::Incoming;
 use serde_json::Value;
 use support::BoxedIo;
 
-/// The destination of a request: a connection and the path on it.
+/// The destination of a proxied request: a backend and the path on it.
 struct Target {
     backend: backend::Backend,
     path_and_query: String,
 }
 
-/// A plain connection to one ready endpoint of a Service, found by the Service's port number.
+/// Opens a TCP connection to a ready endpoint of a Service. `port` is the Service's port number.
 ///
 /// # Errors
-/// 503 when there is no such Service, port or endpoint, or it doesn't answer.
+/// 503 when there is no such Service, port or endpoint, or the connection fails.
 pub(crate) async fn connect_to_service(
     state: &State,
     namespace: &str,
@@ -54,7 +54,7 @@ pub(crate) async fn connect_to_service(
     endpoint.backend()?.connect(state).await
 }
 
-/// Asks the agent of a node object.
+/// Sends a request to the agent of `node` and reads the whole response.
 pub(crate) async fn query_node(
     state: &State,
     node: &Value,
@@ -80,7 +80,7 @@ pub(crate) async fn proxy(
     }
     let target = match connect {
         Connect::Stream => {
-            // A websocket is opened by GET, yet it does what POST does: it needs that right as well.
+            // A WebSocket is opened with GET but has the effect of a POST, so it also needs the `create` permission.
             if info.verb == "get" {
                 let access = AccessRequest {
                     verb: "create".to_owned(),

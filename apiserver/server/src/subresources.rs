@@ -1,4 +1,4 @@
-//! Sub-resources: views of an object's part, and things that are done by posting to an object.
+//! Dispatches requests for subresources, such as `status`, `scale`, `binding` and `eviction`.
 
 mod binding;
 mod eviction;
@@ -30,7 +30,7 @@ pub(crate) async fn handle(
         ("binding", Verb::Create) => binding::create(state, resource, call).await,
         ("eviction", Verb::Create) => eviction::create(state, resource, call).await,
         ("token", Verb::Create) => token::create(state, resource, call).await,
-        // The other ones show the object itself, and the strategy says which part may change.
+        // Other subresources, such as `status`, expose the whole object. Its strategy decides which part may change.
         (_, Verb::Get) if subresource.kind.kind == resource.kind => verbs::get(state, resource, call).await,
         (_, Verb::Update) if subresource.kind.kind == resource.kind => {
             verbs::update(state, resource, call).await

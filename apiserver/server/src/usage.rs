@@ -1,7 +1,7 @@
-//! `metrics.k8s.io`, which `kubectl top` and autoscalers read: the answers of metrics-server without installing it.
+//! Serves `metrics.k8s.io` for `kubectl top` and autoscalers, so that metrics-server needn't be installed.
 //!
-//! Nodes are asked only when a client asks this server. The first question about a node takes a second, because usage is the
-//! difference between two readings. An APIService for the group, such as that of metrics-server, takes precedence.
+//! Nodes are scraped on demand. The first request for a node takes a second, because CPU usage is the difference
+//! between two readings. An APIService for the group, such as that of metrics-server, takes precedence.
 
 use crate::handler_chain::{Call, list_response, object_response};
 use crate::http::{Response, empty};
@@ -21,25 +21,25 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Mutex as AsyncMutex;
 
-/// Younger readings are used again.
+/// Readings younger than this are reused.
 const FRESH: SignedDuration = SignedDuration::from_secs(10);
 /// Older readings aren't used, because the result would be an average over too long a time.
 const OLD: SignedDuration = SignedDuration::from_secs(60);
-/// Between the first two readings of a node.
+/// The pause between the first two readings of a node.
 const PAUSE: Duration = Duration::from_secs(1);
-/// A node that takes longer is left out.
+/// A node that doesn't respond within this time is omitted.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Nodes that are asked at the same time.
+/// The number of nodes that are scraped concurrently.
 const CONCURRENT: usize = 64;
 
 /// The last reading of a node, and the one before it.
 type Pair = (Arc<Reading>, Arc<Reading>);
 
-/// The last readings, by the names of the nodes.
+/// The last two readings of each node, by node name.
 #[derive(Default)]
 pub(crate) struct NodeReadings(Mutex<BTreeMap<String, Arc<AsyncMutex<Option<Pair>>>>>);
 
-/// The resources of the group that this server serves.
+/// Returns the resources of `metrics.k8s.io`.
 pub(crate) fn resources() -> Vec<Resource> {
     let verbs = ["get", "list"];
     let list = json!({"resources": [
@@ -52,7 +52,7 @@ pub(crate) async fn handle(state: &State, resource: &Resource, call: &Call) -> R
     let of_nodes = resource.gvr.resource == "nodes";
     let registry = state.registry();
     let measured = registry.lookup("", "v1", &resource.gvr.resource);
-    // Another server's group, whose APIService has just been deleted.
+    // Any other group belongs to an aggregated server whose APIService has just been deleted.
     let measured = measured.filter(|_| resource.gvr.group == GROUP);
     let measured = measured.ok_or_else(ApiError::path_not_found)?;
     let options = ListOptions::from_query(call.query())?;
@@ -92,7 +92,7 @@ pub(crate) async fn handle(state: &State, resource: &Resource, call: &Call) -> R
     list_response(call, resource, &items)
 }
 
-/// Measurements of the requested nodes that exist and answer.
+/// Returns the readings of the requested nodes. Nodes that don't exist or don't respond are omitted.
 async fn readings<'a>(
     state: &State,
     wanted: impl Iterator<Item = &'a str>,
@@ -123,7 +123,7 @@ async fn readings<'a>(
     Ok(results.filter_map(std::future::ready).collect().await)
 }
 
-/// Two readings that can be compared, the last one fresh. Clients who ask about a node at the same time share them.
+/// Returns a fresh reading of a node and an earlier one. Concurrent requests for the node share them.
 async fn pair(state: &State, node: &Value, slot: &AsyncMutex<Option<Pair>>) -> Result<Pair, ApiError> {
     let mut known = slot.lock().await;
     let before = match &*known {

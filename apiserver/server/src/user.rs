@@ -1,4 +1,4 @@
-//! The identity of a request.
+//! The authenticated user of a request.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Calls to webhooks: of admission, and all others that have a `clientConfig`.
+//! HTTP clients for admission, conversion, authentication and authorization webhooks.
 
 pub(crate) mod client;
 mod connection;

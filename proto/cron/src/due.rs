@@ -1,4 +1,4 @@
-//! When a schedule is due next.
+//! Computes when a schedule is due.
 
 use crate::{Fields, Schedule, When};
 use jiff::civil::{Date, Time};
@@ -14,7 +14,7 @@ impl Schedule {
     pub fn next(&self, after: Timestamp) -> Option<Timestamp> {
         match &self.when {
             When::Every(every) => {
-                // Whole seconds, at least one.
+                // The period is truncated to whole seconds, and is at least one second.
                 let seconds = every.as_secs().max(1);
                 after
                     .checked_add(SignedDuration::from_secs(seconds))
@@ -35,7 +35,7 @@ impl Schedule {
                 .checked_add(SignedDuration::from_secs(whole_periods))
                 .unwrap_or(due);
         }
-        // A bisection: the schedule isn't due after `end`, up to `until`.
+        // This is a binary search. The schedule is never due between `end` and `until`.
         let (mut latest, mut end) = (due, until.as_second());
         while latest.as_second() < end {
             let middle = latest.as_second() + (end - latest.as_second()) / 2;
@@ -60,10 +60,9 @@ const fn has(bits: u64, value: i8) -> bool {
 }
 
 impl Fields {
-    /// Advances each field to its next matching value. When a field starts again at its beginning, all fields are
-    /// checked again.
+    /// Finds the next matching time by advancing one field at a time. After each step, all fields are checked again.
     fn next(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
-        // A field such as `,` has no value. Trying every minute of five years would take long.
+        // A field such as `,` matches no value. Returning early avoids trying every minute of five years.
         if self.minute == 0 || self.hour == 0 {
             return None;
         }
@@ -99,8 +98,8 @@ impl Fields {
     }
 }
 
-/// The first moment of a day, even if clocks skip midnight. Where clocks were set back across midnight, that moment
-/// may be before `from`. Then this is the next minute, so that the search always advances.
+/// Returns the start of `date`, even if a clock change skips midnight. If clocks were set back across midnight, that
+/// may be before `from`. The result is then the next minute, so that the search always advances.
 fn skip_to(date: Date, from: &Zoned) -> Option<Zoned> {
     let start = date
         .to_datetime(Time::midnight())
@@ -113,7 +112,8 @@ fn skip_to(date: Date, from: &Zoned) -> Option<Zoned> {
     }
 }
 
-/// Advances by elapsed time, not by the clock: hours that the clock skips never appear, and others appear twice.
+/// Adds elapsed time, not wall-clock time. So an hour that a clock change skips never occurs, and a repeated one occurs
+/// twice.
 fn later(time: &Zoned, seconds: i64) -> Option<Zoned> {
     time.checked_add(SignedDuration::from_secs(seconds)).ok()
 }

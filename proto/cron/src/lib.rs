@@ -28,7 +28,7 @@ enum When {
     Every(SignedDuration),
 }
 
-/// One bit for each value.
+/// The five fields of a schedule, each as a bit set of its matching values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Fields {
     minute: u64,
@@ -36,7 +36,7 @@ struct Fields {
     day_of_month: u64,
     month: u64,
     day_of_week: u64,
-    /// One of the two days is `*`: both must match. Otherwise one is enough.
+    /// Whether the day of the month or the day of the week is `*`. If so, both must match; otherwise one is enough.
     any_day: bool,
 }
 
@@ -44,7 +44,7 @@ impl Schedule {
     /// Parses a schedule in the time zone `zone`, unless the text names another one (`TZ=...`).
     ///
     /// # Errors
-    /// Why the text isn't a valid schedule.
+    /// When the text isn't a valid schedule. The message is upstream's.
     pub fn parse(text: &str, zone: TimeZone) -> Result<Self, String> {
         parse::schedule(text, zone)
     }

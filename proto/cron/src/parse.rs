@@ -98,7 +98,7 @@ fn descriptor(text: &str) -> Result<When, String> {
     fields(same)
 }
 
-/// A duration as Go writes it: `1h30m`, `1.5s`.
+/// Parses a duration in Go's syntax, such as `1h30m` or `1.5s`.
 fn duration(text: &str) -> Option<SignedDuration> {
     let mut rest = text.strip_prefix(['-', '+']).unwrap_or(text);
     if rest == "0" {
@@ -133,7 +133,7 @@ fn duration(text: &str) -> Option<SignedDuration> {
     SignedDuration::try_from_secs_f64(seconds).ok()
 }
 
-/// The values of a field, and whether it's a star.
+/// Parses a field. Returns the bit set of its values, and whether it is `*`.
 fn field(text: &str, bounds: &Bounds) -> Result<(u64, bool), String> {
     let (mut bits, mut star) = (0, false);
     for part in text.split(',').filter(|part| !part.is_empty()) {
@@ -144,7 +144,7 @@ fn field(text: &str, bounds: &Bounds) -> Result<(u64, bool), String> {
     Ok((bits, star))
 }
 
-/// `number | number "-" number [ "/" number ]`, `*` and `?` for the first part.
+/// Parses `N` or `N-M` with an optional `/STEP`. `*` and `?` stand for the whole range.
 fn range(text: &str, bounds: &Bounds) -> Result<(u64, bool), String> {
     let parts: Vec<&str> = text.split('/').collect();
     let span: Vec<&str> = parts[0].split('-').collect();

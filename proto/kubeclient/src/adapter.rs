@@ -1,6 +1,6 @@
 //! Lets the types of `k8s-openapi` read whatever an API server accepts.
 //!
-//! Those types are stricter than the API, and one value that they refuse fails a whole list. So the adapter sits below
+//! Those types are stricter than the API, and one value that they reject fails a whole list. So the adapter sits below
 //! all typed calls. It checks each response against the schema in one pass, and rewrites only what doesn't fit.
 //!
 //! Invariants:
@@ -33,8 +33,8 @@ use tower::BoxError;
 /// The annotation that marks an unreadable object. It isn't a valid key, so no user can set it.
 const UNREADABLE: &str = "trireme: unreadable";
 
-/// Whether a part of the object is missing because it couldn't be read. The object exists, but no decision may rest on
-/// its content.
+/// Whether a part of the object was dropped because it couldn't be deserialized. The object exists, but callers must
+/// not act on its content.
 pub fn is_unreadable(metadata: &ObjectMeta) -> bool {
     let annotations = metadata.annotations.as_ref();
     annotations.is_some_and(|annotations| annotations.contains_key(UNREADABLE))
@@ -43,7 +43,7 @@ pub fn is_unreadable(metadata: &ObjectMeta) -> bool {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the field {field} of {object} doesn't fit its schema")]
 struct Unreadable {
-    /// `namespace/name`, or the name alone.
+    /// The object's `namespace/name`, or its name if it is cluster-scoped.
     object: String,
     field: String,
 }
@@ -53,7 +53,7 @@ pub(crate) async fn send(
     request: Request<Body>,
 ) -> Result<Response<ResponseBody>, BoxError> {
     let (parts, body) = request.into_parts();
-    // The client library's bodies are complete anyway, and a second attempt needs the complete body.
+    // The body is buffered, because a retry needs it again. kube's request bodies are in memory anyway.
     let mut body = body.collect().await?.to_bytes();
     let route = Route::from_request(&parts);
     if let (Some(route), Ok(text)) = (&route, str::from_utf8(&body))
@@ -84,7 +84,7 @@ pub(crate) async fn send(
     Ok(Response::from_parts(head, body.boxed_unsync()))
 }
 
-/// Adapts the lines of a watch that `data` completes. The rest waits in `partial`.
+/// Adapts the complete lines of a watch in `data`. An incomplete last line is kept in `partial`.
 fn events(route: &Route, partial: &mut BytesMut, data: &[u8]) -> Bytes {
     use std::io::BufRead as _;
     let mut complete = BytesMut::new();
@@ -103,7 +103,7 @@ fn events(route: &Route, partial: &mut BytesMut, data: &[u8]) -> Bytes {
     }
 }
 
-/// A body that isn't JSON stays as it is.
+/// Adapts a response body and logs its unreadable objects. A body that isn't JSON is returned unchanged.
 fn adapt(route: &Route, body: Bytes) -> (Bytes, Vec<Unreadable>) {
     let mut unreadable = Vec::new();
     let text = str::from_utf8(&body).ok();

@@ -1,4 +1,4 @@
-//! A client for the API servers, as components use it.
+//! Creates the API client that components use.
 
 use crate::credentials::{ClientError, ClientHandle, Credentials};
 use crate::transport::Transport;
@@ -7,9 +7,9 @@ use support::Env;
 /// The addresses of the API servers and the client's credentials.
 #[derive(Debug, Clone)]
 pub struct ClientConfig {
-    /// `host:port` of API servers for the first contact; any of them serves any request.
+    /// The initial `host:port` addresses of the API servers. Any of them serves any request.
     pub servers: Vec<String>,
-    /// The authority that certifies the servers. `None` means plain HTTP, which is only used in simulations.
+    /// The CA bundle for the servers' certificates. `None` means plain HTTP, which is only used in simulations.
     pub ca_pem: Option<String>,
     pub credentials: Credentials,
     pub user_agent: String,
@@ -18,7 +18,7 @@ pub struct ClientConfig {
 /// Creates a client of the API servers. It connects at the first request.
 ///
 /// # Errors
-/// When no server is named or a PEM text or token can't be used.
+/// When no server is given, or a PEM text or token can't be used.
 pub fn client(env: &Env, config: &ClientConfig) -> Result<kube::Client, ClientError> {
     Ok(replaceable_client(env, config)?.0)
 }
@@ -26,7 +26,7 @@ pub fn client(env: &Env, config: &ClientConfig) -> Result<kube::Client, ClientEr
 /// Like [`client`], but also returns a handle that replaces credentials and servers while the client is in use.
 ///
 /// # Errors
-/// When no server is named or a PEM text or token can't be used.
+/// When no server is given, or a PEM text or token can't be used.
 pub fn replaceable_client(
     env: &Env,
     config: &ClientConfig,

@@ -15,9 +15,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub enum Credentials {
     Certificate(Identity),
-    /// A certificate in files. Changes of the files are followed.
+    /// A client certificate in files, which are reloaded when they change.
     Files(IdentityFiles),
-    /// A bearer token: of a service account, or for joining.
+    /// A bearer token, such as a service account token or a bootstrap token.
     Token(String),
     Anonymous,
 }
@@ -53,7 +53,7 @@ pub struct ClientHandle {
     servers: Servers,
 }
 
-/// Files with credentials, and when they were last checked and changed.
+/// Certificate files, with the time of the last check and the last modification time.
 struct WatchedFiles {
     files: IdentityFiles,
     seen: Mutex<(Instant, Option<SystemTime>)>,
@@ -87,7 +87,7 @@ fn modified(file: &Path) -> Option<SystemTime> {
 
 /// Credentials in the form that connections and requests use.
 pub(crate) struct ActiveCredentials {
-    /// Rises with every replacement: connections of an older generation take no new requests.
+    /// Incremented at every replacement. Connections of an older generation take no new requests.
     pub(crate) generation: u64,
     pub(crate) http2_tls: Option<ClientTls>,
     pub(crate) http1_tls: Option<ClientTls>,
@@ -101,7 +101,7 @@ impl ClientHandle {
         servers: Servers,
     ) -> Result<Self, ClientError> {
         let files = match credentials {
-            // Stamped before reading, so that a change in between is noticed later.
+            // The modification time is recorded before the files are read, so that a change in between isn't missed.
             Credentials::Files(files) => Some(Arc::new(WatchedFiles::new(files))),
             _ => None,
         };

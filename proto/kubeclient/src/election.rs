@@ -1,10 +1,10 @@
-//! Leader election by a Lease object: one of several candidates acts, the others stand by.
+//! Leader election with a Lease: one candidate acts, and the others stand by.
 //!
 //! Invariants:
-//! - No write of a leader is stored after its lease has changed hands, however long the write was under way. The store
-//!   checks that in the write's transaction; see `term.rs`. So safety depends on no clock.
-//! - With a server that doesn't understand fences, the protection is upstream's: the leader measures from before it sent a
-//!   renewal, and stops writing 5 s before its lease ends. A candidate measures from when it saw that renewal.
+//! - No write of a leader is stored after another candidate has taken its lease, however long the write was in flight.
+//!   The store checks that in the write's transaction; see `term.rs`. So safety depends on no clock.
+//! - With a server that doesn't support fencing, the protection is upstream's: the leader measures from before it sent
+//!   a renewal, and stops writing 5 s before its lease ends. A candidate measures from when it saw that renewal.
 //! - A lease is taken over only from the exact version that was watched for its duration (`resourceVersion`).
 //! - A slow leader keeps working. It announces a duration that fits its measured writes; see `timing.rs`.
 //!
@@ -39,12 +39,12 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use trouble::Check;
 
-/// A candidate pauses for one to two times this after a failed request.
+/// After a failed request, a candidate waits for one to two times this duration.
 const RETRY: Duration = Duration::from_millis(125);
 /// How often a candidate reports that its requests keep failing.
 const WARN_AGAIN: Duration = Duration::from_secs(30);
 
-/// The names of an election.
+/// The Lease of an election and the name of this candidate.
 #[derive(Debug, Clone)]
 pub struct LeaderElectionConfig {
     pub namespace: String,
@@ -55,7 +55,7 @@ pub struct LeaderElectionConfig {
 }
 
 impl LeaderElectionConfig {
-    /// A lease in `kube-system`.
+    /// Creates the configuration for a Lease in `kube-system`.
     pub fn new(name: &str, identity: &str) -> Self {
         Self {
             namespace: "kube-system".to_owned(),
@@ -65,12 +65,12 @@ impl LeaderElectionConfig {
     }
 }
 
-/// The lease is lost, or may be.
+/// The error that the lease has been lost, or may have been.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("leadership lost")]
 pub struct LeadershipLost;
 
-/// A candidate. It watches the lease from the start.
+/// A candidate in a leader election. It watches the lease from its creation on.
 pub struct LeaderElection {
     requests: Arc<LeaseRequests>,
     config: LeaderElectionConfig,
@@ -80,14 +80,14 @@ pub struct LeaderElection {
     check: Check,
 }
 
-/// The newest known version of the lease, and since when it is known.
+/// The newest known version of the lease, and when it was first observed.
 struct Observed {
     lease: Option<Arc<Lease>>,
     since: Instant,
 }
 
 impl Observed {
-    /// Takes what was read. Returns whether it is another version.
+    /// Records a lease that was read. Returns whether its version differs from the known one.
     fn update(&mut self, lease: Option<Arc<Lease>>) -> bool {
         let version = |lease: &Option<Arc<Lease>>| lease.as_ref()?.metadata.resource_version.clone();
         let is_new = version(&lease) != version(&self.lease);
@@ -97,7 +97,8 @@ impl Observed {
         is_new
     }
 
-    /// Waits until the watch shows a newer version. It may lag behind what was read.
+    /// Waits until the watch shows a newer version. Older ones are skipped, because the watch may lag behind a direct
+    /// read.
     async fn changed(&mut self, changes: &mut Changes<Lease>) {
         let number = |lease: &Option<Arc<Lease>>| {
             let version = lease.as_ref()?.metadata.resource_version.as_ref()?;
@@ -128,7 +129,8 @@ impl LeaderElection {
         }
     }
 
-    /// Publishes the result of `check` in the lease. It gets the time for which this candidate has led, and must not block.
+    /// Sets a health check whose result is published in the lease. `check` gets the time since this candidate became
+    /// leader, and must not block.
     #[must_use]
     pub fn with_check(self, check: impl Fn(Duration) -> Option<Trouble> + Send + Sync + 'static) -> Self {
         Self {
@@ -142,7 +144,7 @@ impl LeaderElection {
         &self.identity
     }
 
-    /// Waits until this candidate leads; `None` when cancelled first.
+    /// Waits until this candidate becomes leader. Returns `None` if it is cancelled first.
     pub async fn acquire(&self, cancel: &CancellationToken) -> Option<Leadership> {
         tokio::select! {
             biased;
@@ -182,7 +184,7 @@ impl LeaderElection {
             lease: self.lease.store().list().pop(),
             since: Instant::now(),
         };
-        // When this candidate last reported a failure, or had no reason to.
+        // The time of the last warning or of the last change of the lease. It limits the rate of warnings.
         let mut quiet_since = Instant::now();
         loop {
             let wait = match observed.lease.as_deref() {
@@ -213,7 +215,7 @@ impl LeaderElection {
                         quiet_since = Instant::now();
                         tracing::warn!(lease = self.config.name, %error, "failed to acquire the lease");
                     }
-                    // While the API doesn't work, the silence of a leader says nothing about it.
+                    // The wait starts again, because the leader can't renew its lease either while the API is down.
                     observed.since = Instant::now();
                     sleep(self.env.random.jitter(RETRY, 1.0)).await;
                 }
@@ -221,8 +223,8 @@ impl LeaderElection {
         }
     }
 
-    /// Reads the lease, because its watch may be the silent one. If the API was held up, a renewal was too, so it gets
-    /// as much time again.
+    /// Whether the lease was renewed after all. It is read directly, because our watch may be stalled. If that read was
+    /// slow, a renewal may be delayed too, so this waits for the same time again.
     async fn is_renewed_late(
         &self,
         observed: &mut Observed,
@@ -237,7 +239,7 @@ impl LeaderElection {
         Ok(renewed.await.is_ok())
     }
 
-    /// `None` if another candidate was faster.
+    /// Tries to acquire the lease. Returns `None` if another candidate was faster.
     async fn take(&self, observed: &mut Observed) -> Result<Option<Leadership>, Failure> {
         let (sent_at, now) = (Instant::now(), self.env.clock.now());
         let duration = self.requests.times().lease_duration(Protection::Fence);
@@ -257,7 +259,7 @@ impl LeaderElection {
             Ok(reply) => return self.lead(reply, sent_at).map(Some),
             Err(failure) => failure,
         };
-        // The write, or another copy of it, may have been stored.
+        // The write or a hedged copy of it may have succeeded despite the error, so the lease is read again.
         match self.requests.read().await? {
             Some(reply) if lease::is_same_term(&reply.lease, &lease) => self.lead(reply, sent_at).map(Some),
             read => match observed.update(read.map(|reply| Arc::new(reply.lease))) {
@@ -290,7 +292,7 @@ impl LeaderElection {
     }
 }
 
-/// The right to act, as long as it's held. Cheap to clone; dropping the last clone stops the renewals.
+/// The proof that this candidate is the leader. Cheap to clone; dropping the last clone stops the renewals.
 #[derive(Clone)]
 pub struct Leadership {
     term: Arc<Term>,
@@ -300,13 +302,13 @@ pub struct Leadership {
 type RenewalTask = AbortOnDropHandle<Result<(), Panicked>>;
 
 impl Leadership {
-    /// Waits until the lease is known to be lost, or is given up.
+    /// Waits until the lease is known to be lost, or is released.
     pub async fn lost(&self) {
         self.term.lost.cancelled().await;
     }
 
-    /// Runs `write` so that its requests take effect only during this term. They must be made by a client of this crate,
-    /// and not in a task that `write` spawns. After the term, the API server answers them with 409.
+    /// Runs `write` so that its requests take effect only during this term. They must be made by a client of this
+    /// crate, and not in a task that `write` spawns. After the term, the API server rejects them with 409.
     ///
     /// # Errors
     /// When the lease is lost; the write then may or may not have happened.
@@ -323,7 +325,7 @@ impl Leadership {
         self.term.stop.cancel();
         let task = self.task.lock().await.take();
         if let Some(task) = task {
-            // It ends within its own deadline; a panic in it can't be helped here.
+            // The task has its own timeout. If it panicked, the lease simply expires.
             let _ = task.await;
         }
         self.term.lost.cancel();

@@ -56,8 +56,8 @@ struct Occurrence {
 }
 
 impl EventRecorder {
-    /// Events come from `component` (such as `default-scheduler`), on `host` when it matters which one. Must be
-    /// called inside a tokio runtime.
+    /// Creates a recorder whose events have the source `component` (such as `default-scheduler`) and optionally `host`.
+    /// Must be called inside a tokio runtime.
     pub fn new(client: Client, env: &Env, component: &str, host: Option<&str>) -> Self {
         let (sender, receiver) = mpsc::channel(BACKLOG);
         let writer = Writer {
@@ -139,7 +139,7 @@ impl Writer {
         }
     }
 
-    /// The event object of `occurrence` and how often it has happened.
+    /// Counts an occurrence in its series. Returns the Event and the new count.
     fn count(&mut self, occurrence: Occurrence) -> (Event, i32) {
         let Occurrence {
             object,
@@ -206,7 +206,7 @@ impl Writer {
     }
 }
 
-/// Makes one write, or two if the first one misses. Never more, because events aren't worth it.
+/// Patches the count of an existing Event, or creates it. Errors aren't retried, because events are best effort.
 async fn write(client: Client, event: Event, count: i32) -> Result<(), kube::Error> {
     let namespace = event.metadata.namespace.clone().unwrap_or_default();
     let name = event.metadata.name.clone().unwrap_or_default();
@@ -220,7 +220,7 @@ async fn write(client: Client, event: Event, count: i32) -> Result<(), kube::Err
             .patch(&name, &PatchParams::default(), &Patch::Merge(patch))
             .await
         {
-            // The event has expired, or the first write of the series failed. Write it as a whole.
+            // The Event has expired, or its first write failed, so it is created below.
             Err(kube::Error::Api(status)) if status.code == 404 => {}
             other => return other.map(drop),
         }

@@ -1,4 +1,4 @@
-//! A copy of a resource, kept up to date by list and watch.
+//! Informers: local caches of a resource, kept up to date by list and watch.
 
 mod changes;
 mod progress;
@@ -19,14 +19,15 @@ use std::time::Duration;
 use support::{Backoff, Env, panics};
 use tokio_util::task::AbortOnDropHandle;
 
-/// Watches fail together when a server goes away. The first retry comes quickly, because the next server is available
-/// at once. The longest delay is short, because stale data costs more than a refused connection.
+/// The backoff after a failed watch. The first retry is quick, because another server is usually available. The maximum
+/// is short, because stale data costs more than a failed connection.
 const RETRY_INITIAL: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(2);
 
-/// Fills a [`Store`] in the background for as long as it, or a clone of it, lives.
+/// Keeps a [`Store`] up to date in the background until its last clone is dropped.
 ///
-/// `Informer<PartialObjectMeta<K>>` asks the API for metadata alone. Objects are kept without their managed fields, which nobody but the API server reads.
+/// `Informer<PartialObjectMeta<K>>` requests only metadata. Objects are kept without their managed fields, which nobody
+/// but the API server reads.
 pub struct Informer<K> {
     store: Store<K>,
     progress: Arc<Progress>,
@@ -47,7 +48,7 @@ impl<K> Informer<K>
 where
     K: kube::Resource + Clone + DeserializeOwned + Debug + Send + Sync + 'static,
 {
-    /// Follows the objects that `api` and `config` select. Starts at once. Must be called inside a tokio runtime.
+    /// Starts an informer for the objects that `api` and `config` select. Must be called inside a tokio runtime.
     pub fn new(api: Api<K>, config: watcher::Config, env: &Env) -> Self {
         let resource = api
             .resource_url()
@@ -62,7 +63,8 @@ where
         )
     }
 
-    /// Follows all objects of `api`, in one list without pages, because our API servers answer it from memory.
+    /// Starts an informer for all objects of `api`. The list isn't paginated, because our API servers serve it from
+    /// memory.
     pub fn all(api: Api<K>, env: &Env) -> Self {
         Self::new(api, everything(), env)
     }
@@ -98,9 +100,8 @@ where
         self.store.synced().await;
     }
 
-    /// Waits for a complete list that is asked for after this call. From then on the copy shows everything that was
-    /// written before the call. A new leader waits for this before it acts on its warm cache. Subscribers aren't notified
-    /// of objects that didn't change.
+    /// Lists again and waits for the result. The cache then contains every write made before this call. A new leader
+    /// waits for this before it acts on its warm cache. Subscribers aren't notified of unchanged objects.
     pub async fn refreshed(&self) {
         let mut mine = 0;
         self.progress.wanted.send_modify(|wanted| {
@@ -112,7 +113,7 @@ where
         let _ = done.wait_for(|done| *done >= mine).await;
     }
 
-    /// Why the copy can't be relied on at the moment.
+    /// Returns why the cache is unreliable at the moment, if it is.
     pub fn trouble(&self) -> Option<Trouble> {
         if !self.store.is_synced() {
             return Some(Trouble::NotListed(self.progress.resource.clone()));
@@ -145,7 +146,8 @@ async fn list_and_watch<K, S>(
 {
     let mut wanted = progress.wanted.subscribe();
     loop {
-        // Read before the list is requested, so that the list is newer than every request that it fulfils.
+        // The counter is read before the list starts, so that the list is newer than every refresh request that it
+        // satisfies.
         let number = *wanted.borrow_and_update();
         let mut stream = std::pin::pin!(start());
         let mut listed = Vec::new();
@@ -153,14 +155,14 @@ async fn list_and_watch<K, S>(
         loop {
             let event = tokio::select! {
                 biased;
-                // A list in progress is completed first. Otherwise, many requests could prevent the copy from ever
-                // being complete.
+                // A list in progress is completed first. Otherwise frequent refresh requests could keep the cache from
+                // ever syncing.
                 Ok(()) = wanted.changed(), if complete => break,
                 event = stream.next() => event,
             };
             match event {
-                // Only means that a list is about to be requested. If every one is refused, this must not count as a
-                // success.
+                // `Init` only announces a list request. It must not reset the backoff, because the request may still
+                // fail.
                 Some(Ok(Event::Init)) => listed.clear(),
                 Some(Ok(event)) => {
                     backoff.reset();
@@ -179,7 +181,7 @@ async fn list_and_watch<K, S>(
                 }
                 Some(Err(error)) => {
                     progress.failed(&error);
-                    // The stream continues where it was when it is polled again.
+                    // The watcher resumes where it stopped when it is polled again.
                     tokio::time::sleep(backoff.delay()).await;
                 }
                 None => return,

@@ -1,10 +1,10 @@
-//! Kubernetes API access for components: a client over the network seam, informers, a work queue, leader
+//! Kubernetes API access for components: a client that uses the injected network, informers, a work queue, leader
 //! election and events.
 //!
 //! Invariants:
-//! - Every byte goes through `Env::net`, every delay through tokio time, every random choice through
-//!   `Env::random`: components built on this crate run unchanged inside a simulation.
-//! - A dead server never wedges a client: connections are checked by HTTP/2 pings and replaced.
+//! - Every byte goes through `Env::net`, every delay through tokio time, every random choice through `Env::random`:
+//!   components built on this crate run unchanged inside a simulation.
+//! - A dead server never blocks a client: connections are checked by HTTP/2 pings and replaced.
 //! - A client prefers a near server that is ready, and returns to it after a failure.
 //! - Servers and credentials of a client can be replaced while it runs.
 //! - No change of an object is lost between an [`Informer`] and its subscribers; intermediate states may be.

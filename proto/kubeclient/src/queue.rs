@@ -12,7 +12,7 @@ use support::Random;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// Delays come from users' objects. They are cut to a year, so that the clock can't overflow.
+/// The cap for delays, which may come from users' objects. It keeps the clock from overflowing.
 const MAX_DELAY: Duration = Duration::from_secs(365 * 86_400);
 
 /// A queue of keys. Cheap to clone; any number of workers may take from it.
@@ -28,12 +28,12 @@ struct Shared<T: Ord + Clone> {
 
 struct State<T> {
     ready: VecDeque<T>,
-    /// When the first key in `ready` became the first.
+    /// When the key at the front of `ready` got there.
     first_since: Instant,
     /// All keys that need work: those in `ready`, and those that wait until work on the same key ends.
     dirty: BTreeSet<T>,
     processing: BTreeSet<T>,
-    /// When each delayed key becomes due, in both directions.
+    /// The due times of delayed keys, indexed by time and by key.
     due: BTreeSet<(Instant, T)>,
     due_at: BTreeMap<T, Instant>,
     failures: BTreeMap<T, u32>,
@@ -47,7 +47,7 @@ impl<T: Ord + Clone> Clone for Queue<T> {
 }
 
 impl<T: Ord + Clone> Queue<T> {
-    /// Retries of a key wait `initial` first, then twice as long each time up to `max`.
+    /// Creates a queue. The retry delay of a key starts at `initial` and doubles up to `max`.
     pub fn new(initial: Duration, max: Duration, random: Random) -> Self {
         Self(Arc::new(Shared {
             state: Mutex::new(State {
@@ -67,13 +67,13 @@ impl<T: Ord + Clone> Queue<T> {
         }))
     }
 
-    /// Asks for work on `key`.
+    /// Adds `key` to the queue, unless it is already queued.
     pub fn add(&self, key: T) {
         self.state().add(key);
         self.0.notify.notify_one();
     }
 
-    /// Asks for work on `key` in `delay`, or at the earlier time already asked for.
+    /// Adds `key` after `delay`. If it is already scheduled earlier, that time is kept.
     pub fn add_after(&self, key: T, delay: Duration) {
         if delay.is_zero() {
             return self.add(key);
@@ -96,7 +96,7 @@ impl<T: Ord + Clone> Queue<T> {
         self.0.notify.notify_one();
     }
 
-    /// Asks for work on `key` after a failure: later each time, until [`Queue::forget`].
+    /// Adds `key` after a backoff that grows with each failure, until [`Queue::forget`] resets it.
     pub fn retry(&self, key: T) {
         let failures = {
             let mut state = self.state();
@@ -119,7 +119,7 @@ impl<T: Ord + Clone> Queue<T> {
         self.state().failures.remove(key);
     }
 
-    /// Keys that wait, not counting delayed ones.
+    /// Returns the number of ready keys, not counting delayed ones.
     pub fn len(&self) -> usize {
         self.state().ready.len()
     }
@@ -145,7 +145,7 @@ impl<T: Ord + Clone> Queue<T> {
         self.0.notify.notify_one();
     }
 
-    /// Drops everything that waits, delayed or not, and all memory of failures.
+    /// Removes all ready and delayed keys, and resets all failure counts.
     pub fn clear(&self) {
         let mut state = self.state();
         state.ready.clear();
@@ -155,8 +155,8 @@ impl<T: Ord + Clone> Queue<T> {
         state.failures.clear();
     }
 
-    /// The next key; it counts as in work until the guard is dropped. `None` after [`Queue::close`].
-    /// Safe to cancel.
+    /// Waits for the next key, which counts as being processed until the guard is dropped. Returns `None` once the
+    /// queue is closed and empty. This is cancel safe.
     pub async fn next(&self) -> Option<Processing<T>> {
         loop {
             let notified = self.0.notify.notified();
@@ -168,8 +168,8 @@ impl<T: Ord + Clone> Queue<T> {
                     state.dirty.remove(&key);
                     state.processing.insert(key.clone());
                     if !state.ready.is_empty() || !state.due.is_empty() {
-                        // One notification may stand for several keys, and this worker may have been the one
-                        // that waited for the next delay: pass it on to the next worker.
+                        // Another worker is woken, because one notification may stand for several keys, and this worker
+                        // may have been the one that waited for the next delayed key.
                         self.0.notify.notify_one();
                     }
                     return Some(Processing {
@@ -252,19 +252,19 @@ impl<T: Ord + Clone> Processing<T> {
         &self.key
     }
 
-    /// Ends the work with success: failures are forgotten.
+    /// Finishes the key successfully and resets its backoff.
     pub fn succeeded(mut self) {
         self.ended = true;
         self.queue.forget(&self.key);
     }
 
-    /// Ends the work with a failure: the key comes again, later each time.
+    /// Finishes the key with a failure and requeues it with backoff.
     pub fn failed(mut self) {
         self.ended = true;
         self.queue.retry(self.key.clone());
     }
 
-    /// Ends the work with success and asks for the key again in `delay`.
+    /// Finishes the key successfully and requeues it after `delay`.
     pub fn again_after(mut self, delay: Duration) {
         self.ended = true;
         self.queue.forget(&self.key);

@@ -14,7 +14,7 @@ pub struct Servers(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    /// For the first contact, and when none of the others answers.
+    /// The configured servers. They are used at first, and whenever no discovered server responds.
     first: Vec<String>,
     learned: RwLock<Vec<String>>,
 }
@@ -27,14 +27,14 @@ impl Servers {
         }))
     }
 
-    /// Replaces the list of servers. An empty list is ignored, because a server must have sent it.
+    /// Replaces the discovered servers. An empty list is ignored: it must be wrong, since a server has sent it.
     pub fn learn(&self, servers: Vec<String>) {
         if !servers.is_empty() {
             *self.0.learned.write().unwrap_or_else(PoisonError::into_inner) = servers;
         }
     }
 
-    /// The learned ones, or those of the first contact.
+    /// Returns the discovered servers, or the configured ones if none has been discovered.
     pub fn current(&self) -> Vec<String> {
         let learned = self.0.learned.read().unwrap_or_else(PoisonError::into_inner);
         if learned.is_empty() {
@@ -50,7 +50,7 @@ impl Servers {
         learned.len().max(self.0.first.len())
     }
 
-    /// The servers that are only known from the first contact.
+    /// Returns the configured servers that aren't among the discovered ones.
     pub(crate) fn reserves(&self) -> Vec<String> {
         let current = self.current();
         let first = self.0.first.iter();
@@ -60,7 +60,8 @@ impl Servers {
             .collect()
     }
 
-    /// Follows the cluster's own list until dropped, and calls `learned` with each new list.
+    /// Updates the list from the EndpointSlice `default/kubernetes` until dropped, and calls `learned` with each new
+    /// list.
     pub async fn follow(&self, slices: &Informer<EndpointSlice>, mut learned: impl FnMut(&[String])) {
         let mut changes = slices.subscribe();
         let mut last = Vec::new();
@@ -84,7 +85,7 @@ fn is_list(slice: &EndpointSlice) -> bool {
     slice.metadata.namespace.as_deref() == Some(NAMESPACE) && slice.metadata.name.as_deref() == Some(NAME)
 }
 
-/// Sorted, so that the same servers are the same list.
+/// Returns the slice's `host:port` addresses, sorted so that lists can be compared.
 fn addresses(slice: &EndpointSlice) -> Vec<String> {
     let port = slice
         .ports

@@ -1,12 +1,14 @@
-//! HTTP to the API servers: one multiplexed HTTP/2 connection for each lane, HTTP/1.1 for upgrades.
+//! The HTTP transport to the API servers: one HTTP/2 connection for watches, one for other calls, and HTTP/1.1 for
+//! upgrades.
 //!
 //! Invariants:
-//! - A request is sent again only if no server can have seen it, or if it only reads.
-//! - A connection that fails, doesn't answer a ping, or keeps a caller waiting until it gives up gets no further
-//!   requests. The next request goes to the next server ([`choice`]).
-//! - Watches have their own lane, so that a burst of events doesn't delay other responses. They are ended if their server
-//!   isn't ready or is far, and another one is ready ([`scout`]). Their callers resume them there.
-//! - A leader's write carries its fence. To a server that doesn't understand fences, it is sent only within the lease.
+//! - A request is retried only if no server can have seen it, or if it only reads.
+//! - A connection gets no further requests once it fails, misses a ping, or keeps a caller waiting until it gives up.
+//!   The next request goes to the next server ([`choice`]).
+//! - Watches have their own connection (lane), so that a burst of events doesn't delay other responses. They are ended
+//!   if their server is not ready or is distant, and another one is ready ([`scout`]). Their callers resume them there.
+//! - A leader's write carries its fence. If a server doesn't support fencing, the write is sent only while the lease is
+//!   valid.
 
 mod choice;
 mod connection;
@@ -43,25 +45,25 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tower::BoxError;
 
-/// The longest wait for the head of an answer. The API server ends its own work after a minute.
+/// The timeout for the response headers. The API server's own request timeout is one minute.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(65);
-/// A caller that gave up after this long makes its connection suspect.
+/// If a caller drops its request after waiting this long, the connection is no longer used.
 const SUSPECT_AFTER: Duration = Duration::from_millis(400);
 /// If connecting takes longer than this and a few round trips, the next server is tried at the same time.
 const HEAD_START: Duration = Duration::from_millis(500);
-/// While all servers refuse requests, a lane changes its server at most this often.
+/// While all servers reject requests, a lane switches servers at most this often.
 const MIN_SWITCH_INTERVAL: Duration = Duration::from_secs(1);
-/// Every server answers this without its store.
+/// A path that every server serves without its store.
 const PING: &str = "/livez/ping";
 
 pub(crate) type ResponseBody = UnsyncBoxBody<Bytes, hyper::Error>;
 
-/// An extension of a request: after this time without an answer, further requests go to another server. The request
-/// itself continues.
+/// A request extension. After this time without a response, further requests go to another server, while this request
+/// continues.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LateAfter(pub Duration);
 
-/// Errors below HTTP.
+/// An error of the connection, before any HTTP response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TransportError {
     #[error("no API server answers; tried {tried}")]
@@ -84,14 +86,14 @@ struct Inner {
     calls: Lane,
     watches: Lane,
     choice: Mutex<Choice>,
-    /// For each server, what ends the watches there.
+    /// For each server, the token that ends all watches on it.
     watched: Mutex<BTreeMap<String, CancellationToken>>,
     outage: Outage,
-    /// Started by the first request.
+    /// The task that probes the servers. The first request starts it.
     scout: OnceLock<AbortOnDropHandle<Result<(), Panicked>>>,
 }
 
-/// Leaves the server when the caller drops its request after waiting for a while.
+/// Switches to another server if the caller drops its request after waiting for `SUSPECT_AFTER`.
 struct AbandonGuard<'a> {
     transport: &'a Transport,
     lane: &'a Lane,
@@ -202,8 +204,8 @@ impl Transport {
         uri: &Uri,
         response: Response<Incoming>,
     ) -> Response<ResponseBody> {
-        // This server can't serve the request at the moment, but another one may. Watches get 429 from a cache that has
-        // lost its source.
+        // These statuses mean that another server may be able to serve the request. A watch gets 429 from a stale watch
+        // cache.
         let is_unable = match response.status() {
             StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => true,
             StatusCode::TOO_MANY_REQUESTS => is_watch(uri),
@@ -275,7 +277,8 @@ impl Transport {
         }
     }
 
-    /// Every response tells that. On a new connection, the server is asked first.
+    /// Whether the connection's server supports fencing. Every response shows that, so a new connection is pinged
+    /// first.
     async fn understands_fences(&self, lane: &Lane, connection: &Connection) -> Result<bool, ExchangeError> {
         if connection.understands_fences().is_none() {
             let ping = self.exchange(lane, connection, self.request_for(PING, connection));
@@ -287,7 +290,7 @@ impl Transport {
         Ok(connection.understands_fences() == Some(true))
     }
 
-    /// A GET of the transport's own.
+    /// Builds a GET request for a probe or a ping.
     fn request_for(&self, path: &'static str, connection: &Connection) -> Request<Full<Bytes>> {
         let mut request = Request::new(Full::default());
         *request.uri_mut() = absolute(&Uri::from_static(path), connection);
@@ -311,14 +314,15 @@ impl Transport {
         self.choice().order(&servers.current(), &servers.reserves())
     }
 
-    /// Gives `connection` no further request, and puts its server last.
+    /// Stops using `connection` and moves its server to the end of the order.
     fn leave(&self, lane: &Lane, connection: &Connection) {
         if lane.drop_if(|current| current.is_same(connection)) {
             self.choice().suspect(connection.server());
         }
     }
 
-    /// Sends further requests to `server`, and ends the watches elsewhere. One failed request alone moves no watch.
+    /// Sends further requests to `server`, and ends the watches on other servers. A single failed request doesn't move
+    /// watches.
     fn move_to(&self, server: &str) {
         self.0.calls.drop_if(|current| current.server() != server);
         let is_left = |other: &str| other != server && !self.choice().is_unconfirmed_suspect(other);
@@ -346,8 +350,8 @@ impl Transport {
         Ok(connection)
     }
 
-    /// Connects to the first server that answers. A silent one delays the next only by its head start, so the time limit
-    /// for each can be long enough for any distance.
+    /// Connects to the first server that responds. Attempts overlap: a silent server delays the next attempt only by
+    /// `HEAD_START`, so each attempt can have a long timeout.
     async fn connect_any<T, F: Future<Output = io::Result<T>>>(
         &self,
         connect: impl Fn(String) -> F,
@@ -387,7 +391,7 @@ impl Transport {
         })
     }
 
-    /// Opens a connection for a single request. The upgrade passes it to the caller.
+    /// Sends an upgrade request on a new HTTP/1.1 connection, which then belongs to the caller.
     async fn upgrade(&self, mut parts: Parts, body: Bytes) -> Result<Response<ResponseBody>, BoxError> {
         let (env, credentials) = (&self.0.env, &self.0.handle.active());
         let connect = |server: String| async move { connect_http1(env, &server, credentials).await };
@@ -401,7 +405,7 @@ impl Transport {
     }
 }
 
-/// Whether the response continues for an unlimited time.
+/// Whether the request is a watch or follows a log, so that its response has no end.
 pub(crate) fn is_stream(uri: &Uri) -> bool {
     is_watch(uri) || query(uri).any(|pair| pair == "follow=true")
 }

@@ -48,7 +48,7 @@ pub struct User {
     client_key_data: String,
 }
 
-/// A PEM text, or the file that has it.
+/// PEM data, either inline or in a file.
 pub enum Pem {
     Text(String),
     File(PathBuf),
@@ -95,6 +95,8 @@ struct NamedUser {
 }
 
 impl Kubeconfig {
+    /// Parses a kubeconfig.
+    ///
     /// # Errors
     /// When the text isn't YAML, or a value has the wrong type.
     pub fn parse(bytes: &[u8]) -> Result<Self, Error> {
@@ -129,7 +131,7 @@ impl Kubeconfig {
 }
 
 impl Cluster {
-    /// A relative path starts at `directory`, that of the kubeconfig.
+    /// Returns the cluster's CA bundle. A relative path is resolved against `directory`, the kubeconfig's directory.
     ///
     /// # Errors
     /// When the embedded data can't be decoded.
@@ -140,6 +142,8 @@ impl Cluster {
 }
 
 impl User {
+    /// Returns the user's client certificate.
+    ///
     /// # Errors
     /// As [`Cluster::ca`].
     pub fn certificate(&self, directory: &Path) -> Result<Option<Pem>, Error> {
@@ -147,6 +151,8 @@ impl User {
         Ok(embedded.or_else(|| Pem::file(directory, &self.client_certificate)))
     }
 
+    /// Returns the user's private key.
+    ///
     /// # Errors
     /// As [`Cluster::ca`].
     pub fn key(&self, directory: &Path) -> Result<Option<Pem>, Error> {

@@ -1,8 +1,8 @@
-//! Tables of custom resources, from their structural schemas.
+//! Builds the schema tables of custom resources from the structural schemas of their CRDs.
 //!
-//! Follows apiextensions-apiserver `pkg/controller/openapi/builder` (1.36) for what apply and strict
-//! decoding need: properties, list types, map types, free-form parts and embedded resources. Validation
-//! and defaulting read the JSON schema itself and are not here.
+//! Follows apiextensions-apiserver `pkg/controller/openapi/builder` (1.36) for what apply and strict decoding need:
+//! properties, list types, map types, free-form parts and embedded resources. Validation and defaulting read the JSON
+//! schema itself and are not here.
 
 use crate::schema::{
     AnyKind, Field, GroupVersionKind, ListKind, Name, Presence, Scalar, Strategy, Table, Type, TypeDef,
@@ -10,11 +10,11 @@ use crate::schema::{
 use serde_json::{Map, Value};
 use std::borrow::Cow;
 
-/// Deeper parts of a schema are free-form.
+/// Parts of a schema below this depth are treated as free-form.
 const MAX_DEPTH: usize = 64;
 
-/// A table with one kind, from `spec.versions[].schema.openAPIV3Schema`; `None` makes the kind free-form
-/// below its metadata.
+/// Builds a table with one kind from `spec.versions[].schema.openAPIV3Schema`. Without a schema, everything but the
+/// metadata is free-form.
 pub fn table(kind: GroupVersionKind, schema: Option<&Value>) -> Table {
     let mut table = Table::default();
     let empty = Map::new();
@@ -34,7 +34,7 @@ fn text<'s>(schema: &'s Map<String, Value>, name: &str) -> &'s str {
     schema.get(name).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// `path`: the kind, or the field that has the type. Names of types only show in error texts.
+/// Builds an object type. `path` is the kind or the field's name; it names the type in error messages only.
 fn object_def(
     table: &mut Table,
     schema: &Map<String, Value>,
@@ -102,7 +102,7 @@ fn field_type(table: &mut Table, schema: &Value, path: &str, depth: usize) -> Ty
         "number" => Type::Scalar(Scalar::Double),
         "array" => list_type(table, schema, path, depth),
         "object" => object_type(table, schema, path, depth),
-        // A field that keeps what it doesn't know needs no type, and may still describe some fields.
+        // A field with `x-kubernetes-preserve-unknown-fields` may omit its type and still have properties.
         "" if schema.contains_key("properties") => object_type(table, schema, path, depth),
         _ => Type::Any(AnyKind::Json),
     }

@@ -9,15 +9,15 @@ static DISCOVERY: &str = include_str!("../data/discovery.txt");
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Discovery {
-    /// the core group (`""`) first, then by priority
+    /// The groups: the core group (`""`) first, then by priority.
     pub groups: Vec<DiscoveryGroup>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DiscoveryGroup {
-    /// `""` for the core group
+    /// The group's name, or `""` for the core group.
     pub name: String,
-    /// the preferred one first
+    /// The versions, the preferred one first.
     pub versions: Vec<DiscoveryVersion>,
 }
 
@@ -29,7 +29,7 @@ pub struct DiscoveryVersion {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DiscoveryResource {
-    /// the plural that URLs use
+    /// The plural name that URLs use.
     pub name: String,
     pub singular: String,
     pub kind: String,
@@ -44,7 +44,7 @@ pub struct DiscoveryResource {
 pub struct DiscoverySubresource {
     pub name: String,
     pub kind: String,
-    /// group and version of the kind, when they are not the resource's own
+    /// The group and version of the kind, if they differ from the resource's.
     pub group_version: Option<(String, String)>,
     pub verbs: Vec<String>,
 }
@@ -83,7 +83,7 @@ impl DiscoveryResource {
     }
 }
 
-/// What is served by default at the API level of this release.
+/// Returns the groups and resources that are served by default.
 pub fn discovery() -> &'static Discovery {
     static TABLE: OnceLock<Discovery> = OnceLock::new();
     TABLE.get_or_init(|| parse(DISCOVERY))

@@ -2,8 +2,8 @@
 //!
 //! `serde_json::from_slice::<Value>` is unfit for this in two ways:
 //! - It stops at 127 levels, and earlier versions stored deeper objects.
-//! - It takes the string under [`RESERVED_KEY`] for another document, with a new allowance of levels. So a value can
-//!   change after validation, or overflow the stack.
+//! - It parses the string under [`RESERVED_KEY`] as another document, with a fresh depth limit. So a value can change
+//!   after validation, or overflow the stack.
 
 use serde::de::{self, Deserialize as _, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
@@ -11,11 +11,13 @@ use serde_json::{Map, Value};
 
 /// No stored object may have this key, because typed clients would misread it.
 pub const RESERVED_KEY: &str = "$serde_json::private::RawValue";
-/// Enough for the deepest request body together with its `managedFields`.
+/// The depth limit. It is enough for the deepest request body together with its `managedFields`.
 const MAX_DEPTH: usize = 160;
-/// A second parser continues at this depth, before the first one reaches its limit.
+/// At this depth a new `serde_json` parser takes over, before the first one reaches its limit.
 const HANDOVER_DEPTH: usize = 100;
 
+/// Parses JSON into a `Value`.
+///
 /// # Errors
 /// For text that isn't JSON or has more than 160 levels. The error quotes nothing of the text.
 pub fn parse(text: &[u8]) -> Result<Value, serde_json::Error> {

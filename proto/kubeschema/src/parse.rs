@@ -31,7 +31,7 @@ pub fn builtin() -> &'static Table {
     TABLE.get_or_init(|| parse(SCHEMA))
 }
 
-/// The text is ours and covered by tests: a line that does not parse is skipped.
+/// Parses the embedded table. A malformed line is skipped, because the text is generated and covered by tests.
 fn parse(text: &'static str) -> Table {
     let ids: BTreeMap<&'static str, TypeId> = text
         .lines()
@@ -187,7 +187,7 @@ fn list(item: Type, wrapped: bool) -> Type {
     }
 }
 
-/// Spreads in-lined messages, sorts both views, and gives kinds their `apiVersion` and `kind`.
+/// Flattens inlined messages, sorts the JSON and protobuf fields, and adds `apiVersion` and `kind` to each kind.
 fn finish(table: &mut Table) {
     for i in 0..table.types.len() {
         let spread = spread_fields(&table.types, i, 0);
@@ -224,8 +224,8 @@ fn finish(table: &mut Table) {
     }
 }
 
-/// A type's own fields, then those of the messages it in-lines. Run before sorting, so that a type that
-/// was already spread is not spread twice: only its own and nested wire entries are followed.
+/// Returns a type's own fields, followed by those of its inlined messages. It must run before sorting. Only wire
+/// entries are followed, so a type that is already flattened yields no duplicates.
 fn spread_fields(types: &[TypeDef], at: usize, depth: usize) -> Vec<Field> {
     let def = &types[at];
     let own = def.wire.iter().filter_map(|w| match w.target {

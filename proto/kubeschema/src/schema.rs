@@ -1,17 +1,17 @@
 //! The schema model: types, fields, and [`Schema`], the handle that walks them.
 //!
-//! A [`Table`] owns type definitions; types refer to each other by [`TypeId`], so recursive kinds
-//! (`JSONSchemaProps`) cost nothing. A [`Schema`] is a `Copy` pair of table and type.
+//! A [`Table`] owns type definitions; types refer to each other by [`TypeId`], so recursive kinds (`JSONSchemaProps`)
+//! cost nothing. A [`Schema`] is a `Copy` pair of table and type.
 //!
-//! Invariants: `TypeDef::fields` is sorted by JSON name and holds the JSON view (in-lined messages are
-//! spread); `TypeDef::wire` is sorted by number and holds the protobuf view.
+//! Invariants: `TypeDef::fields` is sorted by JSON name and holds the JSON view (inlined messages are flattened);
+//! `TypeDef::wire` is sorted by number and holds the protobuf view.
 
 use serde_json::Value;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Borrowed from the embedded table, or owned by a custom resource's table.
+/// A name that is borrowed from the embedded table, or owned by a custom resource's table.
 pub type Name = Cow<'static, str>;
 
 /// Index of a type in its table.
@@ -35,13 +35,13 @@ impl GroupVersionKind {
         }
     }
 
-    /// From `apiVersion` (`v1`, `apps/v1`) and `kind`.
+    /// Creates a value from an `apiVersion` (`v1`, `apps/v1`) and a `kind`.
     pub fn from_api_version(api_version: &str, kind: &str) -> Self {
         let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
         Self::new(group, version, kind)
     }
 
-    /// `v1` or `apps/v1`.
+    /// Returns the `apiVersion`, such as `v1` or `apps/v1`.
     pub fn api_version(&self) -> String {
         if self.group.is_empty() {
             self.version.clone()
@@ -57,7 +57,7 @@ impl fmt::Display for GroupVersionKind {
     }
 }
 
-/// A single value.
+/// A scalar type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scalar {
     String,
@@ -65,33 +65,33 @@ pub enum Scalar {
     Int64,
     Bool,
     Double,
-    /// base64 in JSON
+    /// Bytes, which are base64 in JSON.
     Bytes,
-    /// a decimal with a suffix; a JSON string, a number is accepted
+    /// A decimal number with a suffix. It is a string in JSON, but a number is accepted too.
     Quantity,
     IntOrString,
-    /// RFC 3339, whole seconds
+    /// An RFC 3339 time in whole seconds.
     Time,
-    /// RFC 3339, microseconds
+    /// An RFC 3339 time in microseconds.
     MicroTime,
-    /// `1h2m3s`
+    /// A Go duration, such as `1h2m3s`.
     Duration,
 }
 
-/// A value without a schema below it.
+/// The type of a free-form value, which has no schema for its content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AnyKind {
-    /// `runtime.RawExtension`: an object of any kind
+    /// A `runtime.RawExtension`: an object of any kind.
     RawExtension,
-    /// a managed-fields set
+    /// A set of managed fields.
     FieldsV1,
-    /// any JSON value
+    /// Any JSON value.
     Json,
-    /// a JSON schema, or a list of them
+    /// A JSON schema, or a list of them.
     SchemaOrArray,
-    /// a JSON schema, or a boolean
+    /// A JSON schema, or a boolean.
     SchemaOrBool,
-    /// a JSON schema, or a list of strings
+    /// A JSON schema, or a list of strings.
     SchemaOrStrings,
 }
 
@@ -108,7 +108,7 @@ pub enum ListKind {
 pub enum Type {
     Scalar(Scalar),
     Any(AnyKind),
-    /// `wrapped`: on the wire a message with the list in field 1 (`ExtraValue`, `Verbs`)
+    /// A list. If `wrapped` is set, its wire form is a message with the list in field 1 (`ExtraValue`, `Verbs`).
     List {
         item: Box<Type>,
         kind: ListKind,
@@ -119,12 +119,12 @@ pub enum Type {
         value: Box<Type>,
         atomic: bool,
     },
-    /// a type of the same table
+    /// An object type of the same table.
     Object {
         id: TypeId,
         atomic: bool,
     },
-    /// a type of the built-in table, seen from a custom resource's table
+    /// An object type of the built-in table, referenced from a custom resource's table.
     Builtin {
         id: TypeId,
         atomic: bool,
@@ -134,12 +134,12 @@ pub enum Type {
 /// When a scalar appears in JSON, by the rules of upstream's Go encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Presence {
-    /// left out when zero
+    /// The field is omitted when it is zero.
     NonZero,
-    /// absent and zero differ
+    /// The field is a pointer in Go, so absent and zero differ.
     Optional,
-    /// written also when zero; an object with it is a plain struct in Go and never absent there,
-    /// a list or map is printed as null when it is absent
+    /// The field is written even when it is zero. Such an object is a plain struct in Go and is never absent. Such a
+    /// list or map is written as `null` when it is absent.
     Always,
 }
 
@@ -159,7 +159,7 @@ pub struct Field {
     pub presence: Presence,
     pub strategy: Strategy,
     pub merge_key: Option<Name>,
-    /// of a key field of a map list: what an item without it counts as
+    /// The default of a key field in a list of type `map`. An item without the field has this key.
     pub default: Option<Value>,
 }
 
@@ -172,27 +172,27 @@ pub struct Wire {
 
 #[derive(Clone, Debug)]
 pub enum WireTarget {
-    /// index into `TypeDef::fields`
+    /// An index into `TypeDef::fields`.
     Field(usize),
-    /// a nested message whose fields appear directly in the parent's JSON object
+    /// A nested message whose fields appear directly in the parent's JSON object.
     Inline(TypeId),
 }
 
 /// An object type.
 #[derive(Clone, Debug, Default)]
 pub struct TypeDef {
-    /// `core.v1.Container`; for custom resources the kind or the field path
+    /// The name, such as `core.v1.Container`. For custom resources, it is the kind or the field's name.
     pub name: Name,
     pub kinds: Vec<GroupVersionKind>,
     pub fields: Vec<Field>,
     pub wire: Vec<Wire>,
-    /// server-side apply treats the object as one value
+    /// Whether server-side apply treats the object as one value.
     pub atomic: bool,
-    /// unknown fields are kept (`x-kubernetes-preserve-unknown-fields`)
+    /// Whether unknown fields are kept (`x-kubernetes-preserve-unknown-fields`).
     pub preserve_unknown: bool,
-    /// an object with `apiVersion`, `kind` and `metadata` of its own (kinds, embedded resources)
+    /// Whether the object has its own `apiVersion`, `kind` and `metadata`, as kinds and embedded resources do.
     pub resource: bool,
-    /// discriminated unions, as in the `x-kubernetes-unions` extension
+    /// The discriminated unions, as in the `x-kubernetes-unions` extension.
     pub unions: Vec<Value>,
 }
 
@@ -203,13 +203,13 @@ impl TypeDef {
     }
 }
 
-/// Type definitions and the kinds they stand for.
+/// A set of type definitions, indexed by kind and by name.
 #[derive(Debug, Default)]
 pub struct Table {
     pub(crate) types: Vec<TypeDef>,
     pub(crate) kinds: BTreeMap<GroupVersionKind, TypeId>,
     pub(crate) names: BTreeMap<Name, TypeId>,
-    /// one object type each, so that a handle can borrow it
+    /// A `Type::Object` for each definition, so that a `Schema` can borrow it.
     pub(crate) objects: Vec<Type>,
 }
 
@@ -219,7 +219,7 @@ impl Table {
         Some(self.schema(*id))
     }
 
-    /// By definition name: `core.v1.Container`.
+    /// Looks up a schema by its definition name, such as `core.v1.Container`.
     pub fn schema_named(&self, name: &str) -> Option<Schema<'_>> {
         Some(self.schema(*self.names.get(name)?))
     }
@@ -254,14 +254,14 @@ impl Table {
     }
 }
 
-/// A type in its table: what code walks.
+/// A handle on a type in its table, with which code walks a schema.
 #[derive(Clone, Copy)]
 pub struct Schema<'t> {
     pub(crate) table: &'t Table,
     pub(crate) ty: &'t Type,
 }
 
-/// What a [`Schema`] is, with the schemas below it.
+/// The structure of a [`Schema`], with the schemas of its children.
 #[derive(Clone, Copy)]
 pub enum Shape<'t> {
     Scalar(Scalar),
@@ -283,7 +283,7 @@ pub enum Shape<'t> {
 pub struct ObjectRef<'t> {
     pub table: &'t Table,
     pub def: &'t TypeDef,
-    /// by the type or by the field that holds it
+    /// Whether the type, or the field that holds the object, is marked as atomic.
     pub atomic: bool,
 }
 

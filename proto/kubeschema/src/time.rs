@@ -1,8 +1,8 @@
-//! RFC 3339 text and Unix time, for the two time types of the Kubernetes API.
+//! Converts between RFC 3339 and Unix time, for the two time types of the Kubernetes API.
 
 const DAY: i64 = 86_400;
 
-/// Seconds and nanoseconds since 1970 from RFC 3339 text with any offset; `None` when it is not a time.
+/// Parses an RFC 3339 time with any offset into seconds and nanoseconds since 1970. Returns `None` if it is invalid.
 pub fn parse_rfc3339(text: &str) -> Option<(i64, u32)> {
     let bytes = text.as_bytes();
     if bytes.len() < 20 || !text.is_ascii() {
@@ -61,7 +61,7 @@ pub fn parse_rfc3339(text: &str) -> Option<(i64, u32)> {
     Some((days * DAY + hour * 3600 + minute * 60 + second - offset, nanos))
 }
 
-/// `2006-01-02T15:04:05Z`, as `metav1.Time` is written. Years outside 0–9999 give `None`.
+/// Formats a time like `metav1.Time`: `2006-01-02T15:04:05Z`. Returns `None` for years outside 0–9999.
 pub fn format_seconds(seconds: i64) -> Option<String> {
     let (days, rest) = (seconds.div_euclid(DAY), seconds.rem_euclid(DAY));
     let (year, month, day) = civil_from_days(days);
@@ -74,7 +74,7 @@ pub fn format_seconds(seconds: i64) -> Option<String> {
     ))
 }
 
-/// `2006-01-02T15:04:05.000000Z`, as `metav1.MicroTime` is written.
+/// Formats a time like `metav1.MicroTime`: `2006-01-02T15:04:05.000000Z`.
 pub fn format_micros(seconds: i64, nanos: u32) -> Option<String> {
     let mut text = format_seconds(seconds)?;
     text.pop();
@@ -94,7 +94,8 @@ fn days_in(year: i64, month: i64) -> i64 {
     }
 }
 
-/// Days since 1970-01-01 in the proleptic Gregorian calendar; eras of 400 years starting in March.
+/// Returns the days since 1970-01-01 in the proleptic Gregorian calendar. It counts in eras of 400 years, with years
+/// that start in March.
 fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
     let era = year.div_euclid(400);

@@ -1,4 +1,4 @@
-//! The numeric value: arithmetic, order, rounding.
+//! The value of a quantity, with its arithmetic, ordering and rounding.
 
 use crate::ParseQuantityError;
 use serde_json::Value;
@@ -10,16 +10,16 @@ pub(crate) const NANO: i128 = 1_000_000_000;
 /// The notation of a quantity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Format {
-    /// `n u m`, none, `k M G T P E`.
+    /// Decimal suffixes: `n u m`, none, `k M G T P E`.
     #[default]
     DecimalSi,
-    /// `Ki Mi Gi Ti Pi Ei`.
+    /// Binary suffixes: `Ki Mi Gi Ti Pi Ei`.
     BinarySi,
-    /// `e3`, `E6`.
+    /// A decimal exponent, such as `e3` or `E6`.
     DecimalExponent,
 }
 
-/// An amount, exact in billionths.
+/// A Kubernetes quantity. It is exact to one billionth.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Quantity {
     pub(crate) nanos: i128,
@@ -41,10 +41,10 @@ impl Quantity {
         }
     }
 
-    /// From a string or number of an object; blanks around a string don't count.
+    /// Parses a JSON string or number. Whitespace around a string is ignored.
     ///
     /// # Errors
-    /// The text isn't a quantity.
+    /// When the value isn't a quantity.
     pub fn from_value(value: &Value) -> Result<Self, ParseQuantityError> {
         match value {
             Value::String(text) => text.trim().parse(),
@@ -53,12 +53,12 @@ impl Quantity {
         }
     }
 
-    /// In whole units, rounded away from zero. Saturates.
+    /// Returns the value in whole units, rounded away from zero. Saturates.
     pub fn value(&self) -> i64 {
         saturate(div_away(self.nanos, NANO))
     }
 
-    /// In thousandths, rounded away from zero. Saturates.
+    /// Returns the value in thousandths, rounded away from zero. Saturates.
     pub fn milli_value(&self) -> i64 {
         saturate(div_away(self.nanos, NANO / 1000))
     }
@@ -75,8 +75,8 @@ impl Quantity {
         self.nanos % NANO == 0
     }
 
-    /// A result of an operation on this quantity and `other`. It has the notation of this one, unless this one is
-    /// zero and so has none.
+    /// Builds the result of an operation on `self` and `other`. It has the notation of `self`, or that of `other` if
+    /// `self` is zero.
     fn joined_with(self, other: Self, nanos: i128) -> Self {
         let format = if self.is_zero() { other.format } else { self.format };
         Self { nanos, format }

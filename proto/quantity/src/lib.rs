@@ -13,12 +13,12 @@ mod print;
 pub use amount::{Format, Quantity};
 pub use parse::ParseQuantityError;
 
-/// The text of an object's field in whole units, as [`Quantity::value`] gives them; 0 when it's no quantity.
+/// Parses a quantity into whole units, like [`Quantity::value`]. Returns 0 for invalid text.
 pub fn whole(text: &str) -> i64 {
     text.trim().parse().map_or(0, |amount: Quantity| amount.value())
 }
 
-/// The text of an object's field in thousandths, as [`Quantity::milli_value`] gives them; 0 when it's no quantity.
+/// Parses a quantity into thousandths, like [`Quantity::milli_value`]. Returns 0 for invalid text.
 pub fn milli(text: &str) -> i64 {
     text.trim()
         .parse()

@@ -87,7 +87,7 @@ fn scale(suffix: &str) -> Result<(Scale, Format), ParseQuantityError> {
     }
 }
 
-/// Whether it has the form that suffixes have: letters, a sign, digits; each may lack.
+/// Whether the text has the form of a suffix: letters, a sign and digits, each of which is optional.
 fn is_suffix(text: &str) -> bool {
     let number = text.trim_start_matches(|c| "eEinumkKMGTP".contains(c));
     let number = number.strip_prefix(['-', '+']).unwrap_or(number);
@@ -98,10 +98,10 @@ fn value(digit: u8) -> i128 {
     i128::from(digit - b'0')
 }
 
-/// `whole.fraction * 10^power` in billionths, rounded up. Saturates.
+/// Computes `whole.fraction * 10^power` in billionths, rounded up. Saturates.
 fn decimal(whole: &str, fraction: &str, power: i32) -> i128 {
     let length = i64::try_from(whole.len()).unwrap_or(i64::MAX);
-    // So many digits stand before the point once the number is in billionths.
+    // This is the number of digits before the decimal point once the value is in billionths.
     let point = length.saturating_add(i64::from(power) + 9);
     let (mut nanos, mut finer) = (0i128, false);
     let mut at = 0;
@@ -120,14 +120,15 @@ fn decimal(whole: &str, fraction: &str, power: i32) -> i128 {
     nanos.saturating_add(i128::from(finer))
 }
 
-/// `whole.fraction * 1024^power` in billionths, rounded up, and no more whole units than an `i64` holds, as upstream.
+/// Computes `whole.fraction * 1024^power` in billionths, rounded up. As upstream, it is capped at `i64::MAX` whole
+/// units.
 fn binary(whole: &str, fraction: &str, power: u32) -> i128 {
     const CAP: i128 = i64::MAX as i128 * NANO;
     let unit = NANO << (10 * power);
     let units = whole.bytes().fold(0i128, |units, digit| {
         units.saturating_mul(10).saturating_add(value(digit))
     });
-    // From the last digit on, each step rounded up: that is the same as rounding the exact sum up once.
+    // The fraction is summed from its last digit, rounding up at each step. That equals rounding the exact sum up once.
     let part = fraction.bytes().rev().fold(0i128, |part, digit| {
         let sum = value(digit) * unit + part;
         sum / 10 + i128::from(sum % 10 != 0)

@@ -1,4 +1,4 @@
-//! The canonical form: the largest suffix of the notation that leaves no fraction.
+//! Prints a quantity in canonical form, with the largest suffix of its notation that leaves no fraction.
 
 use crate::amount::{Format, NANO, Quantity};
 use std::fmt;
@@ -28,7 +28,8 @@ impl fmt::Display for Quantity {
         match SUFFIXES.get(thousands) {
             Some(suffix) if self.format != Format::DecimalExponent => write!(f, "{value}{suffix}"),
             _ if thousands == 3 => write!(f, "{value}"),
-            // Beyond `E` too: 1.36 itself drops the suffix there, later releases print the exponent.
+            // Values beyond the suffix `E` also get an exponent. Kubernetes 1.36 drops the suffix there, but later
+            // releases print the exponent.
             _ => write!(f, "{value}e{}", 3 * thousands as i32 - 9),
         }
     }

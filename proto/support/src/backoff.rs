@@ -22,14 +22,14 @@ impl Backoff {
         }
     }
 
-    /// The delay before the next attempt; later calls give longer ones.
+    /// Returns the delay before the next attempt, and doubles it for the next call.
     pub fn delay(&mut self) -> Duration {
         let delay = self.next;
         self.next = (delay * 2).min(self.max);
         self.random.jitter(delay, 0.2)
     }
 
-    /// Back to the initial delay, after a success.
+    /// Resets the delay to its initial value. Call this after a success.
     pub fn reset(&mut self) {
         self.next = self.initial;
     }

@@ -15,7 +15,7 @@ pub struct Env {
 }
 
 impl Env {
-    /// Real sockets, a generator seeded by the operating system, the system clock.
+    /// Returns the real environment: OS sockets, an OS-seeded random generator and the system clock.
     pub fn production() -> Self {
         Self {
             net: Arc::new(TokioNetwork),

@@ -1,4 +1,4 @@
-//! gRPC over the network seam: client channels and server connections, with or without TLS.
+//! gRPC client channels and server connections over the injected network, with or without TLS.
 
 use crate::net::first_byte;
 use crate::tls::{ClientTls, PeerIdentity, ServerTls};
@@ -18,13 +18,13 @@ use tower::Service;
 
 /// How long a connection may take, TLS handshake included, before it counts as failed.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A peer that doesn't answer a ping for this long is gone. Otherwise, a lost segment or a host that died without a FIN
-/// would block an HTTP/2 connection forever.
+/// A peer that doesn't respond to a ping within the timeout is disconnected. Otherwise, a lost segment or a host that
+/// died without a FIN would block an HTTP/2 connection forever.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a collector of traces may take for a batch of spans.
+/// The timeout for sending a batch of spans to a trace collector.
 const COLLECTOR_TIMEOUT: Duration = Duration::from_secs(10);
-/// Number of connections that wait for their handshake or for the server. Further ones wait in the kernel's backlog.
+/// The number of established connections that may wait for the server to take them.
 const HANDSHAKE_BACKLOG: usize = 64;
 
 /// A lazy channel to `address` (`host:port`); it connects at the first request and again after a failure.
@@ -42,8 +42,8 @@ pub fn upload_channel(env: &Env, address: &str, tls: Option<ClientTls>) -> Chann
     wide_endpoint(address).connect_with_connector_lazy(connector(env, address, tls))
 }
 
-/// Like [`grpc_channel`], for a collector of traces. It sends no pings, because grpc-go closes connections on which
-/// pings are frequent.
+/// Like [`grpc_channel`], for a trace collector. It sends no pings, because grpc-go closes connections on which pings
+/// are frequent.
 pub(crate) fn collector_channel(env: &Env, address: &str, tls: Option<ClientTls>) -> Channel {
     endpoint(address)
         .timeout(COLLECTOR_TIMEOUT)
@@ -92,7 +92,7 @@ fn connector(
     })
 }
 
-/// The client of a server connection.
+/// The peer of an accepted connection.
 #[derive(Debug, Clone)]
 pub struct ConnectInfo {
     pub remote: SocketAddr,
@@ -156,7 +156,7 @@ impl AsyncWrite for Incoming {
 pub enum Security {
     Plain,
     Tls(ServerTls),
-    /// Determined by the first byte of each connection.
+    /// Both are accepted. The first byte of each connection decides.
     Either(ServerTls),
 }
 
@@ -195,7 +195,7 @@ pub fn incoming(
     )
 }
 
-/// As [`incoming`]. Calls `rejected` for each failed handshake.
+/// Like [`incoming`], but calls `rejected` for each failed handshake.
 pub fn incoming_with(
     listener: Box<dyn Listener>,
     security: impl Into<Security>,
@@ -213,7 +213,7 @@ pub fn incoming_with(
             let (stream, remote) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    // For example when there are no file descriptors left. The next call may succeed.
+                    // The error may be temporary, for example when no file descriptors are left.
                     tracing::warn!(%error, "accept failed");
                     tokio::time::sleep(Duration::from_millis(50)).await;
                     continue;
@@ -234,7 +234,7 @@ pub fn incoming_with(
                             remote,
                             identity: identity.map(Arc::new),
                         };
-                        // The server is gone when this fails; so is the connection.
+                        // If the server has stopped, the send fails and the connection is dropped.
                         let _ = sender.send(Ok(Incoming { io, info })).await;
                     }
                     Err(error) => rejected(remote, &error),

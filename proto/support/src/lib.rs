@@ -1,4 +1,4 @@
-//! The toolkit of all components: simulation seams, TLS identities, gRPC, telemetry, back-off.
+//! Code that all components share: the injectable environment, TLS, gRPC, telemetry and backoff.
 //!
 //! Invariants:
 //! - Components open sockets, read the wall clock and use randomness only through [`Env`]. In production, it is

@@ -1,4 +1,4 @@
-//! The network seam: TCP as a trait, so that a simulation can stand in for it.
+//! TCP behind a trait, so that a simulation can replace the network.
 
 mod cut;
 mod first_byte;
@@ -27,7 +27,7 @@ pub trait Network: Send + Sync + 'static {
     /// Listens on `address`, `host:port`; port 0 picks a free one.
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>>;
 
-    /// The address of this machine that connections to `address`, `host:port`, come from; opens none.
+    /// Returns the local IP from which connections to `address` (`host:port`) would be made, without opening one.
     async fn source_ip(&self, address: &str) -> io::Result<IpAddr> {
         let _ = address;
         Err(io::ErrorKind::Unsupported.into())
@@ -41,8 +41,8 @@ pub trait Listener: Send + Sync + 'static {
     fn local_addr(&self) -> io::Result<SocketAddr>;
 }
 
-/// Real sockets. An address that begins with `unix:` is a socket in the file system. Its peer counts as a process of
-/// this machine, with the loopback address and port 0.
+/// Real sockets. An address that begins with `unix:` is a Unix domain socket. Its peer counts as a process of this
+/// machine, with the loopback address and port 0.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct TokioNetwork;
 

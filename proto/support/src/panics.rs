@@ -1,9 +1,11 @@
 //! Keeps a panic within one unit of work: a request, a plan, a pod worker or a background loop.
 //!
 //! Invariants:
-//! - Inside [`contain`], [`contained`], [`spawn`] and [`supervise`], a panic unwinds to that call. It is logged and counted.
-//! - Once [`install_hook`] has run, any other panic ends the process. The store has no such boundary on purpose: a member
-//!   that has broken an invariant must not write or vote again. Nor can a task die while its process looks healthy.
+//! - Inside [`contain`], [`contained`], [`spawn`] and [`supervise`], a panic unwinds to that call. It is logged and
+//!   counted.
+//! - Once [`install_hook`] has run, any other panic ends the process. The store has no such boundary on purpose: a
+//!   member that has broken an invariant must not write or vote again. This also keeps a process from looking healthy
+//!   after one of its tasks has died.
 //! - Values that a panic's message quotes are not logged, because they may be secrets.
 
 use std::cell::Cell;
@@ -16,7 +18,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// Keeps a loop that panics at once from using a whole CPU and flooding the log.
+/// The delay before a loop restarts. It keeps a loop that panics at once from using a whole CPU and flooding the log.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 static COUNTS: Mutex<BTreeMap<&'static str, u64>> = Mutex::new(BTreeMap::new());
@@ -34,7 +36,7 @@ pub struct Panicked {
     pub unit: &'static str,
 }
 
-/// Runs `work`.
+/// Runs `work` and catches its panic.
 ///
 /// # Errors
 /// When it panics. The caller must discard or rebuild any state that `work` may have changed in part.
@@ -126,7 +128,7 @@ pub fn install_hook() {
     }));
 }
 
-/// The start of a panic's message, before any value that it quotes.
+/// Truncates a panic's message before any value that it quotes.
 fn without_values(message: &str) -> &str {
     let end = [": ", ";", "\"", "\n", " of `", " slicing `"]
         .iter()

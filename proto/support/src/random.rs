@@ -29,7 +29,7 @@ impl Random {
         self.with(RngCore::next_u64)
     }
 
-    /// Uniform in `range` (end exclusive). An empty range gives its start.
+    /// Returns a uniformly distributed number in `range`, or its start if it is empty.
     pub fn below(&self, range: Range<u64>) -> u64 {
         if range.is_empty() {
             return range.start;
@@ -37,7 +37,7 @@ impl Random {
         self.with(|rng| rng.random_range(range))
     }
 
-    /// `base` plus up to `fraction` of it.
+    /// Returns `base` plus a random part of up to `fraction` of it.
     pub fn jitter(&self, base: Duration, fraction: f64) -> Duration {
         base + base.mul_f64(self.with(|rng| rng.random_range(0.0..1.0)) * fraction)
     }
@@ -73,7 +73,7 @@ impl Random {
     }
 
     fn with<T>(&self, draw: impl FnOnce(&mut ChaCha20Rng) -> T) -> T {
-        // A panic while drawing leaves a usable generator behind.
+        // A poisoned lock is ignored, because the generator stays usable after a panic.
         draw(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

@@ -3,7 +3,7 @@
 //! A component calls [`Sabotage::is`] at the place where the bug would be. Without the feature `simulation` that is the
 //! constant `false`, so a release contains neither the bugs nor their names.
 
-/// At most one injected bug.
+/// The bug that is injected into a component, if any.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Sabotage {
     #[cfg(feature = "simulation")]
@@ -44,7 +44,7 @@ impl Sabotage {
 
 macro_rules! bugs {
     ($($bug:ident = $name:literal,)*) => {
-        /// A bug that can be injected. The simulation that has to find it describes it.
+        /// A bug that can be injected. Each is described in the simulation that has to find it.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Bug {
             $($bug,)*

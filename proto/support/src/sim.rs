@@ -1,4 +1,4 @@
-//! The simulated seams: turmoil TCP, simulated wall-clock time, and a trace that proves determinism.
+//! The simulated environment: turmoil TCP, a simulated wall clock, and a trace that proves determinism.
 //!
 //! Rules that make one seed always give the same trace:
 //! - tokio must be built with `tokio_unstable`. Otherwise, `select!` and the order of wake-ups use the operating
@@ -22,8 +22,8 @@ pub use trace::{Trace, TraceSummary};
 use crate::{Env, Random, Sabotage};
 use std::sync::Arc;
 
-/// The environment of one simulated process. `seed` decides all its randomness: derive it from the
-/// world's seed, the host and the number of its restarts.
+/// The environment of one simulated process. `seed` determines all its randomness. Derive it from the simulation's
+/// seed, the host and its restart count.
 pub fn sim_env(seed: u64, trace: &Trace) -> Env {
     Env {
         net: Arc::new(SimNetwork::new(trace.clone())),

@@ -4,7 +4,7 @@ use std::io;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-/// Cancelled when this process gets SIGTERM or SIGINT. To be called inside a runtime.
+/// Returns a token that is cancelled when the process gets SIGTERM or SIGINT. Must be called inside a tokio runtime.
 ///
 /// # Errors
 /// When the signals can't be caught.

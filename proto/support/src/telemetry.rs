@@ -1,4 +1,4 @@
-//! Logs: one line an event, filtered by `TRIREME_LOG` (default [`INFO`]).
+//! Logging: one line for each event, filtered by `TRIREME_LOG` (default [`INFO`]).
 
 mod etcd_format;
 mod outputs;
@@ -13,12 +13,12 @@ use tracing_subscriber::fmt::time::FormatTime;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-/// Silences what openraft logs dozens of times a second about a member that can't be reached. The store reports this
-/// once itself. Append it to a filter.
+/// Filter directives that silence openraft's many messages about an unreachable member. The store logs that once
+/// itself. Append them to a filter.
 pub const SILENCED: &str = "openraft::replication=error,openraft::core::heartbeat=error,\
                             openraft::engine::handler::replication_handler=error";
 
-/// The filter for level `info`. At that level, openraft logs dozens of lines for an election.
+/// The filter for level `info`. It limits openraft to warnings, because it logs dozens of lines for each election.
 pub const INFO: &str = "info,openraft=warn";
 
 /// Crates that log whole bodies, which may hold Secrets. No filter enables them. Their errors reach our own code.
@@ -39,15 +39,15 @@ pub enum Format {
 pub enum Output {
     Stderr,
     Stdout,
-    /// Appended to.
+    /// A file to which lines are appended.
     File(PathBuf),
 }
 
-/// What is logged, how and where.
+/// The logging configuration.
 #[derive(Debug, Clone)]
 pub struct Logging {
     pub format: Format,
-    /// In the syntax of `TRIREME_LOG`, which takes precedence.
+    /// A filter in the syntax of `TRIREME_LOG`. That variable takes precedence.
     pub filter: String,
     pub outputs: Vec<Output>,
 }
@@ -72,7 +72,7 @@ pub fn init(format: Format) {
     init_with(&logging).expect("standard error needs no opening");
 }
 
-/// As [`init`], with every choice.
+/// Like [`init`], with a custom filter and outputs.
 ///
 /// # Errors
 /// When a file can't be opened.

@@ -2,8 +2,8 @@
 //!
 //! - Keys are ECDSA P-256. Private keys never reach a log, because the `Debug` output of the types that hold them omits
 //!   them.
-//! - An end that is configured with files checks them before every handshake and follows their changes. An invalid file
-//!   changes nothing and is logged.
+//! - A client or server that is configured with files checks them before every handshake and reloads them after a
+//!   change. An invalid file changes nothing and is logged.
 
 mod authorities;
 mod authority;

@@ -1,8 +1,8 @@
-//! Traces by OpenTelemetry: the steps of a request, across components, as spans.
+//! OpenTelemetry tracing of requests across components.
 //!
 //! - Until [`TraceExport::start`] is called, a [`Span`] is empty and costs one atomic load.
-//! - A span belongs to the trace that the request names in its `traceparent` header (W3C Trace Context), and requests that
-//!   are made inside a span carry that header themselves.
+//! - A span belongs to the trace that the request names in its `traceparent` header (W3C Trace Context), and requests
+//!   that are made inside a span carry that header themselves.
 
 mod export;
 
@@ -29,7 +29,7 @@ static TRACER: OnceLock<SdkTracer> = OnceLock::new();
 pub struct Span(Option<Context>);
 
 impl Span {
-    /// The span of an incoming request with these `headers`.
+    /// Starts the server span of an incoming request with these `headers`.
     pub fn for_request(headers: &HeaderMap, name: &str) -> Self {
         let Some(tracer) = TRACER.get() else {
             return Self(None);
@@ -38,7 +38,8 @@ impl Span {
         Self::start(tracer, name.to_owned(), SpanKind::Server, &caller)
     }
 
-    /// The span of a request to another component. It is empty outside of spans, so that background work isn't traced.
+    /// Starts the client span of a call to another component. It is empty outside other spans, so that background work
+    /// isn't traced.
     pub fn for_call(name: &'static str) -> Self {
         match TRACER.get() {
             Some(tracer) if Context::map_current(|current| current.has_active_span()) => {
@@ -83,7 +84,7 @@ impl Span {
         }
     }
 
-    /// Marks the step as failed.
+    /// Marks the span as failed.
     pub fn fail(&self, why: String) {
         if let Some(context) = &self.0 {
             context.span().set_status(Status::error(why));
@@ -110,7 +111,7 @@ impl Drop for Span {
 }
 
 pin_project! {
-    /// Work inside a [`Span`].
+    /// A future that runs inside a [`Span`].
     #[project = InsideProjection]
     pub enum Inside<F> {
         Traced { #[pin] work: opentelemetry::context::WithContext<F> },

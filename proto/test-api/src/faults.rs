@@ -1,32 +1,33 @@
-//! The faults that one process suffers.
+//! The faults that are injected into one process's connection to the API.
 
 use std::time::Duration;
 use support::Random;
 
-/// Each fault happens once in this many cases. Zero means never.
+/// The fault rates of a process. A rate of `n` means once in `n` cases on average, and 0 means never.
 #[derive(Clone, Copy, Debug)]
 pub struct Faults {
     /// The longest delay of a request, and of its response.
     pub latency: Duration,
-    /// Lost requests.
+    /// The rate of lost requests.
     pub lost_requests: u64,
-    /// Lost responses, after which the client can't know whether the request had an effect.
+    /// The rate of lost responses, after which the client can't know whether the request had an effect.
     pub lost_answers: u64,
-    /// Slow watches: each delivery is delayed, and some events are delayed for longer.
+    /// The rate of slow watches, which deliver their events late and in parts.
     pub slow: u64,
     /// The longest delay of an event on a slow watch.
     pub stall: Duration,
-    /// Deliveries in place of which the watch ends. The client lists again and misses what happened in between.
+    /// The rate at which a watch ends with 410 instead of delivering events. The client lists again and misses
+    /// intermediate states.
     pub gone: u64,
-    /// The process crashes before or after a write, at the latest after this number of writes.
+    /// The rate of writes just before or after which the process crashes.
     pub crashes: u64,
-    /// Writes at which the process is cut off from the server, for up to [`Faults::CUT`].
+    /// The rate of writes at which the process is partitioned from the server, for up to [`Faults::CUT`].
     pub cuts: u64,
     /// How long admission holds up every write, as a slow webhook does.
     pub admission: Duration,
-    /// The server doesn't understand fences, like kube-apiserver.
+    /// The server doesn't support fencing, like kube-apiserver.
     pub ignores_fences: bool,
-    /// The server has lost its store: it answers 503, but keeps its watches open.
+    /// The server has lost its store: it responds with 503, but keeps its watches open.
     pub without_store: bool,
 }
 
@@ -48,7 +49,7 @@ impl Faults {
         without_store: false,
     };
 
-    /// A long run without crashes in which some watches lag by minutes.
+    /// Returns faults for a long run without crashes, in which some watches lag by minutes.
     pub fn lagging(random: &Random) -> Self {
         Self {
             slow: 2,

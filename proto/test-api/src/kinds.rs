@@ -1,4 +1,4 @@
-//! The resources of the server.
+//! The resources that the fake API server serves.
 
 use serde_json::{Value, json};
 
@@ -109,7 +109,7 @@ const KINDS: [Kind; 36] = [
 ];
 
 impl Kind {
-    /// By the plural name, which is unique here.
+    /// Looks up a resource by its plural name, which is unique here.
     pub fn named(plural: &str) -> Option<&'static Self> {
         KINDS.iter().find(|kind| kind.plural == plural)
     }
@@ -128,7 +128,7 @@ impl Kind {
     }
 }
 
-/// Aggregated discovery of `/api` (the core group) or `/apis` (all others), of these resources only.
+/// Builds the aggregated discovery document of `/api` (if `core`) or `/apis`, with only the resources in `shown`.
 pub(crate) fn discovery(core: bool, shown: &[&str]) -> Value {
     let mut items: Vec<Value> = Vec::new();
     for kind in KINDS.iter().filter(|kind| kind.group.is_empty() == core) {

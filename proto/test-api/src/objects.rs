@@ -23,7 +23,7 @@ pub struct Place {
 
 pub type Objects = BTreeMap<Place, Arc<Value>>;
 
-/// A change, as judges see it.
+/// A write, as invariant checks see it.
 pub struct Write<'a> {
     pub revision: u64,
     /// The process that wrote, or `users`.
@@ -37,7 +37,7 @@ pub struct Write<'a> {
 
 type InvariantCheck = Box<dyn FnMut(&Write<'_>) -> Result<(), String> + Send>;
 
-/// Cheap to clone.
+/// The state of the fake API server. Cheap to clone.
 #[derive(Clone)]
 pub struct Api(Arc<Shared>);
 
@@ -56,7 +56,7 @@ struct State {
     log: Vec<Event>,
     checks: Vec<InvariantCheck>,
     broken: Option<String>,
-    /// Whether objects need an existing namespace. Not before there is one.
+    /// Whether objects need an existing namespace. This is enforced once the first Namespace has been created.
     has_namespaces: bool,
 }
 
@@ -129,7 +129,7 @@ impl Api {
         }))
     }
 
-    /// Without a simulated world: the time is that of `env`, and events are stored too.
+    /// Creates an API that uses the clock of `env` instead of a simulated one, and that also stores Events.
     pub fn with_events(env: &Env) -> Self {
         Self(Arc::new(Shared {
             state: Mutex::default(),
@@ -140,17 +140,17 @@ impl Api {
         }))
     }
 
-    /// Calls `judge` for every write from now on. The first broken promise ends the test.
+    /// Registers an invariant check that runs for every later write. The first violation fails the test.
     pub fn judge(&self, judge: impl FnMut(&Write<'_>) -> Result<(), String> + Send + 'static) {
         self.state().checks.push(Box::new(judge));
     }
 
-    /// The first broken promise, and the last writes before it.
+    /// Returns the first violation of an invariant, with the last writes before it.
     pub fn broken(&self) -> Option<String> {
         self.state().broken.clone()
     }
 
-    /// All objects of a resource, by their places.
+    /// Returns all objects of a resource, sorted by namespace and name.
     pub fn list(&self, plural: &str) -> Vec<Arc<Value>> {
         let state = self.state();
         let mine = state.objects.iter().filter(|(place, _)| place.plural == plural);

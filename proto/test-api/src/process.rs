@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tower::BoxError;
 
-/// Cheap to clone.
+/// A simulated process with its own faults. Cheap to clone.
 #[derive(Clone)]
 pub struct Process(Arc<Inner>);
 
@@ -87,7 +87,7 @@ impl Process {
         self.state(|state| state.faults = faults);
     }
 
-    /// Waits for a random time, but not longer than there are faults.
+    /// Waits for a random time up to `longest`. A long wait ends early when the faults are healed.
     pub(crate) async fn wait(&self, longest: Duration) {
         let longest = u64::try_from(longest.as_millis()).unwrap_or(u64::MAX);
         let length = Duration::from_millis(self.0.random.below(0..longest + 1));
@@ -110,7 +110,7 @@ impl Process {
         chance(&self.0.random, one_in)
     }
 
-    /// Waits while the process is cut off.
+    /// Waits until the current partition ends. Returns whether there was one.
     pub(crate) async fn reach(&self) -> bool {
         let until = self.state(|state| state.cut_until);
         let cut = until > Instant::now();
@@ -191,8 +191,8 @@ impl Process {
     }
 }
 
-/// Runs a component as a process that is restarted after each crash, with the faults that `draw` returns, until
-/// `healed`. After that, there are no faults. `start` starts the component. Never returns.
+/// Runs a component and restarts it after each crash. Each run gets the faults that `draw` returns, until `healed` is
+/// cancelled. Never returns.
 pub async fn keep_alive<F>(
     world: World,
     name: &'static str,

@@ -28,7 +28,7 @@ pub(crate) struct Call {
     pub kind: Option<&'static Kind>,
     pub watch: bool,
     pub resource_version: u64,
-    /// Pairs of a field's path and its value.
+    /// The field selector, as pairs of a path and a value.
     pub fields: Vec<(String, String)>,
     pub strategic: bool,
     pub body: Value,
@@ -37,7 +37,8 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    /// Whether it changes something relevant. Leases and events are written all the time.
+    /// Whether the request is a write that may trigger a fault. Leases and Events don't count, because they are written
+    /// all the time.
     pub fn writes(&self) -> bool {
         let quiet = self
             .kind
@@ -105,7 +106,7 @@ pub(crate) async fn read(request: Request<Body>) -> Result<Call, BoxError> {
 
 fn place(call: &mut Call, path: &str) {
     let mut parts: Vec<&str> = path.trim_matches('/').split('/').collect();
-    // api/v1 or apis/<group>/<version>
+    // The path starts with `api/v1` or `apis/GROUP/VERSION`.
     let root = if parts.first() == Some(&"api") { 2 } else { 3 };
     parts.drain(..root.min(parts.len()));
     if let ["namespaces", namespace, resource, ..] = parts.as_slice()
@@ -184,7 +185,7 @@ fn single(api: &Api, by: &str, call: &Call, kind: &'static Kind) -> Result<(Stat
         name: call.name.clone(),
     };
     if call.subresource == "proxy" {
-        // The request is for a node, which always succeeds.
+        // A request that is proxied to a node always succeeds.
         return api.find(&place).map(|_| (StatusCode::OK, success()));
     }
     let subresource = match call.subresource.as_str() {

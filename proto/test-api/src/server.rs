@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 use tower::BoxError;
 
-/// A server of the objects. There may be several. Dropping it closes its connections and its port.
+/// A socket server for an [`Api`]. Several may share one. Dropping it closes its connections and its port.
 pub struct Server {
     pub address: String,
     process: Process,
@@ -22,7 +22,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Listens on a loopback port without TLS. All clients suffer `faults`.
+    /// Listens on a loopback port without TLS. `faults` apply to all clients.
     ///
     /// # Panics
     /// When no port is left.
@@ -54,7 +54,7 @@ async fn accept(listener: Box<dyn Listener>, process: Process) {
     }
 }
 
-/// A lost response ends its stream.
+/// Handles one request. An injected loss of the response resets its stream.
 async fn handle(
     process: Process,
     request: Request<Incoming>,

@@ -1,4 +1,4 @@
-//! Watches, which report every event once and in order, but late.
+//! Watches, which report every event once and in order, but with delays.
 
 use crate::Api;
 use crate::process::Process;

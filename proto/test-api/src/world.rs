@@ -1,4 +1,4 @@
-//! The time and randomness of one seed.
+//! The simulated clock and the randomness of a seeded test.
 
 use crate::{Api, Kind};
 use jiff::Timestamp;
@@ -24,11 +24,11 @@ pub struct World {
 }
 
 impl World {
-    /// Runs `story` on paused time, in a runtime whose decisions all depend on the seed. Discovery shows the
-    /// resources named `discovered`. If there is a `bug`, every component has it.
+    /// Runs the test `story` with paused time, in a runtime that is deterministic for the seed. Discovery lists the
+    /// resources in `discovered`. `bug` is injected into every component.
     ///
     /// # Panics
-    /// When the test panics, or a judge found a broken promise.
+    /// When the test panics, or an invariant is violated.
     pub fn run<F: Future>(
         seed: u64,
         discovered: &'static [&'static str],
@@ -75,10 +75,10 @@ impl World {
         chance(&self.random, one_in)
     }
 
-    /// Waits until `done` reports nothing missing, and a while longer, because this must not change.
+    /// Waits until `done` succeeds and keeps succeeding for a while.
     ///
     /// # Panics
-    /// When that takes longer than five simulated minutes, or a judge found that a promise was broken.
+    /// When that takes longer than five simulated minutes, or an invariant is violated.
     pub async fn settles(&self, mut done: impl FnMut(&Api) -> Result<(), String>) {
         const QUIET: Duration = Duration::from_millis(1500);
         let (started, mut since) = (Instant::now(), None);

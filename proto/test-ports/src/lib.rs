@@ -11,11 +11,11 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixListener};
 use std::sync::{Mutex, PoisonError};
 
-/// Above what well-known services use, below node ports (30000) and outgoing connections.
+/// The ports to allocate: above those of well-known services, and below node ports (30000) and ephemeral ports.
 const PORTS: Range<u16> = 12_000..30_000;
 
-/// The claims of this process. A claim is an abstract socket, whose name exists only in memory. So it ends with the
-/// process in any case, and belongs to a network namespace, as ports do.
+/// The port claims of this process. A claim is an abstract Unix socket, so it always ends with the process and belongs
+/// to a network namespace, as ports do.
 static CLAIMS: Mutex<Vec<UnixListener>> = Mutex::new(Vec::new());
 
 /// A TCP port that nothing listens on, and that no other caller on this machine was given or will be given
@@ -29,7 +29,7 @@ pub fn free_port() -> u16 {
     ports_from(start).find(|port| claim(*port)).expect("a free port")
 }
 
-/// [`free_port`] on loopback, as `host:port`.
+/// Returns a loopback `host:port` with a port from [`free_port`].
 ///
 /// # Panics
 /// When no port is left.
@@ -37,7 +37,8 @@ pub fn free_address() -> String {
     format!("{}:{}", Ipv4Addr::LOCALHOST, free_port())
 }
 
-/// Claims the port for this process. A port in use isn't checked again by this process.
+/// Claims a port for this process and returns whether it is free. The claim is kept either way, so the port isn't tried
+/// again.
 fn claim(port: u16) -> bool {
     let name = SocketAddr::from_abstract_name(format!("trireme-test-port-{port}"))
         .expect("the name is short enough for a socket");
@@ -48,7 +49,7 @@ fn claim(port: u16) -> bool {
     TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).is_ok()
 }
 
-/// Every port once, beginning with the one at `start`.
+/// Iterates over all ports once, beginning at the index `start`.
 fn ports_from(start: usize) -> impl Iterator<Item = u16> {
     PORTS.cycle().skip(start).take(PORTS.len())
 }

@@ -1,4 +1,4 @@
-//! Reads a tree into typed structures. Null is the zero value of a string, list or map, as in Go.
+//! Deserializes a YAML tree into typed structures. Null is the zero value of a string, list or map, as in Go.
 
 use crate::{Content, Error, Node, Object, Scalar};
 use serde::de::value::StrDeserializer;
@@ -6,12 +6,12 @@ use serde::de::{DeserializeOwned, DeserializeSeed, Deserializer, MapAccess, SeqA
 use std::cell::RefCell;
 use std::marker::PhantomData;
 
-/// Which scalars a string field takes.
+/// Which scalars a string field accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Strings {
-    /// All, as they are written.
+    /// Any scalar, as it is written.
     Coerced,
-    /// Those of [`Scalar::as_str`].
+    /// Only scalars for which [`Scalar::as_str`] returns a string.
     Exact,
 }
 
@@ -35,7 +35,7 @@ struct Cursor<'a> {
     node: &'a Node,
     path: &'a str,
     strings: Strings,
-    /// The keys in the whole document that their structs don't have.
+    /// Collects the unknown fields of the whole document.
     unknown: &'a RefCell<Vec<Error>>,
 }
 
@@ -86,7 +86,7 @@ impl<'de> Deserializer<'de> for Cursor<'_> {
         };
         match (scalar.as_bool(), scalar.as_str()) {
             _ if scalar.is_null() => visitor.visit_unit(),
-            // In an object, a field without a fixed type takes a number or a string, such as a port that is called `on`.
+            // In a Kubernetes object, an untyped field is an int-or-string, so a port named `on` must stay a string.
             (Some(_), Some(text)) if self.strings == Strings::Exact => visitor.visit_str(text),
             (Some(value), _) => visitor.visit_bool(value),
             (None, Some(text)) if scalar.as_number().is_none() => visitor.visit_str(text),
@@ -155,7 +155,7 @@ impl<'de> Deserializer<'de> for Cursor<'_> {
         })
     }
 
-    /// Go's enums are strings, so variants have no content.
+    /// Only unit variants are supported, because Go's enums are strings.
     fn deserialize_enum<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Result<V::Value, Error> {
         visitor.visit_enum(StrDeserializer::new(self.string()?))
     }
@@ -193,7 +193,7 @@ impl<'de> SeqAccess<'de> for Items<'_> {
 
 struct Entries<'a> {
     map: Cursor<'a>,
-    /// An entry stays here until its value is read.
+    /// The remaining entries. The current one stays here until its value is read.
     rest: std::slice::Iter<'a, (&'a str, &'a Node)>,
 }
 

@@ -1,4 +1,4 @@
-//! The ways to read a text, which differ in what they tolerate.
+//! The functions that read a YAML text. They differ in how strict they are.
 
 use crate::deserializer::{Strings, deserialize};
 use crate::{Error, Node, decode, syntax};
@@ -7,9 +7,10 @@ use serde::de::DeserializeOwned;
 /// The first document of a text.
 pub struct Document {
     pub root: Node,
-    /// Each prints like `line 3: key "a" already set in map`. A key that overrides a merged one isn't repeated.
+    /// The duplicate keys, each printed like `line 3: key "a" already set in map`. Overriding a merged key doesn't
+    /// count.
     pub repeated_keys: Vec<Error>,
-    /// The line where the text goes on after the document. Empty documents don't count.
+    /// The line at which further content follows the first document. Empty documents don't count.
     pub unread_line: Option<usize>,
 }
 
@@ -17,7 +18,7 @@ pub struct Document {
 #[derive(Debug)]
 pub struct Object<T> {
     pub value: T,
-    /// What has no effect and deserves a warning: unknown fields, repeated keys, further documents.
+    /// The ignored parts, which deserve a warning: unknown fields, duplicate keys and further documents.
     pub ignored: Vec<Error>,
 }
 
@@ -49,13 +50,15 @@ pub fn object_from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<Object<T>,
 }
 
 impl Document {
+    /// Parses the first document of a text.
+    ///
     /// # Errors
     /// When the text isn't YAML or exceeds a limit.
     pub fn parse(bytes: &[u8]) -> Result<Self, Error> {
         syntax::parse(decode(bytes)?.trim_start_matches('\u{feff}'))
     }
 
-    /// The parts of the text that have no effect.
+    /// Returns the parts of the text that are ignored: duplicate keys and further documents.
     pub fn ignored(&self) -> Vec<Error> {
         let unread = self
             .unread_line
@@ -63,10 +66,10 @@ impl Document {
         self.repeated_keys.iter().cloned().chain(unread).collect()
     }
 
-    /// The root.
+    /// Returns the root node if no part of the text is ignored.
     ///
     /// # Errors
-    /// When a part of the text has no effect.
+    /// When a key is repeated or a second document has content.
     pub fn into_strict(self) -> Result<Node, Error> {
         self.ignored().into_iter().next().map_or(Ok(self.root), Err)
     }

@@ -1,4 +1,4 @@
-//! The encodings of a text file.
+//! Decodes a text file from UTF-8 or UTF-16.
 
 use crate::Error;
 use std::borrow::Cow;

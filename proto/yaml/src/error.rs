@@ -1,9 +1,10 @@
-//! Errors with their place in the document.
+//! Errors with their line and path in the document.
 
 use serde::de::{Expected, Unexpected};
 use std::fmt::{self, Display};
 
-/// Prints like `line 5: rules[0].users: expected a list, found a string`. The caller adds the name of the file.
+/// A YAML error, which prints like `line 5: rules[0].users: expected a list, found a string`. The caller adds the name
+/// of the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
     line: Option<usize>,
@@ -24,7 +25,7 @@ impl Error {
         Self::new(format_args!("expected {expected}, found {found}"))
     }
 
-    /// Sets the place, unless a more exact one is known.
+    /// Sets the line and the path, unless the error already has a more exact location.
     pub(crate) fn at(mut self, line: usize, path: &str) -> Self {
         if self.line.is_none() {
             self.line = Some(line);
@@ -48,7 +49,7 @@ impl Display for Error {
 
 impl std::error::Error for Error {}
 
-/// serde's own messages would quote the value.
+/// The default messages of serde are replaced, because they would quote the value.
 impl serde::de::Error for Error {
     fn custom<T: Display>(reason: T) -> Self {
         Self::new(reason)

@@ -1,4 +1,4 @@
-//! Builds the tree of a document from the parser's events, within limits for what it expands to.
+//! Builds the tree of a document from the parser's events, with limits on depth and alias expansion.
 
 use crate::{Content, Document, Error, Map, Node, Scalar};
 use granit_parser::{Event, ScanError, Span};
@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The deepest nesting, with aliases expanded. JSON has the same limit.
 const MAX_DEPTH: usize = 128;
-/// How many values all aliases and merges of a document may repeat.
+/// The maximum number of values that all aliases and merges of a document may copy.
 const MAX_COPIED_VALUES: usize = 100_000;
-/// How many bytes of keys and scalars they may repeat. This is the size of the largest request body.
+/// The maximum number of bytes that aliases and merges may copy. This is the size of the largest request body.
 const MAX_COPIED_BYTES: usize = 3 << 20;
-/// More repeated keys than these aren't listed.
+/// The maximum number of duplicate keys that are reported.
 const MAX_REPEATED_KEYS: usize = 100;
 
 pub(crate) enum Failure {
@@ -42,7 +42,7 @@ pub(crate) fn load(text: &str) -> Result<Document, Failure> {
     })
 }
 
-/// The line of an event, unless an empty document has such an event too.
+/// Returns the line of an event if it has content, that is, if an empty document wouldn't produce it.
 fn line_of_content(event: Result<(Event<'_>, Span), ScanError>) -> Option<usize> {
     match event {
         Ok((Event::Scalar(text, ..), _)) if matches!(&*text, "" | "~") => None,
@@ -67,19 +67,19 @@ struct Size {
     depth: usize,
 }
 
-/// A list or map that isn't complete.
+/// A list or a map whose end hasn't been parsed yet.
 struct Open {
     anchor: usize,
     line: usize,
     size: Size,
-    /// In a map, keys and values alternate.
+    /// The child nodes so far. In a map, keys and values alternate.
     children: Vec<Node>,
     /// The keys so far, if it is a map.
     keys: Option<BTreeSet<String>>,
 }
 
 impl Loader {
-    /// Returns the root, once it is complete.
+    /// Processes one parser event. Returns the root once it is complete.
     fn event(&mut self, event: Event<'_>, line: usize) -> Result<Option<Node>, Error> {
         let (node, size, anchor) = match event {
             Event::Scalar(text, style, anchor, tag) => {
@@ -141,7 +141,7 @@ impl Loader {
         };
         if let Some(keys) = &mut parent.keys {
             if parent.children.len().is_multiple_of(2) {
-                // A key counts with its bytes only.
+                // A key adds to the size in bytes, but not to the number of values.
                 size.values = 0;
             } else if let Some(key) = parent.children.last().and_then(Node::as_scalar)
                 && !key.is_merge()
@@ -181,7 +181,7 @@ impl Loader {
                 let error = Error::new("map merge requires map or sequence of maps as the value");
                 return Err(error.at(source.line, ""));
             };
-            // Nested merges copy entries without any alias.
+            // Merged entries count towards the limit, because nested merges copy them even without an alias.
             self.count_copy(Size {
                 values: merged.len(),
                 ..Size::default()

@@ -5,10 +5,10 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-/// A value in a document, for readers whose keys and types come from a table of flags. Others read into a struct.
+/// A value in a document. Use it when keys and types come from a table of flags; otherwise deserialize into a struct.
 #[derive(Clone)]
 pub struct Node {
-    /// Where the value starts, counted from 1.
+    /// The line on which the value starts, counted from 1.
     pub line: usize,
     pub content: Content,
 }
@@ -20,7 +20,7 @@ pub enum Content {
     Map(Map),
 }
 
-/// The entries of a map, with merged and repeated ones. A later entry replaces an earlier one.
+/// The entries of a map, including merged and duplicate ones. A later entry overrides an earlier one.
 #[derive(Clone)]
 pub struct Map(pub(crate) Rc<[(Scalar, Node)]>);
 
@@ -39,7 +39,7 @@ impl Node {
     /// The keys of a map as they are written, each with its last value. Null is an empty map.
     ///
     /// # Errors
-    /// When this isn't a map. The error calls it `path`.
+    /// When this isn't a map. The error reports `path` as its location.
     pub fn entries(&self, path: &str) -> Result<Vec<(&str, &Self)>, Error> {
         match &self.content {
             Content::Map(Map(all)) => {
@@ -64,7 +64,7 @@ impl Node {
         Error::mismatch(expected, found).at(self.line, path)
     }
 
-    /// The tree that upstream's `YAMLToJSON` gives.
+    /// Converts the node to JSON, like upstream's `YAMLToJSON`.
     ///
     /// # Errors
     /// When a key is null or a number isn't finite.

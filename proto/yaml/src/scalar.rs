@@ -43,7 +43,7 @@ impl Scalar {
         }
     }
 
-    /// A number without a fraction is an integer, however it is written.
+    /// Returns the value if it is a number. A whole number is an integer, however it is written.
     pub fn as_number(&self) -> Option<Number> {
         (self.kind == Kind::Number).then(|| number(&self.text))?
     }
@@ -65,7 +65,7 @@ impl Scalar {
         is_string.then_some(text)
     }
 
-    /// The argument for a flag that takes a string. What can't [stand for a string](Self::as_str) is printed in its
+    /// Formats the scalar as the value of a string flag. A scalar that [isn't a string](Self::as_str) is printed in
     /// canonical form: `True` is `true`, `0x10` is `16`, `1.50` is `1.5`.
     pub fn to_argument(&self) -> String {
         let text = self.text();
@@ -73,7 +73,7 @@ impl Scalar {
             _ if self.as_str().is_some() => None,
             Kind::Null => Some(String::new()),
             Kind::Bool(value) => Some(value.to_string()),
-            // An identifier may have more digits than a number can hold.
+            // A string of digits is kept as it is, because an identifier may have more digits than a number can hold.
             _ if is_digits(text, 10) => None,
             _ => integer(text)
                 .or_else(|| Number::from_f64(text.parse().ok()?))
@@ -183,7 +183,7 @@ impl Kind {
     }
 }
 
-/// `12`, `1_000`, `-1.5e3`, `.5`, and all forms of [`integer`].
+/// Parses a number, such as `12`, `1_000`, `-1.5e3`, `.5` or any form of [`integer`].
 fn number(text: &str) -> Option<Number> {
     if !text.starts_with(|c: char| c.is_ascii_digit() || matches!(c, '+' | '-' | '.'))
         || text.starts_with("._")
@@ -193,12 +193,12 @@ fn number(text: &str) -> Option<Number> {
     let plain = text.replace('_', "");
     integer(&plain).or_else(|| {
         let float: f64 = plain.parse().ok()?;
-        // Go prints whole floats without a fraction, so they are integers in the JSON that it reads next.
+        // Upstream converts YAML to JSON first, and Go prints whole floats without a fraction, so they become integers.
         integer(&float.to_string()).or_else(|| Number::from_f64(float))
     })
 }
 
-/// `12`, `-0x1f`, `0o17`, `017`, `0b11`, within 64 bits.
+/// Parses an integer of up to 64 bits, such as `12`, `-0x1f`, `0o17`, `017` or `0b11`.
 fn integer(text: &str) -> Option<Number> {
     let digits = unsigned(text);
     let (digits, radix) = match digits.as_bytes() {

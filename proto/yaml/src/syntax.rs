@@ -10,9 +10,9 @@ use std::borrow::Cow;
 
 /// After this many corrections, the next one is reported as a syntax error.
 const MAX_CORRECTIONS: usize = 256;
-/// The same holds once this many bytes were parsed in vain.
+/// Corrections also stop once this many bytes have been parsed again.
 const MAX_REPARSED_BYTES: usize = 1 << 20;
-/// Added to a line in quotes or brackets, where indentation has no meaning.
+/// The indentation that is added to a line inside quotes or brackets, where it has no meaning.
 const INDENTATION: &str = "                ";
 
 pub(crate) fn parse(text: &str) -> Result<Document, Error> {
@@ -38,20 +38,20 @@ fn corrected(text: &str, error: &ScanError) -> Option<String> {
     let (before, after) = text.split_at_checked(error.marker().byte_offset()?)?;
     let earlier_lines = before.trim_end_matches([' ', '\t']);
     match error.kind() {
-        // `"a"# comment`
+        // A comment lacks the space before it: `"a"# comment`.
         ErrorKind::CommentNotSeparated => Some(format!("{before} #{}", after.strip_prefix('#')?)),
-        // `[cat, -]`
+        // A lone dash is an item in brackets: `[cat, -]`.
         ErrorKind::PlainScalarStartsWithDashFlowIndicator => {
             Some(format!("{before}'-'{}", after.strip_prefix('-')?))
         }
-        // A string in quotes goes on in a line with too little indentation, or with tabs.
+        // A quoted string continues on a line with too little indentation, or with tabs.
         ErrorKind::InvalidQuotedScalarIndent | ErrorKind::TabInIndentation => {
             Some(format!("{before}{INDENTATION}{after}"))
         }
         ErrorKind::TabInBlockIndentation if ends_in_brackets(earlier_lines) => {
             Some(format!("{earlier_lines}{INDENTATION}{after}"))
         }
-        // `*a: 1`. Upstream ends the name of an alias at a colon.
+        // An alias is a key: `*a: 1`. Upstream ends the name of an alias at the colon.
         ErrorKind::UnknownAnchor | ErrorKind::SimpleKeyExpected => {
             let is_in_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
             let (name, value) = after.strip_prefix('*')?.split_once(':')?;

@@ -6,10 +6,10 @@ use serde::Serialize;
 /// A width that no line reaches. Certificates in a kubeconfig stay on one line, where scripts look for them.
 const LINE_WIDTH: usize = 1 << 30;
 
-/// One document. Strings that look like another type, such as `no` and `1_000`, are quoted.
+/// Serializes a value as one YAML document. Strings that look like another type, such as `no` and `1_000`, are quoted.
 ///
 /// # Errors
-/// When the value refuses to be serialized.
+/// When serializing the value fails.
 pub fn to_string(value: &impl Serialize) -> Result<String, Error> {
     let write = |blocks: bool| {
         let options =

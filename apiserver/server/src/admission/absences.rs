@@ -1,5 +1,5 @@
-//! A cache without LimitRanges or quotas for a namespace may only be behind, so the store has to confirm that there are
-//! none. Follows the live lookups of upstream's LimitRanger and ResourceQuota plugins.
+//! Confirms with the store that a namespace has no LimitRanges or ResourceQuotas, because an empty cache may just be
+//! behind. Follows the live lookups of upstream's LimitRanger and ResourceQuota plugins.
 
 use crate::cache::WatchCache;
 use crate::state::{State, read_error, store_error};
@@ -9,17 +9,18 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a confirmation is used; upstream's time. It saves most writes a read of the store.
+/// How long a confirmation is cached, as upstream. The cache saves most writes a read of the store.
 const VALID_FOR: Duration = Duration::from_secs(30);
-/// Two resources in 10,000 namespaces. With more, all confirmations are forgotten.
+/// The cache size: enough for two resources in 10,000 namespaces. A full cache is cleared.
 const MAX_CONFIRMATIONS: usize = 20_000;
 
-/// When the store had no keys below a prefix.
+/// Records, for each key prefix, when the store last confirmed that it has no keys.
 #[derive(Default)]
 pub(crate) struct AbsenceCache(Mutex<BTreeMap<String, Instant>>);
 
 impl AbsenceCache {
-    /// Whether the namespace has objects although `cache` had none. If so, the cache has them on return.
+    /// Returns whether the store has objects in the namespace although `cache` had none. If so, waits for the cache to
+    /// catch up.
     ///
     /// # Errors
     /// When the store doesn't respond or the cache stays behind.

@@ -1,4 +1,4 @@
-//! Answers questions of expressions: permissions of users, and parameter objects.
+//! Provides the `authorizer` and `params` variables to the CEL expressions of admission.
 
 use super::conversions::Conversions;
 use crate::authz::{
@@ -14,10 +14,10 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The variable `authorizer`: asks for the user of the request, or for a service account.
+/// The CEL variable `authorizer`. It checks permissions of the request's user or of a service account.
 ///
-/// An expression can't wait for an authorization webhook. Its question is noted, [`DeferredAuthorizer::complete`] asks the webhook, and
-/// the expressions are evaluated again.
+/// An expression can't wait for an authorization webhook. So the check is recorded, [`DeferredAuthorizer::complete`]
+/// calls the webhook, and the expressions are evaluated again.
 pub(super) struct DeferredAuthorizer<'a> {
     state: &'a State,
     user: &'a UserInfo,
@@ -35,7 +35,7 @@ impl<'a> DeferredAuthorizer<'a> {
         }
     }
 
-    /// Asks webhooks what the last evaluation would have needed; false if it needed nothing.
+    /// Calls the webhooks that the last evaluation needed. Returns false if it needed none.
     pub(super) async fn complete(&self) -> bool {
         let pending = std::mem::take(&mut *self.pending.lock().unwrap_or_else(PoisonError::into_inner));
         for (user, access) in &pending {
@@ -51,13 +51,13 @@ impl<'a> DeferredAuthorizer<'a> {
         !pending.is_empty()
     }
 
-    /// Whether the user of the request is allowed to do this. Also false while the decision of a webhook is pending.
+    /// Whether the request's user has this access. Returns false while a webhook's decision is pending.
     pub(super) fn allows(&self, access: AccessRequest) -> bool {
         self.try_authorize(self.user, access)
             .is_some_and(|result| result.allowed)
     }
 
-    /// `None`, and the question is noted, if a webhook has to be asked.
+    /// Authorizes the access. If that needs a webhook call, records the call as pending and returns `None`.
     fn try_authorize(&self, user: &UserInfo, access: AccessRequest) -> Option<AccessDecision> {
         if let Ok(result) = self.decide(user, &access) {
             return Some(result);
@@ -111,7 +111,7 @@ impl Authorizer for DeferredAuthorizer<'_> {
                 ..Decision::default()
             };
         }
-        // Without its selector the question is the wider one.
+        // An invalid selector is dropped, which can only make the requested access broader.
         let fields = field_selector::parse(&check.field_selector).unwrap_or_default();
         let field_equals = fields
             .requirements
@@ -145,14 +145,14 @@ impl Authorizer for DeferredAuthorizer<'_> {
     }
 }
 
-/// Parameters of policies, from the watch caches.
+/// Looks up the parameter objects of policies in the watch caches.
 pub(super) struct Parameters<'a> {
     pub state: &'a State,
     pub conversions: &'a Conversions,
 }
 
 impl Parameters<'_> {
-    /// Fills the caches of the kinds that policies name, where that hasn't happened yet.
+    /// Starts the caches for the parameter kinds and waits until they are filled.
     pub(super) async fn prepare(&self, kinds: Vec<&GroupVersionKind>) {
         for kind in kinds {
             let resource = self.state.registry().by_kind(kind).cloned();
@@ -165,7 +165,7 @@ impl Parameters<'_> {
         }
     }
 
-    /// A cached object in the version that the policy names.
+    /// Converts a cached object to the API version that the policy names.
     fn in_version(&self, resource: &Resource, object: Arc<Value>) -> Result<Arc<Value>, String> {
         if !resource.needs_conversion() {
             return Ok(object);
@@ -204,7 +204,7 @@ impl Params for Parameters<'_> {
             (true, given) => given,
         };
         let cache = self.state.cache_of(resource);
-        // A cache that isn't filled says nothing about which parameters exist.
+        // An unfilled cache can't tell which parameters exist.
         if cache.revision() == 0 {
             return Err(format!(
                 "paramKind kind `{}` not yet synced to use for admission",

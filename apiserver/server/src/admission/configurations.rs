@@ -1,4 +1,4 @@
-//! The webhooks and policies in effect, compiled when their objects change.
+//! The admission webhooks and policies in effect. They are recompiled when their objects change.
 
 use crate::cache::{Entry, Filter, WatchCache};
 use crate::state::State;
@@ -29,13 +29,13 @@ pub(crate) struct Configurations {
 }
 
 impl Configurations {
-    /// Waits for the caches behind them.
+    /// Waits until the caches of all webhook configurations and policies are filled.
     pub(super) async fn prepare(&self, state: &State) -> Result<(), ApiError> {
         let mut caches = Vec::with_capacity(RESOURCES.len());
         for resource in RESOURCES {
             caches.push(state.filled(GROUP, "v1", resource).await?);
         }
-        // Two at once have found the same caches.
+        // A concurrent call may have set the same caches already.
         let _ = self.caches.set(caches);
         Ok(())
     }
@@ -45,12 +45,12 @@ impl Configurations {
         indexes.into_iter().any(cached)
     }
 
-    /// Whether anything could change a write.
+    /// Whether any mutating webhook or policy exists.
     pub(super) fn may_mutate(&self) -> bool {
         self.any([0, 2])
     }
 
-    /// Whether anything could refuse a write.
+    /// Whether any validating webhook or policy exists.
     pub(super) fn may_validate(&self) -> bool {
         self.any([1, 4])
     }
@@ -101,7 +101,7 @@ fn webhooks(configurations: &[Arc<Value>]) -> Vec<Webhook> {
         .collect()
 }
 
-/// Remembers what was made of the objects of one or two caches.
+/// Memoizes a value that is computed from the objects of one or two caches.
 struct Memo<T>(RwLock<Memoized<T>>);
 
 struct Memoized<T> {
@@ -119,7 +119,8 @@ impl<T> Default for Memo<T> {
 }
 
 impl<T> Memo<T> {
-    /// `make` gets the objects of both caches in the order of their names.
+    /// Returns the memoized value, or recomputes it with `make` if an object has changed. `make` gets the objects of
+    /// both caches, sorted by name.
     fn current(
         &self,
         caches: [Option<&WatchCache>; 2],

@@ -1,8 +1,8 @@
-//! The objects of a request in other versions, for rules and parameters that name one.
+//! Converts the objects of an admission request to the API version that a rule or a parameter names.
 //!
-//! The definition of a custom resource may have a webhook that converts its objects, and expressions can't wait for it.
-//! What they need is noted, [`Conversions::complete`] asks the webhook, and the expressions are evaluated again. Nothing is
-//! converted twice for one request.
+//! A CRD may have a conversion webhook, and CEL expressions can't wait for it. So the needed conversions are recorded,
+//! [`Conversions::complete`] calls the webhook, and the expressions are evaluated again. No object is converted twice
+//! for one request.
 
 use crate::state::State;
 use apiserver_core::{ApiError, GroupVersionKind, Resource, conversion};
@@ -28,10 +28,10 @@ struct Pending {
 }
 
 impl Conversions {
-    /// An object of `resource` as `kind`.
+    /// Returns `object` converted to `kind`. If that needs a webhook call, records the call as pending.
     ///
     /// # Errors
-    /// The webhook has failed, or has to be asked first.
+    /// When the webhook has failed or hasn't been called yet.
     pub(super) fn find(
         &self,
         resource: &Resource,
@@ -63,7 +63,7 @@ impl Conversions {
         found.map(|cached| cached.converted.clone())
     }
 
-    /// Asks webhooks for what was missing; false if nothing was.
+    /// Calls the webhooks for all pending conversions. Returns false if none was pending.
     pub(super) async fn complete(&self, state: &State) -> bool {
         let pending = std::mem::take(&mut *self.pending.lock().unwrap_or_else(PoisonError::into_inner));
         let any = !pending.is_empty();
@@ -91,10 +91,10 @@ impl Conversions {
         any
     }
 
-    /// As [`Conversions::find`], for those who can wait.
+    /// Like [`Conversions::find`], but waits for the webhook.
     ///
     /// # Errors
-    /// The webhook has failed.
+    /// When the webhook fails.
     pub(super) async fn convert(
         &self,
         state: &State,

@@ -1,4 +1,4 @@
-//! Policies and webhooks: what users put between the plugins.
+//! Runs the admission policies and webhooks that users have configured.
 
 use super::cel_inputs::{DeferredAuthorizer, Parameters};
 use super::subject::Subject;
@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// Whose turn it is in the second round.
+/// Tracks which policies and webhooks are reinvoked in the second round of mutation.
 #[derive(Default)]
 pub(super) struct ReinvocationOrder {
     policies: Reinvocation,
@@ -46,7 +46,7 @@ fn evaluation_context<'a>(
     }
 }
 
-/// Lets policies and webhooks change `object`, which is absent for a deletion; true when one did.
+/// Runs the mutating policies and webhooks. `object` is `None` for a deletion. Returns whether it was changed.
 pub(super) async fn mutate(
     state: &State,
     subject: &Subject<'_>,
@@ -148,7 +148,7 @@ pub(super) async fn mutate(
     Ok(changed)
 }
 
-/// The object after a webhook's patch, which was made for the version that it saw.
+/// Applies a webhook's patch to the object, in the API version that the webhook was sent.
 async fn patched(
     state: &State,
     subject: &Subject<'_>,
@@ -182,7 +182,7 @@ async fn patched(
     Ok(new)
 }
 
-/// Lets policies, then webhooks judge the final object, which is absent for a deletion.
+/// Runs the validating policies, then the validating webhooks. `object` is `None` for a deletion.
 pub(super) async fn validate(
     state: &State,
     subject: &Subject<'_>,
@@ -258,7 +258,7 @@ struct PreparedRequest {
     body: Result<Value, Failure>,
 }
 
-/// The request for a webhook. `None` if it doesn't apply.
+/// Builds the `AdmissionReview` for a webhook. Returns `None` if the webhook doesn't match the request.
 async fn build_request(
     state: &State,
     subject: &Subject<'_>,
@@ -299,7 +299,7 @@ async fn build_request(
     Ok(Some(PreparedRequest { matched, uid, body }))
 }
 
-/// Calls a webhook; `None` when that failed and doesn't matter.
+/// Calls a webhook. Returns `None` if the call failed and the failure policy is `Ignore`.
 async fn call_webhook(
     state: &State,
     subject: &Subject<'_>,

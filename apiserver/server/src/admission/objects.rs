@@ -1,4 +1,4 @@
-//! The objects that plugins look up: first in the watch caches, then in the store.
+//! Looks up objects for admission plugins: first in the watch caches, then in the store.
 
 use super::cel_inputs::DeferredAuthorizer;
 use crate::authz::AccessRequest;
@@ -40,8 +40,8 @@ pub(super) async fn prepare(state: &State) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Each run of the plugins can find that something else is missing. A node's token needs the most: the pod, a claim, its
-/// volume, its driver, and each authorization webhook. Beyond this number the write fails.
+/// The limit for reruns of the plugins, each of which may find another object missing. A node's token request needs the
+/// most: the pod, a PVC, its volume, its driver, and each authorization webhook. Beyond the limit, the write fails.
 const MAX_ROUNDS: usize = 16;
 
 type Key = (String, String, String, String);
@@ -50,7 +50,7 @@ pub(super) struct ObjectLookup<'a> {
     state: &'a State,
     fetched: BTreeMap<Key, Option<Arc<Value>>>,
     missed: Mutex<BTreeSet<Key>>,
-    /// Lists of one namespace that the caches had nothing for. Their keys have no name.
+    /// The namespaced lists that the caches returned empty. The name in these keys is empty.
     empty: Mutex<BTreeSet<Key>>,
     rounds: usize,
     authorizer: DeferredAuthorizer<'a>,
@@ -68,7 +68,8 @@ impl<'a> ObjectLookup<'a> {
         }
     }
 
-    /// Asks the store for objects that weren't found, and webhooks about rights; true when there was something to ask.
+    /// Reads missing objects from the store and calls pending authorization webhooks. Returns whether the plugins must
+    /// run again.
     pub(super) async fn fetch_missing(&mut self) -> Result<bool, ApiError> {
         let missed = std::mem::take(&mut *self.missed.lock().unwrap_or_else(PoisonError::into_inner));
         let mut fetched_any = self.authorizer.complete().await;

@@ -1,4 +1,4 @@
-//! The plugins of `apiserver_core::admission` over what this server's caches hold.
+//! Runs the plugins of `apiserver_core::admission` against this server's caches.
 
 use super::Operation;
 use super::objects::ObjectLookup;
@@ -8,7 +8,7 @@ use apiserver_core::admission::{Context, Request};
 use apiserver_core::{ApiError, Resource, names, tree};
 use serde_json::Value;
 
-/// The mutating plugins.
+/// Runs the mutating plugins.
 pub(super) async fn mutate(
     state: &State,
     resource: &Resource,
@@ -43,7 +43,7 @@ pub(super) async fn mutate(
     }
 }
 
-/// The validating plugins; `new` is absent for a deletion.
+/// Runs the validating plugins. `new` is `None` for a deletion.
 pub(super) async fn validate(
     state: &State,
     resource: &Resource,

@@ -1,4 +1,4 @@
-//! A write in the form in which webhooks and policies get it.
+//! The attributes of a write that admission webhooks and policies see.
 
 use super::Operation;
 use super::conversions::Conversions;
@@ -26,7 +26,7 @@ pub(super) struct Subject<'a> {
 }
 
 impl<'a> Subject<'a> {
-    /// `about`: the object, or the old one when it is deleted.
+    /// Collects the attributes of a write. `about` is the new object, or the old one for a deletion.
     pub(super) async fn new(
         state: &State,
         resource: &'a Resource,
@@ -37,7 +37,7 @@ impl<'a> Subject<'a> {
     ) -> Result<Self, ApiError> {
         let name = tree::name(about).to_owned();
         let is_namespace = resource.gvr.group.is_empty() && resource.gvr.resource == "namespaces";
-        // A namespace is within itself.
+        // For a Namespace object, the request's namespace is the object's own name.
         let namespace = if is_namespace {
             name.clone()
         } else {
@@ -92,7 +92,7 @@ impl<'a> Subject<'a> {
         }
     }
 
-    /// An object of the request in another version.
+    /// Converts an object of the request to another API version.
     pub(super) async fn in_version(
         &self,
         state: &State,
@@ -103,25 +103,25 @@ impl<'a> Subject<'a> {
         converted.await
     }
 
-    /// As [`Subject::in_version`], for expressions: see [`Conversions`].
+    /// Like [`Subject::in_version`], but doesn't wait for a conversion webhook. See [`Conversions`].
     pub(super) fn converted(&self, object: &Value, kind: &GroupVersionKind) -> Result<Value, String> {
         let converted = self.conversions.find(self.resource, object, kind);
         converted.map_err(|error| error.message)
     }
 
-    /// Fills in what a change has left out.
+    /// Applies the defaults again after a mutation.
     pub(super) fn default(&self, object: &mut Value) {
         if self.kind == self.resource.gvk() {
             self.resource.strategy.default(object);
         }
     }
 
-    /// Of the object.
+    /// Returns the schema of the admitted object.
     pub(super) fn schema(&self) -> Option<kubeschema::Schema<'_>> {
         self.resource.schema_of(&self.kind)
     }
 
-    /// The other served versions of the same objects.
+    /// Returns the other served versions of the resource, for `matchPolicy: Equivalent`.
     pub(super) fn equivalents(&self, state: &State) -> Vec<Arc<Resource>> {
         let registry = state.registry();
         let same = registry.iter().filter(|other| {
@@ -131,7 +131,7 @@ impl<'a> Subject<'a> {
     }
 }
 
-/// From the cache, or from the store if it has just been created.
+/// Reads a Namespace from the cache, or from the store if the cache doesn't have it yet.
 async fn namespace_object(state: &State, name: &str) -> Result<Option<Arc<Value>>, ApiError> {
     let registry = state.registry();
     let Some(namespaces) = registry.lookup("", "v1", "namespaces") else {

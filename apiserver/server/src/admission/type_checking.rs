@@ -1,6 +1,6 @@
-//! Writes into the status of validating policies whether their expressions fit the kinds that they are about.
+//! Type-checks the expressions of ValidatingAdmissionPolicies and writes the warnings to their status.
 //!
-//! Every replica does it: the same status written twice changes nothing.
+//! Every replica does this. Writing the same status twice changes nothing.
 
 use crate::cache::{Filter, Start};
 use crate::state::State;
@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Runs until cancelled.
+/// Type-checks each new or changed policy until cancelled.
 pub(crate) async fn check_types(state: Arc<State>, cancel: CancellationToken) {
     tokio::select! {
         biased;
@@ -43,7 +43,7 @@ async fn watch_policies(state: &State) {
                 check_policy(state, resource, &entry.shared()).await;
             }
         }
-        // Ends when the cache lost its history: begin again with what it holds then.
+        // The queue closes when the cache loses its history. The outer loop then subscribes again.
         while let Some((_, event)) = subscription.queue.recv().await {
             if let Some(entry) = &event.current {
                 check_policy(state, resource, &entry.shared()).await;
@@ -56,7 +56,7 @@ async fn check_policy(state: &State, resource: &Resource, policy: &Value) {
     if is_current(policy) {
         return;
     }
-    // A later change of the policy brings the next attempt.
+    // A failed write is retried at the next change of the policy.
     if let Err(error) = write(state, resource, policy).await {
         tracing::warn!(%error, policy = tree::name(policy), "type checking of an admission policy");
     }

@@ -1,4 +1,5 @@
-//! Whether an aggregated API server answers, and what it serves (`kube-aggregator/pkg/controllers/status/remote`).
+//! Checks whether an aggregated API server is available, and discovers its resources. Follows
+//! `kube-aggregator/pkg/controllers/status/remote`.
 
 use super::Remote;
 use crate::state::State;
@@ -16,14 +17,14 @@ use std::time::Duration;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why an APIService isn't available, as its condition has it.
+/// The reason and the message for the `Available` condition of an unavailable APIService.
 #[derive(Debug)]
 pub(super) struct Unavailable {
     pub reason: &'static str,
     pub message: String,
 }
 
-/// The resources that it serves.
+/// Fetches the list of resources from an aggregated server.
 pub(super) async fn discover(state: &State, remote: &Remote) -> Result<Vec<Resource>, Unavailable> {
     let (namespace, service) = (&remote.namespace, &remote.service);
     let services = built_in(state, "", "services").map_err(|error| failed(remote, &error))?;
@@ -71,7 +72,8 @@ async fn list_of_resources(remote: &Remote, stream: support::BoxedIo) -> Result<
     }
 }
 
-/// Status, `ETag` and body of a document, read in the name of this server. `etag`: of the one that is known; else empty.
+/// Sends a GET as `system:kube-aggregator` and returns the status, the `ETag` and the body. `etag` is that of the
+/// cached document, or empty.
 pub(super) async fn get(
     remote: &Remote,
     stream: support::BoxedIo,
@@ -98,7 +100,7 @@ fn built_in(state: &State, group: &str, resource: &str) -> Result<Arc<Resource>,
     found.ok_or_else(|| ApiError::internal(format!("{resource} isn't a built-in resource")))
 }
 
-/// Writes the condition of an APIService; one that is right already isn't written.
+/// Sets the `Available` condition of an APIService. Nothing is written if it is unchanged.
 pub(super) async fn write_condition(
     state: &State,
     name: &str,

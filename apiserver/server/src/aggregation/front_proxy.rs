@@ -1,10 +1,10 @@
-//! The client certificates of API servers for aggregated ones. They have a separate authority, which signs nothing else.
+//! The client certificates that API servers present to aggregated servers. A separate CA signs them and nothing else.
 //!
-//! Its certificate and the names of the headers are published in the ConfigMap `extension-apiserver-authentication`, which
-//! aggregated servers follow.
+//! The CA certificate and the header names are published in the ConfigMap `extension-apiserver-authentication`, which
+//! aggregated servers watch.
 //!
-//! API servers of earlier releases keep another CA in a Secret, where many can read its key. That CA is trusted only while such
-//! a server runs. Then the Secret is deleted.
+//! API servers of earlier releases keep another CA in a Secret, where many users can read its key. That CA is trusted
+//! only while such a server runs. Then the Secret is deleted.
 
 use super::FrontProxyCa;
 use crate::startup::earlier_release_runs;
@@ -23,12 +23,12 @@ const NAMESPACE: &str = "kube-system";
 const SECRET: &str = "front-proxy-ca";
 const CONFIG: &str = "extension-apiserver-authentication";
 const TRUSTED: &str = "requestheader-client-ca-file";
-/// The only name that aggregated servers believe.
+/// The only common name that aggregated servers accept from a front proxy.
 const CLIENT: &str = "front-proxy-client";
-/// A server that runs for longer than this can't pass requests on any more; a new one gets a new certificate.
+/// The lifetime of the client certificate. It isn't renewed while the server runs, but each start issues a new one.
 const VALIDITY: Duration = Duration::from_secs(5 * 365 * 24 * 3600);
 
-/// Publishes the cluster's CA, and issues our certificate unless that CA is `in_use` already.
+/// Publishes the front proxy's CA, and issues this server's client certificate if the CA differs from `in_use`.
 pub(super) async fn refresh(state: &State, in_use: &mut Option<FrontProxyCa>) -> Result<(), ApiError> {
     let ca = FrontProxyCa::load(state).await?;
     if in_use.as_ref() != Some(&ca) {
@@ -77,7 +77,7 @@ fn built_in(state: &State, resource: &str) -> Result<Arc<Resource>, ApiError> {
     found.ok_or_else(|| ApiError::internal(format!("{resource} isn't a built-in resource")))
 }
 
-/// Publishes the authority whose client certificates aggregated servers trust.
+/// Publishes the CA and the header names in the ConfigMap that aggregated servers read.
 async fn publish(state: &State, ca_pem: &str) -> Result<(), ApiError> {
     let maps = built_in(state, "configmaps")?;
     let published = fetch(state, &maps, NAMESPACE, CONFIG).await?;

@@ -1,6 +1,6 @@
 //! The front proxy's CA in the store.
 //!
-//! Whoever has its key can be any user towards aggregated servers. So it is stored where no API resource is, and is
+//! Its key allows impersonating any user to aggregated servers. So it is stored outside all API resources, and is
 //! encrypted like a Secret.
 
 use crate::state::{State, store_error};
@@ -22,9 +22,11 @@ pub struct FrontProxyCa {
 }
 
 impl FrontProxyCa {
-    /// Its key in the store.
+    /// The store key of the CA.
     pub const KEY: &str = "/registry/trireme/keys/front-proxy-ca";
 
+    /// Generates a new CA.
+    ///
     /// # Errors
     /// When no key can be generated.
     pub fn generate(now: Timestamp) -> Result<Self, TlsError> {
@@ -35,7 +37,7 @@ impl FrontProxyCa {
         })
     }
 
-    /// Decrypts a value of the store. `None` if it is damaged, or none of `keys` fits.
+    /// Decrypts the CA from a stored value. Returns `None` if the value is corrupt or none of `keys` decrypts it.
     pub fn open(value: Bytes, keys: &[[u8; 32]], random: &Random) -> Option<Self> {
         let stored = KeyValue {
             key: Self::KEY.into(),
@@ -46,12 +48,12 @@ impl FrontProxyCa {
         serde_json::from_slice(&opened.value).ok()
     }
 
-    /// The value for the store, encrypted with the first of `keys`.
+    /// Serializes the CA for the store, encrypted with the first of `keys`.
     pub fn seal(&self, keys: &[[u8; 32]], random: &Random) -> Bytes {
         Codec::new(keys, random.clone()).seal(Self::KEY, &self.to_json())
     }
 
-    /// Reads the CA. The first API server creates it.
+    /// Reads the CA from the store, or creates it if it doesn't exist.
     pub(super) async fn load(state: &State) -> Result<Self, ApiError> {
         loop {
             let (found, _) = state
@@ -60,7 +62,7 @@ impl FrontProxyCa {
                 .await
                 .map_err(|error| store_error(&error))?;
             if let Some(stored) = found {
-                // The parser's error may quote the key.
+                // The parser's error is dropped, because it may quote the private key.
                 return serde_json::from_slice(&stored.value)
                     .map_err(|_| ApiError::internal(format!("{} is damaged", Self::KEY)));
             }

@@ -1,4 +1,5 @@
-//! The OpenAPI v2 documents of aggregated API servers, which become parts of ours. Requests for v3 are passed on instead.
+//! Fetches the OpenAPI v2 documents of aggregated API servers, which are merged into ours. Requests for v3 are proxied
+//! instead.
 
 use super::{GroupVersion, Remote, availability};
 use crate::state::State;
@@ -10,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// After a document was read, as upstream. A server without one is asked in each round.
+/// How long a fetched document is cached, as upstream. A failed fetch is retried at the next availability check.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -18,7 +19,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Documents(Mutex<BTreeMap<GroupVersion, CachedDocument>>);
 
 struct CachedDocument {
-    /// `None`: the last attempt failed.
+    /// When the document was fetched. `None` if the last attempt failed.
     read: Option<Instant>,
     etag: String,
     part: Option<Arc<Value>>,
@@ -30,7 +31,7 @@ impl Documents {
         known.values().filter_map(|known| known.part.clone()).collect()
     }
 
-    /// The tag of the known document, empty without one; `None` if it was read a moment ago.
+    /// Returns the `ETag` to send (empty without a cached document), or `None` if no refresh is due.
     fn due(&self, key: &GroupVersion) -> Option<String> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match known.get(key) {
@@ -41,7 +42,7 @@ impl Documents {
     }
 }
 
-/// Reads the documents of the servers that answer, where that is due. True when something has changed.
+/// Refreshes the documents of the available servers where that is due. Returns whether any document has changed.
 pub(super) async fn update(state: &State, remotes: &BTreeMap<GroupVersion, Remote>) -> bool {
     let documents = &state.aggregation.documents;
     let due = remotes
@@ -61,7 +62,7 @@ pub(super) async fn update(state: &State, remotes: &BTreeMap<GroupVersion, Remot
         let read = (!matches!(result, Fetched::None)).then(Instant::now);
         let (etag, part) = match result {
             Fetched::New(etag, part) => (etag, part.map(Arc::new)),
-            // What was known stays, also of a server that doesn't answer now.
+            // The cached document is kept, even if its server doesn't respond.
             Fetched::Same | Fetched::None => (etag, known.get(key).and_then(|known| known.part.clone())),
         };
         changed |= known.get(key).and_then(|known| known.part.as_ref()) != part.as_ref();
@@ -71,7 +72,7 @@ pub(super) async fn update(state: &State, remotes: &BTreeMap<GroupVersion, Remot
 }
 
 enum Fetched {
-    /// With its tag; `None` for one that says nothing of the group version.
+    /// A new document with its `ETag`. The value is `None` if the document doesn't describe the group version.
     New(String, Option<Value>),
     Same,
     None,

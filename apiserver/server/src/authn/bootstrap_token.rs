@@ -1,4 +1,4 @@
-//! Bootstrap tokens: secrets in kube-system with which nodes join.
+//! Authenticates bootstrap tokens, which are Secrets in `kube-system` that nodes use to join.
 //!
 //! Follows plugin/pkg/auth/authenticator/token/bootstrap (Kubernetes 1.36).
 
@@ -13,7 +13,7 @@ use subtle::ConstantTimeEq as _;
 
 const SECRET_TYPE: &str = "bootstrap.kubernetes.io/token";
 
-/// `[a-z0-9]{6}.[a-z0-9]{16}`.
+/// Whether the token has the form `[a-z0-9]{6}.[a-z0-9]{16}`.
 pub(super) fn is_bootstrap_token(token: &str) -> bool {
     let plain = |text: &str| {
         text.bytes()

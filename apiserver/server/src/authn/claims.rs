@@ -1,4 +1,4 @@
-//! Rules for the claims of a JWT, and the user that they describe.
+//! Validates the claims of a JWT and maps them to a user.
 //!
 //! Follows `apis/apiserver/validation` and `plugin/pkg/authenticator/token/oidc` of `k8s.io/apiserver` 1.36.
 
@@ -11,10 +11,10 @@ use apiserver_core::tree;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// Tolerated difference of clocks, seconds, for tokens that begin to be valid.
+/// The clock skew in seconds that is tolerated for the `nbf` claim.
 const LEEWAY: i64 = 60;
 
-/// An expression with its text, for messages.
+/// A compiled CEL expression, with its source for error messages.
 struct Expression {
     text: String,
     program: Program,
@@ -40,14 +40,14 @@ impl Expression {
     }
 }
 
-/// The source of a user's attribute.
+/// The claim or expression from which an attribute of the user is taken.
 enum Source {
     Claim { name: String, prefix: String },
     Expression(Expression),
 }
 
 impl Source {
-    /// `None` if the mapping is empty.
+    /// Compiles a claim mapping. Returns `None` if the mapping is empty.
     fn read(env: &Env, mapping: &Mapping, field_path: &str) -> anyhow::Result<Option<Self>> {
         Ok(match (mapping.claim.as_str(), mapping.expression.as_str()) {
             ("", "") => None,
@@ -67,7 +67,7 @@ impl Source {
         })
     }
 
-    /// `None` if the claims don't contain it.
+    /// Evaluates the mapping. Returns `None` if the token lacks the claim.
     fn value(&self, claims: &Value) -> Result<Option<Value>, String> {
         match self {
             Self::Claim { name, .. } => Ok(claims.get(name).cloned()),
@@ -95,7 +95,7 @@ impl Source {
 /// An expression that must be true.
 struct Rule {
     expression: Expression,
-    /// The message if it isn't true. May be empty.
+    /// The error message if the expression is false. May be empty.
     message: String,
 }
 
@@ -111,7 +111,7 @@ impl Rule {
     }
 }
 
-/// The rules of one issuer.
+/// The claim validation rules and claim mappings of one issuer.
 pub(crate) struct Claims {
     audiences: Vec<String>,
     required: Vec<(String, String)>,
@@ -124,7 +124,7 @@ pub(crate) struct Claims {
 }
 
 impl Claims {
-    /// Those of the `--oidc-*` flags.
+    /// Builds the rules from the `--oidc-*` flags.
     pub(crate) fn from_flags(config: &OidcConfig) -> Self {
         let by_mail = config.username_claim == "email";
         let prefix = match &config.username_prefix {
@@ -151,7 +151,7 @@ impl Claims {
         }
     }
 
-    /// Those of an `AuthenticationConfiguration`.
+    /// Builds the rules from a `jwt` entry of an `AuthenticationConfiguration`.
     pub(super) fn read(jwt: &Jwt) -> anyhow::Result<Self> {
         let (issuer, mappings) = (&jwt.issuer, &jwt.claim_mappings);
         ensure!(!issuer.audiences.is_empty(), "issuer.audiences: Required value");
@@ -220,7 +220,7 @@ impl Claims {
         Ok(claims)
     }
 
-    /// User names from `claims.email` need a verified address.
+    /// Checks that `claims.email_verified` is used if the user name comes from `claims.email`.
     fn check_mail(&self) -> anyhow::Result<()> {
         let Source::Expression(username) = &self.username else {
             return Ok(());
@@ -237,7 +237,7 @@ impl Claims {
         Ok(())
     }
 
-    /// The user that the claims describe, or why they are refused. `now`: in Unix seconds.
+    /// Validates the claims and returns their user, or the reason for rejecting them. `now` is in Unix seconds.
     pub(crate) fn user(&self, claims: &Value, now: i64) -> Result<UserInfo, String> {
         let expires = tree::int(claims, &["exp"]).ok_or("no exp")?;
         if now >= expires {
@@ -308,7 +308,7 @@ impl Claims {
     }
 }
 
-/// Whether an expression has this name in it, not just as the beginning of a longer one.
+/// Whether the expression contains `name`, other than as the prefix of a longer identifier.
 fn reads(expression: &str, name: &str) -> bool {
     let mut found = expression.match_indices(name);
     found.any(|(at, _)| {
@@ -317,7 +317,7 @@ fn reads(expression: &str, name: &str) -> bool {
     })
 }
 
-/// The texts of a claim that has one or several.
+/// Returns the strings of a claim that is a string or a list of strings.
 fn listed(value: &Value) -> Vec<String> {
     match value {
         Value::String(one) => vec![one.clone()],

@@ -1,4 +1,4 @@
-//! Where users come from that this cluster doesn't know itself: upstream's flags, or an `AuthenticationConfiguration`.
+//! Configures external authenticators from upstream's flags or from an `AuthenticationConfiguration`.
 //!
 //! An unknown field in the file is an error: a misspelt restriction must not be ignored.
 //!
@@ -34,7 +34,7 @@ struct Condition {
     path: String,
 }
 
-/// An issuer of tokens, and the rules for them.
+/// A JWT issuer and the rules for its tokens.
 #[derive(Clone, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct Jwt {
@@ -109,7 +109,7 @@ pub(crate) struct Authenticators {
 pub enum Anonymous {
     #[default]
     Everywhere,
-    /// On these paths only.
+    /// Anonymous requests are accepted on these paths only.
     On(Vec<String>),
     Nowhere,
 }
@@ -140,10 +140,10 @@ impl Anonymous {
 }
 
 impl Authenticators {
-    /// Adds what an `AuthenticationConfiguration` says.
+    /// Adds the authenticators of an `AuthenticationConfiguration`.
     ///
     /// # Errors
-    /// What is wrong with it, and where.
+    /// When the document is invalid. The error names the field.
     pub(crate) fn read(&mut self, text: &str, env: &Env) -> anyhow::Result<()> {
         let document: Document = yaml::from_slice_strict(text.as_bytes())?;
         let (version, kind) = (&document.api_version, &document.kind);

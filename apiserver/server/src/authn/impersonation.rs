@@ -1,7 +1,7 @@
 //! `Impersonate-*` headers: acting as another user, if the authorizers allow it.
 //!
 //! Follows apiserver/pkg/endpoints/filters/impersonation (Kubernetes 1.36). The verb `impersonate` is tried first, and
-//! its refusal is the one that the client sees.
+//! the client sees its denial if nothing else allows the request.
 
 mod constrained;
 
@@ -20,10 +20,10 @@ pub(crate) struct Impersonation {
     pub constraint: Option<String>,
 }
 
-/// The user as whom the request is processed, if the headers name one.
+/// Returns the user that the `Impersonate-*` headers name, if any, after authorizing the impersonation.
 ///
 /// # Errors
-/// 403 without the right to impersonate, 400 for headers that need `Impersonate-User`.
+/// 403 without permission to impersonate, 400 if `Impersonate-User` is missing but other such headers are set.
 pub(crate) async fn impersonated(
     state: &State,
     requester: &UserInfo,
@@ -77,7 +77,8 @@ fn requested_user(headers: &HeaderMap) -> UserInfo {
     user
 }
 
-/// One question for each part of an identity. Users, groups and service accounts are resources of `api_group`.
+/// Returns one access request for each part of the impersonated identity. Users, groups and service accounts count as
+/// resources of `api_group`.
 fn access_requests(requested: &UserInfo, verb: &str, api_group: &str) -> Vec<AccessRequest> {
     let mut all = vec![match service_account(&requested.username) {
         Some((namespace, name)) => {
@@ -106,7 +107,7 @@ fn access_requests(requested: &UserInfo, verb: &str, api_group: &str) -> Vec<Acc
     all
 }
 
-/// The error for the first question that isn't allowed.
+/// Returns the error for the first access request that is denied.
 async fn denial(
     state: &State,
     user: &UserInfo,
@@ -120,7 +121,7 @@ async fn denial(
     Ok(None)
 }
 
-/// The namespace and the name of a service account.
+/// Splits a service account's user name into its namespace and name.
 fn service_account(username: &str) -> Option<(&str, &str)> {
     let (namespace, name) = username.strip_prefix("system:serviceaccount:")?.split_once(':')?;
     let is_valid =

@@ -25,7 +25,7 @@ use tokio::time::Instant;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
-/// Never a symmetric one: the key that checks would sign.
+/// The accepted signature algorithms. None is symmetric, because a symmetric verification key could also sign tokens.
 const ALGORITHMS: [Algorithm; 9] = [
     Algorithm::RS256,
     Algorithm::RS384,
@@ -38,17 +38,17 @@ const ALGORITHMS: [Algorithm; 9] = [
     Algorithm::EdDSA,
 ];
 
-/// Whose tokens are taken, and who their owners are here.
+/// The settings of an OIDC issuer: which tokens are accepted, and how their claims map to a user.
 #[derive(Debug, Clone)]
 pub struct OidcConfig {
-    /// `https://` address, as the tokens' `iss` has it.
+    /// The `https://` URL that the `iss` claim must equal.
     pub issuer: String,
-    /// The tokens must be for this client (`aud`).
+    /// The client ID that the `aud` claim must contain.
     pub client_id: String,
-    /// The authorities that the issuer's certificate is checked against.
+    /// The CA bundle for the issuer's serving certificate.
     pub ca_pem: String,
     pub username_claim: String,
-    /// `None`: the issuer and `#`, but for the claim `email`, as upstream has it.
+    /// The prefix of user names. As upstream, the default is the issuer and `#`, or no prefix for the claim `email`.
     pub username_prefix: Option<String>,
     pub groups_claim: Option<String>,
     pub groups_prefix: String,
@@ -56,9 +56,9 @@ pub struct OidcConfig {
     pub required_claims: Vec<(String, String)>,
 }
 
-/// An issuer of tokens.
+/// Authenticates the tokens of one OIDC issuer.
 pub(crate) struct Oidc {
-    /// The `iss` in tokens.
+    /// The expected `iss` claim.
     issuer: String,
     /// The URL of the discovery document.
     discovery: String,
@@ -86,7 +86,7 @@ impl Oidc {
         )
     }
 
-    /// An issuer of an `AuthenticationConfiguration`.
+    /// Creates the authenticator for a `jwt` entry of an `AuthenticationConfiguration`.
     pub(super) fn read(jwt: &Jwt, env: &Env) -> anyhow::Result<Self> {
         let issuer = &jwt.issuer;
         let ca_pem = match issuer.certificate_authority.as_str() {
@@ -128,9 +128,9 @@ impl Oidc {
         })
     }
 
-    /// The owner of a token; `None` if it isn't this issuer's, or isn't good.
+    /// Returns the token's user, or `None` if the token is invalid or from another issuer.
     pub(crate) async fn authenticate(&self, token: &str) -> Option<UserInfo> {
-        // Read before it is verified, only to find out who issued it.
+        // The claims are read without verification here, only to find the issuer.
         let body = token.split('.').nth(1)?;
         let claims: Value = kubeschema::json::parse(&URL_SAFE_NO_PAD.decode(body).ok()?).ok()?;
         if tree::text(&claims, &["iss"]) != self.issuer {
@@ -146,13 +146,13 @@ impl Oidc {
         None
     }
 
-    /// The claims, if one of the issuer's keys has signed them.
+    /// Verifies the token's signature with the issuer's keys and returns its claims.
     async fn verified(&self, token: &str) -> anyhow::Result<Value> {
         let header = jsonwebtoken::decode_header(token)?;
         anyhow::ensure!(ALGORITHMS.contains(&header.alg), "algorithm {:?}", header.alg);
         let key = self.key(header.kid.as_deref()).await?;
         let mut validation = Validation::new(header.alg);
-        // Times and audience are judged with the other claims, against the clock that was handed to this component.
+        // Expiry and audience are checked later with the other claims, using the injected clock.
         validation.validate_exp = false;
         validation.validate_aud = false;
         validation.required_spec_claims.clear();

@@ -1,4 +1,4 @@
-//! The credentials of a request, tried in upstream's order: certificate, then bearer token.
+//! Authenticates a request. Credentials are tried in upstream's order: client certificate, then bearer token.
 
 use super::{bootstrap_token, service_account};
 use crate::http::Peer;
@@ -8,10 +8,10 @@ use apiserver_core::ApiError;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
 
-/// The user of a request. Who shows no credentials is `system:anonymous`, and RBAC says what that user may do.
+/// Returns the user of a request. A request without credentials is `system:anonymous`.
 ///
 /// # Errors
-/// 401 for wrong credentials, and for none where anonymous requests aren't let in.
+/// 401 for invalid credentials, and for missing ones where anonymous requests are disabled.
 pub(crate) async fn authenticate(state: &State, peer: &Peer, parts: &Parts) -> Result<UserInfo, ApiError> {
     if let Some(identity) = &peer.identity {
         let mut groups = identity.organizations.clone();
@@ -39,7 +39,7 @@ pub(crate) async fn authenticate(state: &State, peer: &Peer, parts: &Parts) -> R
     }
 }
 
-/// `Authorization: Bearer`, or the form that browsers can send with a websocket.
+/// Returns the token from `Authorization: Bearer`, or from the WebSocket subprotocol in which browsers send it.
 fn bearer_token(parts: &Parts) -> Option<String> {
     if let Some(value) = parts.headers.get(AUTHORIZATION) {
         let (scheme, token) = value.to_str().ok()?.split_once(' ')?;
@@ -60,7 +60,7 @@ fn bearer_token(parts: &Parts) -> Option<String> {
     String::from_utf8(token).ok()
 }
 
-/// The owner of a static token. All tokens are compared in constant time, so that the duration reveals nothing.
+/// Returns the user of a static token. All tokens are compared in constant time, so that the duration reveals nothing.
 fn static_user(state: &State, token: &str) -> Option<UserInfo> {
     use subtle::ConstantTimeEq as _;
     let mut found = None;
@@ -76,7 +76,7 @@ fn static_user(state: &State, token: &str) -> Option<UserInfo> {
     found
 }
 
-/// The user behind a token and the audiences it is good for; `None` when the token is wrong.
+/// Returns the token's user and the audiences for which it is valid, or `None` if the token is invalid.
 pub(crate) async fn authenticate_token(
     state: &State,
     token: &str,

@@ -1,4 +1,5 @@
-//! Tokens in Secrets: valid until the Secret or its account is deleted, or the Secret contains another token.
+//! Authenticates legacy service account tokens, which are stored in Secrets. A token is valid until its Secret or
+//! service account is deleted, or the Secret contains another token.
 //!
 //! Follows pkg/serviceaccount/legacy.go (Kubernetes 1.36).
 
@@ -12,10 +13,10 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use subtle::ConstantTimeEq as _;
 
-/// The controller that removes unused tokens marks them first.
+/// The label with which the clean-up controller invalidates an unused token before it deletes the Secret.
 const INVALID_SINCE: &str = "kubernetes.io/legacy-token-invalid-since";
 
-/// `None` when the token is worth nothing any more.
+/// Returns the token's user, or `None` if the token has been revoked.
 pub(super) async fn authenticate(
     state: &State,
     token: &str,
@@ -44,7 +45,8 @@ pub(super) async fn authenticate(
     }))
 }
 
-/// Whether an object exists, isn't being deleted, and passes the check. If the cache denies this, the store is asked.
+/// Whether the object exists, isn't being deleted, and passes the check. A negative result from the cache is verified
+/// against the store.
 async fn exists_and_passes(
     state: &State,
     resource: &str,

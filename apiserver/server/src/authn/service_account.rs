@@ -1,4 +1,5 @@
-//! Service-account tokens: signature, times, audience, and that what they are bound to still exists.
+//! Authenticates service account tokens: checks the signature, the lifetime, the audience, and that the bound objects
+//! still exist.
 //!
 //! Follows pkg/serviceaccount/{jwt,claims}.go (Kubernetes 1.36).
 
@@ -11,17 +12,17 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// How long a token outlives the deletion time of an object that it is bound to.
+/// How long a token stays valid after the `deletionTimestamp` of an object that it is bound to.
 const DELETION_LEEWAY: SignedDuration = SignedDuration::from_secs(60);
 
-/// The user and the audiences that the token and the caller have in common; `None` when the token is wrong.
+/// Returns the token's user and those of `audiences` that the token has, or `None` if the token is invalid.
 pub(super) async fn authenticate(
     state: &State,
     token: &str,
     audiences: &[String],
 ) -> Result<Option<(UserInfo, Vec<String>)>, ApiError> {
     if let Ok(claims) = state.tokens.verify_of_secret(token) {
-        // It names no audience: it is good for this API.
+        // A legacy token has no audience, so it is valid only for this API server's.
         let issuer = state.tokens.issuer();
         if !audiences.iter().any(|audience| audience == issuer) {
             return Ok(None);
@@ -72,7 +73,7 @@ pub(super) async fn authenticate(
         add("pod-uid", &pod.uid);
     }
     if let Some(node) = &private.node {
-        // A token of a pod lives and dies with the pod; only one bound to the node alone needs the node.
+        // A token that is bound to a pod depends only on that pod. The node must exist only if no pod is bound.
         if private.pod.is_none() && !exists(state, "nodes", "", node).await? {
             return Ok(None);
         }
@@ -96,7 +97,8 @@ pub(super) async fn authenticate(
     Ok(Some((user, common)))
 }
 
-/// Whether the same object (by uid) still exists. If the cache denies this, the store is asked.
+/// Whether the object with this name and UID still exists. A negative result from the cache is verified against the
+/// store.
 async fn exists(
     state: &State,
     resource: &str,
@@ -119,7 +121,8 @@ async fn exists(
     Ok(found.is_some_and(|(object, ..)| same(&object)))
 }
 
-/// A finalizer or a lost node can keep a deleted object in the store. A pod's deletion time includes its grace period.
+/// Whether the object's `deletionTimestamp` has passed by more than the leeway. A finalizer or a lost node can keep a
+/// deleted object in the store. A pod's timestamp includes its grace period.
 fn is_deleted(object: &Value, now: Timestamp) -> bool {
     match tree::text(object, &["metadata", "deletionTimestamp"]) {
         "" => false,

@@ -1,4 +1,4 @@
-//! The key pair behind service-account tokens: signs, verifies, publishes.
+//! The keys that sign and verify service account tokens, and their published form.
 
 use crate::config::ServiceAccountConfig;
 use base64::Engine as _;
@@ -49,7 +49,8 @@ pub(crate) struct ObjectRef {
 
 const SECRET_ISSUER: &str = "kubernetes/serviceaccount";
 
-/// The claims of a token that lives in a Secret: it has no end and no audience (upstream: pkg/serviceaccount/legacy.go).
+/// The claims of a legacy token in a Secret, which has no expiry and no audience (upstream:
+/// pkg/serviceaccount/legacy.go).
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct SecretClaims {
     pub iss: String,
@@ -64,7 +65,7 @@ pub(crate) struct SecretClaims {
     pub sub: String,
 }
 
-/// Why a token is not one of ours.
+/// An error in signing or verifying a service account token.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TokenError {
     #[error("the signing key is not a P-256 private key in PKCS#8 PEM")]
@@ -79,7 +80,7 @@ pub(crate) enum TokenError {
 
 pub(crate) struct TokenKeys {
     signing: EncodingKey,
-    /// Whose tokens are taken. The first one belongs to `signing`.
+    /// The keys that verify tokens. The first one belongs to `signing`.
     keys: Vec<PublicKey>,
     issuer: String,
 }
@@ -91,7 +92,7 @@ struct PublicKey {
 }
 
 impl PublicKey {
-    /// Of an uncompressed point: 0x04, x, y.
+    /// Creates a key from an uncompressed P-256 point: 0x04, x, y.
     fn from_point(point: &[u8]) -> Result<Self, TokenError> {
         let (Some(x), Some(y), 65) = (point.get(1..33), point.get(33..65), point.len()) else {
             return Err(TokenError::BadKey);
@@ -118,7 +119,7 @@ impl TokenKeys {
         })
     }
 
-    /// Also takes tokens that were signed with the private halves of these keys, in PEM.
+    /// Adds public keys in PEM that also verify tokens.
     pub(crate) fn trust(&mut self, public_keys_pem: &str) -> Result<(), TokenError> {
         for block in pem::parse_many(public_keys_pem).map_err(|_| TokenError::BadKey)? {
             let (_, key) =
@@ -135,7 +136,7 @@ impl TokenKeys {
         &self.issuer
     }
 
-    /// A token for a Secret.
+    /// Signs a legacy token for a Secret.
     pub(crate) fn sign_for_secret(
         &self,
         namespace: &str,
@@ -160,9 +161,10 @@ impl TokenKeys {
         jsonwebtoken::encode(&header, claims, &self.signing).map_err(TokenError::Sign)
     }
 
-    /// Checks signature, issuer and times (`now` in Unix seconds). Audience and existence are the caller's.
+    /// Checks the signature, the issuer and the lifetime (`now` is in Unix seconds). The caller must check the audience
+    /// and the bound objects.
     pub(crate) fn verify(&self, token: &str, now: i64) -> Result<Claims, TokenError> {
-        // Times are checked here, against the clock that was handed to this component.
+        // The lifetime is checked here and not by the JWT library, so that the injected clock is used.
         let claims: Claims = self.decode(token)?;
         if claims.iss != self.issuer {
             return Err(TokenError::Foreign);
@@ -172,7 +174,7 @@ impl TokenKeys {
                 "service account token has expired".to_owned(),
             ));
         }
-        // A minute for clocks that disagree, as upstream's validator.
+        // One minute of clock skew is tolerated, as upstream.
         if claims.nbf > now + 60 {
             return Err(TokenError::Invalid(
                 "service account token is not valid yet".to_owned(),
@@ -181,7 +183,7 @@ impl TokenKeys {
         Ok(claims)
     }
 
-    /// The claims of a token that lives in a Secret. Whether it still does is the caller's to check.
+    /// Verifies a legacy token and returns its claims. The caller must check that the Secret still contains it.
     pub(crate) fn verify_of_secret(&self, token: &str) -> Result<SecretClaims, TokenError> {
         let claims: SecretClaims = self.decode(token)?;
         if claims.iss == SECRET_ISSUER {
@@ -191,7 +193,7 @@ impl TokenKeys {
         }
     }
 
-    /// Checks the signature only.
+    /// Decodes a token and verifies only its signature.
     pub(crate) fn decode<T: serde::de::DeserializeOwned>(&self, token: &str) -> Result<T, TokenError> {
         let mut validation = Validation::new(Algorithm::ES256);
         validation.validate_exp = false;
@@ -203,12 +205,12 @@ impl TokenKeys {
         decoded.map(|decoded| decoded.claims).ok_or(TokenError::Foreign)
     }
 
-    /// `/openid/v1/jwks`.
+    /// Returns the document for `/openid/v1/jwks`.
     pub(crate) fn jwks(&self) -> Value {
         json!({"keys": self.keys.iter().map(|key| &key.jwk).collect::<Vec<_>>()})
     }
 
-    /// `/.well-known/openid-configuration`.
+    /// Returns the document for `/.well-known/openid-configuration`.
     pub(crate) fn openid_configuration(&self, address: &str) -> Value {
         json!({
             "issuer": self.issuer,

@@ -1,4 +1,4 @@
-//! A webhook that authenticates tokens: it gets a `TokenReview`.
+//! Authenticates bearer tokens by sending a `TokenReview` to a webhook.
 //!
 //! Follows `apiserver/plugin/pkg/authenticator/token/webhook` (Kubernetes 1.36).
 
@@ -14,14 +14,14 @@ use support::Env;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Upstream's `--authentication-token-webhook-*`.
+/// The settings of the token webhook: upstream's `--authentication-token-webhook-*` flags.
 #[derive(Debug, Clone)]
 pub struct TokenWebhookConfig {
-    /// A kubeconfig that names the server.
+    /// The kubeconfig file with the webhook's address and credentials.
     pub config_file: PathBuf,
-    /// Of the `TokenReview`: `v1` or `v1beta1`.
+    /// The API version of the `TokenReview`: `v1` or `v1beta1`.
     pub version: String,
-    /// How long answers are remembered.
+    /// How long responses are cached.
     pub cache_ttl: Duration,
 }
 
@@ -47,8 +47,8 @@ impl TokenWebhook {
         })
     }
 
-    /// The token's owner, and for which of `audiences` it is valid; `None` if the webhook doesn't know it. `own`: the
-    /// audience of this API.
+    /// Returns the token's user and those of `audiences` for which it is valid, or `None` if the webhook rejects it or
+    /// fails. `own` is this API server's audience.
     pub(crate) async fn authenticate(
         &self,
         token: &str,
@@ -71,7 +71,8 @@ impl TokenWebhook {
     }
 }
 
-/// The user that the answer names. Without audiences in the answer, the token is valid for this API only.
+/// Reads the user from a `TokenReview` response. If the response names no audiences, the token is valid for this API
+/// server's only.
 fn owner(
     response: &Value,
     audiences: &[String],

@@ -1,4 +1,4 @@
-//! A question to the authorizers, owned.
+//! The input and the result of an authorization check.
 
 use crate::user::UserInfo;
 use apiserver_core::authorization::Attributes;
@@ -7,21 +7,21 @@ use apiserver_core::request_info::query_value;
 use apiserver_core::{RequestInfo, field_selector, label_selector};
 use serde_json::{Value, json};
 
-/// A request that needs permission.
+/// The attributes of a request to authorize. This is the owned form of `Attributes`, without the user.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AccessRequest {
     pub verb: String,
-    /// Empty for resources.
+    /// The non-resource URL. Empty for a resource request.
     pub path: String,
     pub group: String,
-    /// Only webhooks see it; empty where it doesn't matter.
+    /// The API version, which only webhooks use. May be empty.
     pub version: String,
     pub resource: String,
     pub subresource: String,
     pub namespace: String,
     pub name: String,
     pub field_equals: Vec<(String, String)>,
-    /// The selectors of the request as in a `SubjectAccessReview`: lists of requirements.
+    /// The request's selectors, as lists of requirements in the form of a `SubjectAccessReview`.
     pub field_selector: Vec<Value>,
     pub label_selector: Vec<Value>,
 }
@@ -31,7 +31,7 @@ pub(crate) struct AccessDecision {
     pub allowed: bool,
     pub denied: bool,
     pub reason: String,
-    /// Errors of authorizers that couldn't be asked, or empty.
+    /// The errors of authorizers that failed, or empty.
     pub error: String,
 }
 
@@ -85,7 +85,7 @@ impl AccessRequest {
             resource: info.resource.clone(),
             subresource: info.subresource.clone(),
             namespace: info.namespace.clone(),
-            // A rule for certain names doesn't allow the deletion of a collection, whatever its selector is.
+            // A rule with `resourceNames` must not allow `deletecollection`, even if the selector names one object.
             name: if info.verb == "deletecollection" {
                 String::new()
             } else {
@@ -113,7 +113,7 @@ impl AccessRequest {
     }
 }
 
-/// A selector that can't be read selects everything here; the request itself is refused later.
+/// Converts a field selector to requirements. An invalid selector yields none; the request itself is rejected later.
 pub(crate) fn field_requirements(selector: &str) -> Vec<Value> {
     let selector = field_selector::parse(selector).unwrap_or_default();
     let requirements = selector.requirements.iter().map(|requirement| {
@@ -131,7 +131,7 @@ pub(crate) fn label_requirements(selector: &str) -> Vec<Value> {
             Operator::NotEquals | Operator::NotIn => "NotIn",
             Operator::Exists => "Exists",
             Operator::DoesNotExist => "DoesNotExist",
-            // A review has no words for these.
+            // A `SubjectAccessReview` can't express these operators.
             Operator::GreaterThan | Operator::LessThan => return None,
         };
         let mut shown = json!({"key": requirement.key, "operator": operator});

@@ -1,13 +1,13 @@
-//! Authorizers are asked in order, until one allows or denies.
+//! The chain of authorizers, which are tried in order until one allows or denies.
 //!
-//! Expressions of policies ask too, and they can't wait for a webhook. [`Authorizers::decide`] therefore works with the
-//! answers that are known and names the webhook whose answer is missing. The caller asks it, and decides again.
+//! CEL expressions of policies use the chain too, and they can't wait for a webhook. So [`Authorizers::decide`] takes
+//! the webhook results so far and returns the webhook whose result is missing. The caller calls it and decides again.
 
 use super::{AccessDecision, AccessRequest, Authorizer, WebhookAuthorizer};
 use crate::user::UserInfo;
 use apiserver_core::authorization::{Attributes, Decision};
 
-/// Upstream's `--authorization-mode` and the types of an `AuthorizationConfiguration`.
+/// One authorizer of the chain: a value of `--authorization-mode`, or a type in an `AuthorizationConfiguration`.
 pub(super) enum ChainEntry {
     Node,
     Rbac,
@@ -29,7 +29,7 @@ impl Default for Authorizers {
 #[derive(Debug, Clone)]
 pub(crate) struct WebhookDecision {
     pub decision: Decision,
-    /// Why it couldn't be asked; else empty.
+    /// The error if the webhook call failed, otherwise empty.
     pub error: String,
 }
 
@@ -44,10 +44,11 @@ impl Authorizers {
             .any(|entry| matches!(entry, ChainEntry::Webhook(_)))
     }
 
-    /// `webhook_results`: those of the webhooks that were asked, in order.
+    /// Runs the chain without calling webhooks. `webhook_results` are the results of the webhooks called so far, in
+    /// order.
     ///
     /// # Errors
-    /// The webhook whose answer is needed next.
+    /// The webhook that must be called next.
     pub(crate) fn decide(
         &self,
         rules: &Authorizer,
@@ -93,7 +94,7 @@ impl Authorizers {
         })
     }
 
-    /// Decides, and waits for webhooks where that needs them.
+    /// Runs the chain and calls webhooks as needed.
     pub(crate) async fn authorize(
         &self,
         rules: &Authorizer,

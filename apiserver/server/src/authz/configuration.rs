@@ -85,7 +85,7 @@ struct MatchCondition {
     expression: String,
 }
 
-/// An authorizer by its upstream name.
+/// The configuration of one authorizer. The variants have upstream's names.
 #[derive(Debug, Clone)]
 pub enum AuthorizerConfig {
     Node,
@@ -96,7 +96,8 @@ pub enum AuthorizerConfig {
 }
 
 impl AuthorizerConfig {
-    /// `None` for `Webhook`, which needs more than a name, and for unknown names.
+    /// Returns the authorizer with this name. Returns `None` for unknown names and for `Webhook`, which needs further
+    /// settings.
     pub fn named(name: &str) -> Option<Self> {
         match name {
             "Node" => Some(Self::Node),
@@ -110,7 +111,7 @@ impl AuthorizerConfig {
     /// Reads an `AuthorizationConfiguration`.
     ///
     /// # Errors
-    /// What is wrong with it, and where.
+    /// When the document is invalid. The error names the field.
     pub fn read_all(text: &str) -> anyhow::Result<Vec<Self>> {
         let document: Document = yaml::from_slice_strict(text.as_bytes())?;
         let (version, kind) = (&document.api_version, &document.kind);

@@ -1,4 +1,4 @@
-//! The authorizers' view of the cluster, followed from the watch caches.
+//! The indexes of the RBAC and Node authorizers, kept up to date from the watch caches.
 
 use crate::cache::{Change, Entry, Filter, Start};
 use crate::state::State;
@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 const RBAC: &str = "rbac.authorization.k8s.io";
-/// Everything that decisions are made of: group, resource.
+/// The resources on which authorization depends, as group and resource.
 const INDEXED: [(&str, &str); 8] = [
     (RBAC, "clusterroles"),
     (RBAC, "clusterrolebindings"),
@@ -26,14 +26,14 @@ const INDEXED: [(&str, &str); 8] = [
     ("storage.k8s.io", "volumeattachments"),
     ("resource.k8s.io", "resourceslices"),
 ];
-/// How long a question waits at start-up.
+/// How long an authorization check waits for the indexes at start-up.
 const READY_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(crate) struct Authorizer {
     rbac: RwLock<RbacIndex>,
     graph: RwLock<NodeGraph>,
     node: NodeAuthorizer,
-    /// How many of the followed resources are filled.
+    /// The number of resources that have been indexed completely.
     filled: watch::Sender<usize>,
 }
 
@@ -56,7 +56,7 @@ impl Authorizer {
         }
     }
 
-    /// Waits until all rules are known.
+    /// Waits until all resources have been indexed.
     pub(super) async fn ready(&self) -> Result<(), ApiError> {
         if *self.filled.borrow() >= INDEXED.len() {
             return Ok(());
@@ -80,7 +80,7 @@ impl Authorizer {
         self.with_rbac(|rbac| rbac.authorize(attributes))
     }
 
-    /// Looks at the roles and bindings as they are now.
+    /// Runs a closure on the current index of roles and bindings.
     pub(crate) fn with_rbac<T>(&self, read_index: impl FnOnce(&RbacIndex) -> T) -> T {
         read_index(&self.rbac.read().unwrap_or_else(PoisonError::into_inner))
     }
@@ -89,7 +89,7 @@ impl Authorizer {
         self.with_rbac(|rbac| rbac.rules_for(user, namespace))
     }
 
-    /// An object that can't be indexed grants nothing, and doesn't hold up the others.
+    /// Adds or updates an object. If indexing it panics, the object grants nothing and other objects are unaffected.
     fn upsert(&self, resource: &str, entry: &Entry) {
         if panics::contain("authorizer", || self.index(resource, entry)).is_err() {
             self.remove(resource, &entry.namespace, &entry.name);
@@ -128,7 +128,7 @@ impl Authorizer {
     }
 }
 
-/// Starts following; ends with `cancel`.
+/// Spawns one task for each indexed resource. The tasks end when `cancel` is cancelled.
 pub(crate) fn start_indexers(state: &Arc<State>, tasks: &TaskTracker, cancel: &CancellationToken) {
     for (group, resource) in INDEXED {
         let (state, cancel) = (Arc::clone(state), cancel.clone());
@@ -143,7 +143,8 @@ pub(crate) fn start_indexers(state: &Arc<State>, tasks: &TaskTracker, cancel: &C
     }
 }
 
-/// It outlives a panic, so that objects that are deleted meanwhile leave the index.
+/// The state of one indexing task. It survives a panic, so that objects deleted meanwhile are still removed from the
+/// index.
 #[derive(Default)]
 struct Progress {
     known: BTreeSet<(String, String)>,
@@ -176,7 +177,7 @@ async fn sync_index(state: &State, group: &str, resource: &str, progress: &Mutex
         if !std::mem::replace(counted, true) {
             state.authorizer.filled.send_modify(|filled| *filled += 1);
         }
-        // Ends when the cache lost its history: begin again with what it holds then.
+        // The queue closes when the cache loses its history. The outer loop then subscribes again.
         while let Some((change, event)) = subscription.queue.recv().await {
             match (change, &event.current, &event.previous) {
                 (Change::Deleted, _, Some(entry)) => {

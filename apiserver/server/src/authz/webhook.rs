@@ -1,4 +1,4 @@
-//! A webhook that decides about requests: it gets a `SubjectAccessReview`.
+//! Authorizes requests by sending a `SubjectAccessReview` to a webhook.
 //!
 //! Follows `apiserver/plugin/pkg/authorizer/webhook` (Kubernetes 1.36).
 
@@ -14,23 +14,23 @@ use std::path::PathBuf;
 use std::time::Duration;
 use support::Env;
 
-/// A webhook that decides about requests: upstream's `--authorization-webhook-*`, or an entry of an
+/// The settings of an authorization webhook: upstream's `--authorization-webhook-*` flags, or an entry of an
 /// `AuthorizationConfiguration`.
 #[derive(Debug, Clone)]
 pub struct AuthorizationWebhookConfig {
     pub name: String,
-    /// A kubeconfig that names the server.
+    /// The kubeconfig file with the webhook's address and credentials.
     pub config_file: PathBuf,
-    /// Of the `SubjectAccessReview`: `v1` or `v1beta1`.
+    /// The API version of the `SubjectAccessReview`: `v1` or `v1beta1`.
     pub version: String,
-    /// How long an answer that allows is remembered.
+    /// How long a response that allows the request is cached.
     pub authorized_ttl: Duration,
-    /// How long any other answer is remembered.
+    /// How long any other response is cached.
     pub unauthorized_ttl: Duration,
     pub timeout: Duration,
     /// Whether a failed call denies the request. Otherwise the next authorizer decides.
     pub denies_on_failure: bool,
-    /// CEL expressions over `request`, the `spec` of the review. The webhook is asked only if all are true.
+    /// CEL expressions over `request`, the `spec` of the review. The webhook is called only if all are true.
     pub match_conditions: Vec<String>,
 }
 
@@ -109,7 +109,7 @@ impl WebhookAuthorizer {
         }
     }
 
-    /// Whether all conditions are true. A false one outweighs the failure of another.
+    /// Whether all match conditions are true. A false condition takes precedence over an error in another one.
     fn matches_conditions(&self, spec: &Value) -> Result<bool, String> {
         let mut run = Run::new();
         run.set("request", CelValue::json(spec));
@@ -138,7 +138,7 @@ impl WebhookAuthorizer {
     }
 }
 
-/// The `spec` of the review.
+/// Builds the `spec` of the `SubjectAccessReview`.
 fn spec(user: &UserInfo, access: &AccessRequest) -> Value {
     let mut spec = json!({"user": user.username, "groups": user.groups});
     if !user.uid.is_empty() {

@@ -7,14 +7,14 @@ use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-/// Reads the selectable fields of an object, `metadata.name` and `metadata.namespace` not included.
+/// Extracts the selectable fields of an object, other than `metadata.name` and `metadata.namespace`.
 pub(crate) type FieldsOf = Arc<dyn Fn(&Value) -> BTreeMap<String, String> + Send + Sync>;
 
-/// How the stored objects of one resource are read.
+/// How a cache decodes the stored objects of one resource.
 #[derive(Clone)]
 pub(crate) struct Decoding {
     pub fields: FieldsOf,
-    /// For a custom resource: converts objects to their current form.
+    /// The CRD of a custom resource. It brings stored objects into their current form.
     pub crd: Option<Arc<Definition>>,
 }
 
@@ -29,7 +29,7 @@ pub(crate) struct Entry {
     pub revision: i64,
     /// Compact JSON with `metadata.resourceVersion`.
     pub json: Bytes,
-    /// The decoded object. Kept only for those that the server itself reads again and again.
+    /// The decoded object. It is only set for objects that the server itself reads repeatedly.
     decoded: OnceLock<Arc<Value>>,
 }
 
@@ -73,7 +73,7 @@ impl Entry {
         })
     }
 
-    /// The decoded object, decoded once.
+    /// Returns the decoded object and caches it for later calls.
     pub(crate) fn shared(&self) -> Arc<Value> {
         Arc::clone(self.decoded.get_or_init(|| Arc::new(self.value())))
     }
@@ -82,7 +82,7 @@ impl Entry {
         kubeschema::json::parse(&self.json).unwrap_or(Value::Null)
     }
 
-    /// The same object as of another revision, as a DELETED event shows it.
+    /// Returns the JSON with `revision` as its resourceVersion, as a DELETED event needs it.
     pub(crate) fn json_at(&self, revision: i64) -> Bytes {
         if revision == self.revision {
             return self.json.clone();
@@ -96,10 +96,10 @@ impl Entry {
 }
 
 const METADATA: &[u8] = b"\"metadata\":{";
-/// `kind` and `apiVersion` come before `metadata` and are short.
+/// How many leading bytes are searched for `metadata`. Only the short `kind` and `apiVersion` come before it.
 const SEARCH: usize = 512;
 
-/// The bytes to store: kind, apiVersion and metadata first, no resourceVersion.
+/// Serializes an object for the store: `kind`, `apiVersion` and `metadata` first, without the resourceVersion.
 pub(crate) fn stored_bytes(value: &Value) -> Vec<u8> {
     match value.pointer("/metadata/resourceVersion") {
         None => ordered_bytes(value),

@@ -1,10 +1,10 @@
-//! One change of one object, encoded once for all who watch.
+//! A change of one object. It is encoded once and shared by all watchers.
 
 use super::{Entry, Filter};
 use bytes::Bytes;
 use std::sync::{Arc, OnceLock};
 
-/// A message to a watcher.
+/// The type of a watch event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Change {
     Added,
@@ -13,7 +13,7 @@ pub(crate) enum Change {
 }
 
 impl Change {
-    /// The change for a watcher whose selector matches the object `before` or `after` it.
+    /// Returns the event type, given whether the watcher's selector matches the object `before` and `after` the change.
     pub(crate) fn from_matches(before: bool, after: bool) -> Option<Self> {
         match (before, after) {
             (false, true) => Some(Self::Added),
@@ -50,20 +50,20 @@ impl Event {
         }
     }
 
-    /// A synthetic ADDED for an object that was there before the watch.
+    /// Creates a synthetic ADDED event for an object that existed before the watch began.
     pub(crate) fn initial(entry: Arc<Entry>) -> Self {
         Self::new(entry.revision, Some(entry), None)
     }
 
-    /// The event for a watcher with `filter`: an object that no longer matches counts as deleted, and one that now
-    /// matches as added.
+    /// Returns the event type for a watcher with `filter`. An object that no longer matches counts as deleted, and one
+    /// that now matches as added.
     pub(crate) fn change_for(&self, filter: &Filter) -> Option<Change> {
         let before = self.previous.as_ref().is_some_and(|entry| filter.matches(entry));
         let after = self.current.as_ref().is_some_and(|entry| filter.matches(entry));
         Change::from_matches(before, after)
     }
 
-    /// The object shown with `change`: a deleted one in its last state, at the deletion's revision.
+    /// Returns the event's object. For a deletion, that is the last state with the revision of the deletion.
     pub(crate) fn object(&self, change: Change) -> Bytes {
         let shown = match change {
             Change::Deleted => self.previous.as_ref(),
@@ -74,7 +74,7 @@ impl Event {
             .unwrap_or_default()
     }
 
-    /// The line of a JSON watch stream, made at most once a change.
+    /// Returns the event as a line of a JSON watch stream. Each line is encoded at most once.
     pub(crate) fn line(&self, change: Change) -> Bytes {
         self.lines[change as usize]
             .get_or_init(|| watch_line(change.name(), &self.object(change)))
@@ -82,7 +82,7 @@ impl Event {
     }
 }
 
-/// `{"type":...,"object":...}` and a newline.
+/// Builds a line of a watch stream: `{"type":...,"object":...}` and a newline.
 pub(crate) fn watch_line(kind: &str, object: &[u8]) -> Bytes {
     [
         b"{\"type\":\"",

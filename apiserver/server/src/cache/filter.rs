@@ -1,4 +1,4 @@
-//! The selection of a list or a watch.
+//! Filters the objects of a list or a watch.
 
 use super::Entry;
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 pub(crate) type LabelPredicate = Arc<dyn Fn(&BTreeMap<String, String>) -> bool + Send + Sync>;
 pub(crate) type EntryPredicate = Arc<dyn Fn(&Entry) -> bool + Send + Sync>;
 
-/// All parts must hold; an absent part always does.
+/// Selects the objects that match all conditions that are set.
 #[derive(Clone, Default)]
 pub(crate) struct Filter {
     pub namespace: Option<String>,
@@ -34,14 +34,14 @@ impl Filter {
         }
     }
 
-    /// Whether an object could match of which only the key is known.
+    /// Whether an object with this key could match. Selectors aren't evaluated.
     pub(crate) fn could_match(&self, key: &str) -> bool {
         let (namespace, name) = key.split_once('/').unwrap_or(("", key));
         self.namespace.as_ref().is_none_or(|wanted| wanted == namespace)
             && self.name.as_ref().is_none_or(|wanted| wanted == name)
     }
 
-    /// Whether a selector narrows the list, so that the number of remaining objects is unknown.
+    /// Whether the filter has a label or field selector. If so, the number of remaining objects isn't reported.
     pub(crate) fn selects(&self) -> bool {
         self.labels.is_some() || self.fields.is_some()
     }

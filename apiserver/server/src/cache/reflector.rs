@@ -1,4 +1,4 @@
-//! The one writer of a watch cache: lists once, then follows the store.
+//! The task that writes to a watch cache: it lists the resource once, then watches the store.
 
 use super::source::Source;
 use super::watch_cache::Update;
@@ -11,17 +11,17 @@ use support::{Backoff, Env, panics};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Objects a page of a fill. Pages that don't arrive in time get smaller, so that a narrow link makes progress.
+/// The page size of the initial list. It shrinks after a timeout, so that a slow link still makes progress.
 const PAGE: i64 = 2000;
 const MIN_PAGE: i64 = 20;
-/// An idle cache asks this often how far its watch is, so that bookmarks move and clients never fall behind
+/// How often an idle cache requests a progress notification. This advances bookmarks, so that clients never fall behind
 /// the compaction.
 const IDLE_PROGRESS: Duration = Duration::from_secs(30);
 const PROGRESS_RETRY: Duration = Duration::from_secs(1);
-/// If a store member doesn't answer a progress request for this long, another member is watched.
+/// If a store member doesn't respond to a progress request within this time, the watch moves to another member.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Keeps `cache` filled until cancelled. `staleness` is told when it becomes stale, and when that ends.
+/// Keeps `cache` up to date until cancelled. Calls `staleness` when the cache becomes stale and when it recovers.
 pub(super) async fn reflect(
     cache: Arc<WatchCache>,
     store: Arc<StoreClient>,
@@ -59,10 +59,10 @@ pub(super) async fn reflect(
     cache.close();
 }
 
-/// The first key after all keys with this prefix.
+/// Returns the exclusive end of the key range with this prefix.
 pub(crate) fn prefix_end(prefix: &str) -> Vec<u8> {
     let mut end = prefix.as_bytes().to_vec();
-    // Prefixes end with '/', which is below 0xff.
+    // Prefixes end with '/', so the increment can't overflow.
     if let Some(last) = end.last_mut() {
         *last += 1;
     }
@@ -116,7 +116,7 @@ async fn fill(
     Ok(())
 }
 
-/// Follows the store until the history after the cache's revision is lost.
+/// Watches the store and resumes after errors. Returns when the history after the cache's revision is gone.
 async fn watch_store(
     cache: &WatchCache,
     store: &StoreClient,
@@ -131,11 +131,11 @@ async fn watch_store(
         env.random.clone(),
     );
     let cluster = store.cluster();
-    // Whether the last watch was accepted, but stayed silent.
+    // Whether the store accepted the last watch but didn't respond to its progress request.
     let mut was_silent = false;
     loop {
         if store.cluster() != cluster {
-            // A restored store has another history.
+            // The store was restored from a backup and has a different history, so the cache must list again.
             return StoreError::Compacted;
         }
         let (resumed_at, began) = (cache.revision(), Instant::now());
@@ -143,7 +143,7 @@ async fn watch_store(
         let next = resumed_at + 1 + skipped;
         let failure = match StoreWatch::open(store, cache.prefix.as_bytes(), &end, next).await {
             Ok(watch) => {
-                // Known for good once it has been answered; until then asked at every watch.
+                // The result is cached after the first successful check. Until then, each new watch checks again.
                 let exact_progress = store.supports_progress().await;
                 let progress = exact_progress.then_some(&mut was_silent);
                 run(cache, store, watch, (decoding, source), progress).await
@@ -159,12 +159,13 @@ async fn watch_store(
         }
         tracing::debug!(prefix = %cache.prefix, error = %failure, "store watch broke, resuming");
         let mut losses = store.connectivity().losses();
-        // The pause ends early when the store is back.
+        // The backoff ends early when the store becomes reachable again.
         let _ = tokio::time::timeout(backoff.delay(), losses.changed()).await;
     }
 }
 
-/// `was_silent` is given if the store answers progress requests. After a silent watch, only an answer counts as progress.
+/// Applies the messages of one watch until it fails. `was_silent` is set if the store supports progress requests. After
+/// a silent watch, creating the new one doesn't count as progress; only a further message does.
 async fn run(
     cache: &WatchCache,
     store: &StoreClient,
@@ -174,7 +175,7 @@ async fn run(
 ) -> StoreError {
     let (exact_progress, mut never) = (was_silent.is_some(), false);
     let was_silent = was_silent.unwrap_or(&mut never);
-    // When it was asked for progress that it hasn't answered.
+    // When the oldest unanswered progress request was sent.
     let mut requested_at: Option<Instant> = None;
     loop {
         let silent_at = requested_at.map(|at| at + store.connectivity().scaled_timeout(PROGRESS_TIMEOUT));
@@ -186,7 +187,8 @@ async fn run(
                 requested_at.get_or_insert_with(Instant::now);
                 continue;
             }
-            // etcd drops the requests of a watch that is catching up or is ahead of it, so they are repeated.
+            // etcd drops progress requests while a watch is catching up or is ahead of the member, so they are
+            // repeated.
             () = tokio::time::sleep(if requested_at.is_some() { PROGRESS_RETRY } else { IDLE_PROGRESS }), if exact_progress => {
                 watch.request_progress();
                 requested_at.get_or_insert_with(Instant::now);

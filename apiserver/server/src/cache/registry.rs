@@ -21,19 +21,19 @@ pub(crate) struct Caches {
     cancel: CancellationToken,
     tasks: TaskTracker,
     by_prefix: Mutex<BTreeMap<String, Running>>,
-    /// The number of stale caches of built-in resources.
+    /// The number of built-in resources whose caches are stale.
     stale: watch::Sender<usize>,
 }
 
 struct Running {
-    /// Identifies how its objects are read.
+    /// Identifies the `Decoding` that the cache was started with.
     decoding: String,
     cache: Arc<WatchCache>,
-    /// Ends its writer, and with it all watches.
+    /// Stops the cache's reflector and ends all its watches.
     cancel: CancellationToken,
 }
 
-/// Why a consistent read isn't possible now.
+/// An error of a consistent read from a cache.
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum ReadError {
     #[error(transparent)]
@@ -54,8 +54,8 @@ impl Caches {
         }
     }
 
-    /// The cache of the keys below `prefix`, perhaps not filled yet. `decoding_id` names the way in which objects are read:
-    /// with another one the cache starts over, and its watches end.
+    /// Returns the cache for the keys below `prefix`, which may not be filled yet. If `decoding_id` differs from that
+    /// of the running cache, the cache is restarted and its watches end.
     pub(crate) fn cache(
         &self,
         prefix: &str,
@@ -94,14 +94,13 @@ impl Caches {
         cache
     }
 
-    /// The cache of the keys below `prefix`, if it has been started.
+    /// Returns the cache for the keys below `prefix`, if it has been started.
     pub(crate) fn running(&self, prefix: &str) -> Option<Arc<WatchCache>> {
         let caches = self.by_prefix.lock().unwrap_or_else(PoisonError::into_inner);
         Some(Arc::clone(&caches.get(prefix)?.cache))
     }
 
-    /// Ends the cache of the keys below `prefix` and all its watches, because the objects are read differently from now
-    /// on, or there are none any more.
+    /// Stops the cache for the keys below `prefix` and ends its watches. Called when a CRD changes or is deleted.
     pub(crate) fn forget(&self, prefix: &str) {
         let mut caches = self.by_prefix.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(running) = caches.remove(prefix) {
@@ -123,7 +122,7 @@ impl Caches {
         format!("# TYPE {name} gauge\n{name} {}\n", self.unreadable_count())
     }
 
-    /// Waits until `cache` holds something.
+    /// Waits until the initial list of `cache` is complete.
     pub(crate) async fn ready(&self, cache: &WatchCache) -> Result<(), CacheError> {
         match cache.revision() {
             0 => cache.ready(READY_TIMEOUT).await,
@@ -131,7 +130,8 @@ impl Caches {
         }
     }
 
-    /// As [`Caches::ready`], for clients that accept an old state: it must not be arbitrarily old.
+    /// Like [`Caches::ready`], but also requires that the cache isn't stale. For reads that accept a slightly old
+    /// state.
     pub(crate) async fn serving(&self, cache: &WatchCache) -> Result<(), CacheError> {
         self.ready(cache).await?;
         match cache.is_stale() {
@@ -148,12 +148,13 @@ impl Caches {
     /// Waits until [`Caches::are_stale`] is false.
     pub(crate) async fn recovered(&self) -> Result<(), CacheError> {
         let mut stale = self.stale.subscribe();
-        // The sender is a field of `self`.
+        // `wait_for` can't fail, because `self` owns the sender.
         let none = async { drop(stale.wait_for(|count| *count == 0).await) };
         self.await_recovery(none).await
     }
 
-    /// Caches follow the store again a moment after it is back. Without the store, waiting is of no use.
+    /// Waits for stale caches to recover, which they do soon after the store is back. Fails at once if the store is
+    /// unreachable.
     async fn await_recovery(&self, recovery: impl Future<Output = ()>) -> Result<(), CacheError> {
         if self.store.connectivity().is_lost() {
             return Err(CacheError::Stale);
@@ -167,15 +168,15 @@ impl Caches {
         self.store.connectivity().scaled_timeout(FRESH_TIMEOUT)
     }
 
-    /// Waits until `cache` holds all that the store had acknowledged when this was called.
+    /// Waits until `cache` contains every write that the store had acknowledged before this call.
     pub(crate) async fn fresh(&self, cache: &WatchCache) -> Result<(), ReadError> {
         self.ready(cache).await?;
         if self.store.supports_progress().await {
             let revision = self.store.current_revision().await?;
             return Ok(cache.wait_until(revision, self.wait_timeout()).await?);
         }
-        // No exact progress (etcd before 3.5.13): the cache is complete when it holds the newest write of the
-        // prefix and as many keys as the store, because every later change moves one of the two.
+        // Without exact progress notifications (etcd before 3.5.13), the cache is up to date when it has the newest
+        // write below the prefix and as many keys as the store. Any further change would alter one of the two.
         let end = super::reflector::prefix_end(&cache.prefix);
         let mut waited = Duration::ZERO;
         loop {
@@ -184,7 +185,7 @@ impl Caches {
             if i64::try_from(cache.len()).is_ok_and(|cached| cached == count) {
                 return Ok(());
             }
-            // A deletion is about to arrive, or a change came between the two reads.
+            // The counts differ: a deletion hasn't reached the cache yet, or a change happened between the two reads.
             if waited >= FRESH_TIMEOUT {
                 return Err(CacheError::Behind {
                     wanted: newest,
@@ -198,7 +199,7 @@ impl Caches {
         }
     }
 
-    /// Waits until all writers of caches have stopped, after the cancellation.
+    /// Waits until all reflectors have stopped. Call this after cancelling them.
     pub(crate) async fn stopped(&self) {
         self.tasks.close();
         self.tasks.wait().await;

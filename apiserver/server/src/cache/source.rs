@@ -1,14 +1,14 @@
-//! Decides when a cache has lost its source, and when it has it again.
+//! Decides when a watch cache becomes stale and when it recovers.
 //!
-//! A cache is stale if the store's quorum doesn't answer, or if its own watch makes no progress for as long. Its contents
-//! and history stay, so clients resume their watches afterwards without listing again.
+//! A cache is stale if the store's quorum doesn't respond, or if its own watch makes no progress for the same time. It
+//! keeps its contents and history, so clients can resume their watches afterwards without listing again.
 
 use super::WatchCache;
 use crate::store::Connectivity;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-/// Since when the writer of a cache has made no progress. `None` while it follows the store.
+/// The time since which the reflector has made no progress. `None` while its watch works.
 pub(super) struct Source(watch::Sender<Option<Instant>>);
 
 impl Source {
@@ -25,12 +25,12 @@ impl Source {
             .send_modify(|since| *since = since.or_else(|| Some(Instant::now())));
     }
 
-    /// A page of a new list has arrived.
+    /// Restarts the timer, because a page of a new list has arrived.
     pub(super) fn page_listed(&self) {
         self.0.send_replace(Some(Instant::now()));
     }
 
-    /// Marks `cache` as stale and as current again, and tells `changed`. Runs until dropped.
+    /// Marks `cache` as stale or as recovered, and calls `changed` each time. Runs until dropped.
     pub(super) async fn track_staleness(
         &self,
         cache: &WatchCache,
@@ -43,7 +43,7 @@ impl Source {
                 .borrow_and_update()
                 .map(|since| since + connectivity.time_to_loss());
             let is_overdue = deadline.is_some_and(|at| cache.is_stale() || at <= Instant::now());
-            // Before the first fill, there is nothing that could be out of date.
+            // A cache that was never filled can't be stale.
             let is_stale = (*losses.borrow_and_update() || is_overdue) && cache.revision() > 0;
             if is_stale != cache.is_stale() {
                 if is_stale && !connectivity.is_lost() {
@@ -52,7 +52,7 @@ impl Source {
                 cache.set_stale(is_stale);
                 changed(is_stale);
             }
-            // The senders outlive this function.
+            // `changed` can't fail, because the senders outlive this function.
             tokio::select! {
                 biased;
                 _ = progress.changed() => {}

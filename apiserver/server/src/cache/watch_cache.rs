@@ -10,15 +10,16 @@ use std::time::Duration;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
-/// Changes waiting for one watcher. At a thousand changes a second it is a second of silence; then the watcher is
-/// dropped, and its client starts again from what it saw last.
+/// The queue length of one watcher: one second of events at 1,000 changes per second. A watcher whose queue is full is
+/// dropped, and its client resumes from its last resourceVersion.
 const WATCHER_QUEUE: usize = 1024;
-/// Changes kept for watches that start in the past: at least, at most, and for how long (upstream's numbers
-/// but the first: cacher/watch_cache.go).
+/// The bounds of the event history for watches that start in the past: minimum length, maximum length and age. All but
+/// the minimum are upstream's (cacher/watch_cache.go).
 const RING_MIN: usize = 1000;
 const RING_MAX: usize = 102_400;
 const RING_AGE: Duration = Duration::from_secs(75);
-/// The size of the replaced objects in the history. Beyond it the oldest changes go, however few are left.
+/// The limit for the total size of old object versions in the history. Above it, the oldest events are dropped, even
+/// below the minimum length.
 const RING_BYTES: usize = 128 << 20;
 /// Interval between progress requests while a client waits for a revision.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
@@ -38,14 +39,14 @@ pub(crate) enum CacheError {
     Unreadable(#[from] Unreadable),
 }
 
-/// What happened to a key in the store.
+/// A change of a key in the store.
 pub(super) enum Update {
     Put(Arc<Entry>),
     Unreadable(Defect),
     Delete,
 }
 
-/// The start of a watch.
+/// Where a watch starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Start {
     /// Begins with all existing objects.
@@ -54,26 +55,26 @@ pub(crate) enum Start {
     After(i64),
 }
 
-/// A watch's beginning and the queue of what follows.
+/// The initial events of a watch, and the queue of later events.
 pub(crate) struct Subscription {
     pub initial: Vec<(Change, Arc<Event>)>,
-    /// Everything up to here is in `initial`.
+    /// `initial` covers all changes up to this revision.
     pub revision: i64,
     /// Closed when the watcher was too slow or the cache lost its history.
     pub queue: mpsc::Receiver<(Change, Arc<Event>)>,
 }
 
-/// A part of a list.
+/// One page of a list.
 pub(crate) struct Page {
     pub entries: Vec<Arc<Entry>>,
-    /// The revision that it is of.
+    /// The revision of the snapshot that the page is from.
     pub revision: i64,
-    /// Matching entries that follow; of a list with selectors only whether there are any.
+    /// The number of matching entries after this page. With selectors, it is only 0 or 1.
     pub remaining: usize,
 }
 
 pub(crate) struct WatchCache {
-    /// All store keys of the resource begin with this.
+    /// The prefix of all store keys of the resource.
     pub(crate) prefix: String,
     state: RwLock<State>,
     revision: watch::Sender<i64>,
@@ -85,7 +86,7 @@ pub(crate) struct WatchCache {
 #[derive(Default)]
 struct State {
     objects: BTreeMap<String, Arc<Entry>>,
-    /// Such a key is also in `objects` if an earlier value was readable.
+    /// The keys whose values are unreadable. Such a key is also in `objects` if an earlier value was readable.
     unreadable: BTreeMap<String, Defect>,
     ring: VecDeque<(Instant, Arc<Event>)>,
     ring_bytes: usize,
@@ -96,7 +97,7 @@ struct State {
 }
 
 struct Watcher {
-    /// The server's own watchers outlast a loss of the source.
+    /// Whether a client opened the watch. The server's own watchers stay open while the cache is stale.
     is_client: bool,
     filter: Arc<Filter>,
     queue: mpsc::Sender<(Change, Arc<Event>)>,
@@ -113,7 +114,7 @@ impl WatchCache {
         }
     }
 
-    /// Everything up to this revision is here; 0 before the first fill.
+    /// Returns the revision up to which all changes have been applied, or 0 before the first fill.
     pub(crate) fn revision(&self) -> i64 {
         *self.revision.borrow()
     }
@@ -142,7 +143,7 @@ impl WatchCache {
         self.read(|state| state.check_readable(&self.prefix, filter))
     }
 
-    /// The entries that match, in key order, and the revision they are of.
+    /// Returns the matching entries in key order, and the cache's revision.
     pub(crate) fn list(&self, filter: &Filter) -> (Vec<Arc<Entry>>, i64) {
         self.read(|state| {
             let matching = state
@@ -154,8 +155,8 @@ impl WatchCache {
         })
     }
 
-    /// At most `limit` entries that match (0: all), from the key `start` on, as they were at revision `at` (0: as they
-    /// are now).
+    /// Returns at most `limit` matching entries (0: all), starting at the key `start`, as they were at revision `at`
+    /// (0: the current one).
     ///
     /// # Errors
     /// When the changes since `at` are no longer kept, or not known yet, or an unreadable value could match.
@@ -200,13 +201,13 @@ impl WatchCache {
         })
     }
 
-    /// Begins a watch; nothing is missed between `initial` and the queue.
+    /// Starts a watch. No event is lost between `initial` and the queue.
     pub(crate) fn subscribe(&self, start: Start, filter: Filter) -> Result<Subscription, CacheError> {
         let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
         Self::add_watcher(&mut state, start, filter, false)
     }
 
-    /// As [`Self::subscribe`], but fails if the cache is stale or an unreadable value could match.
+    /// Like [`Self::subscribe`], but fails if the cache is stale or an unreadable value could match.
     pub(crate) fn subscribe_client(&self, start: Start, filter: Filter) -> Result<Subscription, CacheError> {
         let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
         if self.is_stale() {
@@ -247,7 +248,7 @@ impl WatchCache {
             }
         };
         let (sender, queue) = mpsc::channel(WATCHER_QUEUE);
-        // Otherwise, ended watches of a resource that never changes would stay for good.
+        // Closed watchers are also removed here, because otherwise they would leak for a resource that never changes.
         if state.watchers.len() == state.watchers.capacity() {
             state.watchers.retain(|watcher| !watcher.queue.is_closed());
         }
@@ -268,7 +269,7 @@ impl WatchCache {
         self.wait_until(1, within).await.map_err(|_| CacheError::NotReady)
     }
 
-    /// Waits until everything up to `wanted` has arrived.
+    /// Waits until the cache has reached the revision `wanted`.
     pub(crate) async fn wait_until(&self, wanted: i64, within: Duration) -> Result<(), CacheError> {
         let deadline = Instant::now() + within;
         let mut revision = self.revision.subscribe();
@@ -284,14 +285,14 @@ impl WatchCache {
             let pause = Instant::now() + PROGRESS_INTERVAL;
             tokio::select! {
                 biased;
-                // The sender lives as long as the cache.
+                // `changed` can't fail, because the cache owns the sender.
                 _ = revision.changed() => {}
                 () = tokio::time::sleep_until(pause.min(deadline)) => {}
             }
         }
     }
 
-    /// Replaces everything after a gap in the history: watchers are let go, their clients start over.
+    /// Replaces the contents with a new list. The history is cleared and all watches end, so their clients list again.
     pub(super) fn fill(
         &self,
         objects: BTreeMap<String, Arc<Entry>>,
@@ -310,7 +311,7 @@ impl WatchCache {
         self.revision.send_replace(revision);
     }
 
-    /// Applies changes in order and hands them to the watchers.
+    /// Applies changes in order and queues their events for the watchers.
     pub(super) fn apply(&self, changes: Vec<(String, i64, Update)>, revision: i64) {
         let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
@@ -325,7 +326,8 @@ impl WatchCache {
                 }
             };
             if state.unreadable.remove(&key).is_some() {
-                // The history lacks a change, so clients must list again.
+                // The history lacks the unreadable version of this object, so clients with older revisions must list
+                // again.
                 state.history_after = changed_at;
             }
             let previous = match &current {
@@ -349,7 +351,7 @@ impl WatchCache {
         state.revision = state.revision.max(revision);
         let revision = state.revision;
         drop(state);
-        // Only now: who sees the revision finds its events in the queues.
+        // The revision is published last, so that a reader who sees it finds all its events in the queues.
         self.revision.send_replace(revision);
     }
 
@@ -357,14 +359,14 @@ impl WatchCache {
         self.apply(Vec::new(), revision);
     }
 
-    /// Whether it has lost its source, so that changes may be missing for any length of time.
+    /// Whether the store watch has stopped working, so that the cache may be arbitrarily far behind.
     pub(crate) fn is_stale(&self) -> bool {
         *self.is_stale.borrow()
     }
 
-    /// Waits until it isn't stale.
+    /// Waits until the cache isn't stale.
     pub(super) async fn recovered(&self) {
-        // The sender lives as long as the cache.
+        // `wait_for` can't fail, because the cache owns the sender.
         let _ = self.is_stale.subscribe().wait_for(|is_stale| !is_stale).await;
     }
 
@@ -396,7 +398,8 @@ impl State {
         }
     }
 
-    /// The earlier state of the objects that have changed since `revision`. `None` for those that didn't exist.
+    /// Returns the state at `revision` of each object that has changed since. The value is `None` if the object didn't
+    /// exist.
     fn before_changes_since(&self, revision: i64) -> BTreeMap<&str, Option<&Arc<Entry>>> {
         let first = self.ring.partition_point(|(_, event)| event.revision <= revision);
         let mut before = BTreeMap::new();
@@ -411,7 +414,7 @@ impl State {
         before
     }
 
-    /// The present objects from `start` on, with those in `before` put back as they were, in key order.
+    /// Iterates over the objects from `start` on in key order, with the states in `before` replacing the current ones.
     fn objects_at<'a>(
         &'a self,
         before: &'a BTreeMap<&str, Option<&'a Arc<Entry>>>,
@@ -438,7 +441,7 @@ impl State {
         .flatten()
     }
 
-    /// The part of the key space that `filter` can match, from the key `start` on.
+    /// Iterates over the key range that `filter` can match, starting at the key `start`.
     fn range(&self, filter: &Filter, start: &str) -> impl Iterator<Item = &Arc<Entry>> + use<'_> {
         let (lower, upper) = match (&filter.namespace, &filter.name) {
             (None, _) => (start.to_owned(), Bound::Unbounded),
@@ -446,7 +449,7 @@ impl State {
                 let key = format!("{namespace}/{name}");
                 (key.clone(), Bound::Included(key))
             }
-            // '0' follows '/'.
+            // '0' is the byte after '/', so this range covers exactly one namespace.
             (Some(namespace), None) => {
                 let end = format!("{namespace}0");
                 let lower = format!("{namespace}/").max(start.to_owned()).min(end.clone());
@@ -465,7 +468,7 @@ impl State {
         while let Some((at, oldest)) = self.ring.front() {
             let is_full = self.ring.len() > RING_MAX || self.ring_bytes > RING_BYTES;
             let is_old = self.ring.len() > RING_MIN && now.duration_since(*at) >= RING_AGE;
-            // A revision is dropped whole, or a watch could start in its middle.
+            // All events of a revision are dropped together. Otherwise a watch could start with only some of them.
             if !is_full && !is_old && oldest.revision > self.history_after {
                 break;
             }

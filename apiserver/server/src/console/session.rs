@@ -1,5 +1,5 @@
-//! Tokens for the console. Browsers can't show the certificate in a kubeconfig, so its owner exchanges it for a token
-//! that has the same rights for a working day, or until the certificate expires.
+//! Session tokens for the console. Browsers can't present the client certificate of a kubeconfig, so its user exchanges
+//! it for a token with the same permissions. The token expires after eight hours, or with the certificate.
 //!
 //! - Only client certificates are exchanged. If tokens were, a session could be extended forever.
 //! - The token is signed with the cluster's service-account key, so that every replica accepts it. Its issuer is
@@ -25,10 +25,10 @@ struct Claims {
     exp: i64,
 }
 
-/// A token for `user`, who shows a client certificate. It is sent as plain text, which no audit log repeats.
+/// Issues a token for the user of a client certificate. The response is plain text, which the audit log doesn't record.
 ///
 /// # Errors
-/// 403 for users who show something else.
+/// 403 for users who authenticated in another way.
 pub(crate) fn sign_in(state: &State, peer: &Peer, user: &UserInfo) -> Result<Response, ApiError> {
     let shown = peer
         .identity
@@ -51,7 +51,7 @@ pub(crate) fn sign_in(state: &State, peer: &Peer, user: &UserInfo) -> Result<Res
     Ok(text_response(StatusCode::OK, token))
 }
 
-/// The owner of a token that [`sign_in`] gave away; `None` for other tokens, and when it has ended.
+/// Returns the user of a token that [`sign_in`] issued, or `None` for other tokens and expired ones.
 pub(crate) fn user_of_token(state: &State, token: &str) -> Option<UserInfo> {
     let claims: Claims = state.tokens.decode(token).ok()?;
     (claims.iss == ISSUER && state.now().as_second() < claims.exp).then(|| UserInfo {

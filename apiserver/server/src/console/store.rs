@@ -4,7 +4,8 @@ use crate::state::State;
 use crate::store_health::{judge, observe};
 use serde_json::{Value, json};
 
-/// Only this API server's endpoints are asked, so the answer also tells which ones it uses.
+/// Reports the health of the store's members. Only this API server's endpoints are queried, so the report also shows
+/// which ones it uses.
 pub(crate) async fn members(state: &State) -> Value {
     json!(judge(&observe(state.store.members(), |_| None).await))
 }

@@ -1,4 +1,4 @@
-//! Deleted definitions: their objects go first (`pkg/controller/finalizer`, 1.36).
+//! Finalizes deleted CRDs by deleting their custom resources first (`pkg/controller/finalizer`, 1.36).
 
 use super::change;
 use crate::cache::Filter;
@@ -14,11 +14,11 @@ use std::time::Duration;
 use support::Backoff;
 use tokio::task::JoinSet;
 
-/// How often objects are checked that still have finalizers.
+/// The backoff between checks of objects that still have finalizers.
 const RETRY: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
-/// Clean-ups under way: one a definition. They end with this.
+/// The running clean-up tasks, one for each deleted CRD. Dropping this aborts them.
 pub(super) struct Cleanups {
     state: Arc<State>,
     names: BTreeSet<String>,
@@ -44,7 +44,7 @@ impl Cleanups {
         }
     }
 
-    /// Waits for the next one to finish; never returns if there is none.
+    /// Waits for the next clean-up to finish. Never returns if none is running.
     pub(super) async fn next(&mut self) {
         match self.tasks.join_next().await {
             None => std::future::pending().await,
@@ -57,7 +57,7 @@ impl Cleanups {
     }
 }
 
-/// Deletes all objects of a definition, waits until they are gone, and removes its finalizer.
+/// Deletes all objects of a CRD, waits until they are gone, and removes the CRD's finalizer.
 async fn clean_up(state: &State, crd: &Arc<Definition>) {
     let mut backoff = Backoff::new(RETRY, RETRY_MAX, state.env.random.fork());
     let mut reported = false;
@@ -89,7 +89,7 @@ async fn clean_up(state: &State, crd: &Arc<Definition>) {
     }
 }
 
-/// Asks for the deletion of all objects; how many there were.
+/// Requests the deletion of all objects of a resource, and returns their number.
 async fn delete_objects(state: &State, resource: &Resource) -> Result<usize, ApiError> {
     let cache = state.cache_of(resource);
     state

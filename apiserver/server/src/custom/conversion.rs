@@ -1,4 +1,4 @@
-//! Conversion between the versions of a custom resource by the webhook of its definition.
+//! Converts custom resources between versions by calling the conversion webhook of their CRD.
 //!
 //! Follows apiextensions-apiserver/pkg/apiserver/conversion/webhook_converter.go (Kubernetes 1.36).
 
@@ -9,14 +9,14 @@ use std::pin::Pin;
 use std::time::Duration;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Objects of one question.
+/// The maximum number of objects in one `ConversionReview`.
 const BATCH: usize = 500;
 
-/// The objects in the version `wanted`. Those that have it already, and all of a definition without a webhook, stay as they
-/// are.
+/// Converts objects to the version `wanted`. Objects are unchanged if they already have that version or the CRD has no
+/// webhook.
 ///
 /// # Errors
-/// 500 when the webhook doesn't answer, or answers something else.
+/// 500 when the webhook fails or its response is invalid.
 pub(crate) async fn to_version(
     state: &State,
     mut objects: Vec<Value>,
@@ -57,7 +57,8 @@ async fn convert_batch(
     read(&mut reply, &uid, &originals, api_version)
 }
 
-/// The call's future has a type of its own here: to find a webhook's Service it reads objects, which may be converted.
+/// Calls the webhook. The future is boxed to break a recursion: resolving the webhook's Service reads objects, which
+/// may be converted.
 fn call<'a>(
     state: &'a State,
     client: &'a Value,
@@ -71,7 +72,8 @@ fn call<'a>(
     ))
 }
 
-/// The converted objects of an answer, with the metadata that a webhook may not change.
+/// Validates a `ConversionReview` response and returns its objects. Metadata other than labels and annotations is
+/// restored from the originals.
 fn read(reply: &mut Value, uid: &str, originals: &[Value], api_version: &str) -> Result<Vec<Value>, String> {
     let response = reply.get_mut("response").map(Value::take).unwrap_or_default();
     if tree::text(&response, &["uid"]) != uid {

@@ -1,4 +1,4 @@
-//! One request, read and authenticated: what the verbs work on.
+//! An authenticated request with its body, as the verb handlers receive it.
 
 use crate::http::{Accepted, Peer};
 use crate::user::UserInfo;
@@ -47,17 +47,17 @@ impl Call {
             .to_ascii_lowercase()
     }
 
-    /// The field manager of this request.
+    /// Returns the request's field manager: `given`, or a name derived from the user agent.
     pub(crate) fn manager(&self, given: &str) -> String {
         field_manager(given, self.header("user-agent"))
     }
 
-    /// Now, as Kubernetes writes times.
+    /// Returns the time of the request in RFC 3339.
     pub(crate) fn now_text(&self) -> String {
         apiserver_core::deletion::rfc3339(self.now)
     }
 
-    /// The object in the body, checked against the schema according to `validation`.
+    /// Decodes the body and checks it against the schema according to `validation`.
     pub(crate) fn decode_object(
         &mut self,
         expected: &GroupVersionKind,
@@ -76,7 +76,8 @@ impl Call {
         Ok(decoded.value)
     }
 
-    /// The call for a verb that keeps it: a watch outlives its dispatch. The warnings stay for the head of the answer.
+    /// Moves the request out of `self`, for a watch, which outlives its dispatch. The warnings stay behind for the
+    /// response headers.
     pub(crate) fn take(&mut self) -> Self {
         let mut parts = http::Request::new(()).into_parts().0;
         std::mem::swap(&mut parts, &mut self.parts);
@@ -93,7 +94,7 @@ impl Call {
         }
     }
 
-    /// Adds a warning once.
+    /// Adds a warning, unless it is a duplicate.
     pub(crate) fn warn(&mut self, text: String) {
         if !self.warnings.contains(&text) {
             self.warnings.push(text);

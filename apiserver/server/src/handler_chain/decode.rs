@@ -1,4 +1,4 @@
-//! Request bodies as object trees: JSON, YAML or Kubernetes protobuf.
+//! Decodes request bodies in JSON, YAML or Kubernetes protobuf.
 
 use apiserver_core::field_validation::{BodyFormat, Decoded, Target, decode};
 use apiserver_core::options::FieldValidation;
@@ -11,10 +11,10 @@ const BODY_TYPES: [&str; 3] = [
     "application/vnd.kubernetes.protobuf",
 ];
 
-/// As [`decode_as`], for a built-in kind.
+/// Like [`decode_as`], but looks up the schema of a built-in kind.
 ///
 /// # Errors
-/// As there.
+/// See [`decode_as`].
 pub(crate) fn decode_body(
     content_type: &str,
     body: &[u8],
@@ -25,10 +25,10 @@ pub(crate) fn decode_body(
     decode_as(content_type, body, expected, schema, validation)
 }
 
-/// Decodes a body of `content_type`; an absent type is JSON. An absent kind or version is `expected`'s.
+/// Decodes a body. The default content type is JSON, and the default kind and version are those of `expected`.
 ///
 /// # Errors
-/// 415 for another type, 400 for what can't be read or is of another kind, or has unknown fields under `Strict`.
+/// 415 for an unsupported content type. 400 for a malformed body, another kind, or unknown fields under `Strict`.
 pub(super) fn decode_as(
     content_type: &str,
     body: &[u8],

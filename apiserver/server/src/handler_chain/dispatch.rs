@@ -1,4 +1,4 @@
-//! Calls the verb that answers a request.
+//! Dispatches a request to the handler of its verb.
 
 use super::call::Call;
 use super::handler::HandlerChain;
@@ -20,7 +20,7 @@ const ACCEPTABLE: [&str; 5] = [
     "application/vnd.kubernetes.protobuf;stream=watch",
 ];
 
-/// Checks a request against the table of routes. Returns `None` for a path that names no resource.
+/// Finds the resource and the route of a request. Returns `None` for a non-resource request.
 pub(super) async fn find_route(
     state: &State,
     method: &Method,
@@ -48,7 +48,7 @@ pub(super) async fn dispatch(
     }
     let pretty = apiserver_core::request_info::query_value(call.query(), "pretty")
         .map(|value| apiserver_core::request_info::truthy(&value));
-    // A watch has one event a line.
+    // A watch is never pretty-printed, because each event must be one line.
     let pretty = if verb == Verb::Watch { Some(false) } else { pretty };
     let views = resource.has_verb("get") && call.info.subresource.is_empty();
     call.accepted =
@@ -59,7 +59,7 @@ pub(super) async fn dispatch(
         crate::subresources::handle(state, &resource, verb, &mut call).await
     };
     let mut response = match response {
-        // Warnings of policies and webhooks are also sent for refused requests.
+        // Warnings of policies and webhooks are also sent when the request is rejected.
         Err(error) if !call.warnings.is_empty() => error_response(&error, &call.parts.headers),
         other => other?,
     };

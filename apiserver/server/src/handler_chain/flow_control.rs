@@ -1,7 +1,7 @@
-//! Priority and fairness: a request is executed, waits for its turn, or gets 429.
+//! API Priority and Fairness: a request runs at once, waits in a queue, or gets 429.
 //!
-//! The FlowSchemas of the cluster determine its level. Until they have been read, upstream's defaults apply. The
-//! decisions are made by `apiserver_core::flow_control`.
+//! The cluster's FlowSchemas determine a request's priority level. Until they have been read, upstream's defaults
+//! apply. `apiserver_core::flow_control` makes the decisions.
 
 use crate::cache::{Filter, Start, Subscription};
 use crate::config::FrontLimits;
@@ -24,7 +24,7 @@ const LEVELS: &str = "prioritylevelconfigurations";
 pub(crate) struct FlowController {
     schemas: RwLock<FlowSchemas>,
     queues: Mutex<QueueSet>,
-    /// How long a request waits at most: a quarter of the time that it has, as upstream.
+    /// The longest time in a queue: a quarter of the request timeout, as upstream.
     max_wait: Duration,
 }
 
@@ -33,7 +33,7 @@ struct QueueSet {
     levels: FlowLevels,
     waiting: BTreeMap<u64, oneshot::Sender<()>>,
     next_ticket: u64,
-    /// By priority level, flow schema and outcome.
+    /// The number of requests by priority level, flow schema and outcome.
     counts: BTreeMap<(String, String, &'static str), u64>,
 }
 
@@ -41,7 +41,7 @@ impl QueueSet {
     fn leave(&mut self, level: &str) {
         for ticket in self.levels.leave(level) {
             if let Some(waiting) = self.waiting.remove(&ticket) {
-                // A client that disconnects at this moment releases its seat itself.
+                // If the client has just disconnected, dropping its `Waiting` releases the seat.
                 let _ = waiting.send(());
             }
         }
@@ -53,7 +53,7 @@ impl QueueSet {
     }
 }
 
-/// A place, given back when it is dropped.
+/// A seat of a priority level. It is released when dropped.
 pub(crate) struct Seat {
     flow_controller: Arc<FlowController>,
     pub flow: Flow,
@@ -61,8 +61,8 @@ pub(crate) struct Seat {
 }
 
 impl Seat {
-    /// The headers with the request's level and flow schema. Their UIDs reveal nothing to users who may not read the
-    /// objects.
+    /// Returns the response headers with the UIDs of the priority level and the flow schema. Unlike names, UIDs reveal
+    /// nothing to users who may not read these objects.
     pub(super) fn headers(&self) -> Vec<(HeaderName, HeaderValue)> {
         let uids = [
             ("x-kubernetes-pf-flowschema-uid", &self.flow.schema_uid),
@@ -85,7 +85,7 @@ impl Drop for Seat {
     }
 }
 
-/// A request in a queue. If it is dropped before its turn, it leaves the queue; after that, it releases its place.
+/// A queued request. Dropping it removes it from the queue, or releases its seat if it has just got one.
 struct Waiting<'a> {
     flow_controller: &'a FlowController,
     level: &'a str,
@@ -125,10 +125,10 @@ impl FlowController {
         self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A place for the request, held while it runs.
+    /// Waits for a seat, which the request holds while it runs.
     ///
     /// # Errors
-    /// 429 when its queues are full, or its turn doesn't come in time.
+    /// 429 when the queues are full or the wait times out.
     pub(super) async fn enter(
         self: &Arc<Self>,
         user: &UserInfo,
@@ -148,7 +148,7 @@ impl FlowController {
             flow,
             holds,
         };
-        // Administrators can repair the rules, whatever is stored.
+        // `system:masters` is always exempt, so that administrators can repair a bad configuration.
         if user.in_group("system:masters") {
             return Ok(seat(flow, false));
         }
@@ -192,13 +192,13 @@ impl FlowController {
         }
     }
 
-    /// Follows the cluster's schemas and levels until dropped.
+    /// Watches the FlowSchemas and PriorityLevelConfigurations until dropped.
     pub(crate) async fn run(&self, state: &State) {
         loop {
             if let (Some((mut schemas, schema_objects)), Some((mut levels, level_objects))) =
                 (subscribe(state, SCHEMAS).await, subscribe(state, LEVELS).await)
             {
-                // Before the start-up objects are there the defaults hold.
+                // The defaults apply until the start-up objects have been created.
                 if !schema_objects.is_empty() && !level_objects.is_empty() {
                     *self.schemas.write().unwrap_or_else(PoisonError::into_inner) =
                         FlowSchemas::new(schema_objects, &level_objects);
@@ -210,12 +210,12 @@ impl FlowController {
                     _ = levels.queue.recv() => {}
                 }
             }
-            // Several changes are taken over at once.
+            // The pause batches several changes into one reconfiguration.
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     }
 
-    /// Upstream's metrics of priority levels.
+    /// Writes upstream's `apiserver_flowcontrol_*` metrics.
     pub(crate) fn write_metrics(&self, text: &mut String) {
         let queues = self.queues();
         // Writing to a String can't fail.

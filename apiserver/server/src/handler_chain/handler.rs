@@ -1,4 +1,4 @@
-//! The order in which every request is treated.
+//! The steps that every request passes, in their order.
 
 use super::call::Call;
 use super::dispatch::{dispatch, find_route};
@@ -27,10 +27,11 @@ use support::panics;
 use support::traces::Span;
 use tokio::time::Instant;
 
-/// A server without its store closes connections of this age. If no server works, clients don't reconnect more often.
+/// While the store is unreachable, the server closes connections of at least this age. This limits how often clients
+/// reconnect if no server works.
 const MIN_CONNECTION_AGE: Duration = Duration::from_secs(5);
 
-/// Properties of a request that are needed after its response.
+/// The state of a request that is still needed after its handler has returned.
 #[derive(Default)]
 struct RequestState {
     label: Label,
@@ -85,7 +86,7 @@ impl HandlerChain {
         }
     }
 
-    /// Follows the cluster's rules of priority and fairness, and looks for stalled clients, until dropped.
+    /// Runs the background work of flow control and disconnects stalled clients, until dropped.
     pub(crate) async fn run(&self) {
         futures::future::join(
             self.flow_controller.run(&self.state),
@@ -114,7 +115,7 @@ impl HandlerChain {
             ..RequestState::default()
         };
         let span = Span::for_request(&request_headers, method.as_str());
-        // Boxed, so that the handling of a request isn't on the stack several times.
+        // The future is boxed, because it is large and would otherwise be copied on the stack several times.
         let processed = Box::pin(self.process(peer, parts, body, &mut request_state));
         let guarded = panics::contained("request", processed);
         let outcome = span.run(guarded).await;
@@ -232,7 +233,7 @@ impl HandlerChain {
             Some((resource, Route::Verb(verb))) => Some((resource, verb)),
             None => None,
         };
-        // A watch has no seat, so nothing would limit the memory of its body.
+        // The body of a watch isn't read. A watch has no flow control seat, so nothing would limit that memory.
         let body = match long_running {
             true => Bytes::new(),
             false => within(timeout, read_body(body, state.config.limits.body_bytes)).await?,
@@ -257,7 +258,8 @@ impl HandlerChain {
         }
     }
 
-    /// The user whose rights apply. Begins the audit event, also for wrong credentials and a refused impersonation.
+    /// Authenticates the request, applies impersonation, and returns the effective user. Also begins the audit event,
+    /// even if either step fails.
     async fn identify(
         &self,
         peer: &Peer,
@@ -342,7 +344,7 @@ impl Handler for HandlerChain {
                 .headers_mut()
                 .insert(FENCE, HeaderValue::from_static("v1"));
         }
-        // A new connection through a load balancer or a Service reaches a server that works.
+        // Closing the connection lets the client reach a healthy server through its load balancer or Service.
         if chain.state.caches.are_stale() && connected_at.elapsed() >= MIN_CONNECTION_AGE {
             retire.cancel();
         }
@@ -372,13 +374,13 @@ fn describe(span: &Span, request_state: &RequestState, (method, path): (&Method,
     }
 }
 
-/// RFC 9110's date, such as `Sat, 21 Nov 2026 04:05:06 GMT`.
+/// Formats a date as RFC 9110 requires, such as `Sat, 21 Nov 2026 04:05:06 GMT`.
 fn http_date(now: Timestamp) -> HeaderValue {
     let text = now.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
     HeaderValue::from_str(&text).expect("a date is visible ASCII")
 }
 
-/// The client's timeout for its request (`?timeout=10s`), limited by the server's.
+/// Returns the timeout from the query (`?timeout=10s`), capped by the server's own.
 fn request_timeout(query: &str, most: Duration) -> Result<Duration, ApiError> {
     let given = apiserver_core::request_info::query_value(query, "timeout").filter(|given| !given.is_empty());
     let Some(given) = given else { return Ok(most) };
@@ -396,12 +398,12 @@ async fn within<T>(
     tokio::time::timeout(timeout, work).await.map_err(timed_out)?
 }
 
-/// The query as the authorizers see it. A selector must not grant a request that ignores it.
+/// Returns the query for the authorizers. It is empty if the verb ignores selectors, so that they can't grant access.
 fn selectors<'q>(info: &RequestInfo, query: &'q str) -> &'q str {
     if info.has_selectors() { query } else { "" }
 }
 
-/// Such requests take no seat.
+/// Whether the request is a watch or a stream. Such requests take no flow control seat.
 fn is_long_running(info: &RequestInfo) -> bool {
     let is_stream = matches!(
         info.subresource.as_str(),

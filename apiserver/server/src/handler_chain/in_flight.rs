@@ -1,8 +1,10 @@
 //! Limits the memory of responses that clients haven't read yet.
 //!
 //! - Bytes are charged to their user until the connection has written them.
-//! - Beyond a limit, reads with a large or streamed response get 429. Small responses pass, such as heartbeats.
-//! - A response keeps its seat while its client reads. If the client reads nothing for a minute, it is disconnected.
+//! - Above the limit, reads with a large or streamed response get 429. Small responses, such as those to heartbeats,
+//!   always pass.
+//! - A response keeps its flow control seat while its client reads. If the client reads nothing for a minute, it is
+//!   disconnected.
 
 mod body;
 #[cfg(test)]
@@ -18,16 +20,16 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// The limit of one user. It is enough for about a hundred large lists at once.
+/// The limit of unread response bytes for one user. It is enough for about a hundred large lists at once.
 const USER_BYTES: usize = 128 << 20;
-/// From this total on, a user's limit is [`CROWDED_USER_BYTES`].
+/// Above this total of all users, the limit for one user drops to [`CROWDED_USER_BYTES`].
 const CROWDED_BYTES: usize = 384 << 20;
 const CROWDED_USER_BYTES: usize = 2 << 20;
-/// From this total on, only administrators, nodes and the control plane get large responses.
+/// Above this total, only administrators, nodes and the control plane get large responses.
 const TOTAL_BYTES: usize = 512 << 20;
-/// Writes and running watches continue until their user is this far beyond the limit.
+/// Writes and running watches continue until their user exceeds the limit by this much.
 const MARGIN_BYTES: usize = 16 << 20;
-/// Upstream's time limit for a whole response.
+/// A client that reads nothing for this long is disconnected. It equals upstream's timeout for a whole response.
 const STALL_SECONDS: u32 = 60;
 
 #[derive(Default)]
@@ -45,14 +47,14 @@ struct Open {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Read,
-    /// It can only be refused before it is executed.
+    /// A write, which can only be rejected before it is executed.
     Write,
     Watch,
-    /// Logs and proxies. Their reader may pause, for example in a pager.
+    /// A log or a proxied response. Its reader may pause, for example in a pager.
     Stream,
 }
 
-/// The account of one response. Handlers find it in the request's extensions.
+/// Counts the unread bytes of one response. Handlers find it in the request's extensions.
 pub(crate) struct Transfer {
     kind: Kind,
     is_system: bool,
@@ -64,15 +66,17 @@ pub(crate) struct Transfer {
     hang_up: CancellationToken,
 }
 
-/// Bytes that count until this is dropped.
+/// A number of bytes that count against a user's limit until this value is dropped.
 pub(crate) struct Charge {
     transfer: Arc<Transfer>,
     bytes: usize,
 }
 
 impl InFlight {
+    /// Starts counting the bytes of one response.
+    ///
     /// # Errors
-    /// 429 for a write of a user who is well beyond the limit.
+    /// 429 for a write if the user exceeds the limit by more than the margin.
     pub(super) fn begin(
         &self,
         user: &UserInfo,
@@ -99,7 +103,7 @@ impl InFlight {
         Ok(transfer)
     }
 
-    /// Looks for stalled clients until dropped.
+    /// Checks every second for clients that have stopped reading. Runs until dropped.
     pub(super) async fn watch_clients(&self) {
         loop {
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -128,7 +132,8 @@ impl Transfer {
             .ok_or_else(|| ApiError::internal("the request has no account for its response"))
     }
 
-    /// Charges memory that the response needs. Only the user's other responses count against it, so no list is too large.
+    /// Reserves memory for the response. Only the user's other responses count towards the limit, so a single list is
+    /// never too large.
     ///
     /// # Errors
     /// 429 if the user is at the limit.
@@ -161,7 +166,7 @@ impl Transfer {
         let [own, user, total] = self.counters().map(|bytes| bytes.load(Relaxed));
         let others = user.saturating_sub(own);
         match total.saturating_sub(own) {
-            // The margin doesn't apply here, or it would add up over many users.
+            // The margin isn't added to the total limit, because it would add up over many users.
             TOTAL_BYTES.. if !self.is_system => margin == 0 || others > 0,
             CROWDED_BYTES.. if !self.is_system => others >= CROWDED_USER_BYTES + margin,
             _ => others >= USER_BYTES + margin,
@@ -178,7 +183,7 @@ impl Transfer {
             self.set_seat(None);
         }
         if self.own.load(Relaxed) == 0 {
-            // The response waits for the server, not for its client.
+            // Nothing is unread, so the server is the slow side and the client isn't stalled.
             self.stalled_seconds.fetch_min(1, Relaxed);
         } else if seconds >= STALL_SECONDS && (self.kind != Kind::Stream || self.exceeds_limit_by(0)) {
             self.hang_up.cancel();

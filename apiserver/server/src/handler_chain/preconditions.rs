@@ -1,4 +1,5 @@
-//! What a request for a resource depends on, apart from its user's rights: the store, and the term of a leader.
+//! Preconditions of a resource request other than authorization: a reachable store, and the leader's term for fenced
+//! writes.
 
 use crate::cache::CacheError;
 use crate::state::{State, read_error, store_error};
@@ -10,15 +11,16 @@ use http::HeaderName;
 use http::request::Parts;
 use std::sync::Arc;
 
-/// In a request: the term on which its writes depend. In a response: that this server understands the header.
+/// The fencing header. In a request, it names the leader's term on which the writes depend. In a response, it signals
+/// that this server supports fencing.
 pub(super) const FENCE: HeaderName = HeaderName::from_static("trireme-fence");
 
-/// The key of the Lease, and the term that it must name.
+/// The store key of a Lease, and the term that the Lease must still have.
 pub(crate) type Term = Arc<(String, Fence)>;
 
-/// Rights and admission rules come from the caches. While these are stale, a request waits for the store or is refused.
+/// Waits for stale caches to recover, or rejects the request. Authorization and admission depend on these caches.
 pub(super) async fn require_store(state: &State, info: &RequestInfo, query: &str) -> Result<(), ApiError> {
-    // The statuses of components report the loss.
+    // `componentstatuses` is served anyway, because it reports the outage.
     if !state.caches.are_stale() || !info.is_resource_request || info.resource == "componentstatuses" {
         return Ok(());
     }
@@ -33,7 +35,8 @@ pub(super) async fn require_store(state: &State, info: &RequestInfo, query: &str
     caught_up.map_err(|_| ApiError::service_unavailable(CacheError::Stale.to_string()))
 }
 
-/// Reads the term that a request names, if any. The outcome tells who holds the Lease, so the user must be allowed to read it.
+/// Parses the fencing header, if any. The result of a fenced write reveals who holds the Lease, so the user needs
+/// permission to read it.
 pub(super) async fn term_of(state: &State, user: &UserInfo, parts: &Parts) -> Result<Option<Term>, ApiError> {
     let Some(header) = parts.headers.get(FENCE) else {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! Answers in the encoding and view that the client asked for.
+//! Renders responses in the encoding and the view that the client requested.
 
 use super::Call;
 use crate::http::{Accepted, Encoding, Response, View, bytes_response, encode, negotiate};
@@ -8,13 +8,13 @@ use http::header::RETRY_AFTER;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use serde_json::{Value, json};
 
-/// For clients without an `Accept` header.
+/// The default for clients without an `Accept` header.
 pub(crate) const PLAIN: Accepted = Accepted {
     encoding: Encoding::Json,
     view: View::Object,
 };
 
-/// A value in the requested encoding, without converting it to another view.
+/// Responds with a value in the requested encoding, without converting it to another view.
 pub(crate) fn value_response(code: u16, value: &Value, accepted: Accepted) -> Response {
     let status = StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     if accepted.encoding == Encoding::Protobuf {
@@ -33,7 +33,7 @@ pub(crate) fn value_response(code: u16, value: &Value, accepted: Accepted) -> Re
 
 pub(crate) fn api_error_response(error: &ApiError, accepted: Accepted) -> Response {
     if error.code == 406 {
-        // Upstream answers these in plain text: no representation was acceptable.
+        // As upstream, a 406 is sent as plain text, because the client accepts none of our encodings.
         return crate::http::text_response(StatusCode::NOT_ACCEPTABLE, error.message.clone());
     }
     let mut response = value_response(error.code, &error.to_status(), accepted);
@@ -49,7 +49,7 @@ pub(crate) fn api_error_response(error: &ApiError, accepted: Accepted) -> Respon
     response
 }
 
-/// An error in the encoding that the client asked for.
+/// Responds with an error in the encoding that the client requested.
 pub(crate) fn error_response(error: &ApiError, headers: &HeaderMap) -> Response {
     let accepted = negotiate(headers, false, None).unwrap_or(PLAIN);
     api_error_response(
@@ -61,7 +61,7 @@ pub(crate) fn error_response(error: &ApiError, headers: &HeaderMap) -> Response 
     )
 }
 
-/// An object in the requested view and encoding.
+/// Responds with an object in the requested view and encoding.
 pub(crate) fn object_response(
     call: &Call,
     resource: &Resource,
@@ -76,7 +76,7 @@ pub(crate) fn object_response(
     ))
 }
 
-/// A list of objects that aren't stored, in the requested view and encoding.
+/// Responds with a list of computed objects in the requested view and encoding.
 pub(crate) fn list_response(call: &Call, resource: &Resource, items: &[Value]) -> Result<Response, ApiError> {
     let list = match call.accepted.view {
         View::Object | View::Discovery(_) => {
@@ -91,13 +91,13 @@ pub(crate) fn list_response(call: &Call, resource: &Resource, items: &[Value]) -
     Ok(value_response(200, &list, call.accepted))
 }
 
-/// The object as the view shows it; `None` for the object itself.
+/// Converts an object to a table or to partial metadata. Returns `None` if the client wants the object itself.
 pub(crate) fn view_of_object(
     call: &Call,
     resource: &Resource,
     value: &Value,
 ) -> Result<Option<Value>, ApiError> {
-    // Deletions answer with a Status: it is shown as it is.
+    // The Status that a deletion returns is never converted.
     if value["kind"] == "Status" {
         return Ok(None);
     }
@@ -111,7 +111,7 @@ pub(crate) fn view_of_object(
     })
 }
 
-/// `PartialObjectMetadata` of an object.
+/// Returns the `PartialObjectMetadata` of an object.
 pub(crate) fn partial(value: &Value, version: &str) -> Value {
     let metadata = value.get("metadata").cloned().unwrap_or_else(|| json!({}));
     json!({"kind": "PartialObjectMetadata", "apiVersion": format!("meta.k8s.io/{version}"), "metadata": metadata})

@@ -1,5 +1,5 @@
-//! `Warning` headers. Clients limit the headers of an answer, so many long warnings are shortened, and the last ones left
-//! out.
+//! Adds `Warning` headers. Clients limit the size of response headers, so long warnings are truncated and the last ones
+//! dropped if there are too many.
 //!
 //! Follows `pkg/endpoints/filters/warning.go` of `k8s.io/apiserver` 1.36.
 
@@ -7,12 +7,12 @@ use crate::http::Response;
 use http::HeaderValue;
 use http::header::WARNING;
 
-/// Characters of all warnings that are sent whole.
+/// Warnings are sent in full up to this total number of characters.
 const MAX_TOTAL_CHARS: usize = 4 << 10;
-/// Characters of each warning when they are more.
+/// Above that total, each warning is truncated to this number of characters.
 const MAX_SHORTENED_CHARS: usize = 256;
 
-/// Adds each warning once.
+/// Adds the warnings to the response, without duplicates.
 pub(super) fn add_warnings(response: &mut Response, warnings: &[String]) {
     for text in sent(warnings) {
         let quoted = text.replace('\\', "\\\\").replace('"', "\\\"");

@@ -9,10 +9,11 @@ use http::{HeaderMap, HeaderValue};
 use http_body_util::BodyExt as _;
 use std::io::{self, Write as _};
 
-/// Upstream's threshold (endpoints/handlers/responsewriters: defaultGzipThresholdBytes).
+/// Responses of at least this size are compressed, as upstream (endpoints/handlers/responsewriters:
+/// defaultGzipThresholdBytes).
 const COMPRESS_FROM: usize = 128 << 10;
 
-/// An extension of streamed responses that are large and have no pauses.
+/// A response extension that marks a stream as worth compressing: it is large and has no pauses.
 #[derive(Clone)]
 pub(crate) struct Compressible;
 
@@ -30,11 +31,11 @@ pub(crate) async fn compress(request_headers: &HeaderMap, response: Response) ->
     parts
         .headers
         .append(VARY, HeaderValue::from_static("Accept-Encoding"));
-    // Level 1 as upstream: most of the gain for little of the time.
+    // Level 1, as upstream, gives most of the compression for little CPU time.
     let encoder = GzEncoder::new(Vec::new(), Compression::new(1));
     let mut body = stream_body(futures::stream::try_unfold(Some((plain, encoder)), next_chunk));
     if size.is_some() {
-        // Frees the plain bytes and the encoder before the client reads anything.
+        // A buffered body is compressed at once, which frees the plain bytes and the encoder before the client reads.
         body = match body.collect().await {
             Ok(packed) => full(packed.to_bytes()),
             Err(error) => stream_body(futures::stream::iter([Err(error)])),
@@ -43,7 +44,7 @@ pub(crate) async fn compress(request_headers: &HeaderMap, response: Response) ->
     Response::from_parts(parts, body)
 }
 
-/// `None` after the last chunk.
+/// The remaining body and its encoder. `None` after the last chunk.
 type Rest = Option<(Body, GzEncoder<Vec<u8>>)>;
 
 async fn next_chunk(rest: Rest) -> io::Result<Option<(Bytes, Rest)>> {

@@ -18,9 +18,9 @@ use support::{Listener, WallClock, panics};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Streams of one HTTP/2 connection; upstream's default.
+/// The maximum number of concurrent streams on an HTTP/2 connection, as upstream.
 const MAX_STREAMS: u32 = 250;
-/// A peer silent for the interval is pinged, and dropped when it doesn't answer.
+/// An idle peer is pinged after the interval, and disconnected if it doesn't respond within the timeout.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long running requests may take after the stop signal. Watches end at the signal.
@@ -31,14 +31,14 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Peer {
     pub remote: SocketAddr,
     pub identity: Option<Arc<PeerIdentity>>,
-    /// Closes the connection at once, and frees what it hasn't sent.
+    /// Closes the connection at once and frees its unsent data.
     pub hang_up: CancellationToken,
-    /// Closes the connection once the requests in progress are answered.
+    /// Closes the connection after the requests in progress have completed.
     pub retire: CancellationToken,
     pub connected_at: tokio::time::Instant,
 }
 
-/// Answers requests. Never fails: errors are responses.
+/// Handles HTTP requests. It never fails, because errors become responses.
 pub(crate) trait Handler: Send + Sync + 'static {
     fn handle(
         self: Arc<Self>,
@@ -61,7 +61,7 @@ pub(crate) async fn serve<H: Handler>(
     builder
         .http1()
         .timer(TokioTimer::new())
-        // The handler dates its answers by the clock it was given.
+        // The handler sets the `Date` header itself, from the injected clock.
         .auto_date_header(false)
         .header_read_timeout(Duration::from_secs(60))
         .half_close(true);
@@ -133,7 +133,7 @@ pub(crate) async fn serve<H: Handler>(
     }
 }
 
-/// Completes when a connection may begin no more requests: clients with a renewed certificate connect again.
+/// Completes when the connection must accept no more requests: at `cancel`, or when the client's certificate expires.
 fn last_request(
     clock: &dyn WallClock,
     identity: Option<&PeerIdentity>,

@@ -1,7 +1,7 @@
-//! What the client wants back: an encoding and a view of the object.
+//! Content negotiation: chooses the encoding and the view of a response from the `Accept` header.
 //!
-//! Follows apiserver/pkg/endpoints/handlers/negotiation: clauses by quality, then by order; a clause that
-//! asks for a view the resource doesn't have is passed over.
+//! Follows apiserver/pkg/endpoints/handlers/negotiation. Clauses are tried by quality, then in order. A clause with a
+//! view that the resource doesn't support is skipped.
 
 use http::HeaderMap;
 use http::header::{ACCEPT, USER_AGENT};
@@ -24,14 +24,14 @@ impl Encoding {
     }
 }
 
-/// The shape in which objects are shown.
+/// The form in which a response presents its objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum View {
     Object,
-    /// `meta.k8s.io` of this version.
+    /// A `Table` in this version of `meta.k8s.io`.
     Table(&'static str),
     PartialMetadata(&'static str),
-    /// Aggregated discovery of this version.
+    /// An aggregated discovery document in this version.
     Discovery(&'static str),
 }
 
@@ -56,8 +56,8 @@ impl Clause<'_> {
     }
 }
 
-/// The best encoding and view, or `None` for 406. `views` says whether tables and partial metadata are available, and
-/// `pretty` is the client's parameter for indentation.
+/// Returns the best encoding and view, or `None` for 406. `views` says whether tables and partial metadata are
+/// available, and `pretty` is the client's parameter for indentation.
 pub(crate) fn negotiate(headers: &HeaderMap, views: bool, pretty: Option<bool>) -> Option<Accepted> {
     negotiate_any(headers, pretty, |clause_as, group, version| {
         match (clause_as, group, version) {
@@ -74,7 +74,7 @@ pub(crate) fn negotiate(headers: &HeaderMap, views: bool, pretty: Option<bool>) 
     })
 }
 
-/// As [`negotiate`], with the caller's choice of views by (`as`, `g`, `v`).
+/// Like [`negotiate`], but `view_of` maps the parameters `as`, `g` and `v` to a view.
 pub(crate) fn negotiate_any(
     headers: &HeaderMap,
     pretty: Option<bool>,
@@ -99,7 +99,7 @@ pub(crate) fn negotiate_any(
     }
     let mut clauses: Vec<Clause<'_>> = joined.split(',').filter_map(parse_clause).collect();
     clauses.sort_by(|a, b| b.quality.total_cmp(&a.quality));
-    // JSON is what we hold; protobuf is made only for clients that take nothing else.
+    // Objects are stored as JSON, so protobuf is used only if the client accepts nothing else.
     let mut protobuf = None;
     for clause in &clauses {
         let encoding = match clause.media_type {
@@ -128,7 +128,7 @@ pub(crate) fn negotiate_any(
     protobuf
 }
 
-/// Programs that print responses directly get them indented (`negotiate.go`, `isPrettyPrint`).
+/// Whether the client is curl, wget or a browser, which get indented JSON (`negotiate.go`, `isPrettyPrint`).
 fn is_read_by_people(headers: &HeaderMap) -> bool {
     let agent = headers.get(USER_AGENT).and_then(|value| value.to_str().ok());
     agent.is_some_and(|agent| {

@@ -42,7 +42,7 @@ pub(crate) fn text_response(status: StatusCode, body: impl Into<Bytes>) -> Respo
     bytes_response(status, "text/plain; charset=utf-8", body)
 }
 
-/// The bytes of a JSON or YAML document. Protobuf is made where the kind is known.
+/// Encodes a value as JSON or YAML. Protobuf needs a schema, so it falls back to JSON here.
 pub(crate) fn encode(value: &Value, encoding: Encoding) -> Vec<u8> {
     match encoding {
         Encoding::Yaml => yaml::to_string(value)
@@ -61,7 +61,7 @@ pub(crate) fn encode(value: &Value, encoding: Encoding) -> Vec<u8> {
     }
 }
 
-/// The size of a body that is in memory. A backend's body may have a known size too, but that comes with a header.
+/// Returns the size of a body that is in memory. Proxied bodies are excluded by their `Content-Length` header.
 pub(crate) fn buffered_size(response: &Response) -> Option<usize> {
     let size = response.body().size_hint().exact()?;
     usize::try_from(size)

@@ -16,17 +16,17 @@ use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 use tokio_util::sync::CancellationToken;
 
-/// Browsers send their token this way.
+/// The prefix of the subprotocol in which browsers send their bearer token.
 const TOKEN_PROTOCOL: &str = "base64url.bearer.authorization.k8s.io.";
 
-/// A client that asked for a WebSocket.
+/// A pending upgrade to a WebSocket.
 pub(crate) struct WebSocketUpgrade {
     upgrade: OnUpgrade,
     accept: HeaderValue,
     protocol: Option<HeaderValue>,
 }
 
-/// The upgrade that a request asks for, if it is one to a WebSocket.
+/// Returns the pending upgrade if the request asks for a WebSocket.
 pub(crate) fn websocket_upgrade(parts: &mut Parts) -> Option<WebSocketUpgrade> {
     let text = |name| parts.headers.get(name).and_then(|value| value.to_str().ok());
     if !text(UPGRADE).is_some_and(|wanted| wanted.eq_ignore_ascii_case("websocket")) {
@@ -42,7 +42,7 @@ pub(crate) fn websocket_upgrade(parts: &mut Parts) -> Option<WebSocketUpgrade> {
     })
 }
 
-/// The first protocol that isn't a credential: browsers give up when none of theirs is chosen.
+/// Selects the first offered subprotocol that isn't a token. Browsers close the socket if none is selected.
 fn protocol(headers: &HeaderMap) -> Option<HeaderValue> {
     let offered = headers.get(SEC_WEBSOCKET_PROTOCOL)?.to_str().ok()?;
     let chosen = offered
@@ -53,7 +53,8 @@ fn protocol(headers: &HeaderMap) -> Option<HeaderValue> {
 }
 
 impl WebSocketUpgrade {
-    /// Sends the lines of a streamed answer as messages, until it ends, the client leaves or is disconnected, or `cancel`.
+    /// Completes the upgrade and sends each line of a streamed response as a message. Stops when the stream ends, the
+    /// client disconnects, or `cancel` is cancelled.
     pub(crate) fn send(self, streamed: Response, peer: Peer, cancel: CancellationToken) -> Response {
         if streamed.status() != StatusCode::OK {
             return streamed;
@@ -85,7 +86,7 @@ impl WebSocketUpgrade {
     }
 }
 
-/// The settings of a socket that ignores its client's messages. By default, it would buffer 64 MiB of them.
+/// Returns the settings for a socket that ignores incoming messages. The default settings would buffer 64 MiB of them.
 pub(crate) fn send_only() -> WebSocketConfig {
     let limit = Some(64 << 10);
     WebSocketConfig::default()
@@ -99,7 +100,7 @@ async fn messages(socket: WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>, st
     loop {
         let frame = tokio::select! {
             frame = body.frame() => frame,
-            // Messages of the client are ignored, but reading them answers its pings and detects when it disconnects.
+            // The client's messages are ignored, but reading them replies to its pings and detects a disconnect.
             message = incoming.next() => match message {
                 Some(Ok(Message::Close(_)) | Err(_)) | None => return,
                 Some(Ok(_)) => continue,
@@ -117,6 +118,6 @@ async fn messages(socket: WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>, st
             }
         }
     }
-    // The client may be gone already.
+    // An error is ignored, because the client may have disconnected already.
     let _ = out.close().await;
 }

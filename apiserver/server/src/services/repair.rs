@@ -1,5 +1,5 @@
-//! Takes back reservations whose Service isn't there (a crash between the two writes), and reserves what a Service
-//! has without a reservation.
+//! Repairs the reservations of Services. It releases those that a crash left without a Service, and creates those that
+//! a Service lacks.
 
 use super::{PORTS, address, address_key, port_key, used_ports};
 use crate::cache::Filter;
@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// One round. `suspects` are the unowned reservations of the round before, by key and revision: one that is still
-/// there and still unowned isn't a write under way.
+/// Runs one round of repair. `suspects` holds the orphaned reservations of the previous round, by key and revision. A
+/// reservation is released only if it is orphaned in two rounds, so that writes in progress aren't affected.
 pub(crate) async fn repair(state: &State, suspects: &mut BTreeMap<String, i64>) -> Result<(), ApiError> {
     let services = state.filled("", "v1", "services").await?;
     state
@@ -26,7 +26,8 @@ pub(crate) async fn repair(state: &State, suspects: &mut BTreeMap<String, i64>) 
         for ip in released(None, &service).ips {
             ips.insert(ip);
             let value = address(state, ip, &service);
-            // Guarded by "absent": a conflict means that it is there, as it should be.
+            // The write only succeeds if the key is absent. A conflict means that the reservation exists, which is
+            // fine.
             let _ = state
                 .store
                 .put(&address_key(ip), &crate::cache::stored_bytes(&value), 0, 0)
@@ -41,7 +42,7 @@ pub(crate) async fn repair(state: &State, suspects: &mut BTreeMap<String, i64>) 
                 .await;
         }
     }
-    // An unreadable Service may own any reservation.
+    // Nothing is released while a Service is unreadable, because it may own any reservation.
     services.check_readable(&Filter::default())?;
     let mut unowned = BTreeMap::new();
     for prefix in [PORTS, "/registry/networking.k8s.io/ipaddresses/"] {

@@ -1,8 +1,8 @@
-//! Secrets of type `kubernetes.io/service-account-token` get a token that lasts as long as they do.
+//! Populates Secrets of type `kubernetes.io/service-account-token` with a token that doesn't expire.
 //!
-//! Upstream's controller manager does this (pkg/controller/serviceaccount/tokens_controller.go, Kubernetes 1.36). Here the
-//! API servers do, because only they have the key. Every replica does; the first write counts. A Secret whose account isn't
-//! there waits for it, and goes with it once it had a token.
+//! Upstream's controller manager does this (pkg/controller/serviceaccount/tokens_controller.go, Kubernetes 1.36). Here
+//! every API server does, because only they have the signing key; the first write wins. A Secret stays empty until its
+//! service account exists, and is deleted when that account is deleted.
 
 use super::built_in;
 use crate::cache::{Change, Entry, Event, Filter, Start, Subscription};
@@ -20,7 +20,7 @@ const KIND: &str = "kubernetes.io/service-account-token";
 const ACCOUNT: &str = "kubernetes.io/service-account.name";
 const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
 
-/// Fills Secrets until the task is dropped.
+/// Watches token Secrets and service accounts, and populates the Secrets, until dropped.
 pub(crate) async fn sync_token_secrets(state: &State) {
     loop {
         if let (Some(mut secrets), Some(mut accounts)) = (
@@ -30,7 +30,7 @@ pub(crate) async fn sync_token_secrets(state: &State) {
             for (_, event) in &secrets.initial {
                 secret_changed(state, event).await;
             }
-            // Ends when a cache lost its history: begin again with what it holds then.
+            // A queue closes when its cache loses its history. The outer loop then subscribes again.
             loop {
                 tokio::select! {
                     biased;
@@ -74,7 +74,7 @@ async fn secret_changed(state: &State, event: &Event) {
     }
 }
 
-/// An account came or went: its Secrets have waited for it, or go with it.
+/// Syncs the token Secrets of a service account that was created or deleted.
 async fn account_changed(state: &State, event: &Event) {
     let Some(account) = event.current.as_ref().or(event.previous.as_ref()) else {
         return;
@@ -97,7 +97,8 @@ async fn account_changed(state: &State, event: &Event) {
     }
 }
 
-/// What the Secret lacks of `token`, `ca.crt`, `namespace` and the account's uid, or `None`.
+/// Returns the Secret with `token`, `ca.crt`, `namespace` and the account's UID filled in, or `None` if nothing
+/// changes.
 fn completed(secret: &Value, uid: &str, ca: &str, token: impl FnOnce() -> Option<String>) -> Option<Value> {
     let mut new = secret.clone();
     let mut set = |key: &str, value: &str| {
@@ -131,7 +132,7 @@ async fn fill(state: &State, secret: &Value) -> Result<(), ApiError> {
     let mut writer = Writer::loopback(state.now());
     let Some(uid) = uid.filter(|uid| known.is_none_or(|known| known == uid)) else {
         if known.is_some() {
-            // The account that it belonged to is gone, whatever has its name today.
+            // The Secret's service account was deleted. A new account with the same name doesn't inherit the token.
             let options =
                 DeleteOptions::read("", Some(&json!({"preconditions": {"uid": tree::uid(secret)}})))?;
             let gone = delete_object(state, &secrets, &mut writer, namespace, name, &options).await;
@@ -155,7 +156,7 @@ async fn fill(state: &State, secret: &Value) -> Result<(), ApiError> {
         })
     };
     match change_object(state, &secrets, &mut writer, namespace, name, &mut change).await {
-        // Another replica was quicker, or the Secret is gone again.
+        // Another replica updated the Secret first, or it was deleted.
         Err(error) if matches!(error.reason, Reason::NotFound | Reason::Conflict) => Ok(()),
         done => done.map(drop),
     }

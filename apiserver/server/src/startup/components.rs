@@ -1,7 +1,7 @@
-//! Permissions of this system's own components, in addition to upstream's default roles.
+//! Permissions of Trireme's own components, in addition to upstream's default roles.
 //!
 //! Upstream runs each controller with its own service account and role. Here, they share one identity, which gets the
-//! sum of those roles and little more. A node's agent is also its service proxy and DNS server.
+//! union of those roles and little more. A node's agent is also its service proxy and DNS server.
 //!
 //! Nodes join with the permissions that kubeadm gives them (`cmd/kubeadm/app/phases/bootstraptoken`, 1.36), under the
 //! same names, so that documentation and tools written for it apply.
@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 
 /// Prefix of the default roles that upstream makes for each controller.
 const CONTROLLER_ROLES: &str = "system:controller:";
-/// The sum of them, and its binding.
+/// The name of the role that combines all controller roles, and of its binding.
 const CONTROLLERS: &str = "trireme:controllers";
 
-/// The cluster role of the controllers, made of upstream's `roles`.
+/// Builds the controllers' ClusterRole as the union of upstream's controller roles in `roles`.
 pub(super) fn controllers_role(roles: &[Value]) -> Value {
     let mut rules: Vec<Value> = Vec::new();
     let of_controllers = roles
@@ -31,21 +31,22 @@ pub(super) fn controllers_role(roles: &[Value]) -> Value {
         "apiGroups": ["certificates.k8s.io"], "resources": ["signers"],
         "resourceNames": ["kubernetes.io/kubelet-serving"], "verbs": ["approve"],
     }));
-    // The default StorageClass of a new cluster.
+    // The controllers create the default StorageClass of a new cluster.
     rules
         .push(json!({"apiGroups": ["storage.k8s.io"], "resources": ["storageclasses"], "verbs": ["create"]}));
     json!({"metadata": {"name": CONTROLLERS}, "rules": rules})
 }
 
-/// The group of the tokens that are made for joining nodes.
+/// The group of the bootstrap tokens with which nodes join.
 const JOINERS: (&str, &str) = ("Group", "system:bootstrappers:kubeadm:default-node-token");
 const NODES: (&str, &str) = ("Group", "system:nodes");
 const DNS: &str = "trireme:dns";
 const NETWORK_POLICIES: &str = "trireme:network-policies";
-/// The right to read how a cluster is reached, and its binding.
+/// The name of the role and the binding that allow reading `cluster-info`.
 const CLUSTER_INFO: &str = "kubeadm:bootstrap-signer-clusterinfo";
 
-/// `kube-public/cluster-info` contains the servers' addresses for clients that have a token but no certificate yet.
+/// Allows reading `kube-public/cluster-info`, which gives the servers' addresses to clients that have a token but no
+/// certificate yet.
 pub(super) fn cluster_info_role() -> Value {
     json!({
         "metadata": {"name": CLUSTER_INFO, "namespace": "kube-public"},
@@ -61,7 +62,7 @@ pub(super) fn cluster_info_binding() -> Value {
     binding
 }
 
-/// Lets agents read the ConfigMap `kube-system/kube-dns` with the cluster's resolvers, because they answer DNS.
+/// Lets node agents, which serve cluster DNS, read the upstream resolvers in the ConfigMap `kube-system/kube-dns`.
 pub(super) fn dns_role() -> Value {
     json!({
         "metadata": {"name": DNS, "namespace": "kube-system"},
@@ -89,7 +90,7 @@ pub(super) fn network_policies_role() -> Value {
     })
 }
 
-/// `kubectl top` for everyone who may read pods.
+/// Allows `kubectl top` for the default roles `admin`, `edit` and `view`.
 pub(super) fn metrics_role() -> Value {
     let aggregated = |role: &str| {
         (

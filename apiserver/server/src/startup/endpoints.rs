@@ -1,6 +1,6 @@
-//! Endpoints and EndpointSlice of `default/kubernetes`: the addresses of all live replicas.
+//! Maintains the Endpoints and the EndpointSlice of `default/kubernetes`, which list all live replicas.
 //!
-//! Each replica keeps a key on a lease of 15 s; what hangs there is alive. Follows
+//! Each replica keeps a store key with a lease of 15 s, and counts as live while that key exists. Follows
 //! pkg/controlplane/reconcilers/lease.go (Kubernetes 1.36), with the port as part of the key.
 
 use super::built_in;
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 const PREFIX: &str = "/registry/masterleases/";
 const ALIVE_FOR: Duration = Duration::from_secs(15);
-/// The value of a replica's key, and that of releases which keep the front proxy's CA in a Secret.
+/// The value of a replica's key. Earlier releases, which keep the front proxy's CA in a Secret, write `EARLIER_VALUE`.
 const VALUE: &[u8] = br#"{"version":2}"#;
 const EARLIER_VALUE: &[u8] = b"{}";
 
@@ -29,7 +29,7 @@ pub(crate) async fn earlier_release_runs(state: &State) -> Result<bool, ApiError
         .any(|replica| replica.key != own && replica.value == EARLIER_VALUE))
 }
 
-/// Says that this replica lives, and writes down who else does.
+/// Renews this replica's key and updates the endpoints with all live replicas.
 pub(super) async fn renew(state: &State) -> Result<(), ApiError> {
     let Some(own) = own_key(state) else { return Ok(()) };
     let lease = state
@@ -59,7 +59,7 @@ pub(super) async fn leave(state: &State) -> Result<(), ApiError> {
     reconcile(state).await
 }
 
-/// `None` for an address that pods can't reach: such a server isn't an endpoint.
+/// Returns this replica's store key, or `None` if pods can't reach its address, so that it isn't an endpoint.
 fn own_key(state: &State) -> Option<String> {
     let ip: IpAddr = state.config.advertise_address.parse().ok()?;
     if ip.is_loopback() || ip.is_unspecified() {
@@ -104,7 +104,7 @@ async fn reconcile(state: &State) -> Result<(), ApiError> {
             "labels": {"endpointslice.kubernetes.io/skip-mirror": "true"}},
         "subsets": subsets});
     write(state, "", "endpoints", endpoints, &["subsets"]).await?;
-    // A slice has one set of ports; replicas of a cluster share theirs.
+    // An EndpointSlice has only one set of ports, so it lists the replicas with the most common port.
     let Some((number, ips)) = by_port.iter().max_by_key(|(_, ips)| ips.len()) else {
         return Ok(());
     };

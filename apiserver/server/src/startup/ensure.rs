@@ -9,7 +9,7 @@ use futures::TryStreamExt as _;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-/// Writes under way at once: the store commits them together.
+/// The number of concurrent creations. The store commits them as a batch.
 const CONCURRENT: usize = 16;
 
 pub(super) async fn ensure(
@@ -46,7 +46,7 @@ pub(super) async fn ensure_all(
     create_all(state, &resource, missing).await
 }
 
-/// Creates the object unless another replica was faster.
+/// Creates the objects, and ignores those that another replica has created first.
 pub(super) async fn create_all(
     state: &State,
     resource: &Resource,

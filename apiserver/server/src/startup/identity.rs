@@ -1,4 +1,4 @@
-//! The Lease by which others see that this replica lives (upstream: pkg/controlplane/instance.go, KEP-1965).
+//! Renews the identity Lease that shows that this replica is alive (upstream: pkg/controlplane/instance.go, KEP-1965).
 
 use super::built_in;
 use crate::state::State;

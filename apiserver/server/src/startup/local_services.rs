@@ -1,4 +1,4 @@
-//! APIServices of groups that this server serves itself are available, always.
+//! Marks local APIServices, whose groups this server serves itself, as available.
 //!
 //! Follows kube-aggregator/pkg/controllers/status/local (Kubernetes 1.36).
 
@@ -38,7 +38,7 @@ pub(super) async fn mark_available(state: &State) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// The APIService with its condition; `None` when it has it or is served elsewhere.
+/// Returns the APIService with the condition `Available` added, or `None` if it has that condition or isn't local.
 fn available(service: &Value, now: &str) -> Option<Value> {
     let has = tree::list(service, &["status", "conditions"])
         .iter()

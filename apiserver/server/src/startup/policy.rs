@@ -1,8 +1,8 @@
 //! Creates the default roles and bindings, and restores what was removed from them.
 //!
-//! What was added stays, what is missing comes back, and an object annotated
-//! `rbac.authorization.kubernetes.io/autoupdate: "false"` is left alone. Follows
-//! pkg/registry/rbac/reconciliation (Kubernetes 1.36).
+//! Added rules and subjects are kept, and missing ones are restored. An object annotated
+//! `rbac.authorization.kubernetes.io/autoupdate: "false"` is left alone. Follows pkg/registry/rbac/reconciliation
+//! (Kubernetes 1.36).
 
 use super::built_in;
 use super::ensure::create_all;
@@ -56,7 +56,7 @@ pub(super) async fn reconcile(state: &State, resource: &str, desired: Vec<Value>
     create_all(state, &resource, missing).await
 }
 
-/// The current object with the missing parts of the `desired` one. `None` if nothing is missing.
+/// Returns `present` with the missing parts of the default object added, or `None` if nothing is missing.
 fn completed(present: &Value, desired: &Value) -> Option<Value> {
     if tree::annotation(present, AUTOUPDATE) == Some("false") {
         return None;

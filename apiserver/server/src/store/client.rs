@@ -24,16 +24,16 @@ use tokio::sync::OnceCell;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 
-/// Range responses hold whole pages of objects of up to 1.5 MiB.
+/// The gRPC message limit. It is large, because a range response holds a whole page of objects of up to 1.5 MiB each.
 const MAX_MESSAGE_BYTES: usize = 1 << 30;
 
-/// A key with its value in the clear, and the revision that wrote it.
+/// A key with its decrypted value and the revision that wrote it.
 #[derive(Debug, Clone)]
 pub(crate) struct Stored {
     pub key: Bytes,
     pub value: Bytes,
     pub mod_revision: i64,
-    /// The lease the key hangs on, 0 for none.
+    /// The ID of the lease that the key is attached to, or 0.
     pub lease: i64,
 }
 
@@ -41,13 +41,13 @@ pub(crate) struct Stored {
 #[derive(Debug, Clone)]
 pub(crate) struct Page {
     pub items: Vec<Stored>,
-    /// The store's revision when the page was read (not the pinned one).
+    /// The store's current revision when the page was read, not the requested one.
     pub revision: i64,
-    /// Keys in the whole range asked for, this page included.
+    /// The number of keys in the whole requested range, including this page.
     pub count: i64,
 }
 
-/// The store's calls, over whichever member answers.
+/// A client of the store that fails over between its members.
 pub(crate) struct StoreClient {
     pub(super) endpoints: Endpoints,
     pub(super) codec: Codec,
@@ -70,7 +70,7 @@ impl StoreClient {
         }
     }
 
-    /// As if it had used the store with this id before.
+    /// Pins the cluster ID of the store, as if the client had used that store before.
     pub(crate) fn expecting(mut self, cluster: Option<u64>) -> Self {
         self.endpoints.expected = cluster;
         self
@@ -96,7 +96,7 @@ impl StoreClient {
         }
     }
 
-    /// The endpoints that belong to other clusters' stores; empty without any.
+    /// Describes the endpoints that belong to another cluster's store. Empty if there are none.
     pub(crate) fn foreign_endpoints(&self) -> String {
         self.endpoints.foreign_endpoints()
     }
@@ -118,7 +118,7 @@ impl StoreClient {
         Ok(response)
     }
 
-    /// The value of one key, linearizable.
+    /// Reads one key linearizably. Also returns the store's revision.
     pub(crate) async fn get(&self, key: &str) -> Result<(Option<Stored>, i64), StoreError> {
         let response = self
             .range(RangeRequest {
@@ -131,7 +131,7 @@ impl StoreClient {
         Ok((stored, revision))
     }
 
-    /// The store's revision now, confirmed by its quorum.
+    /// Returns the store's current revision, confirmed by its quorum.
     pub(crate) async fn current_revision(&self) -> Result<i64, StoreError> {
         let request = RangeRequest {
             key: Bytes::from_static(b"/registry/health"),
@@ -141,7 +141,7 @@ impl StoreClient {
         Ok(revision_of(self.range(request).await?.header.as_ref()))
     }
 
-    /// Up to `limit` (0: all) keys in `[start, end)` as of `revision` (0: now).
+    /// Reads up to `limit` keys (0: all) in `[start, end)` at `revision` (0: the current one).
     pub(crate) async fn list(
         &self,
         start: &[u8],
@@ -166,8 +166,8 @@ impl StoreClient {
         })
     }
 
-    /// The greatest `mod_revision` of any live key in `[start, end)` and the number of keys: enough to
-    /// know whether a cache has seen everything, for stores without progress requests.
+    /// Returns the highest `mod_revision` in `[start, end)`, the number of keys, and the store's revision. This shows
+    /// whether a cache is up to date if the store doesn't support progress requests.
     pub(crate) async fn newest(&self, start: &[u8], end: &[u8]) -> Result<(i64, i64, i64), StoreError> {
         let response = self
             .range(RangeRequest {
@@ -194,7 +194,8 @@ impl StoreClient {
         Ok(response.id)
     }
 
-    /// The revision before which there is no history. Lists of the past end there on every replica.
+    /// Returns the known compaction revision. All replicas reject lists at earlier revisions, even if their caches have
+    /// them.
     pub(crate) fn compacted(&self) -> i64 {
         self.compacted.load(Ordering::Relaxed)
     }
@@ -213,19 +214,19 @@ impl StoreClient {
             .attempt(|channel, _| async move { kv(channel).compact(request).await })
             .await
         {
-            // Another replica was quicker.
+            // `Compacted` means that another replica has compacted this revision already.
             Ok(_) | Err(StoreError::Compacted) => Ok(()),
             Err(error) => Err(error),
         }
     }
 
-    /// Whether the store has said that [`StoreClient::supports_progress`].
+    /// Whether [`StoreClient::supports_progress`] has already returned true.
     pub(super) fn knows_progress(&self) -> bool {
         self.progress.get() == Some(&true)
     }
 
-    /// Whether progress requests are exact on this store. Upstream's gate: >=3.4.31 <3.5.0 or >=3.5.13
-    /// (storage/feature/feature_support_checker.go).
+    /// Whether the store's progress notifications are reliable. As upstream, this needs etcd 3.4.31 or later in 3.4, or
+    /// 3.5.13 or later (storage/feature/feature_support_checker.go).
     pub(crate) async fn supports_progress(&self) -> bool {
         let supported = self
             .progress
@@ -243,8 +244,8 @@ impl StoreClient {
     }
 }
 
-/// A call to the store as a span, repeated attempts included. The call is boxed, because it is awaited deep inside the
-/// handling of a request, where the stack is scarce.
+/// Runs a store call with all its retries in one trace span. The call is boxed to save stack space, because it is
+/// awaited deep inside a request handler.
 pub(super) async fn traced<T, F: Future<Output = Result<T, StoreError>>>(
     method: &'static str,
     call: Pin<Box<F>>,
@@ -275,7 +276,7 @@ pub(super) fn kv(channel: Channel) -> KvClient<Channel> {
         .max_encoding_message_size(MAX_MESSAGE_BYTES)
 }
 
-/// A member without a leader refuses such a request at once, and doesn't execute it.
+/// Marks a request so that a member without a leader rejects it at once, without executing it.
 pub(super) fn requiring_leader<T>(message: T) -> tonic::Request<T> {
     let mut request = traces::request(message);
     let yes = MetadataValue::from_static("true");

@@ -1,10 +1,10 @@
-//! Stored values: compact JSON, sealed with AES-256-GCM when the key says so.
+//! Encryption at rest: Secrets and keys are sealed with AES-256-GCM, and all other values are plain JSON.
 //!
-//! A sealed value is `k8s:enc:aesgcm:v1:key1:` + a 12-byte nonce + ciphertext with tag; the store key is the
-//! additional data, so that a value copied to another key does not open (upstream:
-//! apiserver/pkg/storage/value/encrypt/aes). Plain values are read as they are: sealing can be turned on later.
+//! A sealed value is `k8s:enc:aesgcm:v1:key1:`, a 12-byte nonce, and the ciphertext with its tag. The store key is the
+//! additional data, so a value that is copied to another key can't be decrypted (upstream:
+//! apiserver/pkg/storage/value/encrypt/aes). Plain values stay readable, so encryption can be enabled later.
 //!
-//! There may be several keys: the first one seals, all of them open. That is how a key is replaced.
+//! For key rotation there may be several keys: the first one encrypts, and all of them decrypt.
 
 use super::{StoreError, Stored};
 use aes_gcm::aead::{Aead, Payload};
@@ -15,14 +15,14 @@ use support::Random;
 
 pub(super) const PREFIX: &[u8] = b"k8s:enc:aesgcm:v1:key1:";
 const NONCE_BYTES: usize = 12;
-/// Store keys whose values are sealed begin with one of these.
+/// The prefixes of the store keys whose values are encrypted.
 pub const SEALED_FOLDERS: &[&str] = &["/registry/secrets/", "/registry/trireme/keys/"];
 
-/// Seals a value of the store anew, under the first of `keys`; `None` if it is sealed under that one already, or none of those
-/// that are sealed.
+/// Re-encrypts a stored value with the first of `keys`. Returns `None` if it already uses that key, or if its store key
+/// isn't an encrypted one.
 ///
 /// # Errors
-/// When no key opens it.
+/// When no key decrypts it.
 pub fn reseal(keys: &[[u8; 32]], random: &Random, key: &str, value: &Bytes) -> anyhow::Result<Option<Bytes>> {
     let Some((first, _)) = keys.split_first() else {
         return Ok(None);
@@ -50,7 +50,7 @@ pub(crate) struct Codec {
 }
 
 impl Codec {
-    /// Without any key, nothing is sealed.
+    /// Creates a codec. Without keys, nothing is encrypted.
     pub(crate) fn new(keys: &[[u8; 32]], random: Random) -> Self {
         Self {
             ciphers: keys.iter().map(|key| Aes256Gcm::new(key.into())).collect(),
@@ -74,7 +74,8 @@ impl Codec {
         [PREFIX, &nonce, &sealed].concat().into()
     }
 
-    /// A value that no key opens stays sealed. It is then one unreadable object, and doesn't fail its whole range.
+    /// Decrypts a value if possible, and otherwise returns it still encrypted. It then counts as one unreadable object
+    /// and doesn't fail the whole range.
     pub(crate) fn read(&self, kv: KeyValue) -> Stored {
         let sealed = kv.value.strip_prefix(PREFIX);
         let opened = sealed.and_then(|sealed| self.unseal(&kv.key, sealed).ok());

@@ -1,4 +1,4 @@
-//! History older than five minutes is compacted, by one replica a round.
+//! Compacts the store's history that is older than five minutes. One replica does this in each round.
 //!
 //! The replicas coordinate through one key. The one that increases its version compacts to the revision of the previous
 //! round (upstream: storage/etcd3/compact.go).
@@ -10,10 +10,10 @@ use tokio_util::sync::CancellationToken;
 
 const KEY: &str = "compact_rev_key";
 const INTERVAL: Duration = Duration::from_secs(300);
-/// How often a replica checks what another one has compacted.
+/// How often a replica reads the compaction revision, which another replica may have advanced.
 const CHECK: Duration = Duration::from_secs(5);
 
-/// Runs until cancelled.
+/// Compacts the store periodically until cancelled.
 pub(crate) async fn run_compaction(store: &StoreClient, cancel: CancellationToken) {
     let mut round = Round::default();
     let mut next_round = Instant::now() + INTERVAL;
@@ -40,7 +40,7 @@ pub(crate) async fn run_compaction(store: &StoreClient, cancel: CancellationToke
 struct Round {
     /// `mod_revision` of the key as last seen, 0 before the key exists.
     seen: i64,
-    /// The store's revision a round ago.
+    /// The store's revision at the previous round.
     previous: i64,
 }
 
@@ -57,7 +57,7 @@ impl Round {
                 }
             }
             Put::Conflict(found) => {
-                // Another replica leads this round; try again from where it is now.
+                // Another replica won this round. The next round starts from the current revisions.
                 self.seen = found.map_or(0, |stored| stored.mod_revision);
                 self.previous = store.current_revision().await?;
             }

@@ -1,6 +1,7 @@
-//! How fast the store answers, and whether its quorum answers at all.
+//! Tracks the store's latency, and whether its quorum is reachable.
 //!
-//! Time limits are given for a fast store and grow with its measured answers, so distance and slow disks need no setting.
+//! Timeouts are defined for a fast store and grow with the measured latency, so distant members and slow disks need no
+//! configuration.
 
 use super::StoreClient;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -8,17 +9,18 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// An answer counts for one to two times this long.
+/// The length of a measurement window. A latency sample counts for one to two windows.
 const WINDOW: Duration = Duration::from_secs(15);
-/// With answers this slow, time limits are twice as long.
+/// At this latency, timeouts are doubled.
 const SLOW: Duration = Duration::from_secs(1);
-/// Slower answers count as this, so that a failure is still noticed.
+/// Latency samples are capped at this value, so that timeouts stay short enough to detect a failure.
 const SLOWEST: Duration = Duration::from_secs(2);
-/// An idle server asks the store this often.
+/// How often an idle server checks that the store is reachable.
 const CHECK: Duration = Duration::from_secs(1);
-/// The store is lost after this time without an answer. That is longer than a failover and an election together.
+/// The store counts as lost after this time without a response. That is longer than a failover and an election
+/// together.
 const LOSS: Duration = Duration::from_secs(8);
-/// Pause after the store has refused a check.
+/// The delay after a failed check.
 const RETRY: Duration = Duration::from_millis(200);
 
 pub(crate) struct Connectivity {
@@ -28,7 +30,7 @@ pub(crate) struct Connectivity {
 
 struct Measured {
     window_began: Instant,
-    /// The slowest answers of this window and of the one before.
+    /// The highest latencies of this window and of the previous one.
     slowest: [Duration; 2],
     confirmed_at: Instant,
 }
@@ -46,13 +48,13 @@ impl Connectivity {
         }
     }
 
-    /// The time limit for something that a fast store does within `base`: up to three times as much.
+    /// Scales a timeout by the store's recent latency, to at most three times `base`.
     pub(crate) fn scaled_timeout(&self, base: Duration) -> Duration {
         let [now, before] = self.measured().slowest;
         base + base.mul_f64(now.max(before).div_duration_f64(SLOW))
     }
 
-    /// How long a copy of the store's data is served without news from the store.
+    /// How long cached data is still served while the store doesn't respond.
     pub(crate) fn time_to_loss(&self) -> Duration {
         self.scaled_timeout(LOSS)
     }
@@ -61,12 +63,12 @@ impl Connectivity {
         *self.is_lost.borrow()
     }
 
-    /// The value of [`Connectivity::is_lost`] and its changes.
+    /// Subscribes to changes of [`Connectivity::is_lost`].
     pub(crate) fn losses(&self) -> watch::Receiver<bool> {
         self.is_lost.subscribe()
     }
 
-    /// A member has answered a call in this time.
+    /// Records the latency of a successful call.
     pub(super) fn record_latency(&self, took: Duration) {
         let mut measured = self.measured();
         if measured.window_began.elapsed() >= WINDOW {
@@ -76,7 +78,7 @@ impl Connectivity {
         measured.slowest[0] = measured.slowest[0].max(took.min(SLOWEST));
     }
 
-    /// The quorum has confirmed a read or a write.
+    /// Records that the quorum has confirmed a read or a write.
     pub(super) fn confirmed(&self) {
         self.measured().confirmed_at = Instant::now();
         if self.is_lost() && self.is_lost.send_replace(false) {
@@ -89,7 +91,7 @@ impl Connectivity {
     }
 }
 
-/// Notices the loss of the store also while no client asks for anything. Runs until dropped.
+/// Probes the store while the server is idle, to detect its loss without client requests. Runs until dropped.
 pub(crate) async fn monitor_connectivity(store: &StoreClient) {
     let connectivity = store.connectivity();
     loop {

@@ -1,10 +1,10 @@
-//! The store's members: calls stick to one until it fails, then go to one that lives.
+//! Chooses the store member to use. Calls go to one member until it fails, then to a live one.
 //!
-//! - After a failure, the first member that reports a leader is used. During an election, all members refuse, so the next
-//!   one in the list isn't better than the one that failed; it could be the dead one.
-//! - An endpoint whose answers bear the id of another store than ours ([`super::identity`]) is refused, until it changes.
-//! - The time limits below are those for a fast store. They grow with its measured answers ([`super::connectivity`]).
-//! - The members may change while calls are under way ([`super::membership`]).
+//! - After a failure, the first member that reports a leader is used. During an election all members reject requests,
+//!   so simply taking the next one could select the dead one.
+//! - An endpoint that responds with another cluster's ID ([`super::identity`]) isn't used until that changes.
+//! - The timeouts below are for a fast store. They grow with its measured latency ([`super::connectivity`]).
+//! - The members may change while calls are in flight ([`super::membership`]).
 
 mod calls;
 mod identification;
@@ -30,9 +30,9 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
-/// The first attempt at one member. It doubles after each attempt without an answer.
+/// The timeout of a call's first attempt. It doubles after each attempt that gets no response.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time limit for finding a member with a leader, and for each question: about the duration of an election.
+/// The timeout for finding a member with a leader: about the duration of an election.
 const CHOICE_TIMEOUT: Duration = Duration::from_secs(1);
 const CHOICE_PAUSE: Duration = Duration::from_millis(50);
 const MAX_DOUBLINGS: u32 = 3;
@@ -41,7 +41,7 @@ const MAX_DOUBLINGS: u32 = 3;
 pub(super) struct Endpoint {
     pub address: String,
     pub channel: Channel,
-    /// The id of the foreign store that answers here.
+    /// The cluster ID that this endpoint reports, if it isn't ours.
     foreign: RwLock<Option<u64>>,
 }
 
@@ -51,7 +51,7 @@ impl Endpoint {
         foreign.unwrap_or_else(PoisonError::into_inner).is_some()
     }
 
-    /// Remembers whether it belongs to another store than ours, and logs a change.
+    /// Records whether the endpoint belongs to another cluster, and logs when that changes.
     fn record_cluster(&self, cluster: u64, ours: Option<u64>) {
         let foreign = ours.is_some_and(|ours| ours != cluster).then_some(cluster);
         let mut known = self.foreign.write().unwrap_or_else(PoisonError::into_inner);
@@ -71,11 +71,11 @@ impl Endpoint {
     }
 }
 
-/// The store in use.
+/// The identity of the store in use.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct StoreIdentity {
     pub cluster: u64,
-    /// Its record, which guards every write.
+    /// The value of the store's identity record, which every write compares.
     pub record: Bytes,
 }
 
@@ -85,7 +85,7 @@ pub(super) fn cluster_of(header: Option<&ResponseHeader>) -> u64 {
 
 type Members = Arc<[Arc<Endpoint>]>;
 
-/// The members, never none, and the one that calls go to.
+/// The list of members, which is never empty, and the member that calls go to.
 #[derive(Clone)]
 struct Table {
     members: Members,
@@ -107,22 +107,23 @@ pub(crate) struct Endpoints {
     /// Held while a member is chosen, so that calls that fail together choose only once. Contains the last result.
     choosing: Mutex<Found>,
     identity: RwLock<Option<Arc<StoreIdentity>>>,
-    /// Held while the store is identified, so that calls that begin together do this only once. Contains the reason
-    /// of the last failure.
+    /// Held while the store is identified, so that concurrent calls do this only once. Contains the reason for the last
+    /// failure.
     identifying: Mutex<Option<Undecided>>,
     identifications: AtomicU64,
-    /// The id of our store, if it is known before the first answer.
+    /// The pinned cluster ID, if one was configured.
     pub(super) expected: Option<u64>,
-    /// How often in a row the store wasn't identified while an endpoint was late.
+    /// How many identifications in a row have failed while an endpoint timed out.
     late_probes: AtomicU32,
-    /// The highest revision in an answer of the store in use.
+    /// The highest revision in any response of the store in use.
     newest_revision: AtomicI64,
     pub(super) connectivity: Connectivity,
     tls: Option<ClientTls>,
     env: Env,
 }
 
-/// The member that a call went to, and by which choice; the number rises with every choice.
+/// The member that a call went to. `choice` counts the selections, so that a call can tell whether another one has
+/// chosen since.
 #[derive(Debug, Clone)]
 pub(super) struct Chosen {
     endpoint: Arc<Endpoint>,
@@ -134,16 +135,16 @@ pub(super) struct Chosen {
 /// The result of choosing among the members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Found {
-    /// One that has a leader, or the only one that there is.
+    /// A member that has a leader, or the only member.
     Member,
     /// No member reports a leader.
     NoLeader,
-    /// None of our store, but others.
+    /// No member of our store reports a leader, and some endpoints belong to another cluster.
     Foreign,
 }
 
 impl Endpoints {
-    /// The configuration has at least one endpoint.
+    /// Creates lazy channels to the configured endpoints, of which there must be at least one.
     pub(super) fn new(config: &StoreConfig, env: &Env) -> Self {
         let members: Members = config
             .endpoints
@@ -183,7 +184,7 @@ impl Endpoints {
         self.tls.is_some()
     }
 
-    /// Calls go to these members from now on, `host:port` each; an empty list changes nothing.
+    /// Replaces the members with these `host:port` addresses. An empty list is ignored.
     pub(super) fn replace(&self, addresses: &[String]) {
         let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
         let present = table.members.iter().map(|member| &member.address);
@@ -215,17 +216,18 @@ impl Endpoints {
         identity.clone()
     }
 
-    /// The store's cluster id; `None` before the first answer. It changes when a restored copy takes the store's place.
+    /// Returns the store's cluster ID, or `None` before the first response. The ID changes when a restored copy
+    /// replaces the store.
     pub(crate) fn cluster(&self) -> Option<u64> {
         self.known().map(|identity| identity.cluster)
     }
 
-    /// A revision that the store has reached.
+    /// Returns the highest revision that the store is known to have reached.
     pub(super) fn newest_revision(&self) -> i64 {
         self.newest_revision.load(Ordering::Relaxed)
     }
 
-    /// Names the endpoints that belong to other stores; empty without any.
+    /// Describes the endpoints that belong to another cluster's store. Empty if there are none.
     pub(crate) fn foreign_endpoints(&self) -> String {
         let mut text = String::new();
         for member in self.members().iter() {
@@ -243,7 +245,8 @@ impl Endpoints {
         text
     }
 
-    /// The channel for new calls, with the information for [`Endpoints::reconsider`] and [`Endpoints::leave`].
+    /// Returns the channel for new calls, and the choice to pass to [`Endpoints::reconsider`] or [`Endpoints::leave`]
+    /// after a failure.
     pub(super) fn channel(&self) -> (Chosen, Channel) {
         let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
         let chosen = table.chosen.clone();
@@ -251,12 +254,12 @@ impl Endpoints {
         (chosen, channel)
     }
 
-    /// Called after a member refused a request. It may stay in use if it has a leader.
+    /// Chooses a member after `chosen` has rejected a request. It may be chosen again if it has a leader.
     pub(super) async fn reconsider(&self, chosen: &Chosen) {
         let _ = self.choose(chosen, true).await;
     }
 
-    /// After a member gave no answer, or refused again: another one, if any lives.
+    /// Fails over to another member after `chosen` has timed out or rejected a request twice.
     pub(super) async fn leave(&self, chosen: &Chosen) {
         let _ = self.choose(chosen, false).await;
     }
@@ -268,7 +271,7 @@ impl Endpoints {
         if chosen.choice != failed.choice {
             return match *last {
                 Found::NoLeader => Found::NoLeader,
-                // Whose the others are is known to the one who has looked.
+                // Only the call that made the choice gets `Foreign`, so only that call identifies the store again.
                 Found::Member | Found::Foreign => Found::Member,
             };
         }
@@ -295,7 +298,8 @@ impl Endpoints {
         )
         .await;
         let found = found.ok().and_then(|(first, _)| first);
-        // A write to a silent member would have an unknown outcome, so one that answers is better even without a leader.
+        // A member that responds without a leader is preferred to a silent one, where a write would have an unknown
+        // outcome.
         let next = found
             .or_else(|| alive.get().copied())
             .or_else(|| others.clone().find(|member| !member.is_foreign()))
@@ -315,7 +319,8 @@ impl Endpoints {
         *last
     }
 
-    /// Returns the member. `alive` gets the first member of our store that answers at all.
+    /// Polls `member` until it reports a leader, then returns it. Sets `alive` to the first member of our store that
+    /// responds at all.
     async fn until_it_has_a_leader<'a>(
         &self,
         member: &'a Arc<Endpoint>,

@@ -1,30 +1,30 @@
-//! Errors between the API server and its store.
+//! Errors of calls to the store.
 
 use std::error::Error as _;
 use tonic::{Code, ConnectError, Status};
 
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum StoreError {
-    /// The revision asked for is compacted away.
+    /// The requested revision has been compacted.
     #[error("the requested revision has been compacted")]
     Compacted,
-    /// The revision asked for is not there yet.
+    /// The store hasn't reached the requested revision yet.
     #[error("the requested revision is in the future")]
     Future,
     #[error("the value is too large for the store")]
     TooLarge,
-    /// No member answered in time. A write hasn't happened.
+    /// No member responded in time. A write with this error wasn't applied.
     #[error("the store is unavailable: {0}")]
     Unavailable(String),
     /// A write may have happened, or may still happen.
     #[error("the outcome of the write is unknown: {0}")]
     Unknown(String),
-    /// A write hasn't happened, because the term that it depends on is over.
+    /// A fenced write wasn't applied, because the leader's term has ended.
     #[error("the request depends on a Lease that has changed hands")]
     Fenced,
     #[error("the store refused: {0}")]
     Rejected(String),
-    /// A value can't be read: wrong key or damaged bytes.
+    /// A value can't be decrypted: the encryption key is wrong, or the bytes are corrupt.
     #[error("stored value of {key}: {reason}")]
     Corrupt { key: String, reason: String },
     #[error("refusing to use a store with another API server's data: {0}")]
@@ -32,7 +32,7 @@ pub(crate) enum StoreError {
 }
 
 impl StoreError {
-    /// The error of a write as a whole, if an earlier attempt of it may have been applied.
+    /// Turns the error into `Unknown` if an earlier attempt of the write may have been applied.
     pub(super) fn after_doubt(self, in_doubt: bool) -> Self {
         match self {
             Self::Unknown(why) | Self::Unavailable(why) if in_doubt => Self::Unknown(why),
@@ -55,8 +55,8 @@ impl From<Status> for StoreError {
     }
 }
 
-/// Whether a request that failed transiently wasn't executed: it wasn't sent, or the member refused it because it
-/// requires a leader. Compare etcd's `isSafeRetryMutableRPC` in `client/v3/retry.go` (3.6).
+/// Whether a failed request was certainly not executed: it wasn't sent, or a member without a leader rejected it.
+/// Compare etcd's `isSafeRetryMutableRPC` in `client/v3/retry.go` (3.6).
 pub(super) fn is_not_executed(status: &Status) -> bool {
     let mut causes = std::iter::successors(status.source(), |cause| (*cause).source());
     (status.code() == Code::Unavailable && status.message() == "etcdserver: no leader")
@@ -65,7 +65,7 @@ pub(super) fn is_not_executed(status: &Status) -> bool {
         })
 }
 
-/// Another member, or the same one a moment later, may well answer.
+/// Whether a retry may succeed, at another member or a moment later.
 pub(super) fn is_transient(status: &Status) -> bool {
     matches!(
         status.code(),

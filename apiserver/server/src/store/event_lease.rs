@@ -1,6 +1,6 @@
 //! Leases that delete Events when they expire.
 //!
-//! One lease serves many events: it is granted a little longer than asked and reused for a minute or a
+//! Many Events share one lease. It is granted for a minute longer than their TTL, and is reused for a minute or a
 //! thousand keys (upstream: storage/etcd3/lease_manager.go).
 
 use super::{StoreClient, StoreError};
@@ -8,10 +8,10 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-/// `--event-ttl` of upstream.
+/// How long Events are kept: upstream's default for `--event-ttl`.
 const EVENT_TTL: Duration = Duration::from_secs(3600);
 const REUSE_FOR: Duration = Duration::from_secs(60);
-/// Expiry deletes all keys of a lease in one revision; more would make a huge watch batch.
+/// The maximum number of keys on one lease. They all expire in one revision, so more would cause a huge watch batch.
 const REUSE_KEYS: usize = 1000;
 
 #[derive(Default)]
@@ -26,7 +26,7 @@ struct Granted {
 }
 
 impl EventLeases {
-    /// A lease that lives at least the events' time to live from now.
+    /// Returns a lease that lasts at least `EVENT_TTL` from now.
     pub(crate) async fn lease(&self, store: &StoreClient) -> Result<i64, StoreError> {
         let mut current = self.current.lock().await;
         if let Some(granted) = current.as_mut()

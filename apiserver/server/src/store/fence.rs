@@ -1,9 +1,9 @@
-//! Makes a write depend on a Lease: the store carries it out only while the writer's term lasts.
+//! Fences a write with a Lease: the store applies the write only while the writer's term as leader lasts.
 //!
 //! A term is the pair of `holderIdentity` and `acquireTime`. The `Txn` compares the stored Lease itself, so it doesn't
-//! matter which API server or client changes it. etcd compares values by their order, and can therefore test how a value
-//! begins. Leases of elections are stored with the term first, so that renewals don't disturb that test. If another API
-//! server has stored the Lease, its whole value is compared instead.
+//! matter which API server or client changes it. etcd can compare values by order, so two comparisons test for a
+//! prefix. Leases of elections are stored with the term first, so that renewals don't change that prefix. If another
+//! kind of API server has stored the Lease, its whole value is compared instead.
 
 use bytes::Bytes;
 use jiff::Timestamp;
@@ -14,10 +14,10 @@ use serde_json::{Value, json};
 /// The Leases of elections whose leaders fence their writes have this annotation.
 const ELECTION: &str = "trireme/lease-duration-ms";
 const HEAD: &str = r#"{"kind":"Lease","apiVersion":"coordination.k8s.io/v1","spec":{"#;
-/// Readers look for the metadata in the first 512 bytes of a value.
+/// The limit for the bytes before `metadata`, because readers search only the first 512 bytes of a value for it.
 const MAX_BEFORE_METADATA: usize = 490;
 
-/// The term on which a write depends.
+/// The leader's term on which a write depends.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Fence {
     pub namespace: String,
@@ -27,7 +27,7 @@ pub(crate) struct Fence {
 }
 
 impl Fence {
-    /// Reads `NAMESPACE/NAME ACQUIRE-TIME HOLDER`.
+    /// Parses `NAMESPACE/NAME ACQUIRE-TIME HOLDER`.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (lease, term) = text.split_once(' ')?;
         let ((namespace, name), (acquired, holder)) = (lease.split_once('/')?, term.split_once(' ')?);
@@ -42,7 +42,7 @@ impl Fence {
         })
     }
 
-    /// How the stored Lease begins during this term, if [`term_first`] has stored it.
+    /// Returns the prefix that the stored Lease has during this term, if [`term_first`] serialized it.
     pub(super) fn beginning(&self) -> Bytes {
         beginning(&self.holder, &self.acquired).into()
     }
@@ -56,7 +56,7 @@ impl Fence {
     }
 }
 
-/// Comparisons that hold if the value of `key` is JSON that starts with `beginning`.
+/// Returns two comparisons that both hold if the value of `key` has the prefix `beginning`.
 pub(super) fn begins_with(key: &str, beginning: &Bytes) -> [Compare; 2] {
     let compare = |result: CompareResult, value: Bytes| Compare {
         result: result.into(),
@@ -65,7 +65,7 @@ pub(super) fn begins_with(key: &str, beginning: &Bytes) -> [Compare; 2] {
         range_end: Bytes::new(),
         target_union: Some(TargetUnion::Value(value)),
     };
-    // UTF-8 has no byte 0xff. So these are the texts just before and just after all that begin like this.
+    // UTF-8 never contains the byte 0xff, so these two bounds enclose exactly the values with this prefix.
     let mut below = beginning.to_vec();
     if let Some(last) = below.last_mut() {
         *last = last.saturating_sub(1);
@@ -77,7 +77,7 @@ pub(super) fn begins_with(key: &str, beginning: &Bytes) -> [Compare; 2] {
     ]
 }
 
-/// The bytes to store for the Lease of an election. `None` for all other objects.
+/// Serializes an election's Lease with its term first. Returns `None` for all other objects.
 pub(crate) fn term_first(object: &Value) -> Option<Vec<u8>> {
     if object["kind"] != "Lease" || object["apiVersion"] != "coordination.k8s.io/v1" {
         return None;

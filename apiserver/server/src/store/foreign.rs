@@ -1,7 +1,7 @@
-//! Recognizes the data of another API server, before anything is served from the store or written to it.
+//! Detects a store that holds the data of another kind of API server, before anything is read from it or written to it.
 //!
-//! A store without our record must be readable as a whole. A store with the record may contain damaged values, which must
-//! not stop the cluster. It is refused only if its first namespaces are all unreadable.
+//! In a store without our identity record, every object must be in our format. A store with the record may contain
+//! corrupt values, which must not stop the cluster. It is rejected only if its first namespaces are all unreadable.
 
 use super::{Defect, StoreError, client, codec};
 use bytes::Bytes;
@@ -18,10 +18,10 @@ const OTHER_DATA: [&str; 3] = [
 ];
 const PAGE: i64 = 200;
 const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Every cluster has this many namespaces.
+/// The number of namespaces to check. Every cluster has at least the four system namespaces.
 const NAMESPACES: i64 = 4;
 
-/// Checks a store without our record.
+/// Checks all objects of a store that has no identity record.
 pub(super) async fn check_all(channel: &Channel) -> Result<(), StoreError> {
     let mut start = Bytes::from_static(b"/registry/");
     loop {
@@ -34,7 +34,8 @@ pub(super) async fn check_all(channel: &Channel) -> Result<(), StoreError> {
     }
 }
 
-/// Checks a store with our record. Earlier versions wrote that into any store.
+/// Checks the first namespaces of a store that has an identity record. Earlier versions wrote that record into any
+/// store.
 pub(super) async fn check_namespaces(channel: &Channel) -> Result<(), StoreError> {
     let page = read(
         channel,

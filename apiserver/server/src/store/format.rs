@@ -1,4 +1,4 @@
-//! Tells stored objects from values that this server can't read. No error contains any part of a value.
+//! Parses stored objects and classifies unreadable values. No error contains any part of a value.
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -48,7 +48,7 @@ pub(crate) fn read_object(value: &[u8]) -> Result<Value, Defect> {
         .ok_or_else(|| Defect::classify(value))
 }
 
-/// Checks a value that is sent on as it is. This is much cheaper than [`read_object`].
+/// Checks a value that is sent to the client without decoding. This is much cheaper than [`read_object`].
 pub(crate) fn check_object(value: &[u8]) -> Result<(), Defect> {
     #[derive(Deserialize)]
     struct Object {

@@ -1,28 +1,30 @@
-//! Which store is this cluster's own, when the endpoints that an API server was given belong to several.
+//! Decides which store belongs to this cluster, in case the configured endpoints belong to several.
 //!
-//! Every etcd cluster has an id, which each of its answers bears. The id of the store in use is written into that store,
-//! so that a replica that starts later finds it. A restore gives a store a new id and keeps its data: the record then
-//! names the id from before, which tells a restored copy from a stranger.
+//! Every etcd response carries a cluster ID. The API server writes that ID into an identity record in the store, so
+//! that replicas that start later find it. A restore gives the store a new ID but keeps its data. The record then names
+//! the old ID, which distinguishes a restored copy from an unrelated store.
 //!
-//! - An API server that knows its store takes no other, but for a restored copy that has replaced it.
-//! - An empty store is taken for a new cluster's only if more than half of the endpoints answer. Else the one with the
-//!   data may merely be down.
-//! - A recovery writes the record itself ([`store_record`]), and decides whether API servers follow.
+//! - An API server that knows its store uses no other, except a restored copy that has replaced it.
+//! - An empty store counts as a new cluster only if a majority of the endpoints respond. Otherwise the store with the
+//!   data may just be down.
+//! - A recovery writes the record itself ([`store_record`]), and decides whether running API servers switch.
 //!
-//! Pure decisions; the shell is [`super::endpoints`].
+//! This module does no I/O; [`super::endpoints`] does.
 
 use proto::etcdserverpb::PutRequest;
 
-/// Beside the objects, below the prefix to which a store's user may be confined. No resource has this folder.
+/// The key of the identity record. It is below `/registry/`, because the store's user may be confined to that prefix.
+/// No resource uses this path.
 pub(super) const KEY: &str = "/registry/trireme/store";
 const FORMAT: &str = "v1";
-/// Restores that are remembered.
+/// The maximum number of cluster IDs in the record.
 const LINEAGE: usize = 16;
 
-/// The record for a recovered store with the id `cluster`. It must be in place before that store serves: from then on, the
-/// writes of API servers that still use the former store fail their guard.
+/// Builds the identity record for a recovered store with the ID `cluster`. It must be written before that store serves,
+/// so that writes of API servers that still expect the former store fail.
 ///
-/// The API servers of the store `followed_from` switch to the recovered one. All others refuse it until they are restarted.
+/// The API servers of the store `followed_from` switch to the recovered one. All others refuse it until they are
+/// restarted.
 pub fn store_record(cluster: u64, followed_from: Option<u64>) -> PutRequest {
     PutRequest {
         key: KEY.into(),
@@ -31,14 +33,14 @@ pub fn store_record(cluster: u64, followed_from: Option<u64>) -> PutRequest {
     }
 }
 
-/// The record's text: the format, the id of the store that it was written for, and the ids before its restores.
+/// Formats the record: the format version, the store's cluster ID, and its IDs before earlier restores.
 pub(super) fn record(cluster: u64, before: &[u64]) -> String {
     let ids = std::iter::once(&cluster).chain(before.iter().filter(|id| **id != cluster));
     ids.take(LINEAGE)
         .fold(FORMAT.to_owned(), |text, id| format!("{text} {id:016x}"))
 }
 
-/// The ids of a record, newest first. Of a later format, as far as it can be read.
+/// Parses the cluster IDs of a record, newest first. A record in a later format is read as far as possible.
 pub(super) fn ids(record: &[u8]) -> Vec<u64> {
     let text = String::from_utf8_lossy(record);
     let words = text.split_whitespace().skip(1);
@@ -47,30 +49,30 @@ pub(super) fn ids(record: &[u8]) -> Vec<u64> {
         .collect()
 }
 
-/// The state of an endpoint's store.
+/// What one endpoint has reported about its store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ObservedStore {
     pub endpoint: usize,
     pub cluster: u64,
-    /// The ids of its record; empty without one.
+    /// The cluster IDs in the store's identity record. Empty if it has no record.
     pub lineage: Vec<u64>,
-    /// Whether it contains data of a Kubernetes cluster.
+    /// Whether the store contains data of a Kubernetes cluster.
     pub used: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Undecided {
     Silent,
-    /// Only the store with this id answers, it is empty, and half of the endpoints or more are silent.
+    /// Only an empty store with this ID responds, and at least half of the endpoints don't respond.
     Empty(u64),
-    /// Only a restored copy answers, and half of the endpoints or more are silent.
+    /// Only a restored copy responds, and at least half of the endpoints don't respond.
     Copy(u64),
-    /// Only others than the known store answer.
+    /// Only stores of other clusters respond.
     Foreign(u64),
 }
 
 impl ObservedStore {
-    /// Whether its record was written for this store, and not for the one from which it was restored.
+    /// Whether the record was written for this store, and not for the one from which it was restored.
     fn is_settled(&self) -> bool {
         self.lineage.first() == Some(&self.cluster)
     }
@@ -84,7 +86,8 @@ impl ObservedStore {
     }
 }
 
-/// The store to use, of those that `seen` tells of, for a server with `endpoints` endpoints that used `known` so far.
+/// Chooses the store to use among those `seen`. `endpoints` is the number of configured endpoints, and `known` is the
+/// cluster ID in use so far.
 pub(super) fn decide(
     seen: &[ObservedStore],
     endpoints: usize,
@@ -104,7 +107,7 @@ pub(super) fn decide(
         };
     }
     let members = |cluster: u64| seen.iter().filter(|seen| seen.cluster == cluster).count();
-    // A store whose settled copy is here has been replaced by it.
+    // A store has been replaced if a restored copy of it has written its own record.
     let replaced =
         |cluster: u64| (seen.iter()).any(|other| other.is_settled() && other.descends_from(cluster));
     let rank = |seen: &ObservedStore| {

@@ -1,9 +1,9 @@
-//! Follows the store's own list of members, so that an API server finds those that joined after its start and leaves those
-//! that were removed.
+//! Syncs the endpoints with the store's member list, so that an API server uses members that joined after its start and
+//! drops removed ones.
 //!
 //! - Members are reached at the addresses that they advertise. Learners don't serve, so they are left out.
-//! - A configured endpoint is used until its member is removed, even if the member advertises other addresses: these may
-//!   not be reachable from this machine.
+//! - A configured endpoint is used until its member is removed, even if the member advertises other addresses: these
+//!   may not be reachable from this machine.
 
 use super::endpoints::Endpoint;
 use super::{StoreClient, StoreError};
@@ -16,13 +16,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// How often the members are asked for; the first time sooner.
+/// The interval between member lists. The first list and retries use the shorter one.
 const INTERVAL: Duration = Duration::from_secs(5);
 const FIRST_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an endpoint may take to identify its member.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Runs until dropped.
+/// Updates the endpoints from the store's member list until dropped.
 pub(crate) async fn sync_members(store: &StoreClient) {
     let configured = store.endpoints.members();
     let (mut ids, mut pause) = (BTreeMap::new(), FIRST_INTERVAL);
@@ -39,14 +39,15 @@ pub(crate) async fn sync_members(store: &StoreClient) {
     }
 }
 
-/// The addresses to use. `ids` are the members that the configured endpoints have turned out to be.
+/// Lists the members and returns the addresses to use. `ids` maps each configured endpoint to its member ID, once that
+/// is known.
 async fn list_addresses(
     store: &StoreClient,
     configured: &[Arc<Endpoint>],
     ids: &mut BTreeMap<String, u64>,
 ) -> Result<Vec<String>, StoreError> {
     let listed = store.endpoints.attempt(|channel, _| async move {
-        // A quorum's answer: a member that was cut off may have an old list.
+        // The list must be linearizable, because a partitioned member may have an old one.
         let request = MemberListRequest { linearizable: true };
         ClusterClient::new(channel).member_list(request).await
     });
@@ -77,14 +78,14 @@ async fn list_addresses(
     Ok(addresses(&configured, &advertised))
 }
 
-/// `host:port` at which a member serves; `None` if it was never started, or not with `scheme`.
+/// Returns a member's client address as `host:port`, or `None` if it was never started or has no URL with `scheme`.
 fn advertised<'a>(member: &'a Member, scheme: &str) -> Option<&'a str> {
     let mut urls = member.client_ur_ls.iter();
     let address = urls.find_map(|url| url.strip_prefix(scheme))?;
     Some(address.trim_end_matches('/'))
 }
 
-/// The id of the member at this address. `None` if there is no answer, or it belongs to another cluster.
+/// Returns the ID of the member at this endpoint, or `None` if it doesn't respond or belongs to another cluster.
 async fn identify(endpoint: &Endpoint, advertised: &[(u64, &str)], cluster: Option<u64>) -> Option<u64> {
     let known = advertised
         .iter()
@@ -101,7 +102,7 @@ async fn identify(endpoint: &Endpoint, advertised: &[(u64, &str)], cluster: Opti
     (Some(header.cluster_id) == cluster).then_some(header.member_id)
 }
 
-/// The configured endpoints but for those of members that were removed, then the other members.
+/// Returns the configured endpoints except those of removed members, followed by the addresses of the other members.
 fn addresses(configured: &[(&str, Option<u64>)], advertised: &[(u64, &str)]) -> Vec<String> {
     let is_listed = |id: u64| advertised.iter().any(|(listed, _)| *listed == id);
     let (mut used, mut addresses) = (Vec::new(), Vec::new());

@@ -1,10 +1,11 @@
-//! Finds out what has become of a write whose answer was lost.
+//! Determines the outcome of a write whose response was lost.
 //!
-//! A change or deletion can only be the next one after the revision of its guard. A creation is harder: its guard, the absence of the key, holds again after a deletion. So the key's present state tells nothing, and the
-//! request may still be under way. Both gaps are closed:
-//! - A creation also requires that the store's record hasn't been written after a revision that the creation names.
-//!   Writing the record again, unchanged, therefore makes the request fail whenever it arrives.
-//! - The history of the key between these two revisions shows whether it had arrived before.
+//! If an update or a deletion was applied, it is the key's next change after the revision that it compared. A creation
+//! is harder, because its condition, that the key is absent, holds again after a deletion. So the key's current state
+//! proves nothing, and the request may still be in flight. Two measures solve this:
+//! - A creation also requires that the store's identity record hasn't been written after a given revision. Rewriting
+//!   the record unchanged therefore revokes the request, whenever it arrives.
+//! - The key's history between these two revisions shows whether the request arrived before that.
 
 use super::client::{bytes_of, kv, requiring_leader, revision_of};
 use super::write::{belongs_to, put_of};
@@ -14,21 +15,21 @@ use proto::etcdserverpb::{Compare, RequestOp, TxnRequest};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// How long a fast store may take to show the history of a key.
+/// The timeout for reading the history of a key from a fast store.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(5);
 /// etcd drops progress requests while a watch catches up, so they are repeated.
 const PROGRESS_RETRY: Duration = Duration::from_millis(50);
 
-/// A creation that may have been sent.
+/// A creation that may have reached the store.
 pub(super) struct Creation<'a> {
     pub key: &'a str,
     pub value: &'a [u8],
-    /// The revision of its [`not_revoked`].
+    /// The revision that was passed to [`not_revoked`] for this request.
     pub since: i64,
     pub cluster: Option<u64>,
 }
 
-/// Holds until [`StoreClient::outcome_of`] revokes the requests that name `since`.
+/// Returns a comparison that holds until [`StoreClient::outcome_of`] revokes the requests made at revision `since`.
 pub(super) fn not_revoked(since: i64) -> Compare {
     Compare {
         result: CompareResult::Less.into(),
@@ -40,7 +41,8 @@ pub(super) fn not_revoked(since: i64) -> Compare {
 }
 
 impl StoreClient {
-    /// Whether the key's next change after `revision` is known to differ from a write of `value` (`None`: a deletion).
+    /// Whether another write is known to have come first: the key's next change after `revision` differs from `value`.
+    /// `None` stands for a deletion.
     pub(super) async fn was_overtaken(&self, key: &str, revision: i64, value: Option<&[u8]>) -> bool {
         let next_change = async {
             let next_key = format!("{key}\0");
@@ -59,7 +61,8 @@ impl StoreClient {
         }
     }
 
-    /// The revision at which the key got this value. `None` if it didn't, and never will.
+    /// Revokes the creation and returns the revision at which it was applied. `None` means that it wasn't applied and
+    /// never will be.
     pub(super) async fn outcome_of(&self, creation: &Creation<'_>) -> Result<Option<i64>, StoreError> {
         let revoked = self.endpoints.attempt(|channel, identity| {
             let put = put_of(identity::KEY, identity.record.clone(), 0);

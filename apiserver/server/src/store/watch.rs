@@ -1,4 +1,4 @@
-//! One watch on a key prefix, as a stream of batches that never goes back in time.
+//! A watch on a key range of the store. It yields batches of events in revision order.
 
 use super::endpoints::{Chosen, cluster_of};
 use super::{StoreClient, StoreError, Stored};
@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tonic::Streaming;
 use tonic::metadata::MetadataValue;
 
-/// Requests from us to the store: one create, then at most one waiting progress request.
+/// The capacity of the request stream, which carries one create request and then progress requests.
 const REQUEST_QUEUE: usize = 8;
 
 /// A change of one key.
@@ -25,9 +25,9 @@ pub(crate) enum StoreEvent {
 pub(crate) enum WatchMessage {
     /// The member has accepted the watch.
     Created,
-    /// All events of one or more whole revisions; afterwards everything up to `revision` has been seen.
+    /// All events of one or more whole revisions. The watch is then complete up to `revision`.
     Events { events: Vec<StoreEvent>, revision: i64 },
-    /// Nothing new up to `revision`.
+    /// There are no further events up to `revision`.
     Progress { revision: i64 },
 }
 
@@ -36,7 +36,7 @@ pub(crate) struct StoreWatch {
     requests: mpsc::Sender<WatchRequest>,
     responses: Streaming<proto::etcdserverpb::WatchResponse>,
     endpoint: Chosen,
-    /// The store that it was opened at.
+    /// The cluster ID of the store when the watch was opened.
     cluster: Option<u64>,
 }
 
@@ -61,10 +61,10 @@ impl StoreWatch {
         let create = WatchRequest {
             request_union: Some(RequestUnion::CreateRequest(create)),
         };
-        // The queue is empty and its other end is in our hands.
+        // This can't fail, because the queue is empty and we still hold its receiver.
         let _ = requests.try_send(create);
         let mut request = tonic::Request::new(tokio_stream::wrappers::ReceiverStream::new(queue));
-        // A member cut off from its leader ends the stream instead of standing still.
+        // With `hasleader`, a member that loses its leader ends the stream instead of stalling.
         request
             .metadata_mut()
             .insert("hasleader", MetadataValue::from_static("true"));
@@ -89,7 +89,7 @@ impl StoreWatch {
         let request = WatchRequest {
             request_union: Some(RequestUnion::ProgressRequest(WatchProgressRequest {})),
         };
-        // A full queue means that earlier requests still wait: their answer serves as well.
+        // If the queue is full, earlier progress requests are still waiting, and their response serves as well.
         let _ = self.requests.try_send(request);
     }
 
@@ -98,7 +98,7 @@ impl StoreWatch {
         store.endpoints.leave(&self.endpoint).await;
     }
 
-    /// The next message. Safe to cancel.
+    /// Returns the next message. This is cancel safe.
     pub(crate) async fn next(&mut self, store: &StoreClient) -> Result<WatchMessage, StoreError> {
         let message = self
             .endpoint
@@ -152,8 +152,7 @@ impl StoreWatch {
                 }
             });
         }
-        // Not the revision in the header, because a watch that is catching up has yet to receive the events
-        // between the two.
+        // The header's revision isn't used, because a watch that is catching up hasn't received all events up to it.
         Ok(WatchMessage::Events {
             events,
             revision: newest,
@@ -161,7 +160,8 @@ impl StoreWatch {
     }
 }
 
-/// A member that has stopped applying entries keeps its watches open. Only calls notice that, so watches follow them.
+/// Returns the error that ends a watch when calls fail over. A member that has stopped applying entries keeps its
+/// watches open, and only calls detect that.
 fn left() -> StoreError {
     StoreError::Unavailable("calls go to another member".to_owned())
 }

@@ -1,12 +1,12 @@
-//! Guarded writes, and what is known about their outcome.
+//! Conditional writes, and what is known about their outcome.
 //!
 //! Invariants:
-//! - A write takes effect once at most. A change or a deletion is guarded by a revision that never returns, so it may be
-//!   sent again. A creation is guarded by absence, which can return, so it is sent again only if it wasn't executed
-//!   and can't be any more ([`super::outcome`]).
-//! - After an attempt without an answer, a failed guard proves nothing: that attempt may be the cause. The outcome is then
-//!   [`StoreError::Unknown`], unless the key's history shows that a different write came first. Equal bytes prove
-//!   nothing, because two clients can make the same change.
+//! - A write takes effect at most once. An update or a deletion compares a revision that never recurs, so it may be
+//!   retried. A creation requires that the key is absent, which can recur, so it is retried only if it wasn't executed
+//!   and no longer can be ([`super::outcome`]).
+//! - After an attempt without a response, a failed comparison proves nothing, because that attempt may have caused it.
+//!   The outcome is then [`StoreError::Unknown`], unless the key's history shows that a different write came first.
+//!   Equal bytes prove nothing, because two clients can make the same change.
 
 use super::client::{bytes_of, guarded, kv, requiring_leader, revision_of, traced};
 use super::endpoints::{RetryPolicy, StoreIdentity};
@@ -23,25 +23,25 @@ use proto::etcdserverpb::{
 use proto::mvccpb::KeyValue;
 use support::Bug;
 
-/// A creation is given up after so many attempts without an answer.
+/// A creation fails after this many attempts without a response.
 const CREATION_ATTEMPTS: usize = 4;
 
-/// A guarded write's outcome.
+/// The outcome of a conditional write.
 #[derive(Debug, Clone)]
 pub(crate) enum Put {
     Done {
         revision: i64,
     },
-    /// The guard failed, and nothing was written. What is there instead, if anything.
+    /// The condition failed and nothing was written. Contains the key's current value, if any.
     Conflict(Option<Stored>),
 }
 
 /// The conditions of a write.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Guard<'a> {
-    /// The key's `mod_revision`; 0 for an absent key.
+    /// The expected `mod_revision` of the key, or 0 if it must be absent.
     pub revision: i64,
-    /// The key of a Lease, and the term that it must name.
+    /// The store key of a Lease, and the term that the Lease must still have.
     pub term: Option<&'a (String, Fence)>,
 }
 
@@ -51,18 +51,19 @@ impl From<i64> for Guard<'_> {
     }
 }
 
-/// The store's last word on a write.
+/// The result of a write's last transaction.
 enum TxnResult {
     Done(i64),
     Failed {
         found: Option<KeyValue>,
-        /// An earlier attempt may have been applied.
+        /// Whether an earlier attempt may have been applied.
         in_doubt: bool,
     },
 }
 
 impl StoreClient {
-    /// Writes `value` if `guard` holds. The value of a new key must be unique if it matters who has created it.
+    /// Writes `value` if `guard` holds. For a new key, the value must be unique if the caller needs to know that it was
+    /// the creator.
     pub(crate) async fn put<'a>(
         &self,
         key: &str,
@@ -89,7 +90,8 @@ impl StoreClient {
         value: &[u8],
         guard: Guard<'_>,
     ) -> Result<Put, StoreError> {
-        // Only progress requests can show that a history has no further event.
+        // Checking the outcome afterwards needs progress requests, which alone prove that a key's history has no
+        // further event.
         if !self.knows_progress() || !self.can_fence() {
             let result = self.txn(request, guard, RetryPolicy::NeverButWait, None).await?;
             return self.outcome(result, key, guard, Some(value)).await;
@@ -131,12 +133,12 @@ impl StoreClient {
         self.outcome(result, key, guard, None).await
     }
 
-    /// Whether writes can depend on a Lease. Stores without an id know only a few forms of a `Txn`.
+    /// Whether the store supports fenced writes. Stores without a cluster ID support only a few forms of `Txn`.
     pub(crate) fn can_fence(&self) -> bool {
         self.cluster() != Some(0)
     }
 
-    /// `value` is what the write puts; `None` for a deletion.
+    /// Turns a transaction's result into the write's outcome. `value` is the written value, or `None` for a deletion.
     async fn outcome(
         &self,
         result: TxnResult,
@@ -162,9 +164,9 @@ impl StoreClient {
         Ok(Put::Conflict(found))
     }
 
-    /// Sends a guarded write. It also fails on another cluster's store: a connection can be replaced at any time, and
-    /// another store may answer at the same address. With `revocable`, the write can be revoked; it gets the
-    /// revision that the last attempt has named.
+    /// Sends a conditional write. It also compares the identity record, because another cluster's store may appear at
+    /// the same address after any reconnect. If `revocable` is set, the write can be revoked, and `revocable` receives
+    /// the revision that the last attempt was made at.
     async fn txn(
         &self,
         mut request: TxnRequest,
@@ -215,7 +217,7 @@ impl StoreClient {
                     continue;
                 }
             }
-            // Revoked together with another write.
+            // The write was revoked as a side effect of revoking another one, so it is sent again.
             let record = found_by(&response, request.failure.len() - 1);
             if since
                 .zip(record)
@@ -223,7 +225,7 @@ impl StoreClient {
             {
                 continue;
             }
-            // All else is as expected, so the store's own record has changed: the store was emptied.
+            // All other comparisons held, so the identity record has changed: the store was wiped.
             let reidentified = match std::mem::replace(&mut has_reidentified, true) {
                 true => Err(StoreError::Unavailable("the store's record changes".to_owned())),
                 false => self.endpoints.reidentify(seen.as_ref()).await,
@@ -252,7 +254,7 @@ pub(super) fn read_of(key: &str) -> RequestOp {
     }
 }
 
-/// What the read at `index` of a failed `Txn` has found.
+/// Returns the result of the read at `index` in the failure branch of a `Txn`.
 pub(super) fn found_by(response: &TxnResponse, index: usize) -> Option<&KeyValue> {
     match &response.responses.get(index)?.response {
         Some(OpResponse::ResponseRange(range)) => range.kvs.first(),
@@ -260,7 +262,8 @@ pub(super) fn found_by(response: &TxnResponse, index: usize) -> Option<&KeyValue
     }
 }
 
-/// Holds in the store that `identity` is the record of. Stores that have no ids, and know few forms of a `Txn`, have none.
+/// Returns the comparison that the store has this identity record. Returns `None` for stores without a cluster ID,
+/// which support only a few forms of `Txn`.
 pub(super) fn belongs_to(identity: &StoreIdentity) -> Option<Compare> {
     (identity.cluster != 0).then(|| Compare {
         result: CompareResult::Equal.into(),

@@ -1,4 +1,5 @@
-//! The record that each server and store machine keeps of itself. It outlasts the machine, so that a dead one is still counted.
+//! The record that each server and store machine writes about itself. It doesn't expire, so a dead machine is still
+//! counted.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,9 +11,9 @@ pub const MACHINES: &str = "/registry/trireme/machines/";
 pub struct Machine {
     pub name: String,
     pub address: String,
-    /// `host:port` of its API server, if it has one.
+    /// The `host:port` of the machine's API server, if it has one.
     pub api: Option<String>,
-    /// Whether it has a store member. Such a machine has left the cluster once its member is removed.
+    /// Whether the machine has a store member. Such a machine has left the cluster once its member is removed.
     pub member: bool,
     pub region: Option<String>,
     pub zone: Option<String>,

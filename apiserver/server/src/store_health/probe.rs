@@ -1,4 +1,4 @@
-//! Asks all members of the store at once whether they make progress.
+//! Queries all members of the store concurrently and checks whether they make progress.
 
 use super::machine::{MACHINES, Machine};
 use super::verdict::{Quorum, judge};
@@ -14,13 +14,14 @@ use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-/// The time for each step. A new connection or a read takes about 1.5 s with round trips of 300 ms and syncs of 200 ms.
+/// The timeout of each step. A new connection or a read takes about 1.5 s with round trips of 300 ms and syncs of 200
+/// ms.
 const STEP_TIMEOUT: Duration = Duration::from_secs(4);
 const PAUSE: Duration = Duration::from_millis(100);
 /// A key that is never written.
 const ABSENT: &str = "/registry/trireme/absent";
 
-/// What the endpoints of a store have answered.
+/// The raw results of querying all endpoints of a store.
 #[derive(Debug, Default)]
 pub struct Observation {
     pub(super) endpoints: Vec<Endpoint>,
@@ -32,18 +33,18 @@ pub struct Observation {
 
 #[derive(Debug)]
 pub(super) struct Endpoint {
-    /// `host:port`.
+    /// The endpoint's `host:port`.
     pub address: String,
     pub report: Result<MemberReport, String>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct MemberReport {
-    /// The last one, from after the read if that passed.
+    /// The member's latest status, read after the linearizable read if that succeeded.
     pub status: StatusResponse,
-    /// Whether it passed a linearizable read.
+    /// Whether a linearizable read succeeded.
     pub has_read: bool,
-    /// From its own copy, which it also has without a quorum.
+    /// The members and machines in the member's local state, which is readable without a quorum.
     pub members: Vec<Member>,
     pub machines: Vec<Machine>,
 }
@@ -55,13 +56,13 @@ impl Observation {
             .filter_map(|endpoint| endpoint.report.as_ref().ok())
     }
 
-    /// The answer of the member that knows most.
+    /// Returns the report of the most up-to-date member.
     pub(super) fn newest(&self) -> Option<&MemberReport> {
         self.reports()
             .max_by_key(|report| (report.has_read, report.status.raft_applied_index))
     }
 
-    /// The leader's answer. A former one may still claim to lead in an older term.
+    /// Returns the report of the leader with the highest term. A former leader may still claim an older one.
     pub(super) fn leader(&self) -> Option<&MemberReport> {
         let leaders = self
             .reports()
@@ -76,13 +77,13 @@ impl MemberReport {
     }
 }
 
-/// `host:port` at which a member serves clients, once it has been started.
+/// Returns a member's client addresses as `host:port`. There are none before its first start.
 pub(super) fn addresses(member: &Member) -> impl Iterator<Item = &str> {
     let urls = member.client_ur_ls.iter();
     urls.map(|url| url.split_once("://").map_or(url.as_str(), |(_, rest)| rest))
 }
 
-/// Asks the `known` endpoints, and the further members that they name if `connect` gives a channel to them.
+/// Queries the `known` endpoints, and any other listed member for which `connect` returns a channel.
 pub async fn observe(
     known: Vec<(String, Channel)>,
     connect: impl Fn(&str) -> Option<Channel>,
@@ -114,7 +115,7 @@ pub async fn observe(
     });
     join_all(progress).await;
 
-    // The missing members may only be cut off from this machine. A write decides that.
+    // The missing members may only be unreachable from this machine. A test write shows whether there is a quorum.
     let readers = observation.endpoints.iter().zip(channels());
     let readers =
         readers.filter(|(endpoint, _)| endpoint.report.as_ref().is_ok_and(|report| report.has_read));
@@ -125,7 +126,7 @@ pub async fn observe(
     observation
 }
 
-/// Asks for what a member can tell without the others.
+/// Queries a member's status and local state, which need no quorum.
 async fn query_member((address, channel): &(String, Channel)) -> Endpoint {
     let query = async {
         let mut cluster = ClusterClient::new(channel.clone());
@@ -162,10 +163,11 @@ fn root_cause(status: &Status) -> String {
         .map_or_else(|| status.message().to_owned(), ToString::to_string)
 }
 
-/// Ends once the member has passed a read and applied `committed`. It goes on through an election.
+/// Waits until the member has served a linearizable read and applied `committed`. Errors are retried, for example
+/// during an election.
 async fn await_progress(channel: &Channel, report: &mut MemberReport, committed: u64) {
     loop {
-        // etcd's learners refuse such reads.
+        // etcd's learners reject linearizable reads.
         if !report.has_read && !report.status.is_learner {
             let request = RangeRequest {
                 key: ABSENT.into(),
@@ -203,7 +205,7 @@ async fn machines(channel: &Channel) -> Result<Vec<Machine>, Status> {
     Ok(records.collect())
 }
 
-/// Needs a quorum's disks like any write, but changes nothing.
+/// Makes a write that needs a quorum to commit, but changes nothing.
 async fn write(channel: &Channel) -> Result<(), Status> {
     let request = DeleteRangeRequest {
         key: ABSENT.into(),

@@ -1,4 +1,4 @@
-//! Judges what the members have answered.
+//! Evaluates the members' reports.
 
 use super::machine::{Machine, host};
 use super::probe::{Endpoint, MemberReport, Observation, addresses};
@@ -6,54 +6,54 @@ use proto::etcdserverpb::Member;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// How etcd's status begins the line of an alarm. Every member lists the alarms of all.
+/// The prefix of an alarm among the errors in etcd's status. Every member lists the alarms of all members.
 const ALARM: &str = "memberID:";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreHealth {
-    /// One for each endpoint that was asked and for each member that wasn't, sorted by name.
+    /// One entry for each queried endpoint and for each member that wasn't queried, sorted by name.
     pub members: Vec<MemberHealth>,
     pub quorum: Quorum,
-    /// Such as `NOSPACE`.
+    /// The active alarms, such as `NOSPACE`.
     pub alarms: Vec<String>,
-    /// The servers and store machines of the cluster, dead ones too.
+    /// The servers and store machines of the cluster, including dead ones.
     pub machines: Vec<Machine>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase", tag = "state")]
 pub enum Quorum {
-    /// The store takes writes, and `spare` more members may fail.
+    /// The store accepts writes, and `spare` more members may fail.
     Kept {
         spare: usize,
     },
     Lost,
-    /// No member answers, or it depends on members that weren't asked.
+    /// No member responds, or the quorum depends on members that weren't queried.
     #[default]
     Unknown,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberHealth {
-    /// In hexadecimal; the address for an endpoint at which no member is known.
+    /// The member ID in hexadecimal, or the endpoint's address if no member is known there.
     pub id: String,
     pub name: String,
-    /// `host:port`, if it was asked.
+    /// The `host:port` at which the member was queried, if it was.
     pub endpoint: Option<String>,
-    /// The host at which the other members reach it. `None` for an endpoint at which no member is known.
+    /// The host of the member's peer URL. `None` for an endpoint at which no member is known.
     pub peer: Option<String>,
-    /// `None` if it wasn't asked.
+    /// `None` if the member wasn't queried.
     pub healthy: Option<bool>,
     pub learner: bool,
     pub leader: bool,
     pub term: Option<u64>,
     pub applied: Option<u64>,
-    /// The number of committed entries that it has yet to apply.
+    /// The number of committed entries that the member hasn't applied yet.
     pub lag: Option<u64>,
     pub bytes: Option<i64>,
-    /// The version of etcd that it speaks.
+    /// The etcd version that the member reports.
     pub version: Option<String>,
-    /// Why it isn't known to be healthy.
+    /// Why the member is unhealthy or its health is unknown.
     pub error: Option<String>,
 }
 
@@ -93,7 +93,7 @@ pub fn judge(observation: &Observation) -> StoreHealth {
 }
 
 fn quorum(members: &[MemberHealth], observation: &Observation) -> Quorum {
-    // A member may have several endpoints.
+    // Voters are counted by ID, because a member may have several endpoints.
     let voters = |wanted: fn(Option<bool>) -> bool| {
         let voters = members
             .iter()
@@ -163,7 +163,7 @@ fn from_endpoint(endpoint: &Endpoint, listed: &[Member], observation: &Observati
     }
 }
 
-/// Why a member that answers isn't healthy.
+/// Returns why a responding member is unhealthy, if it is.
 fn unhealthy_reason(report: &MemberReport, lag: u64) -> Option<String> {
     let status = &report.status;
     if status.leader == 0 {
@@ -178,7 +178,7 @@ fn unhealthy_reason(report: &MemberReport, lag: u64) -> Option<String> {
     (!report.has_read && !status.is_learner).then(|| "doesn't complete a linearizable read".to_owned())
 }
 
-/// What the list says about a member.
+/// Describes a member from the member list alone.
 fn from_member_list(member: &Member) -> MemberHealth {
     let (healthy, error) = match addresses(member).next() {
         Some(_) => (None, "unknown: it isn't among the endpoints"),

@@ -11,26 +11,26 @@ use support::tls::ClientTls;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const AGENT_PORT: i64 = 10250;
 
-/// How a backend is spoken to.
+/// The transport for connections to a backend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Protocol {
-    /// As the cluster's own client, over TLS: a node agent.
+    /// Mutual TLS with this server's client certificate, for a node agent.
     Agent,
     Plain,
-    /// TLS whose certificate can't be checked: a pod or a Service.
+    /// TLS without certificate verification, for a pod or a Service.
     Tls,
 }
 
 /// An address to connect to.
 #[derive(Debug)]
 pub(super) struct Backend {
-    /// `host:port`
+    /// The backend's `host:port`.
     pub address: String,
     pub protocol: Protocol,
 }
 
 impl Backend {
-    /// The agent of a node object.
+    /// Returns the backend for the agent of a Node.
     pub(super) fn for_node(node: &Value) -> Result<Self, ApiError> {
         let addresses = tree::list(node, &["status", "addresses"]);
         let of_type = |wanted: &str| {
@@ -56,11 +56,11 @@ impl Backend {
         })
     }
 
-    /// An address that a pod or an endpoint claims.
+    /// Returns the backend for the IP of a pod or an endpoint.
     ///
     /// # Errors
-    /// 400 for addresses of this machine: a user who can write a status must not reach services that listen here
-    /// (upstream: apimachinery/pkg/util/proxy, IsProxyableIP).
+    /// 400 for loopback, link-local and similar addresses. Otherwise a user who can write a status could reach services
+    /// on this machine (upstream: apimachinery/pkg/util/proxy, IsProxyableIP).
     pub(super) fn plain(host: &str, port: i64) -> Result<Self, ApiError> {
         let reachable = host.parse::<IpAddr>().is_ok_and(|ip| {
             let ip = ip.to_canonical();
@@ -88,7 +88,7 @@ impl Backend {
                 Protocol::Tls => return super::unverified::connect(&self.address, stream).await,
             }
             match &state.config.kubelet {
-                // Upgrades exist in HTTP/1.1 only.
+                // Only HTTP/1.1 is offered, because HTTP/2 has no upgrades.
                 Some(agent) => {
                     let tls = ClientTls::with_alpn(&agent.ca_pem, Some(&agent.identity()?), &[b"http/1.1"])
                         .map_err(std::io::Error::other)?;

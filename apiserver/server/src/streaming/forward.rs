@@ -1,4 +1,4 @@
-//! One request to a backend and its answer back, upgraded or not.
+//! Forwards a request to a backend and returns its response, with support for upgrades.
 
 use super::Target;
 use crate::http::{Body, Response, empty};
@@ -15,9 +15,9 @@ use hyper_util::rt::TokioIo;
 use support::BoxedIo;
 use tokio_util::sync::CancellationToken;
 
-/// More than any list of resources, OpenAPI document or report of a node has.
+/// The limit for a buffered response. It is larger than any discovery document, OpenAPI document or node metrics.
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
-/// Bytes on the way from one end to the other, each direction.
+/// The buffer size for each direction of an upgraded connection.
 const COPY_BUFFER: usize = 64 << 10;
 
 pub(super) async fn forward(
@@ -30,8 +30,8 @@ pub(super) async fn forward(
     proxy_request(state, stream, host, path, HeaderMap::new(), request).await
 }
 
-/// Sends a request on over `stream`, without the client's credentials and with `add` to its headers, and gives the answer
-/// back. An upgraded connection is copied until an end closes it.
+/// Proxies a request over `stream`, without the client's credentials and with the headers in `add`. After an upgrade,
+/// bytes are copied in both directions until one side closes.
 ///
 /// # Errors
 /// 500 when the backend doesn't speak HTTP.
@@ -95,7 +95,7 @@ pub(crate) async fn proxy_request(
     *response.headers_mut() = backend_response.headers().clone();
     let cancel = state.cancel.clone();
     support::panics::spawn("backend connection", async move {
-        // The client's half is there only once it got our answer.
+        // The client's upgrade completes only after it has received our response.
         match tokio::try_join!(client, backend) {
             Ok((client, backend)) => copy(TokioIo::new(client), TokioIo::new(backend), cancel).await,
             Err(error) => tracing::debug!(%error, "upgrade failed"),
@@ -104,18 +104,19 @@ pub(crate) async fn proxy_request(
     Ok(response)
 }
 
-/// Gives a backend's page an origin of its own. In the API server's origin, it could read the console's token and use the
-/// browser's client certificate. Browsers enforce all policies of a response, so the backend can't lift this one.
+/// Sandboxes a backend's page, so that it gets its own origin. In the API server's origin, it could read the console's
+/// token and use the browser's client certificate. Browsers enforce all policies of a response, so the backend can't
+/// override this one.
 fn sandbox(headers: &mut HeaderMap) {
     let policy = "sandbox allow-scripts allow-forms allow-popups allow-modals allow-downloads";
     headers.append(CONTENT_SECURITY_POLICY, HeaderValue::from_static(policy));
     headers.remove("service-worker-allowed");
 }
 
-/// Sends one request over `stream` and reads the whole answer.
+/// Sends one request over `stream` and reads the whole response.
 ///
 /// # Errors
-/// 503 when there is none, or one that is too large.
+/// 503 when the request fails or the response is too large.
 pub(crate) async fn exchange(
     stream: BoxedIo,
     request: Request<Body>,
@@ -124,7 +125,7 @@ pub(crate) async fn exchange(
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
         .await
         .map_err(|error| broken(&error))?;
-    // Ends with the sender.
+    // The connection task ends when `sender` is dropped.
     support::panics::spawn("backend connection", connection);
     let backend_response = sender.send_request(request).await;
     let (parts, body) = backend_response.map_err(|error| broken(&error))?.into_parts();
@@ -150,7 +151,7 @@ where
     }
 }
 
-/// The client's headers without those that are about this connection, and without its credentials.
+/// Returns the client's headers without hop-by-hop headers and credentials.
 fn forwarded_headers(headers: &HeaderMap, upgrading: bool) -> HeaderMap {
     let mut passed = HeaderMap::new();
     for (name, value) in headers {
@@ -180,7 +181,7 @@ fn forwarded_headers(headers: &HeaderMap, upgrading: bool) -> HeaderMap {
     passed
 }
 
-/// Browsers send their token as a websocket protocol: it is a credential too.
+/// Removes the WebSocket subprotocol in which browsers send their bearer token.
 fn strip_token_protocol(headers: &mut HeaderMap) {
     let name = HeaderName::from_static("sec-websocket-protocol");
     let Some(text) = headers.get(&name).and_then(|value| value.to_str().ok()) else {

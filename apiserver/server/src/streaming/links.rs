@@ -1,4 +1,4 @@
-//! Links of a web page that is seen through a proxy: what the page's server calls `/a.css` is below the proxy's path.
+//! Rewrites the links of a proxied web page, so that a path such as `/a.css` points below the proxy's path.
 //!
 //! Only absolute paths change. Follows `apimachinery/pkg/util/proxy/transport.go` (Kubernetes 1.36).
 
@@ -23,20 +23,20 @@ const LINKS: &[(&str, &[&str])] = &[
     ("source", &["src"]),
     ("video", &["src", "poster"]),
 ];
-/// Elements whose content is no markup.
+/// Elements whose content is raw text, not markup.
 const RAW: [&str; 2] = ["script", "style"];
 
-/// The URL of the proxied page, and its server.
+/// The URL under which a page is proxied.
 #[derive(Debug, Clone)]
 pub(super) struct View {
-    /// The proxy's own path, without a slash at its end.
+    /// The proxy's path prefix, without a trailing slash.
     pub prefix: String,
-    /// Hosts that stand for the page's server: its address, and the one that the client asked.
+    /// The hosts whose links are rewritten: the backend's address, and the host that the client requested.
     pub hosts: Vec<String>,
 }
 
 impl View {
-    /// A link as it works through the proxy.
+    /// Rewrites a link so that it leads through the proxy.
     pub(super) fn link(&self, link: &str) -> String {
         let rest = match link.split_once("//") {
             Some(("" | "http:" | "https:", rest)) => {
@@ -59,7 +59,7 @@ impl View {
         }
     }
 
-    /// A page with its links rewritten; all else stays as it is, byte for byte.
+    /// Rewrites the links of a page. All other bytes stay unchanged.
     pub(super) fn page(&self, html: &str) -> String {
         let mut out = String::with_capacity(html.len() + html.len() / 8);
         let mut rest = html;
@@ -75,7 +75,7 @@ impl View {
             if !rest[1..]
                 .starts_with(|next: char| next.is_ascii_alphabetic() || matches!(next, '/' | '!' | '?'))
             {
-                // A lone sign, as in "1 < 2".
+                // This `<` doesn't start a tag, as in "1 < 2".
                 out.push('<');
                 rest = &rest[1..];
                 continue;
@@ -102,7 +102,7 @@ impl View {
         out
     }
 
-    /// Writes a start tag; its attributes begin at `from`.
+    /// Writes a start tag with its links rewritten. Its attributes begin at the offset `from`.
     fn tag(&self, tag: &str, from: usize, attributes: &[&str], out: &mut String) {
         let mut written = 0;
         let bytes = tag.as_bytes();
@@ -149,7 +149,7 @@ fn skip_space(bytes: &[u8], mut at: usize) -> usize {
     at
 }
 
-/// The length of the tag that `html` begins with; a `>` in quotes doesn't end it.
+/// Returns the length of the tag at the start of `html`. A `>` in quotes doesn't end the tag.
 fn tag_end(html: &str) -> usize {
     let mut quote = None;
     for (at, byte) in html.bytes().enumerate() {
@@ -163,7 +163,7 @@ fn tag_end(html: &str) -> usize {
     html.len()
 }
 
-/// The position of the element's end tag.
+/// Returns the offset of the end tag of a raw text element.
 fn end_of_raw(html: &str, name: &str) -> usize {
     let wanted = format!("</{name}");
     let (html, wanted) = (html.as_bytes(), wanted.as_bytes());

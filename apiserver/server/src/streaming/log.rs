@@ -1,4 +1,5 @@
-//! Logs: a refusal becomes a `Status`, because clients show nothing else, and browsers get them over WebSocket.
+//! Serves pod logs over HTTP or a WebSocket. An error from the node becomes a `Status`, because clients display nothing
+//! else.
 //!
 //! Follows `registry/generic/rest/response_checker.go` and `wsstream/stream.go` (Kubernetes 1.36).
 
@@ -20,12 +21,12 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::Role;
 
-/// The longest refusal that is read.
+/// The maximum number of bytes to read from a node's error response.
 const LONGEST_TEXT: usize = 50_000;
 const BASE64: &str = "base64.binary.k8s.io";
 const PROTOCOLS: [&str; 2] = ["binary.k8s.io", BASE64];
 
-/// `target`: `None` for a pod without a node, which has no logs.
+/// Streams a pod's logs. `target` is `None` for an unscheduled pod, whose logs are empty.
 pub(super) async fn handle(
     state: &State,
     target: Option<Target>,
@@ -66,7 +67,7 @@ pub(super) async fn handle(
     Ok(response)
 }
 
-/// The node's answer, if it is one.
+/// Returns a successful response of the node unchanged, and turns any other into an API error.
 async fn checked(response: Response) -> Result<Response, ApiError> {
     let status = response.status();
     if status.is_success() {
@@ -87,7 +88,7 @@ async fn checked(response: Response) -> Result<Response, ApiError> {
 
 struct WebSocketRequest {
     key: String,
-    /// The one that client and server have in common; `None` if the client named none.
+    /// The negotiated subprotocol. `None` if the client offered none.
     protocol: Option<String>,
     base64: bool,
 }
@@ -105,7 +106,7 @@ impl WebSocketRequest {
             .filter_map(|value| value.to_str().ok())
             .flat_map(|value| value.split(','))
             .map(str::trim)
-            // A browser's token.
+            // This entry is a browser's bearer token, not a real subprotocol.
             .filter(|name| !name.starts_with("base64url.bearer."))
             .collect();
         let protocol = named.iter().find(|name| PROTOCOLS.contains(name));

@@ -14,7 +14,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Request};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 
-/// Pages above this size pass through as they are.
+/// Pages above this size are sent without rewriting their links.
 const LARGEST_PAGE: usize = 16 << 20;
 
 pub(super) async fn handle(
@@ -50,7 +50,7 @@ pub(super) async fn handle(
         }
     }
     if wants_page {
-        // Uncompressed, because the links have to be read.
+        // The page is requested uncompressed, so that its links can be rewritten.
         request.headers_mut().remove(ACCEPT_ENCODING);
     }
     let charge = Transfer::from_extensions(request.extensions())?.reserve(0)?;
@@ -80,7 +80,7 @@ async fn rewrite(mut response: Response, view: &View, charge: Charge) -> Respons
                 Ok(page) => Bytes::from(view.page(page)),
                 Err(_) => bytes,
             };
-            // Of a HEAD request there is the length only, and it is another page's.
+            // Rewriting changes the length, so the backend's `Content-Length` is wrong, even for a HEAD request.
             parts.headers.remove(CONTENT_LENGTH);
             http::Response::from_parts(parts, full(page))
         }
@@ -94,7 +94,7 @@ enum Read {
     Longer(Body),
 }
 
-/// Reads a body up to the size of the largest page, or to its user's limit. The flag says whether it is complete.
+/// Buffers a body up to the page size limit or the user's memory limit. The flag says whether the body is complete.
 async fn read(body: Body, mut charge: Charge) -> (Read, bool) {
     let mut stream = body.into_data_stream();
     let mut whole = BytesMut::new();

@@ -1,4 +1,4 @@
-//! A pod's streams, as paths of its node's agent.
+//! Maps a pod's exec, attach, port-forward and log requests to paths of its node agent.
 
 use super::Target;
 use super::backend::Backend;
@@ -27,7 +27,7 @@ pub(super) async fn node_backend(state: &State, node: &str) -> Result<Backend, A
     Backend::for_node(&fetch_built_in(state, "nodes", "", node).await?)
 }
 
-/// exec, attach and portforward.
+/// Returns the target of an exec, attach or port-forward request.
 pub(super) async fn stream(state: &State, info: &RequestInfo, query: &str) -> Result<Target, ApiError> {
     let pod = fetch_built_in(state, "pods", &info.namespace, &info.name).await?;
     let node = tree::text(&pod, &["spec", "nodeName"]);
@@ -101,7 +101,7 @@ pub(super) async fn stream(state: &State, info: &RequestInfo, query: &str) -> Re
     })
 }
 
-/// The logs; `None` for a pod without a node.
+/// Returns the target of a log request, or `None` for an unscheduled pod.
 pub(super) async fn log(state: &State, info: &RequestInfo, query: &str) -> Result<Option<Target>, ApiError> {
     let pod = fetch_built_in(state, "pods", &info.namespace, &info.name).await?;
     let mut params = Vec::new();
@@ -161,7 +161,7 @@ pub(super) async fn log(state: &State, info: &RequestInfo, query: &str) -> Resul
     }))
 }
 
-/// The asked container, or the only one, or the one that the pod's annotation names.
+/// Returns the container named in the query, or else the pod's only container or its default container.
 fn container(pod: &Value, query: &str) -> Result<String, ApiError> {
     let pod_name = tree::name(pod);
     let named = |field: &str| -> Vec<&str> {

@@ -1,4 +1,4 @@
-//! `proxy` of pods, services and nodes: any method, any path below.
+//! The `proxy` subresource of pods, Services and nodes, for any method and any path.
 
 use super::Target;
 use super::backend::{Backend, Protocol};
@@ -10,7 +10,7 @@ use apiserver_core::{ApiError, RequestInfo, tree};
 use http::request::Parts;
 
 pub(super) async fn target(state: &State, info: &RequestInfo, parts: &Parts) -> Result<Target, ApiError> {
-    // `scheme:name:port`, `name:port` or `name`.
+    // The name in the URL is `scheme:name:port`, `name:port` or `name`.
     let pieces: Vec<&str> = info.name.split(':').collect();
     let (scheme, name, port) = match pieces.as_slice() {
         [name] => ("", *name, ""),
@@ -48,7 +48,7 @@ pub(super) async fn target(state: &State, info: &RequestInfo, parts: &Parts) -> 
     })
 }
 
-/// A browser takes the links of a page for relative to its path, so that path has to end with a slash.
+/// Redirects `.../proxy` to `.../proxy/`, because browsers resolve relative links against the page's path.
 pub(super) fn redirect(parts: &Parts, info: &RequestInfo) -> Option<Response> {
     let path = parts.uri.path();
     let is_read = matches!(parts.method, http::Method::GET | http::Method::HEAD);

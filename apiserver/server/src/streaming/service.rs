@@ -11,7 +11,7 @@ use std::sync::Arc;
 pub(super) struct Endpoint {
     address: String,
     port: i64,
-    /// The pod that it claims to be, if that is in the Service's namespace.
+    /// The pod in the endpoint's `targetRef`, if it is in the Service's namespace.
     pod: Option<String>,
 }
 
@@ -26,8 +26,8 @@ impl Endpoint {
     }
 }
 
-/// An endpoint for users' requests. It must be a pod of the namespace, or anyone who writes an EndpointSlice could reach
-/// the API server's network.
+/// Picks an endpoint for a user's proxy request. It must be a pod of the namespace, or anyone who can write an
+/// EndpointSlice could reach the API server's network.
 pub(super) async fn pod_backend(
     state: &State,
     namespace: &str,

@@ -1,5 +1,5 @@
-//! TLS to pods and Services without checking their certificates: their authority is unknown, and they are reached by
-//! address. Upstream's proxy does the same (`InsecureSkipVerify`). No credentials are sent on such a connection.
+//! TLS to pods and Services without checking their certificates: their CA is unknown, and they are reached by address.
+//! Upstream's proxy does the same (`InsecureSkipVerify`). No credentials are sent on such a connection.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};

@@ -1,4 +1,4 @@
-//! Binding a pod to a node: what the scheduler posts.
+//! The `binding` subresource, with which the scheduler assigns a pod to a node.
 //!
 //! Follows pkg/registry/core/pod/storage/storage.go, BindingREST (Kubernetes 1.36).
 
@@ -17,13 +17,13 @@ fn kind() -> GroupVersionKind {
     GroupVersionKind::new("", "v1", "Binding")
 }
 
-/// POST `pods/x/binding`.
+/// Handles a POST to `pods/NAME/binding`.
 pub(super) async fn create(state: &State, pods: &Resource, call: &mut Call) -> Result<Response, ApiError> {
     let name = call.info.name.clone();
     bind(state, pods, call, &name).await
 }
 
-/// POST `bindings`: the pod is named by the body.
+/// Handles a POST to `bindings`, where the body names the pod.
 pub(crate) async fn bind_by_body(state: &State, call: &mut Call) -> Result<Response, ApiError> {
     let registry = state.registry();
     let pods = registry
@@ -73,7 +73,7 @@ async fn bind(state: &State, pods: &Resource, call: &mut Call, name: &str) -> Re
     topology
         .iter()
         .for_each(|(label, value)| tree::set(&mut binding, &["metadata", "labels", label], value.as_str()));
-    // Others see the creation of a binding, not the change of the pod that follows.
+    // Policies and webhooks see the creation of the Binding, not the resulting update of the pod.
     admission::admit_posted(state, pods, &mut writer, &mut binding).await?;
     let uid = tree::uid(&binding).to_owned();
     let version = tree::resource_version(&binding).to_owned();
@@ -89,7 +89,7 @@ async fn bind(state: &State, pods: &Resource, call: &mut Call, name: &str) -> Re
     Ok(value_response(201, &status::success(201), call.accepted))
 }
 
-/// The topology labels of a node, for its pods; `plugin/pkg/admission/podtopologylabels` (1.36).
+/// Returns the node's topology labels, which are copied to the pod (`plugin/pkg/admission/podtopologylabels`, 1.36).
 async fn topology_labels(state: &State, node: &str) -> Result<Vec<(&'static str, String)>, ApiError> {
     let nodes = state.filled("", "v1", "nodes").await?;
     let Some(node) = nodes.get(node) else {

@@ -1,4 +1,4 @@
-//! Evicting a pod, as far as disruption budgets allow.
+//! The `eviction` subresource, which deletes a pod if its PodDisruptionBudget allows it.
 //!
 //! Follows pkg/registry/core/pod/storage/eviction.go (Kubernetes 1.36).
 
@@ -15,7 +15,8 @@ use bytes::Bytes;
 use kubeschema::protobuf;
 use serde_json::{Value, json};
 
-/// Pods in `disruptedPods`: more means that the controller doesn't keep up (upstream: MaxDisruptedPodSize).
+/// The maximum size of `disruptedPods`. More entries mean that the controller is behind (upstream:
+/// MaxDisruptedPodSize).
 const MAX_DISRUPTED: usize = 2000;
 
 pub(super) async fn create(state: &State, pods: &Resource, call: &mut Call) -> Result<Response, ApiError> {
@@ -38,12 +39,12 @@ pub(super) async fn create(state: &State, pods: &Resource, call: &mut Call) -> R
     tree::set(&mut eviction, &["metadata", "name"], name.as_str());
     tree::set(&mut eviction, &["metadata", "namespace"], namespace.as_str());
     admission::admit_posted(state, pods, &mut writer, &mut eviction).await?;
-    // A node evicts its own pods only.
+    // The NodeRestriction plugin ensures that a node evicts only its own pods.
     admission::validate(state, pods, &mut writer, Operation::Create, Some(&eviction), None).await?;
     if !ignores_budget(&pod) {
         spend_budget(state, &pod, &mut writer).await?;
     }
-    // Only the examined pod, and not another one that has its name by now.
+    // The UID precondition protects a newer pod with the same name.
     delete_options
         .precondition_uid
         .get_or_insert_with(|| tree::uid(&pod).to_owned());
@@ -56,7 +57,7 @@ pub(super) async fn create(state: &State, pods: &Resource, call: &mut Call) -> R
     Ok(value_response(201, &status::success(201), call.accepted))
 }
 
-/// Older clients send `policy/v1beta1`, which is the same.
+/// Rewrites an Eviction in `policy/v1beta1`, which older clients send, to `policy/v1`. The fields are the same.
 fn newest_version(body: &Bytes, kind: &GroupVersionKind) -> Bytes {
     const OLD: &str = "policy/v1beta1";
     if protobuf::is_protobuf(body) {
@@ -67,7 +68,7 @@ fn newest_version(body: &Bytes, kind: &GroupVersionKind) -> Bytes {
             _ => body.clone(),
         };
     }
-    // JSON is YAML, too.
+    // The YAML parser also reads JSON.
     match yaml::Document::parse(body).and_then(|document| document.root.to_json()) {
         Ok(mut eviction) if eviction["apiVersion"] == OLD => {
             eviction["apiVersion"] = json!(kind.api_version());
@@ -77,7 +78,7 @@ fn newest_version(body: &Bytes, kind: &GroupVersionKind) -> Bytes {
     }
 }
 
-/// Marks the pod as disrupted, so that its Job doesn't count a failure.
+/// Sets the pod's `DisruptionTarget` condition, so that its Job can tell the eviction from a failure.
 async fn mark_disrupted(
     state: &State,
     pods: &Resource,
@@ -124,7 +125,7 @@ fn disrupted(pod: &Value, now: &str) -> Value {
     new
 }
 
-/// Pods that don't serve: ended, never started, or being deleted.
+/// Whether the pod can be evicted without a budget check: it has ended, is pending, or is being deleted.
 fn ignores_budget(pod: &Value) -> bool {
     matches!(
         tree::text(pod, &["status", "phase"]),
@@ -185,19 +186,19 @@ async fn spend_budget(state: &State, pod: &Value, writer: &mut Writer) -> Result
     let mut status_writer = writer.clone_without_warnings();
     status_writer.subresource = "status".to_owned();
     match change_object(state, budgets, &mut status_writer, &namespace, &name, &mut change).await {
-        // The budget went away meanwhile: nothing protects the pod any more.
+        // The budget was deleted meanwhile, so it no longer protects the pod.
         Err(error) if error.code == 404 => Ok(()),
         done => done.map(|_| ()),
     }
 }
 
-/// The budget after one more disruption.
+/// Returns the budget after one more disruption, or an error if it allows none.
 fn spent(budget: &Value, pod: &str, ready: bool, now: &str) -> Result<Value, ApiError> {
     let name = tree::name(budget);
     let number = |field: &str| tree::int(budget, &["status", field]).unwrap_or(0);
     let (current, desired) = (number("currentHealthy"), number("desiredHealthy"));
     if !ready {
-        // A pod that isn't ready takes nothing from the healthy ones.
+        // Evicting a pod that isn't ready doesn't reduce the number of healthy pods.
         let always = tree::text(budget, &["spec", "unhealthyPodEvictionPolicy"]) == "AlwaysAllow";
         if always || (current >= desired && desired > 0) {
             return Ok(budget.clone());

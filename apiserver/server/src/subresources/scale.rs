@@ -1,4 +1,4 @@
-//! `scale`: replicas of a workload as `autoscaling/v1 Scale`.
+//! The `scale` subresource, which exposes a workload's replicas as an `autoscaling/v1` Scale.
 //!
 //! Follows pkg/registry/apps/deployment/storage/storage.go, ScaleREST (Kubernetes 1.36).
 
@@ -79,7 +79,7 @@ pub(super) async fn change(
     ))
 }
 
-/// The workload as a `Scale`.
+/// Builds the `Scale` of a workload.
 pub(crate) fn scale_of(object: &Value, resource: &Resource) -> Value {
     let mut metadata = json!({});
     for field in ["name", "namespace", "uid", "resourceVersion", "creationTimestamp"] {
@@ -88,7 +88,8 @@ pub(crate) fn scale_of(object: &Value, resource: &Resource) -> Value {
         }
     }
     let paths = resource.defined_by.as_ref().and_then(|version| version.scale());
-    // ReplicationControllers select by a plain map, the others by a selector object; custom resources have a text.
+    // A ReplicationController's selector is a plain map, a custom resource's is a string, and all others are label
+    // selectors.
     let selector = match tree::at(object, &["spec", "selector"]) {
         _ if paths.is_some() => paths.map_or("", |paths| paths.selector(object)).to_owned(),
         None => String::new(),
@@ -118,7 +119,7 @@ pub(crate) fn scale_of(object: &Value, resource: &Resource) -> Value {
     json!({"kind": "Scale", "apiVersion": "autoscaling/v1", "metadata": metadata, "spec": spec, "status": status})
 }
 
-/// The text form of a selector, as `labelSelector` takes it.
+/// Formats a selector in the syntax of the `labelSelector` parameter.
 fn selector_text(selector: &LabelSelector) -> String {
     let requirement = |requirement: &Requirement| {
         let (key, values) = (&requirement.key, requirement.values.join(","));
@@ -141,10 +142,10 @@ fn selector_text(selector: &LabelSelector) -> String {
         .join(",")
 }
 
-/// The workload with the replicas of a `Scale`.
+/// Returns the workload with the replica count of `scale`.
 ///
 /// # Errors
-/// The `Scale` is wrong, or of another object.
+/// When the `Scale` is invalid or belongs to another object.
 pub(crate) fn scaled(
     current: &Value,
     scale: &Value,

@@ -1,4 +1,4 @@
-//! TokenRequest: signed, bound, expiring tokens of a service account.
+//! The `token` subresource, which issues bound, expiring tokens for a service account.
 //!
 //! Follows pkg/registry/core/serviceaccount/storage/token.go (Kubernetes 1.36).
 
@@ -15,8 +15,8 @@ use serde_json::{Value, json};
 const DEFAULT_SECONDS: i64 = 3600;
 const MIN_SECONDS: i64 = 600;
 const MAX_SECONDS: i64 = 1 << 32;
-/// Tokens of pods asked for by node agents for this long are warned about when used later than that, but live
-/// a year, for clients that don't reread their file (upstream: WarnOnlyBoundTokenExpirationPeriod).
+/// A pod's token that is requested for exactly this time is extended to a year, for clients that don't reload their
+/// token file. Its `warnafter` claim keeps the requested time (upstream: WarnOnlyBoundTokenExpirationPeriod).
 const WARN_ONLY_SECONDS: i64 = 3607;
 const EXTENDED_SECONDS: i64 = 365 * 24 * 3600;
 
@@ -32,7 +32,7 @@ pub(super) async fn create(
     let account = fetch(state, accounts, &namespace, &name).await?;
     tree::set(&mut request, &["metadata", "name"], name.as_str());
     tree::set(&mut request, &["metadata", "namespace"], namespace.as_str());
-    // A node gets tokens for its own pods only.
+    // The NodeRestriction plugin ensures that a node gets tokens only for its own pods.
     let mut writer = Writer::from_call(call, &options);
     admission::admit_posted(state, accounts, &mut writer, &mut request).await?;
     admission::validate(
@@ -116,7 +116,7 @@ pub(super) async fn create(
     Ok(value_response(201, &request, call.accepted))
 }
 
-/// The object to which the token is bound.
+/// Looks up the request's `boundObjectRef` and adds it to the claims.
 async fn bind(
     state: &State,
     request: &Value,

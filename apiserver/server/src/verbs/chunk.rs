@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// Pieces that are encoded, but not sent.
+/// A buffer of encoded pieces that haven't been sent yet.
 #[derive(Default)]
 pub(super) struct Chunks {
     pieces: VecDeque<Bytes>,
@@ -13,7 +13,7 @@ pub(super) struct Chunks {
 }
 
 impl Chunks {
-    /// Nothing more should be encoded before the next chunk is sent.
+    /// Whether a chunk should be sent before more is encoded.
     pub(super) fn is_full(&self) -> bool {
         self.bytes >= CHUNK_BYTES
     }
@@ -27,7 +27,8 @@ impl Chunks {
     }
 
     pub(super) fn pop(&mut self) -> Option<Bytes> {
-        // A large piece that only this response has goes out at once, because bytes are charged when they are sent.
+        // A large piece that is shared with the cache is sent alone, without a copy. Other pieces are joined and sent
+        // at once, because bytes only count against the user's limit when they are sent.
         let joined = self
             .pieces
             .iter()

@@ -1,4 +1,4 @@
-//! POST: a new object.
+//! Creates an object (POST).
 
 use super::object::{parse, set_resource_version, to_served_version, to_storage};
 use super::write::{Ownership, Writer};
@@ -12,7 +12,7 @@ use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::{ApiError, Resource, limits, metadata, tree};
 use serde_json::Value;
 
-/// Tries for a generated name that is free; upstream's RetryGenerateName.
+/// How many generated names are tried before the creation fails (upstream's RetryGenerateName).
 const NAME_ATTEMPTS: usize = 8;
 
 pub(crate) async fn create(
@@ -37,7 +37,7 @@ pub(crate) async fn create(
     object_response(call, resource, 201, &created?)
 }
 
-/// The create pipeline.
+/// Defaults, admits, validates and stores a new object.
 pub(crate) async fn create_object(
     state: &State,
     resource: &Resource,
@@ -108,7 +108,7 @@ pub(crate) async fn create_object(
                 }
             }
             Err(error) => {
-                // A store that can't show the history of a key may still show the object.
+                // The outcome is unknown, but reading the key may show that our object was stored.
                 if matches!(error, StoreError::Unknown(_))
                     && let Ok((Some(found), _)) = state.store.get(&key).await
                     && let Some(ours) = ours(&found, &uid)
@@ -126,15 +126,15 @@ pub(crate) async fn create_object(
     ))
 }
 
-/// The existing object, if a write whose answer was lost has made it. Another client may have changed it since. The UID
-/// proves it, because it is random.
+/// Returns the stored object if it has our random UID, which proves that our write created it. Another client may have
+/// changed it since.
 fn ours(found: &Stored, uid: &str) -> Option<Value> {
     parse(found)
         .ok()
         .filter(|object| tree::text(object, &["metadata", "uid"]) == uid)
 }
 
-/// Everything that may still refuse the finished object.
+/// Runs all checks on the final object: size limits, validation, escalation, validating admission and quota.
 async fn check(state: &State, resource: &Resource, writer: &mut Writer, new: &Value) -> Result<(), ApiError> {
     limits::check(new, None, resource)?;
     metadata::validate_create(new, resource)?;
@@ -143,8 +143,8 @@ async fn check(state: &State, resource: &Resource, writer: &mut Writer, new: &Va
     crate::quota::charge(state, resource, writer, new, None).await
 }
 
-/// The requester of a certificate is the authenticated user, whatever the object says.
-/// Source: `pkg/registry/certificates/certificates/strategy.go`, `PrepareForCreate` (1.36).
+/// Sets the requester of a CertificateSigningRequest to the authenticated user. Follows `PrepareForCreate` in
+/// `pkg/registry/certificates/certificates/strategy.go` (1.36).
 fn name_requester(request: &mut Value, writer: &Writer) {
     let user = &writer.user;
     tree::set(request, &["spec", "username"], user.username.clone());

@@ -1,4 +1,4 @@
-//! DELETE of one object.
+//! Deletes one object (DELETE).
 
 use super::existing::{Attempt, Attempts, Existing, Step};
 use super::object::{set_resource_version, to_storage};
@@ -13,16 +13,16 @@ use apiserver_core::options::{DeleteOptions, FieldValidation, WriteOptions};
 use apiserver_core::{ApiError, GroupVersionKind, Resource, status, tree};
 use serde_json::Value;
 
-/// `pkg/registry/batch/job/storage/storage.go` (1.36).
+/// Upstream's warning, from `pkg/registry/batch/job/storage/storage.go` (1.36).
 const JOBS_KEEP_PODS: &str = "child pods are preserved by default when jobs are deleted; set \
                               propagationPolicy=Background to remove them or set propagationPolicy=Orphan to suppress this warning";
 
 /// The result of a deletion.
 #[derive(Debug)]
 pub(crate) enum Deleted {
-    /// Gone; its last state.
+    /// The object was removed. Contains its last state.
     Removed(Value),
-    /// Marked for deletion, and removed later.
+    /// The object is marked for deletion and will be removed later.
     Waiting(Value),
 }
 
@@ -51,7 +51,7 @@ pub(crate) async fn delete(
         call.warn(JOBS_KEEP_PODS.to_owned());
     }
     match deleted {
-        // Pods and some others answer with their last state (upstream: ReturnDeletedObject).
+        // Pods and some other resources return their last state instead of a Status (upstream: ReturnDeletedObject).
         Deleted::Removed(object) if returns_object(resource) => object_response(call, resource, 200, &object),
         Deleted::Removed(object) => {
             let status = status::deleted(&resource.group_resource(), &name, tree::uid(&object));
@@ -87,7 +87,7 @@ fn returns_object(resource: &Resource) -> bool {
         || resource.gvr.group == "resource.k8s.io"
 }
 
-/// From the body if there is one, otherwise from the query.
+/// Reads the `DeleteOptions` from the body if there is one, otherwise from the query.
 pub(super) fn delete_options(call: &Call) -> Result<DeleteOptions, ApiError> {
     if call.body.is_empty() {
         return DeleteOptions::read(call.query(), None);
@@ -102,7 +102,7 @@ pub(super) fn delete_options(call: &Call) -> Result<DeleteOptions, ApiError> {
     DeleteOptions::read(call.query(), Some(&decoded.value))
 }
 
-/// Clients send the options in `v1` or in the version of the resource.
+/// Returns the kind of the `DeleteOptions`. Clients send them in `v1` or in the resource's own version.
 fn options_kind(call: &Call) -> GroupVersionKind {
     let api_version = if call.content_type() == "application/vnd.kubernetes.protobuf" {
         kubeschema::protobuf::open(&call.body)
@@ -144,7 +144,7 @@ pub(crate) async fn delete_object(
     Err(ApiError::modified(&resource.group_resource(), name))
 }
 
-/// Attempts to delete the object on condition that it is still as in `existing`.
+/// Attempts to delete the object, on condition that it hasn't changed since `existing` was read.
 async fn delete_from(
     state: &State,
     resource: &Resource,

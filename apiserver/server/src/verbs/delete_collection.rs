@@ -1,4 +1,4 @@
-//! DELETE of everything that a list would show.
+//! Deletes all objects that match a list request (`deletecollection`).
 
 use super::delete::{Deleted, delete_object, delete_options};
 use super::list::{Listed, list_entries};
@@ -11,7 +11,7 @@ use apiserver_core::{ApiError, Resource};
 use futures::{StreamExt as _, TryStreamExt as _};
 use std::sync::Arc;
 
-/// Deletions under way at once: the store commits them together.
+/// The number of concurrent deletions. The store commits them as a batch.
 const CONCURRENT: usize = 16;
 
 pub(crate) async fn delete_collection(
@@ -33,7 +33,7 @@ pub(crate) async fn delete_collection(
         let deleted = delete_object(state, resource, &mut own, &entry.namespace, &entry.name, options).await;
         match deleted {
             Ok(Deleted::Removed(_) | Deleted::Waiting(_)) => Ok(Some(entry)),
-            // Gone already: as wanted.
+            // The object was already deleted, which isn't an error here.
             Err(error) if error.code == 404 => Ok(None),
             Err(error) => Err(error),
         }

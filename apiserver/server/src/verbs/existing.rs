@@ -1,8 +1,9 @@
-//! The state that a write starts from: at first the cached one, which saves a request to the store.
+//! Finds the existing object that an update or a deletion starts from. The first attempt uses the cache, which saves a
+//! store read.
 //!
-//! The store accepts a write only if the object hasn't changed since, so an outdated copy does no harm: a refused write
-//! brings the newer state with it. What an attempt comes to without a write (an error, or that nothing changes) counts only
-//! if the store has confirmed the state. Follows `GuaranteedUpdate` in etcd3/store.go (Kubernetes 1.36).
+//! An outdated copy does no harm, because the store accepts a write only if the object hasn't changed, and a conflict
+//! returns the newer state. A result without a write (an error or a no-op) is returned only after the store has
+//! confirmed the state. Follows `GuaranteedUpdate` in etcd3/store.go (Kubernetes 1.36).
 
 use super::object::{fetch_for_update, parse, to_served_version};
 use crate::state::State;
@@ -10,12 +11,12 @@ use crate::store::Stored;
 use apiserver_core::{ApiError, Resource};
 use serde_json::Value;
 
-/// An object as it is stored, in the version of the resource that was asked for.
+/// A stored object, converted to the requested version.
 pub(super) struct Existing {
     pub value: Value,
     pub revision: i64,
     pub lease: i64,
-    /// The store has said so since the write began.
+    /// Whether the object was read from the store during this request, and not from the cache.
     is_confirmed: bool,
 }
 
@@ -30,37 +31,37 @@ impl Existing {
     }
 }
 
-/// What an attempt to write comes to.
+/// The result of one attempt to write.
 pub(super) enum Attempt<T> {
     Written(T),
-    /// Another write came first; what is there instead, if anything.
+    /// Another write came first. Contains the key's current value, if any.
     Conflict(Option<Stored>),
-    /// The store gave an error. It is final, because the write may have happened.
+    /// The store returned an error. It isn't retried, because the write may have been applied.
     Failed(ApiError),
     /// No write was necessary or possible.
     Nothing(Result<T, ApiError>),
 }
 
-/// The attempts of one write.
+/// The retry loop of one write.
 pub(super) struct Attempts<'a, T> {
     state: &'a State,
     resource: &'a Resource,
     namespace: &'a str,
     name: &'a str,
     next: Option<Existing>,
-    /// The outcome of an attempt whose start wasn't confirmed, and the revision that it started from.
+    /// The revision and the result of an attempt that started from the cache and wrote nothing.
     unconfirmed: Option<(i64, Result<T, ApiError>)>,
 }
 
-/// What to do next.
+/// The next step of the retry loop.
 pub(super) enum Step<T> {
-    /// Attempt to write, from this state (`None`: the object isn't there).
+    /// Make an attempt from this state. `None` means that the object doesn't exist.
     Start(Option<Existing>),
     Done(Result<T, ApiError>),
 }
 
 impl<'a, T> Attempts<'a, T> {
-    /// The first attempt may start from the cache, if `may_be_cached`.
+    /// Starts the loop. If `may_be_cached` is set, the first attempt starts from the cached object.
     pub(super) async fn new(
         state: &'a State,
         resource: &'a Resource,
@@ -103,7 +104,7 @@ impl<'a, T> Attempts<'a, T> {
         Ok(Step::Start(existing))
     }
 
-    /// Takes note of an attempt. Returns its outcome if it is final.
+    /// Records an attempt, and returns its result if that is final.
     pub(super) async fn note(
         &mut self,
         from: &Existing,
@@ -123,7 +124,7 @@ impl<'a, T> Attempts<'a, T> {
     }
 }
 
-/// The object as the cache has it. Events aren't taken from there, because it doesn't know their leases.
+/// Returns the cached object. Events are never taken from the cache, because it doesn't know their store leases.
 async fn cached(
     state: &State,
     resource: &Resource,

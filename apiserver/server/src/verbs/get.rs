@@ -1,4 +1,4 @@
-//! GET of one object.
+//! Reads one object (GET).
 
 use super::object::{parse, to_served_version};
 use crate::cache::Filter;
@@ -74,7 +74,7 @@ pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Resu
     crate::handler_chain::object_response(call, resource, 200, &value)
 }
 
-/// The stored bytes are the answer.
+/// Whether the stored JSON can be sent without conversion or re-encoding.
 pub(super) fn is_plain(call: &Call, resource: &Resource) -> bool {
     call.accepted.view == View::Object
         && call.accepted.encoding == Encoding::Json

@@ -1,4 +1,5 @@
-//! LIST: from the watch cache; from the store only at revisions whose history the cache has lost.
+//! Lists objects. Lists are served from the watch cache, or from the store for revisions older than the cache's
+//! history.
 
 use super::object::all_to_served_version;
 use super::selection::{after_conversion, filter};
@@ -14,7 +15,7 @@ use apiserver_core::{ApiError, Resource};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// Keys read at once from the store for a page with selectors, which may have to read many for few matches.
+/// The number of keys in one store read. With selectors, many keys may have to be read for a few matches.
 const STORE_PAGE: i64 = 500;
 
 /// The result of a list.
@@ -54,7 +55,7 @@ pub(super) async fn list_entries(
     let mut listed = select_entries(state, resource, namespace, name, options).await?;
     let selector = after_conversion(resource, options);
     if !selector.is_empty() {
-        // A page may have fewer objects than the client allows.
+        // These selectors are applied after pagination, so a page may have fewer objects than the limit.
         let values = listed.entries.iter().map(|entry| entry.value()).collect();
         let mut converted = all_to_served_version(state, values, resource).await?.into_iter();
         listed.entries.retain(|_| {
@@ -79,7 +80,7 @@ async fn select_entries(
     let prefix = resource.key_prefix(namespace);
     if !options.continue_token.is_empty() {
         let token = ContinueToken::decode(&options.continue_token).map_err(ApiError::bad_request)?;
-        // -1: the first page's revision is compacted, and the client continues at the current one.
+        // A version of -1 means that the first page's revision was compacted, so the list continues at the current one.
         let revision = token.resource_version.max(0);
         return at_revision(
             state,
@@ -109,7 +110,7 @@ async fn select_entries(
                 .serving(&cache)
                 .await
                 .map_err(|error| read_error(&error.into()))?;
-            // Any state will do, so all of it comes at once, from here.
+            // With `resourceVersion=0`, the whole list is served from the cache and the limit is ignored.
             return from_cache(&cache, &filter, &prefix, 0);
         }
         ReadAt::NotOlderThan(revision) => {
@@ -154,8 +155,8 @@ fn listed(cache: &WatchCache, filter: &Filter, prefix: &str, page: Page) -> List
     }
 }
 
-/// A list as of a revision: out of the cache while that keeps the changes since, else out of the store. What the store
-/// has compacted isn't listed any more, so that a token is good or bad on all replicas.
+/// Lists at a given revision: from the cache if its history reaches back that far, otherwise from the store. Compacted
+/// revisions are rejected even if the cache has them, so that a continue token is valid on all replicas or on none.
 #[allow(clippy::too_many_arguments)]
 async fn at_revision(
     state: &State,
@@ -168,7 +169,7 @@ async fn at_revision(
 ) -> Result<Listed, ApiError> {
     if revision > 0 && revision >= state.store.compacted() {
         let cache = state.cache_of(resource);
-        // Another replica, whose cache was further, may have answered the page before.
+        // The previous page may have come from a replica whose cache was ahead of ours.
         let there = state.caches.ready(&cache).await.is_ok()
             && cache
                 .wait_until(revision, state.caches.wait_timeout())
@@ -183,7 +184,7 @@ async fn at_revision(
     from_store(state, resource, filter, prefix, start, revision, limit).await
 }
 
-/// The first key after `key`, below the listed prefix.
+/// Returns the first key after `key`, relative to the listed prefix.
 fn after(cache_prefix: &str, prefix: &str, key: &str) -> String {
     let full = format!("{cache_prefix}{key}\0");
     full.strip_prefix(prefix).unwrap_or(&full).to_owned()
@@ -270,7 +271,7 @@ async fn from_store(
 
 fn list_error(error: &StoreError, revision: i64, start: &str) -> ApiError {
     match error {
-        // The client may go on with an inconsistent list.
+        // The error carries a continue token with which the client can finish the list inconsistently.
         StoreError::Compacted if !start.is_empty() => {
             let token = ContinueToken {
                 resource_version: -1,

@@ -15,9 +15,9 @@ use kubeschema::protobuf;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// Smaller lists are sent in one piece, with their length.
+/// Lists of at least this size are streamed. Smaller ones are sent in one piece with a `Content-Length`.
 const STREAM_FROM_BYTES: usize = 128 << 10;
-/// The memory of a stream itself: a chunk and the state of its compression.
+/// The memory overhead of a streamed list: one chunk and the compressor's state.
 const STREAM_BYTES: usize = 512 << 10;
 
 pub(super) async fn respond(
@@ -41,7 +41,8 @@ pub(super) async fn respond(
             .transpose()
     };
     if resource.has_conversion_webhook() {
-        // A failure must be known before the status is sent. The review and its response are copies.
+        // All items are converted before the status line is sent, because the webhook may fail. The reserved memory
+        // covers the copies in the review and its response.
         let _copies = reserve(size * 4)?;
         let values = items.iter().map(parse).collect();
         let converted = all_to_served_version(state, values, resource).await?;
@@ -148,7 +149,7 @@ impl Format {
         }
     }
 
-    /// The text before the first item.
+    /// Returns the text before the first item.
     fn opening(&self, mut head: Value, is_empty: bool) -> String {
         let field = self.shape.field();
         tree::remove(&mut head, &[field]);
@@ -182,7 +183,7 @@ impl Format {
         }
     }
 
-    /// The text after the last item.
+    /// Returns the text after the last item.
     fn closing(&self, is_empty: bool) -> &'static str {
         match self.encoding {
             Encoding::Yaml => "",
@@ -192,7 +193,8 @@ impl Format {
         }
     }
 
-    /// The whole message, because its length comes first. Returns `None` for a kind without a protobuf form.
+    /// Encodes the whole list as protobuf, which can't be streamed because its length comes first. Returns `None` for a
+    /// kind without a protobuf form.
     fn protobuf(&self, head: &Value, items: &[Bytes]) -> Option<Vec<u8>> {
         let kind = GroupVersionKind::from_api_version(
             tree::text(head, &["apiVersion"]),
@@ -201,7 +203,7 @@ impl Format {
         let lists_of_one = items
             .iter()
             .map(|item| json!({self.shape.field(): [self.value(item)]}));
-        // Concatenated messages are one message with all of their items.
+        // Concatenating protobuf messages merges their repeated fields, so each item is encoded as a list of one.
         let mut message = Vec::new();
         for part in std::iter::once(head.clone()).chain(lists_of_one) {
             let sealed = protobuf::encode_as(&kind, &part).ok()?;
@@ -211,7 +213,7 @@ impl Format {
     }
 }
 
-/// YAML without the marker that may end a document.
+/// Encodes a value as YAML without the end-of-document marker.
 fn yaml(value: &Value) -> String {
     let mut text = String::from_utf8_lossy(&encode(value, Encoding::Yaml)).into_owned();
     if text.ends_with("\n...\n") {
@@ -224,7 +226,7 @@ struct ListBody {
     format: Format,
     items: std::iter::Enumerate<std::vec::IntoIter<Bytes>>,
     chunks: Chunks,
-    /// Empty once it is in `chunks`.
+    /// The text after the last item. It is empty once it has been moved to `chunks`.
     closing: &'static str,
     _charge: Option<Charge>,
 }

@@ -1,4 +1,4 @@
-//! Objects as trees: out of the store, and between the versions of a resource.
+//! Reads objects from the store and converts them between the stored and the served version.
 
 use crate::cache::stored_bytes;
 use crate::state::{State, store_error};
@@ -6,7 +6,7 @@ use crate::store::{Stored, read_object};
 use apiserver_core::{ApiError, Resource};
 use serde_json::Value;
 
-/// The tree of a stored object, with its resourceVersion.
+/// Parses a stored object and sets its resourceVersion.
 pub(crate) fn parse(stored: &Stored) -> Result<Value, ApiError> {
     let mut value = read_object(&stored.value).map_err(|defect| defect.at(&stored.key))?;
     set_resource_version(&mut value, stored.mod_revision);
@@ -19,7 +19,7 @@ pub(crate) fn set_resource_version(value: &mut Value, revision: i64) {
     }
 }
 
-/// The object in the version of `resource`, which shows the stored one.
+/// Converts a stored object to the version of `resource`, without calling a conversion webhook.
 pub(crate) fn convert(mut value: Value, resource: &Resource) -> Value {
     if let Some(version) = &resource.defined_by {
         version.definition.complete(&mut value);
@@ -30,10 +30,10 @@ pub(crate) fn convert(mut value: Value, resource: &Resource) -> Value {
     value
 }
 
-/// As [`convert`], by the webhook of a definition if it has one.
+/// Like [`convert`], but also calls the CRD's conversion webhook if it has one.
 ///
 /// # Errors
-/// 500 when that fails.
+/// 500 when the webhook fails.
 pub(crate) async fn to_served_version(
     state: &State,
     value: Value,
@@ -43,10 +43,10 @@ pub(crate) async fn to_served_version(
     Ok(one.pop().unwrap_or_default())
 }
 
-/// As [`to_served_version`], of many objects: a webhook is asked once for all.
+/// Like [`to_served_version`] for many objects, which are sent to the webhook in batches.
 ///
 /// # Errors
-/// As there.
+/// 500 when the webhook fails.
 pub(crate) async fn all_to_served_version(
     state: &State,
     values: Vec<Value>,
@@ -56,10 +56,10 @@ pub(crate) async fn all_to_served_version(
     crate::custom::to_version(state, values, resource, &resource.gvk()).await
 }
 
-/// The bytes to store of an object in the version of `resource`.
+/// Converts an object from the version of `resource` to the storage version, and serializes it.
 ///
 /// # Errors
-/// 500 when the webhook of a definition doesn't convert it; 413 or 422 when the result is beyond a limit.
+/// 500 when the conversion webhook fails; 413 or 422 when the result exceeds a limit.
 pub(crate) async fn to_storage(
     state: &State,
     value: &Value,
@@ -78,15 +78,15 @@ pub(crate) async fn to_storage(
     } else {
         apiserver_core::conversion::convert(&mut stored, &resource.storage_kind);
     }
-    // A conversion can turn the text of an annotation into fields.
+    // The limits are checked again, because a conversion can turn the text of an annotation into fields.
     apiserver_core::limits::check(&stored, Some(value), resource)?;
     Ok(stored_bytes(&stored))
 }
 
-/// The object as the store has it now, in the version of `resource`.
+/// Reads an object from the store, in the version of `resource`.
 ///
 /// # Errors
-/// 404 when it isn't there.
+/// 404 when it doesn't exist.
 pub(crate) async fn fetch(
     state: &State,
     resource: &Resource,
@@ -99,7 +99,7 @@ pub(crate) async fn fetch(
         .ok_or_else(|| ApiError::not_found(&resource.group_resource(), name))
 }
 
-/// As [`fetch`], with the revision that guards the next write and the lease; `None` when it isn't there.
+/// Like [`fetch`], but also returns the object's revision and lease. Returns `None` if the object doesn't exist.
 pub(crate) async fn fetch_for_update(
     state: &State,
     resource: &Resource,

@@ -1,4 +1,4 @@
-//! PATCH in its four forms.
+//! Patches an object (PATCH), including server-side apply.
 
 use super::write::{Next, Ownership, Writer, change_object};
 use crate::handler_chain::{Call, object_response};
@@ -26,7 +26,7 @@ pub(crate) async fn patch(state: &State, resource: &Resource, call: &mut Call) -
     let group_resource = resource.group_resource();
     let main = call.info.subresource.is_empty();
     let mut change = |current: Option<&Value>| {
-        // Only the warnings of the attempt that counts.
+        // Only the warnings of the last attempt are kept.
         warnings.clear();
         if current.is_none() && !(kind == PatchType::Apply && main) {
             return Err(ApiError::not_found(&group_resource, &name));
@@ -50,7 +50,7 @@ pub(crate) async fn patch(state: &State, resource: &Resource, call: &mut Call) -
     object_response(call, resource, changed.code(), changed.object())
 }
 
-/// An applied object is named by its URL.
+/// Sets the name of an object that apply creates to the name in the URL, or checks that they match.
 fn set_name(object: &mut Value, name: &str) -> Result<(), ApiError> {
     match apiserver_core::tree::name(object) {
         "" => apiserver_core::tree::set(object, &["metadata", "name"], name),

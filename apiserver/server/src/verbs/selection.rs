@@ -1,4 +1,4 @@
-//! Selectors of a request as a filter over cached entries.
+//! Turns the selectors of a request into a filter for cached entries.
 
 use crate::cache::{Entry, EntryPredicate, Filter, LabelPredicate};
 use apiserver_core::field_selector::{FieldRequirement, FieldSelector};
@@ -7,7 +7,8 @@ use apiserver_core::{ApiError, Resource};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The filter of a list or a watch in `namespace` (empty: all), without the conditions of [`after_conversion`].
+/// Builds the filter of a list or a watch in `namespace` (empty: all). It omits the requirements of
+/// [`after_conversion`].
 ///
 /// # Errors
 /// 400 for a field that can't be selected.
@@ -60,7 +61,8 @@ pub(crate) fn filter(
     })
 }
 
-/// Conditions on fields that a webhook makes out of the stored version: cached entries don't have them.
+/// Returns the field requirements that can only be evaluated after the conversion webhook, because cached entries have
+/// the stored version.
 pub(super) fn after_conversion(resource: &Resource, options: &ListOptions) -> FieldSelector {
     let requirements = options.field_selector.requirements.iter();
     FieldSelector {
@@ -77,7 +79,7 @@ fn needs_webhook(resource: &Resource, requirement: &FieldRequirement) -> bool {
         && resource.has_conversion_webhook()
 }
 
-/// Entries hold the fields of the stored version: those of `events.k8s.io` have other names there.
+/// Maps a selector's field to its name in the stored version, which differs for `events.k8s.io`.
 fn stored_field(resource: &Resource, field: &str) -> String {
     if resource.gvr.group != "events.k8s.io" {
         return field.to_owned();

@@ -5,7 +5,7 @@ use apiserver_core::table::{IncludeObject, TableOptions, list_table, printer_for
 use apiserver_core::{ApiError, Resource};
 use serde_json::{Value, json};
 
-/// How this request wants its tables.
+/// Reads the table options of a request.
 ///
 /// # Errors
 /// 400 for an unknown `includeObject`.
@@ -22,7 +22,7 @@ pub(crate) fn table_options(call: &Call, version: &'static str) -> Result<TableO
     })
 }
 
-/// A `Table` of objects under the list's `metadata`.
+/// Builds a `Table` of objects with the list's `metadata`.
 pub(crate) fn table(resource: &Resource, objects: &[Value], metadata: Value, options: TableOptions) -> Value {
     if let Some(version) = &resource.defined_by {
         return version.table(objects, metadata, options);
@@ -31,7 +31,7 @@ pub(crate) fn table(resource: &Resource, objects: &[Value], metadata: Value, opt
     list_table(printer, objects, metadata, options)
 }
 
-/// The table of one object.
+/// Builds a `Table` with one row.
 pub(crate) fn table_of_one(resource: &Resource, object: &Value, options: TableOptions) -> Value {
     let metadata = json!({"resourceVersion": object["metadata"]["resourceVersion"]});
     table(resource, std::slice::from_ref(object), metadata, options)

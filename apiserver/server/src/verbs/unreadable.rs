@@ -1,4 +1,4 @@
-//! Writes while a stored value is unreadable, and the deletion of such a value.
+//! Handles unreadable stored values: blocks the writes that they might affect, and deletes them on request.
 
 use super::write::check_permission;
 use crate::audit::Annotations;
@@ -22,7 +22,8 @@ const CLUSTER_RULES: [&str; 6] = [
 ];
 const NAMESPACE_RULES: [&str; 2] = ["limitranges", "resourcequotas"];
 
-/// Refuses a request that an unreadable admission rule might forbid. Leases pass, so that nodes and leaders stay alive.
+/// Rejects a request that an unreadable admission rule might forbid. Leases are exempt, so that heartbeats of nodes and
+/// leaders continue.
 pub(crate) async fn check_admission_rules(
     state: &State,
     resource: &Resource,
@@ -54,7 +55,7 @@ pub(crate) async fn check_admission_rules(
     Ok(())
 }
 
-/// Deletes an unreadable value. Admission and finalizers can't apply, so this needs a verb of its own. Follows
+/// Deletes an unreadable value. Admission and finalizers can't apply, so this needs a separate RBAC verb. Follows
 /// `registry/generic/registry/corrupt_obj_deleter.go` (1.36).
 pub(super) async fn delete(
     state: &State,

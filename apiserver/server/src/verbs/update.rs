@@ -1,4 +1,4 @@
-//! PUT: the whole object, or the part that a subresource shows.
+//! Replaces an object or one of its subresources (PUT).
 
 use super::write::{Changed, Next, Ownership, Writer, change_object};
 use crate::handler_chain::{Call, object_response};

@@ -1,4 +1,4 @@
-//! WATCH: a stream of changes, with bookmarks.
+//! Streams the changes of a resource to a client (WATCH), with bookmarks.
 
 use super::chunk::Chunks;
 use super::get::is_plain;
@@ -23,12 +23,12 @@ use tokio::sync::mpsc::{self, error::TryRecvError};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// A watch without `timeoutSeconds` ends after one to two times this, as upstream's --min-request-timeout.
+/// A watch without `timeoutSeconds` ends after one to two times this duration, like upstream's `--min-request-timeout`.
 const MIN_TIMEOUT: Duration = Duration::from_secs(1800);
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// The last bookmark comes this long before the end, so that the client's next watch starts from there.
 const BOOKMARK_BEFORE_END: Duration = Duration::from_secs(2);
-/// Clients send the largest number for "no limit", which no clock can represent.
+/// The cap for `timeoutSeconds`. Clients send the largest integer for "no limit", which would overflow the clock.
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
 pub(crate) async fn watch(
@@ -47,7 +47,7 @@ pub(crate) async fn watch(
     let encoding = call.accepted.encoding;
     let (subscription, skip_to) = match opened {
         Ok(opened) => opened,
-        // Errors are sent inside the stream, as upstream does: clients list again after a 410 there.
+        // A 410 is sent as an event in the stream, as upstream does, because that makes clients list again.
         Err(error) if error.code == 410 => {
             let line = watch_line(
                 "ERROR",
@@ -94,7 +94,7 @@ pub(crate) async fn watch(
         cancel: state.cancel.clone(),
         ended: false,
     };
-    // An error in the first events still gets its own status code.
+    // The first events are encoded before the response starts, so that an error in them sets the HTTP status.
     stream.encode_ready().await?;
     Ok(response(
         futures::stream::unfold(stream, |mut stream| async move {
@@ -125,7 +125,7 @@ fn response(
     response
 }
 
-/// The subscription, and the revision up to which changes are not wanted.
+/// Subscribes to the cache. Also returns the revision up to which events must be skipped.
 async fn open(
     state: &State,
     cache: &WatchCache,
@@ -166,11 +166,11 @@ async fn open(
     Ok((cache.subscribe_client(start, filter).map_err(failed)?, skip_to))
 }
 
-/// How events look to this client.
+/// Converts and encodes events for one client.
 struct WatchView {
     state: Arc<State>,
     plain: bool,
-    /// What the cache can't select by.
+    /// The field requirements that can only be evaluated after the conversion webhook.
     selector: FieldSelector,
     resource: Arc<Resource>,
     call: Call,
@@ -178,7 +178,8 @@ struct WatchView {
 }
 
 impl WatchView {
-    /// What an event is to this client, which is `change` to the cache.
+    /// Applies the remaining field selector to an event that the cache reported as `change`. Returns `None` if the
+    /// client doesn't see it.
     async fn change(&self, change: Change, event: &Event) -> Result<Option<Change>, ApiError> {
         if self.selector.is_empty() {
             return Ok(Some(change));
@@ -246,7 +247,7 @@ impl WatchView {
     }
 }
 
-/// The events from before the watch.
+/// The initial events of a watch, which are sent before those in the queue.
 struct Initial {
     events: std::vec::IntoIter<(Change, Arc<Event>)>,
     /// The revision of the bookmark that marks their end, if the client wants one.
@@ -260,12 +261,12 @@ struct WatchStream {
     filter: Filter,
     initial: Option<Initial>,
     lines: Chunks,
-    /// The revision of a bookmark that follows the events in the queue.
+    /// The revision of a bookmark to send once the queue is drained.
     bookmark_due: Option<i64>,
     queue: mpsc::Receiver<(Change, Arc<Event>)>,
     view: WatchView,
     skip_to: i64,
-    /// Everything up to here was sent, or is in `initial` or `lines`.
+    /// All events up to this revision have been sent or are in `initial` or `lines`.
     seen: i64,
     deadline: Instant,
     next_bookmark: Option<Instant>,
@@ -297,7 +298,8 @@ impl WatchStream {
                     }
                     break;
                 }
-                // The client was too slow, the history or the store is lost, or a value is unreadable.
+                // The cache ended the watch: the client was too slow, the history or the store was lost, or a value is
+                // unreadable.
                 Err(TryRecvError::Disconnected) => {
                     self.ended = true;
                     self.cache.check_readable(&self.filter)?;
@@ -317,13 +319,13 @@ impl WatchStream {
         self.queue.try_recv()
     }
 
-    /// Nothing follows an error, because the client would miss an event.
+    /// Sends an error event and ends the watch, because the client would otherwise miss an event.
     fn fail(&mut self, error: &ApiError) {
         self.lines.push(self.view.encode("ERROR", &error.to_status()));
         self.ended = true;
     }
 
-    /// The next bytes for the client; `None` ends the watch.
+    /// Returns the next chunk for the client, or `None` at the end of the watch.
     async fn next_chunk(&mut self) -> Option<Bytes> {
         loop {
             if let Err(error) = self.encode_ready().await {

@@ -18,7 +18,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// Attempts that follow one another at once. After them writers wait a little, each for another time.
+/// The number of attempts without a delay. Later attempts wait for a random time, so that writers stop colliding.
 const QUICK_ATTEMPTS: u32 = 3;
 const LONGEST_PAUSE_MS: u64 = 100;
 
@@ -26,17 +26,18 @@ const LONGEST_PAUSE_MS: u64 = 100;
 pub(crate) struct Writer {
     pub user: UserInfo,
     pub now: Timestamp,
-    /// Owner of the written fields.
+    /// The field manager for `managedFields`.
     pub manager: String,
     pub dry_run: bool,
-    /// Empty for the object itself.
+    /// The subresource that is written, or empty for the object itself.
     pub subresource: String,
-    /// `CreateOptions` and so on, as webhooks see them.
+    /// The options object that webhooks see, such as `CreateOptions`.
     pub options: Value,
-    /// The write follows from a request that policies and webhooks have seen, or is the server's own: they aren't asked.
+    /// Whether policies and webhooks are skipped. True for the server's own writes, and for writes that result from an
+    /// admitted request.
     pub admitted: bool,
     pub warnings: Vec<String>,
-    /// For the audit log.
+    /// The annotations for the audit log.
     pub annotations: Annotations,
     /// The leader's term on which the write depends.
     pub term: Option<Term>,
@@ -58,7 +59,7 @@ impl Writer {
         }
     }
 
-    /// The same writer, for closures that run while this one is borrowed.
+    /// Clones the writer with an empty list of warnings.
     pub(crate) fn clone_without_warnings(&self) -> Self {
         Self {
             user: self.user.clone(),
@@ -74,7 +75,7 @@ impl Writer {
         }
     }
 
-    /// The server itself, as the loopback user of upstream.
+    /// Returns the writer for the server's own writes, like upstream's loopback user.
     pub(crate) fn loopback(now: Timestamp) -> Self {
         Self {
             user: UserInfo {
@@ -107,7 +108,7 @@ impl Writer {
     }
 }
 
-/// The options of a request as an object of the API.
+/// Builds the API object for a request's options, such as `CreateOptions`.
 fn options_object(verb: &str, options: &WriteOptions) -> Value {
     let kind = match verb {
         "create" => "CreateOptions",
@@ -135,12 +136,12 @@ fn options_object(verb: &str, options: &WriteOptions) -> Value {
     object
 }
 
-/// Makes the next state from the present one (`None`: the object isn't there).
+/// Computes an object's next state from its current one, which is `None` if the object doesn't exist.
 pub(crate) trait Change: Send {
     fn next(&mut self, current: Option<&Value>) -> Result<Next, ApiError>;
 }
 
-/// A wanted state and how its fields are owned.
+/// The desired state of an object, and how to update its `managedFields`.
 pub(crate) struct Next {
     pub object: Value,
     pub ownership: Ownership,
@@ -148,9 +149,9 @@ pub(crate) struct Next {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ownership {
-    /// The writer owns what changed.
+    /// The writer becomes the owner of the changed fields.
     Update,
-    /// `managedFields` are already right: server-side apply computed them.
+    /// `managedFields` are left as they are, for example because server-side apply has computed them.
     Done,
 }
 
@@ -164,7 +165,7 @@ impl<F: FnMut(Option<&Value>) -> Result<Next, ApiError> + Send> Change for F {
 pub(crate) enum Changed {
     Created(Value),
     Updated(Value),
-    /// The change let go of an object that was being deleted; its last state.
+    /// The update removed the last finalizer of a deleted object, so the object is gone. Contains its last state.
     Removed(Value),
 }
 
@@ -183,8 +184,9 @@ impl Changed {
     }
 }
 
-/// Waits after a conflict. There is no limit on attempts: clients don't have to repeat changes without a resource version,
-/// so only the request's timeout ends them (upstream: `GuaranteedUpdate` in `etcd3/store.go`).
+/// Backs off after a conflict. The number of attempts is unlimited, because clients don't expect a conflict for a
+/// change without a resourceVersion. Only the request's timeout ends them (upstream: `GuaranteedUpdate` in
+/// `etcd3/store.go`).
 pub(super) async fn pause(state: &State, attempt: u32) {
     if attempt >= QUICK_ATTEMPTS {
         let most = LONGEST_PAUSE_MS.min(1 << attempt.min(10));
@@ -193,7 +195,7 @@ pub(super) async fn pause(state: &State, attempt: u32) {
     }
 }
 
-/// Changes `namespace/name`, through its subresource if the writer names one.
+/// Updates or creates `namespace/name`, through a subresource if the writer names one. Retries after conflicts.
 pub(crate) async fn change_object(
     state: &State,
     resource: &Resource,
@@ -232,7 +234,7 @@ pub(crate) async fn change_object(
     Err(ApiError::modified(&resource.group_resource(), name))
 }
 
-/// Authorizes a further verb for a request that turns out to need it.
+/// Authorizes an additional verb that a request turns out to need.
 pub(crate) async fn check_permission(
     state: &State,
     user: &UserInfo,
@@ -253,7 +255,7 @@ pub(crate) async fn check_permission(
     crate::authz::authorize(state, user, &request, "").await
 }
 
-/// Attempts to write the object's next state on condition that it is still as in `existing`.
+/// Attempts to write the object's next state, on condition that it hasn't changed since `existing` was read.
 async fn change_from(
     state: &State,
     resource: &Resource,
@@ -288,7 +290,7 @@ async fn change_from(
         return Ok(Attempt::Nothing(Ok(Changed::Updated(new))));
     }
     let bytes = to_storage(state, &new, resource).await?;
-    // A changed event lives on for as long as a new one.
+    // An updated Event gets a new lease, so its TTL starts again.
     let lease = if existing.lease == 0 {
         0
     } else {
@@ -310,7 +312,7 @@ async fn change_from(
     })
 }
 
-/// From the wanted state to the one that may be written.
+/// Defaults, admits and validates the desired state. Returns the object to store and its Service reservations.
 async fn prepare(
     state: &State,
     resource: &Resource,
@@ -353,7 +355,7 @@ async fn prepare(
     Ok((new, reserved))
 }
 
-/// Everything that may still refuse the finished object.
+/// Runs all checks on the final object: size limits, validation, escalation, validating admission and quota.
 async fn check(
     state: &State,
     resource: &Resource,

@@ -1,4 +1,4 @@
-//! One question to a webhook.
+//! Calls a webhook that is configured by a `clientConfig`.
 
 use super::Metrics;
 use super::connection::{Connection, Pool};
@@ -12,20 +12,20 @@ use serde_json::Value;
 use std::time::Duration;
 use support::traces::{self, Span};
 
-/// Bytes of an answer, at most: the largest object with room for a patch that repeats it.
+/// The size limit of a webhook's response. It leaves room for a patch that repeats the largest object.
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
-/// What is kept between calls.
+/// The connection pool and the metrics that all webhook calls share.
 #[derive(Default)]
 pub(crate) struct Client {
     pool: Pool,
     pub metrics: Metrics,
 }
 
-/// Posts `review` to where `config` (a `clientConfig`) says, and reads the answer.
+/// Posts `review` to the webhook that `config` (a `clientConfig`) names, and parses the response.
 ///
 /// # Errors
-/// There is no answer, it isn't a success, or it isn't JSON.
+/// When the call fails, the status isn't 2xx, or the response isn't JSON.
 pub(crate) async fn call(
     state: &State,
     config: &Value,
@@ -39,7 +39,7 @@ pub(crate) async fn call(
     let span = Span::for_call("webhook");
     span.set("server.address", target.host.clone());
     let exchange = tokio::time::timeout(timeout, exchange(state, &target, &path, &body));
-    // Boxed, because it is awaited deep inside the handling of a request, where the stack is scarce.
+    // The future is boxed to save stack space, because it is awaited deep inside a request handler.
     let response = span.run(Box::pin(exchange)).await;
     if !matches!(&response, Ok(Ok((status, _))) if status.is_success()) {
         span.fail("the webhook didn't answer with a success".to_owned());
@@ -82,7 +82,7 @@ async fn exchange(
                 pool.give_back(target, connection);
                 return Ok(response);
             }
-            // It was closed while it was idle.
+            // The server had closed the idle connection, so a new one is opened.
             Err(SendError::Unsent) => {}
             Err(SendError::Failed(why)) => return Err(why),
         }
@@ -99,12 +99,12 @@ async fn exchange(
 }
 
 pub(super) enum SendError {
-    /// The connection ended before anything came back.
+    /// The connection closed before any response arrived.
     Unsent,
     Failed(String),
 }
 
-/// What is posted, and how the caller proves itself where the connection doesn't.
+/// An HTTP request to a webhook.
 pub(super) struct Message<'a> {
     pub host: &'a str,
     pub path: &'a str,
@@ -128,7 +128,7 @@ pub(super) async fn send(
         .body(Full::new(message.body.clone()))
         .map_err(|error| SendError::Failed(error.to_string()))?;
     traces::propagate(request.headers_mut());
-    // A connection that was just used needs a moment.
+    // A connection that has just been used may not be ready for the next request yet.
     connection.ready().await.map_err(|_| SendError::Unsent)?;
     let response = connection.send_request(request).await.map_err(|error| {
         if error.is_canceled() || error.is_closed() || error.is_incomplete_message() {

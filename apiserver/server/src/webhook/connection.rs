@@ -13,9 +13,10 @@ use support::tls::{ClientTls, Trust};
 
 pub(super) type Connection = SendRequest<Full<Bytes>>;
 
-/// Idle connections to one target; more than that are closed.
+/// The maximum number of idle connections to one target.
 const IDLE: usize = 32;
-/// Targets of which something is kept. Configurations that are gone leave their entries behind until then.
+/// The maximum number of targets in the pool. A full pool is cleared, which also removes the targets of deleted
+/// configurations.
 const TARGETS: usize = 256;
 
 #[derive(Default)]
@@ -29,7 +30,7 @@ struct TargetPool {
 }
 
 impl Pool {
-    /// An open connection that was used before.
+    /// Takes an idle connection from the pool.
     pub(super) fn idle(&self, target: &Target) -> Option<Connection> {
         let mut targets = self.lock();
         let known = targets.get_mut(target)?;
@@ -68,7 +69,7 @@ impl Pool {
         open(stream, Some(&tls), &target.host).await
     }
 
-    /// Authorities are parsed once.
+    /// Returns the target's TLS configuration. It is cached, so that the CA bundle is parsed only once.
     fn tls(&self, target: &Target) -> Result<ClientTls, String> {
         let mut targets = self.lock();
         if let Some(known) = targets.get(target) {
@@ -101,7 +102,8 @@ impl Pool {
     }
 }
 
-/// HTTP/1.1 over a stream that is open. `certified`: the `host:port` whose certificate is expected.
+/// Makes the TLS and HTTP/1.1 handshakes on `stream`. The server's certificate must be valid for the host in
+/// `certified`.
 pub(super) async fn open(
     stream: BoxedIo,
     tls: Option<&ClientTls>,

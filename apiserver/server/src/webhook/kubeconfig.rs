@@ -1,4 +1,4 @@
-//! Webhooks of authentication and authorization, whose addresses and credentials are in kubeconfig files.
+//! Calls authentication and authorization webhooks, whose addresses and credentials are in kubeconfig files.
 //!
 //! Follows `client-go/tools/clientcmd` and `apiserver/pkg/util/webhook` (Kubernetes 1.36).
 
@@ -17,14 +17,14 @@ use std::time::Duration;
 use support::tls::{ClientTls, Identity, Trust};
 use support::{Backoff, Env};
 
-/// Idle connections that are kept.
+/// The maximum number of idle connections.
 const IDLE: usize = 32;
-/// Upstream's `DefaultRetryBackoff`.
+/// The retry policy, after upstream's `DefaultRetryBackoff`.
 const ATTEMPTS: usize = 5;
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
-/// Files are read for each connection, so that a renewed certificate is used.
+/// Returns PEM text. Files are read for each connection, so that a renewed certificate is used.
 fn text(pem: &Pem) -> anyhow::Result<String> {
     match pem {
         Pem::Text(text) => Ok(text.clone()),
@@ -36,9 +36,9 @@ fn read_file(path: &Path) -> anyhow::Result<String> {
     std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))
 }
 
-/// Certificates of both sides.
+/// The TLS settings for a webhook.
 struct Security {
-    /// `None`: the system's certificate authorities.
+    /// The CA bundle. With `None`, the system's CAs are trusted.
     ca: Option<Pem>,
     skips_verification: bool,
     identity: Option<(Pem, Pem)>,
@@ -65,7 +65,7 @@ impl Security {
     }
 }
 
-/// Credentials in the request itself.
+/// The source of the `Authorization` header.
 enum Authorization {
     None,
     Fixed(HeaderValue),
@@ -105,15 +105,15 @@ fn secret(text: &str) -> anyhow::Result<HeaderValue> {
     Ok(value)
 }
 
-/// A server that answers reviews.
+/// A webhook that handles `TokenReview`s or `SubjectAccessReview`s.
 pub(crate) struct ReviewServer {
     env: Env,
-    /// `host:port`, as the request names it.
+    /// The `host:port` to connect to.
     host: String,
-    /// `host:port` whose certificate is expected.
+    /// The `host:port` for whose host the server's certificate must be valid.
     certified: String,
     path: String,
-    /// `None`: plain HTTP.
+    /// The TLS settings, or `None` for plain HTTP.
     security: Option<Security>,
     authorization: Authorization,
     idle: Mutex<Vec<Connection>>,
@@ -123,7 +123,7 @@ impl ReviewServer {
     /// Reads a kubeconfig file, and the files that it names.
     ///
     /// # Errors
-    /// What is missing, wrong or not supported.
+    /// When the file is unreadable or invalid, or uses an unsupported feature.
     pub(crate) fn read(file: &Path, env: &Env) -> anyhow::Result<Self> {
         let read = || {
             let config = Kubeconfig::parse(&std::fs::read(file)?)?;
@@ -172,7 +172,7 @@ impl ReviewServer {
             identity,
         };
         let authorization = Authorization::read(&user, directory)?;
-        // Mistakes are reported now, not at the first request.
+        // The credentials are loaded once here, so that errors are reported at start-up and not at the first request.
         if encrypted {
             security.tls()?;
         }
@@ -188,10 +188,10 @@ impl ReviewServer {
         })
     }
 
-    /// Posts a review and returns the answer. After a temporary failure it tries again.
+    /// Posts a review and returns the response. Temporary failures are retried.
     ///
     /// # Errors
-    /// No usable answer has come within `timeout`.
+    /// When no successful response arrives within `timeout`.
     pub(crate) async fn post(&self, review: &Value, timeout: Duration) -> Result<Value, String> {
         let body = Bytes::from(review.to_string());
         let attempts = async {
@@ -204,7 +204,7 @@ impl ReviewServer {
                     return kubeschema::json::parse(&response)
                         .map_err(|error| format!("couldn't decode the answer: {error}"));
                 }
-                // Upstream's DefaultShouldRetry.
+                // These statuses are retried, as in upstream's `DefaultShouldRetry`.
                 let later = matches!(status.as_u16(), 429 | 500 | 504);
                 if !later || left == 0 {
                     let text: String = String::from_utf8_lossy(&response).chars().take(1024).collect();
@@ -246,7 +246,7 @@ impl ReviewServer {
                     keep(connection);
                     return Ok(response);
                 }
-                // It was closed while it was idle.
+                // The server had closed the idle connection, so a new one is opened.
                 Err(SendError::Unsent) => {}
                 Err(SendError::Failed(why)) => return Err(why),
             }

@@ -1,4 +1,5 @@
-//! What webhooks and policies did, under upstream's names (`admission/metrics/metrics.go`, `policy/*/metrics`).
+//! Metrics of admission webhooks and policies, under upstream's names (`admission/metrics/metrics.go`,
+//! `policy/*/metrics`).
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -35,16 +36,16 @@ impl Phase {
     }
 }
 
-/// One call of a webhook and what came of it.
+/// The outcome of one webhook call.
 pub(crate) struct Called<'a> {
     pub webhook: &'a str,
     pub phase: Phase,
     pub operation: &'a str,
     pub took: Duration,
-    /// Of the answer: 200 when it was allowed.
+    /// The status code of the decision: 200 if the request was allowed.
     pub code: u16,
     pub rejected: bool,
-    /// It couldn't be asked.
+    /// Whether the call itself failed.
     pub failed: bool,
 }
 
@@ -85,7 +86,7 @@ impl Metrics {
         }
     }
 
-    /// A validation of a policy that failed, and what that led to: `deny`, `warn` or `audit`.
+    /// Counts a failed validation of a policy with its action: `deny`, `warn` or `audit`.
     pub(crate) fn policy(&self, policy: &str, binding: &str, action: &str) {
         self.count(
             "apiserver_validating_admission_policy_check_total",
@@ -98,7 +99,7 @@ impl Metrics {
         *counters.entry((name, labels)).or_default() += 1;
     }
 
-    /// In the Prometheus text form.
+    /// Appends the metrics in the Prometheus text format.
     pub(crate) fn render(&self, text: &mut String) {
         // Writing to a String can't fail.
         let mut last = "";

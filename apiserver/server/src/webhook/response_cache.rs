@@ -1,4 +1,4 @@
-//! A cache of webhook answers. Equal questions at the same time cause one call.
+//! A cache of webhook responses. Identical concurrent requests share one call.
 
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -8,10 +8,10 @@ use std::time::Duration;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
-/// Upstream's limit. When that many answers are valid, the cache is emptied.
+/// The maximum number of entries, as upstream. If that many are unexpired, the cache is cleared.
 const MAX_ENTRIES: usize = 8192;
 
-/// A digest of the question, which may contain a token.
+/// A digest of the request. The request itself isn't kept, because it may contain a token.
 type Key = [u8; 32];
 
 pub(crate) struct ResponseCache<T> {
@@ -32,7 +32,7 @@ impl<T> Default for ResponseCache<T> {
 }
 
 impl<T: Clone> ResponseCache<T> {
-    /// The remembered answer, or that of `call` with the time for which it is valid. Errors aren't remembered.
+    /// Returns the cached response, or awaits `call`, which yields a response and its TTL. Errors aren't cached.
     pub(crate) async fn get_or_call<E>(
         &self,
         request: &Value,

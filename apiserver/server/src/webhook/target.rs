@@ -1,4 +1,4 @@
-//! Where a `clientConfig` leads.
+//! Parses the `clientConfig` of a webhook.
 
 use apiserver_core::tree;
 use base64::Engine as _;
@@ -7,21 +7,21 @@ use serde_json::Value;
 
 const HTTPS: i64 = 443;
 
-/// What a connection can be used for again. Ordered, so that it can be a key.
+/// The destination of a webhook call. It is the key of the connection pool.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Target {
     pub route: Route,
-    /// `host:port`: what the request names, and the certificate must.
+    /// The `host:port` for the `Host` header. The server's certificate must be valid for this host.
     pub host: String,
-    /// PEM; if empty, the machine's authorities are trusted.
+    /// The CA bundle in PEM. If it is empty, the system's CAs are trusted.
     pub ca_pem: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Route {
-    /// By name or address.
+    /// Connects to the host of a URL.
     Direct,
-    /// To a pod behind a Service.
+    /// Connects to an endpoint of a Service.
     Service {
         namespace: String,
         name: String,
@@ -29,7 +29,7 @@ pub(super) enum Route {
     },
 }
 
-/// The target and the path on it.
+/// Returns the target and the URL path of a `clientConfig`.
 pub(super) fn read(config: &Value) -> Result<(Target, String), String> {
     let bundle = tree::text(config, &["caBundle"]);
     let bundle = base64::engine::general_purpose::STANDARD.decode(bundle);

@@ -1,4 +1,4 @@
-//! Checks in one pass, without building a tree, whether the typed clients read a value as it is.
+//! Checks in one pass, without building a tree, whether `k8s-openapi` can deserialize a value unchanged.
 
 use super::slot::Slot;
 use super::stand_ins::RESERVED_KEYS;
@@ -19,7 +19,7 @@ pub(super) fn fits(json: &str, slot: Slot) -> bool {
 
 struct Check<'a> {
     slot: Slot,
-    /// For a member of an object: that object, and the key.
+    /// The enclosing object and the key, if the value is a member of an object.
     parent: Option<(&'a Slot, &'a str)>,
 }
 

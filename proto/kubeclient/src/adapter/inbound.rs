@@ -1,4 +1,4 @@
-//! Rewrites a response so that the typed clients read it.
+//! Rewrites a response so that `k8s-openapi` can deserialize it.
 
 use super::check::fits;
 use super::slot::Slot;
@@ -6,14 +6,14 @@ use super::{UNREADABLE, Unreadable, stand_ins, tree};
 use kubeschema::Scalar;
 use std::borrow::Cow;
 
-/// `None` if the response stays as it is.
+/// Rewrites a response. Returns `None` if it needs no change.
 pub(super) fn adapt(json: &str, slot: Slot, unreadable: &mut Vec<Unreadable>) -> Option<String> {
     if fits(json, slot) {
         return None;
     }
     let mut members = tree::members(json)?;
     match slot {
-        // Any request may be answered with a Status.
+        // Any request may return a Status, which needs no change.
         _ if members.get("kind").is_some_and(|kind| kind == "\"Status\"") => return None,
         Slot::Event(root) => {
             let object = members.get_mut("object")?;
@@ -43,12 +43,12 @@ fn object<'a>(json: &'a str, slot: Slot, unreadable: &mut Vec<Unreadable>) -> Co
 
 #[derive(Default)]
 struct Walk {
-    /// The path of the first value that was left out.
+    /// The path of the first value that was dropped.
     lost: Option<String>,
 }
 
 impl Walk {
-    /// `None` if the value has to be left out.
+    /// Adapts one value. Returns `None` if it has to be dropped.
     fn value<'a>(&mut self, json: &'a str, slot: Slot, path: &str) -> Option<Cow<'a, str>> {
         if fits(json, slot) {
             return Some(json.into());
@@ -99,10 +99,10 @@ impl Walk {
     }
 }
 
-/// The data of a revision with the same stand-ins as the template of its owner, so that the two compare as equal.
-/// `None` if it holds something else than a template.
+/// Adapts the data of a ControllerRevision with the same stand-ins as its owner's pod template, so that the two compare
+/// as equal. Returns `None` if the data isn't a template.
 fn revision(json: &str) -> Option<String> {
-    // A key may be written with escapes, which the walk removes.
+    // Reserved keys are searched in the adapted text, because the original may spell them with escapes.
     let has_reserved_key = |adapted: &str| {
         let [_, of_serde] = stand_ins::RESERVED_KEYS;
         adapted.contains(&format!("\"{of_serde}\":")) || stand_ins::unwrap(adapted).is_some()

@@ -6,7 +6,7 @@ use super::{UNREADABLE, Unreadable, tree};
 use kubeschema::Scalar;
 use std::borrow::Cow;
 
-/// Takes an object or a merge patch. `None` if it stays as it is.
+/// Restores the original values in an object or a merge patch. Returns `None` if it needs no change.
 ///
 /// # Errors
 /// When the object was read only in part. Writing it would delete the rest.

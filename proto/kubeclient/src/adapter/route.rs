@@ -1,4 +1,4 @@
-//! What the bodies of a request and of its response contain, by the request's path.
+//! Determines the types of a request's body and of its response from the request's path.
 
 use super::slot::Slot;
 use crate::transport::is_stream;
@@ -13,12 +13,12 @@ const STREAMS: [&str; 5] = ["attach", "exec", "log", "portforward", "proxy"];
 pub(super) struct Route {
     pub(super) resource: String,
     pub(super) request: Slot,
-    /// For a watch, one line of the response.
+    /// The type of the response, or of each of its lines for a watch.
     pub(super) response: Slot,
 }
 
 impl Route {
-    /// `None` if the request isn't about objects.
+    /// Returns the route of a request, or `None` if its bodies aren't API objects.
     pub(super) fn from_request(request: &Parts) -> Option<Self> {
         let segments: Vec<&str> = request.uri.path().trim_matches('/').split('/').collect();
         let (group, version, rest) = match segments.as_slice() {

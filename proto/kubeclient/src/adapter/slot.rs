@@ -1,8 +1,8 @@
-//! What the typed clients expect at a position in a body.
+//! The type that `k8s-openapi` expects at a position in a JSON body.
 
 use kubeschema::{GroupVersionKind, ObjectRef, Scalar, Schema, Shape};
 
-/// `serde_json` reads 127 levels. This leaves 27 for the object and the list around a value without a schema.
+/// A value without a schema. `serde_json` reads 127 levels, so this leaves 27 for the enclosing object and list.
 pub(super) const OPAQUE: Slot = Slot::Opaque { levels: 100 };
 
 /// The schema of a whole object. `None` if its kind isn't built in.
@@ -41,7 +41,8 @@ impl Slot {
             Shape::Scalar(scalar) => Self::Scalar(scalar),
             Shape::List { item, .. } => Self::Array(item),
             Shape::Map { value, .. } => Self::Map(value),
-            // The only recursive type. Without it, the schema bounds the depth of every walk. No component reads it.
+            // This is the only recursive type. Treating it as opaque bounds the depth of every walk, and no component
+            // reads it.
             Shape::Object(object) if object.def.name == "apiextensions.v1.JSONSchemaProps" => OPAQUE,
             Shape::Object(object) => Self::Object(object),
             Shape::Any(_) => OPAQUE,
@@ -54,7 +55,7 @@ impl Slot {
             .map_or(OPAQUE, Self::from_schema)
     }
 
-    /// Whether a JSON object belongs here.
+    /// Whether this slot accepts a JSON object.
     pub(super) fn has_members(self) -> bool {
         match self {
             Self::Map(_)
@@ -90,7 +91,7 @@ impl Slot {
         }
     }
 
-    /// `None` if no JSON array belongs here.
+    /// Returns the slot of an array's items, or `None` if this slot accepts no array.
     pub(super) fn item(self) -> Option<Self> {
         match self {
             Self::Array(item) => Some(Self::from_schema(item)),
@@ -100,7 +101,7 @@ impl Slot {
         }
     }
 
-    /// The member that the type can't do without. Other required fields have default values.
+    /// Returns the time field that this type requires to deserialize. Other required fields have default values.
     pub(super) fn required_time(self) -> Option<&'static str> {
         let Self::Object(object) = self else {
             return None;

@@ -1,28 +1,29 @@
-//! Reversible replacements for valid values that the typed clients can't hold. All values here are JSON texts.
+//! Reversible replacements for valid values that `k8s-openapi` can't represent. All values here are JSON texts.
 
 use super::tree::{self, Members};
 use jiff::Timestamp;
 use serde_json::value::RawValue;
 
-/// Stands in for a required time that is absent. Go makes no difference between the two.
+/// The stand-in for a missing required time. Go treats a missing time and the zero time alike.
 pub(super) const ZERO_TIME: &str = "\"0001-01-01T00:00:00Z\"";
-/// The same as a `MicroTime` writes it.
+/// The zero time in the format of a `MicroTime`.
 pub(super) const ZERO_MICRO_TIME: &str = "\"0001-01-01T00:00:00.000000Z\"";
 
-/// `jiff` lacks the last 26 hours of the year 9999. The same hours of a year that nobody has a reason to name stand in
-/// for them. Clamping would lose the original.
+/// `jiff` can't represent the last 26 hours of the year 9999, so they are shifted to the otherwise unused year 9871.
+/// Clamping would lose the original.
 const LAST_DAYS: &str = "9999-12-3";
 pub(super) const SHIFTED_DAYS: &str = "9871-12-3";
 
-/// The only key of an object that stands in for a value without a schema. It holds that value's JSON as a string.
+/// The key of the wrapper object that stands in for a schemaless value. It holds that value's JSON as a string.
 pub(super) const VERBATIM: &str = "trireme: verbatim";
 
-/// A value with one of these keys is wrapped too. It could pass for a stand-in, or `serde_json` would interpret it.
+/// A value that contains one of these keys is also wrapped, because it would be mistaken for a stand-in or interpreted
+/// by `serde_json`.
 pub(super) const RESERVED_KEYS: [&str; 2] = [VERBATIM, "$serde_json::private::RawValue"];
 
-/// The stand-in for a time that `jiff` refuses. `None` if it is no time at all.
+/// Returns the stand-in for a time that `jiff` rejects, or `None` if the value isn't a time.
 pub(super) fn for_time(json: &str) -> Option<String> {
-    // API servers have stored `null` in a map of times as an empty string.
+    // Some API servers have stored `null` in a map of times as an empty string, so both are accepted.
     if matches!(json, "null" | "\"\"") {
         return Some(ZERO_TIME.to_owned());
     }

@@ -34,7 +34,7 @@ pub(super) fn string_at(json: &str, path: &[&str]) -> Option<String> {
     }
 }
 
-/// `json` with a string at `path`. Missing objects on the way are created.
+/// Returns `json` with a string set at `path`. Missing parent objects are created.
 pub(super) fn with_string_at(json: &str, path: &[&str], text: &str) -> String {
     let [key, rest @ ..] = path else {
         return quoted(text);
@@ -60,7 +60,7 @@ pub(super) fn quoted(text: &str) -> String {
     Value::from(text).to_string()
 }
 
-/// `namespace/name`, or the name alone.
+/// Returns an object's `namespace/name`, or its name if it is cluster-scoped.
 pub(super) fn name_of(object: &str) -> String {
     let parts = ["namespace", "name"].map(|key| string_at(object, &["metadata", key]));
     parts.into_iter().flatten().collect::<Vec<_>>().join("/")

@@ -1,4 +1,4 @@
-//! The Lease object of an election: its content, and the next version to write.
+//! Reads the Lease of an election and builds its next versions.
 
 use super::{LeaderElectionConfig, Trouble};
 use http::HeaderValue;
@@ -8,28 +8,31 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use std::str::FromStr;
 use std::time::Duration;
 
-/// Annotation with the duration for candidates of our kind in milliseconds, and the holder, such as `1700 HOLDER`. If
-/// the holder is another one, a previous holder left it behind, and it is ignored.
+/// The annotation with the exact lease duration in milliseconds and the holder, such as `1700 HOLDER`. It is ignored if
+/// it names a previous holder.
 const EXACT_DURATION: &str = "trireme/lease-duration-ms";
 
-/// Holders of earlier releases write an address and their name here. They renew only every 3 s while they are idle, and don't
-/// fence their writes. So they get the duration in `spec`.
+/// The annotation that marks holders of earlier releases. They renew only every 3 s while idle and don't fence their
+/// writes, so the longer duration in `spec` applies to them.
 const PRESENCE: &str = "trireme/holder-address";
 
-/// Annotation with the reason why the holder isn't working, and the holder. API servers read it for their health checks.
+/// The annotation with the reason why the leader can't work, followed by its name. API servers read it for their health
+/// checks.
 const DEGRADED_ANNOTATION: &str = "trireme/holder-trouble";
 
-/// No leader is configured with a longer lease. Honouring one would leave the cluster without a leader for that long.
+/// The longest lease duration that is honoured. No leader is configured with more, and a bogus value would block
+/// elections.
 const MAX_DURATION: Duration = Duration::from_secs(600);
 /// Upstream's default, which replaces a duration above the maximum.
 const DEFAULT_DURATION: Duration = Duration::from_secs(15);
 
-/// The least duration in `spec`. Stock candidates and monitoring read it, and expect times like upstream's.
+/// The minimum `leaseDurationSeconds`. Upstream's candidates and monitoring tools read that field and expect values
+/// like upstream's.
 const LEAST_PUBLIC_DURATION: Duration = Duration::from_secs(10);
 
-/// The holder of a lease, and what the lease says about it.
+/// The holder and the effective duration of a lease.
 pub(super) struct LeaseRecord<'a> {
-    /// Empty when released.
+    /// The holder's identity. Empty if the lease was released.
     pub(super) holder: &'a str,
     pub(super) duration: Duration,
 }
@@ -64,7 +67,7 @@ impl<'a> LeaseRecord<'a> {
     }
 }
 
-/// Begins a new term, even if the holder stays the same.
+/// Returns the lease as acquired by `identity`. This begins a new term, even if the holder stays the same.
 pub(super) fn taken(
     current: Option<&Lease>,
     config: &LeaderElectionConfig,
@@ -123,7 +126,7 @@ pub(super) fn is_same_term(one: &Lease, other: &Lease) -> bool {
     term(one) == term(other)
 }
 
-/// The value of the header that makes a write depend on the term of `lease`.
+/// Returns the value of the fencing header for the term of `lease`.
 pub(super) fn fence(lease: &Lease, config: &LeaderElectionConfig) -> Option<HeaderValue> {
     let acquired = serde_json::to_value(lease.spec.as_ref()?.acquire_time.as_ref()?).ok()?;
     let (acquired, holder) = (acquired.as_str()?, LeaseRecord::from_lease(lease).holder);
@@ -157,24 +160,24 @@ fn stamp(spec: &mut LeaseSpec, duration: Duration, now: Timestamp) {
     spec.renew_time = Some(micro_time(now));
 }
 
-/// Rounded as in the serialized form, so that a lease that is read back equals the written one.
+/// Truncates a time to microseconds, so that a lease that is read back equals the written one.
 fn micro_time(time: Timestamp) -> MicroTime {
     MicroTime(Timestamp::from_microsecond(time.as_microsecond()).unwrap_or(time))
 }
 
-/// Microseconds since 1970, as in the serialized form.
+/// Returns the lease's `renewTime` in microseconds since 1970.
 pub(super) fn renewed_at(lease: &Lease) -> Option<i64> {
     let time = lease.spec.as_ref()?.renew_time.as_ref()?;
     Some(time.0.as_microsecond())
 }
 
-/// Rounded up: a candidate that waits longer does no harm.
+/// Rounds a duration up to whole seconds, because a longer wait is safe for a candidate.
 fn whole_seconds(duration: Duration) -> i32 {
     let seconds = duration.as_secs() + u64::from(duration.subsec_nanos() > 0);
     i32::try_from(seconds).unwrap_or(i32::MAX).max(1)
 }
 
-/// The value of an annotation, if it belongs to the current holder.
+/// Parses an annotation of the form `VALUE HOLDER`, if it names the current holder.
 fn holders<T: FromStr>(lease: &Lease, annotation: &str, holder: &str) -> Option<T> {
     let text = lease.metadata.annotations.as_ref()?.get(annotation)?;
     let (value, whose) = text.split_once(' ')?;

@@ -12,17 +12,17 @@ use std::time::Duration;
 use support::Env;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// A leader gives up when its renewals have failed for this long, and for the duration of its lease.
+/// A leader steps down when its renewals have failed for this long or for its lease duration, whichever is longer.
 const GIVE_UP: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(125);
-/// A process that stops waits for the release no longer than this, nor than its lease lasts.
+/// The timeout for releasing the lease at shutdown. The lease duration applies instead if it is shorter.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Renewal {
     pub requests: Arc<LeaseRequests>,
     pub env: Env,
     pub term: Arc<Term>,
-    /// The newest known version.
+    /// The newest known version of the lease.
     pub lease: Lease,
     pub check: Check,
     pub elected_at: Instant,
@@ -30,13 +30,13 @@ pub(super) struct Renewal {
 
 impl Renewal {
     pub(super) async fn run(mut self) {
-        // A panic ends the term.
+        // The guard ends the term even if this task panics.
         let _lost = self.term.lost.clone().drop_guard();
         let stop = self.term.stop.clone();
         if stop.run_until_cancelled(self.keep()).await.is_some() {
             return;
         }
-        // From here on, this leader does nothing more. The next one may start as soon as the release arrives.
+        // The leader stops working before the release is sent, because the next leader may start as soon as it arrives.
         self.term.lost.cancel();
         let time_limit = lease::LeaseRecord::from_lease(&self.lease)
             .duration
@@ -53,10 +53,10 @@ impl Renewal {
     /// Renews the lease until it is lost.
     async fn keep(&mut self) -> LeadershipLost {
         let mut due = self.elected_at + Protection::Fence.renew_interval();
-        // When the first of the renewals was sent that have failed in a row.
+        // When the first of the current series of failed renewals was sent.
         let mut failing_since = None;
         loop {
-            // After a slow write, the next one is due at once.
+            // After a slow renewal, the next one is due at once.
             due = due.max(Instant::now());
             tokio::select! {
                 biased;
@@ -72,7 +72,7 @@ impl Renewal {
                 Ok(None) => return LeadershipLost,
                 Err(error) => {
                     let time_limit = lease::LeaseRecord::from_lease(&self.lease).duration.max(GIVE_UP);
-                    // One failure is never enough, so that a leader that was paused tries again.
+                    // A single failure never ends the term, so that a leader whose process was paused tries again.
                     if failing_since.is_some_and(|since: Instant| since.elapsed() >= time_limit) {
                         tracing::warn!(lease = self.requests.name, %error, "failed to renew the lease");
                         return LeadershipLost;
@@ -95,7 +95,8 @@ impl Renewal {
         lease::set_degraded(&mut renewed, (self.check)(self.elected_at.elapsed()));
         match self.requests.write(&renewed).await {
             Ok(reply) => self.adopt(reply),
-            // Another candidate has the lease, or another copy of this renewal was stored, or an earlier one.
+            // Either another candidate has the lease, or a hedged copy of this renewal or an earlier renewal was
+            // stored.
             Err(Failure::Changed | Failure::Absent) => {
                 if !self.read_again().await? {
                     return Ok(None);
@@ -110,7 +111,7 @@ impl Renewal {
         Ok(Some(announced.0))
     }
 
-    /// Returns whether the lease still names this term.
+    /// Reads the lease again and returns whether it still has this term.
     async fn read_again(&mut self) -> Result<bool, Failure> {
         let reply = self.requests.read().await?;
         let ours = reply.filter(|reply| lease::is_same_term(&reply.lease, &self.lease));
@@ -128,7 +129,7 @@ impl Renewal {
         loop {
             let released = lease::released(&self.lease, self.env.clock.now());
             match self.requests.write(&released).await {
-                // A renewal was in progress.
+                // A renewal that was still in flight changed the lease, so the release is retried.
                 Err(Failure::Changed) if self.read_again().await? => {}
                 written => return written.map(drop),
             }

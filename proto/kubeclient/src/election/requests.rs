@@ -1,7 +1,7 @@
-//! Reads and writes of the Lease.
+//! Reads and writes the Lease with hedged requests.
 //!
-//! A late request is never dropped, because it may only be slow. It is sent to another server as well, because its server
-//! may be dead. That is safe: all copies of a write depend on the same version, so one succeeds at most.
+//! A late request isn't cancelled, because it may only be slow. A copy is sent to another server, because the first one
+//! may be dead. This is safe: all copies of a write have the same resourceVersion, so at most one succeeds.
 
 use super::term::FENCE;
 use super::timing::WriteTimes;
@@ -16,7 +16,7 @@ use kube::{Client, Resource as _};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// The copies of a request, the first included.
+/// The maximum number of copies of a hedged request, including the first.
 const COPIES: u32 = 3;
 
 pub(super) struct LeaseRequests {
@@ -28,7 +28,7 @@ pub(super) struct LeaseRequests {
 
 pub(super) struct Reply {
     pub lease: Lease,
-    /// Whether the server that answered understands fences.
+    /// Whether the responding server supports fencing.
     pub can_fence: bool,
 }
 
@@ -64,12 +64,12 @@ impl LeaseRequests {
         }
     }
 
-    /// Replaces the version that `lease` names, or creates the Lease if it names none.
+    /// Updates the Lease at its resourceVersion, or creates it if it has none.
     pub(super) async fn write(&self, lease: &Lease) -> Result<Reply, Failure> {
         let (post, body) = (PostParams::default(), serde_json::to_vec(lease).map_err(other)?);
         let (request, copies) = match lease.metadata.resource_version {
             Some(_) => (self.urls.replace(&self.name, &post, body), COPIES),
-            // A late copy of a creation could bring back a term after the Lease was deleted.
+            // A creation isn't hedged, because a late copy could revive a term after the Lease was deleted.
             None => (self.urls.create(&post, body), 1),
         };
         self.send(request.map_err(other)?, copies).await
@@ -81,7 +81,7 @@ impl LeaseRequests {
         attempts.push(self.attempt(request.clone(), late_after));
         let mut sent = 1;
         loop {
-            // By then, the transport has left the late server.
+            // The extra eighth ensures that the transport has switched servers before the next copy is sent.
             let pause = late_after * sent + late_after / 8;
             tokio::select! {
                 biased;

@@ -1,8 +1,8 @@
-//! One term of a leader, as its writes see it.
+//! Fences the writes of a leader's term.
 //!
 //! Each write names the term in a header, and the API server makes the store's transaction depend on it. If a server
-//! doesn't understand that, time is the only protection: the write waits until the leader has announced a long lease, and
-//! is sent only well before the end of that lease.
+//! doesn't support this, only timing protects the write: it waits until the leader has announced a long lease, and is
+//! sent only well before that lease ends.
 
 use super::timing::{Protection, UNFENCED_MARGIN};
 use http::{HeaderMap, HeaderName, HeaderValue, Request};
@@ -12,9 +12,10 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// In a request: `NAMESPACE/NAME ACQUIRE-TIME HOLDER`. In a response: that the server understands it.
+/// The fencing header. In a request, it is `NAMESPACE/NAME ACQUIRE-TIME HOLDER`. In a response, it signals that the
+/// server supports fencing.
 pub(crate) const FENCE: HeaderName = HeaderName::from_static("trireme-fence");
-/// The lease stays long for this time after a server without fences was used. No request lasts longer.
+/// How long the lease duration stays extended after a server without fencing was used. No request lasts longer.
 const UNFENCED_FOR: Duration = Duration::from_secs(65);
 
 tokio::task_local! {
@@ -24,7 +25,7 @@ tokio::task_local! {
 pub(crate) struct Term {
     fence: HeaderValue,
     margin: watch::Sender<Margin>,
-    /// A write waits for a long lease.
+    /// Notified when an unfenced write is waiting for a renewal with an extended duration.
     pub(super) renewal_wanted: Notify,
     pub(super) lost: CancellationToken,
     pub(super) stop: CancellationToken,
@@ -32,14 +33,14 @@ pub(crate) struct Term {
 
 #[derive(Default)]
 struct Margin {
-    /// When a server without fences was last used.
+    /// When a server without fencing was last used.
     needed_at: Option<Instant>,
-    /// Until when writes may be sent to such a server.
+    /// Until when unfenced writes may be sent.
     valid_until: Option<Instant>,
 }
 
 /// Adds the fence to a write that is made within [`Leadership::fenced`](super::Leadership::fenced). The clients of this
-/// crate do that by themselves. This is for others, whose servers must all understand fences.
+/// crate do that automatically. This function is for other clients, whose servers must all support fencing.
 pub fn add_fence<B>(request: &mut Request<B>) {
     if let Some(term) = Term::current().filter(|_| !request.method().is_safe()) {
         term.add_fence(request.headers_mut());
@@ -57,7 +58,7 @@ impl Term {
         }
     }
 
-    /// The term that the running future belongs to.
+    /// Returns the term of the enclosing `Leadership::fenced` call, if any.
     pub(crate) fn current() -> Option<Arc<Self>> {
         CURRENT.try_with(Arc::clone).ok()
     }
@@ -79,12 +80,12 @@ impl Term {
                 return;
             }
             self.renewal_wanted.notify_one();
-            // The sender is a field of `self`.
+            // `changed` can't fail, because `self` owns the sender.
             let _ = margin.changed().await;
         }
     }
 
-    /// A server doesn't understand fences.
+    /// Records that a server without fencing is in use, so that renewals extend the lease duration.
     pub(super) fn needs_margin(&self) {
         self.margin.send_if_modified(|margin| {
             margin.needed_at = Some(Instant::now());
@@ -92,8 +93,8 @@ impl Term {
         });
     }
 
-    /// Called before a renewal is sent. Returns the duration that it must announce. The renewal may shorten the lease
-    /// even if no answer arrives, so writes are limited first.
+    /// Returns the duration for the next renewal; call it before sending that. The renewal may shorten the lease even
+    /// if its response is lost, so the deadline for unfenced writes is lowered first.
     pub(super) fn announce(
         &self,
         duration_of: impl FnOnce(Protection) -> Duration,
@@ -111,7 +112,7 @@ impl Term {
         announced
     }
 
-    /// A renewal that was sent at `sent_at` is stored.
+    /// Records that the renewal sent at `sent_at` has succeeded.
     pub(super) fn renewed(&self, sent_at: Instant, announced: (Protection, Duration)) {
         self.margin
             .send_modify(|margin| margin.valid_until = valid_until(sent_at, announced));

@@ -1,29 +1,31 @@
-//! The times of an election. They follow the measured writes of the Lease, so a slow webhook or store needs no setting.
+//! The timing of an election. It adapts to the measured latency of Lease writes, so a slow webhook or store needs no
+//! configuration.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Two leases then cost the store fewer than three writes a second.
+/// The interval between renewals. The two leaders of a cluster then make fewer than three writes per second.
 const RENEW_INTERVAL: Duration = Duration::from_millis(750);
 /// The duration of a lease while writes are fast.
 const DURATION: Duration = Duration::from_millis(1700);
-/// Without fences, these are upstream's: the interval, the duration, and how long before its end a leader stops writing.
+/// Upstream's timing, which applies without fencing: the renewal interval, the lease duration, and how long before
+/// expiry a leader stops writing.
 const UNFENCED_INTERVAL: Duration = Duration::from_secs(2);
 const UNFENCED_DURATION: Duration = Duration::from_secs(15);
 pub(super) const UNFENCED_MARGIN: Duration = Duration::from_secs(5);
-/// The number of writes that are remembered.
+/// The number of latency samples that are kept.
 const WRITES: usize = 16;
-/// A write counts as this at most. It is a little more than the longest timeout of a webhook.
+/// The cap for a latency sample. It is a little more than the longest timeout of a webhook.
 const SLOWEST_WRITE: Duration = Duration::from_secs(35);
-/// A request isn't late before this time.
+/// The minimum time before a request counts as late.
 const LATE: Duration = Duration::from_millis(400);
 
-/// What keeps a former leader from writing.
+/// The mechanism that keeps a former leader from writing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Protection {
-    /// The store refuses its writes.
+    /// The store rejects the former leader's writes.
     Fence,
-    /// It stops long before its lease ends.
+    /// The leader stops writing well before its lease expires.
     Margin,
 }
 
@@ -36,7 +38,8 @@ impl Protection {
     }
 }
 
-/// How long the last writes took, from when they were due. That includes the time in which the process didn't run.
+/// The latencies of recent Lease writes. They are measured from when a write was due, so they include pauses of the
+/// process.
 #[derive(Debug, Default)]
 pub(super) struct WriteTimes(VecDeque<Duration>);
 
@@ -46,23 +49,24 @@ impl WriteTimes {
         self.0.push_front(took.min(SLOWEST_WRITE));
     }
 
-    /// How long candidates must wait for the next renewal.
+    /// Returns the lease duration to announce, based on recent latencies.
     pub(super) fn lease_duration(&self, protection: Protection) -> Duration {
         let needed = protection.renew_interval() + self.slow() * 3;
         let duration = match protection {
             Protection::Fence => needed.max(DURATION),
             Protection::Margin => (needed + UNFENCED_MARGIN).max(UNFENCED_DURATION),
         };
-        // The lease holds whole milliseconds.
+        // The duration is truncated, because the Lease stores whole milliseconds.
         duration.saturating_sub(Duration::from_nanos((duration.subsec_nanos() % 1_000_000).into()))
     }
 
-    /// After this time without an answer, another server is asked as well.
+    /// Returns the time without a response after which a request is also sent to another server.
     pub(super) fn late_after(&self) -> Duration {
         (self.slow() * 2).max(LATE)
     }
 
-    /// The second slowest, because one pause or one election of the store says nothing about the next write.
+    /// Returns the second-highest recent latency. The highest is ignored, because one pause or store election says
+    /// nothing about the next write.
     fn slow(&self) -> Duration {
         let mut times = Vec::from(self.0.clone());
         times.sort_unstable();

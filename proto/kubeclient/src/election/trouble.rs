@@ -1,15 +1,16 @@
-//! Why a leader that holds its lease isn't working. It writes this into the Lease, where every API server finds it.
+//! The reasons why a leader that holds its lease can't work. The leader writes them into the Lease, where API servers
+//! read them.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Longer than the timeout of a request, so that one slow webhook doesn't count.
+/// A loop counts as stuck after this time. It exceeds the request timeout, so that one slow webhook doesn't count.
 const STUCK_AFTER: Duration = Duration::from_secs(90);
 
-/// Asked before each write of the lease, with the time for which the leader has led.
+/// A health check that runs before each write of the lease. It gets the time since the election.
 pub(super) type Check = Arc<dyn Fn(Duration) -> Option<Trouble> + Send + Sync>;
 
-/// What keeps a leader from working. It names a resource or a loop, never an object.
+/// The reason why a leader can't work. It names a resource or a loop, never an object.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Trouble {
     #[error("the list of {0} is not complete")]
@@ -21,7 +22,7 @@ pub enum Trouble {
 }
 
 impl Trouble {
-    /// The trouble of a loop that has had work for this long without making progress.
+    /// Returns `Stuck` if a loop with pending work has made no progress for too long.
     pub fn of_loop(name: &'static str, stalled_for: Duration) -> Option<Self> {
         (stalled_for >= STUCK_AFTER).then_some(Self::Stuck(name))
     }

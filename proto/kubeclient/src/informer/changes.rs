@@ -1,4 +1,4 @@
-//! The changes since a subscriber last looked.
+//! Delivers the changes of an informer's store to a subscriber.
 //!
 //! Invariants:
 //! - A subscriber that falls behind misses intermediate states, but never a change. Its queue is a set of keys, each
@@ -12,8 +12,8 @@ use tokio::sync::Notify;
 
 /// One object's difference from what the subscriber saw last.
 ///
-/// `old` is `None` for a new object, `new` is `None` for a deleted one. An object deleted and made again in
-/// between shows as both, with different UIDs.
+/// `old` is `None` for a new object, `new` is `None` for a deleted one. If an object was deleted and recreated in
+/// between, both are set and have different UIDs.
 #[derive(Debug)]
 pub struct Change<K> {
     pub key: ObjectKey,
@@ -32,18 +32,18 @@ impl<K> Changes<K> {
         Self { store, pending }
     }
 
-    /// The next change, in the order in which keys first changed. Safe to cancel.
+    /// Returns the next change, in the order in which keys first changed. This is cancel safe.
     pub async fn recv(&mut self) -> Change<K> {
         loop {
             if let Some(change) = self.try_recv() {
                 return change;
             }
-            // A change since then has left a permit: waiting for it can't miss it.
+            // No change can be missed here, because `Notify` stores a permit for one that happened since `try_recv`.
             self.pending.notify.notified().await;
         }
     }
 
-    /// Waits until there is a change, and leaves it there. Safe to cancel.
+    /// Waits until there is a change, without consuming it. This is cancel safe.
     pub async fn ready(&mut self) {
         while self.pending.dirty().order.is_empty() {
             self.pending.notify.notified().await;
@@ -57,7 +57,7 @@ impl<K> Changes<K> {
             while let Some(key) = dirty.order.pop_front() {
                 let old = dirty.seen.remove(&key).flatten();
                 let new = objects.get(&key).cloned();
-                // Created and deleted between two calls: there is nothing to report.
+                // An object that was created and deleted between two calls isn't reported.
                 if old.is_some() || new.is_some() {
                     return Some(Change { key, old, new });
                 }
@@ -67,7 +67,7 @@ impl<K> Changes<K> {
     }
 }
 
-/// The keys that changed since the subscriber looked, shared with the store.
+/// The keys that have changed since the subscriber last received them. The store adds to it.
 pub(super) struct Pending<K> {
     dirty: Mutex<Dirty<K>>,
     notify: Notify,
@@ -75,7 +75,7 @@ pub(super) struct Pending<K> {
 
 struct Dirty<K> {
     order: VecDeque<ObjectKey>,
-    /// What the subscriber last saw under each dirty key.
+    /// The object that the subscriber last saw for each dirty key.
     seen: BTreeMap<ObjectKey, Option<Arc<K>>>,
 }
 

@@ -1,4 +1,4 @@
-//! Whether an informer keeps up with the API server.
+//! Tracks whether an informer keeps up with the API server.
 
 use crate::election::Trouble;
 use kube::runtime::watcher::Error;
@@ -7,19 +7,19 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Failures that last this long are more than a restart of an API server.
+/// An outage counts as persistent after this time, which is longer than a restart of an API server.
 const PERSISTENT: Duration = Duration::from_secs(15);
-/// A watch that resumes gives no sign of it. It counts as resumed after this time without a failure, which is several
-/// times the longest pause between attempts.
+/// A watch counts as recovered after this time without a failure, because resuming produces no event. It is several
+/// times the maximum backoff.
 const RECOVERED: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct Progress {
-    /// The plural name.
+    /// The plural name of the resource.
     pub(super) resource: String,
-    /// How many more complete lists were requested.
+    /// The number of refreshes that have been requested.
     pub(super) wanted: watch::Sender<u64>,
-    /// The last of them that is complete.
+    /// The number of the last refresh that has completed.
     pub(super) done: watch::Sender<u64>,
     outage: Mutex<Option<Outage>>,
 }
@@ -56,7 +56,7 @@ impl Progress {
         self.set_outage(None);
     }
 
-    /// Warns once for each persistent outage.
+    /// Records a failed list or watch, and warns once for each persistent outage.
     pub(super) fn failed(&self, error: &Error) {
         let (before, last) = (self.outage(), Instant::now());
         let first = before.map_or(last, |outage| outage.first);
@@ -80,7 +80,7 @@ impl Progress {
     }
 }
 
-/// The messages of decoders and servers may quote objects.
+/// Describes an error without the messages of decoders and servers, which may quote objects.
 fn without_values(error: &Error) -> String {
     let rejection = |status: &kube::core::Status| format!("{} {}", status.code, status.reason);
     match error {

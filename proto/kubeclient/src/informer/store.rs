@@ -1,4 +1,4 @@
-//! The ordered copy: one writer, any number of readers.
+//! The informer's cache, sorted by key. It has one writer and any number of readers.
 
 use super::changes::{Changes, Pending};
 use crate::is_unreadable;
@@ -85,7 +85,7 @@ impl<K> Store<K> {
 
     /// Returns all current objects and then every change; see [`Changes`].
     pub fn subscribe(&self) -> Changes<K> {
-        // Writers hold the write lock while they notify: nothing falls between the copy and the registration.
+        // Writers notify while they hold the write lock, so no change falls between this snapshot and the registration.
         let objects = self.0.objects.read().unwrap_or_else(PoisonError::into_inner);
         let pending = Arc::new(Pending::new(objects.keys().cloned()));
         let mut subscribers = self.0.subscribers.lock().unwrap_or_else(PoisonError::into_inner);
@@ -157,7 +157,7 @@ impl<K: kube::Resource> Store<K> {
     }
 }
 
-/// A complete version that is out of date is safer than a new one with a part missing.
+/// Whether to keep `old` because `new` is unreadable. An outdated but complete object is safer than a partial one.
 fn is_last_readable<K: kube::Resource>(old: &K, new: &K) -> bool {
     is_unreadable(new.meta()) && !is_unreadable(old.meta()) && old.meta().uid == new.meta().uid
 }

@@ -1,4 +1,4 @@
-//! The order in which a client tries the API servers. Pure decisions; the shell is [`super::scout`].
+//! Decides the order in which a client tries the API servers. This module does no I/O; [`super::scout`] does.
 //!
 //! - Servers that have failed come last, until a probe finds them ready.
 //! - Near servers come first. Among those, each client has a random order of its own, so that clients spread evenly and
@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Differences of round trips below these are noise: for a server that becomes near, and for one that stays near.
+/// The tolerances for round-trip times: the first for a server to become near, the second for it to stay near.
 const BECOMES_NEAR: Duration = Duration::from_millis(5);
 const STAYS_NEAR: Duration = Duration::from_millis(15);
 
@@ -22,9 +22,9 @@ pub(super) struct Choice {
 
 #[derive(Clone, Copy)]
 struct Suspect {
-    /// Rises with each suspicion.
+    /// The sequence number of the failure. Servers that failed more recently are tried later.
     number: u64,
-    /// A probe has failed too.
+    /// Whether a probe has also failed.
     is_confirmed: bool,
 }
 
@@ -39,7 +39,7 @@ impl Choice {
         }
     }
 
-    /// Each server once, the best first. `reserves` are used only if all `servers` have failed.
+    /// Returns all servers, the best first. `reserves` are used only if all `servers` have failed.
     pub(super) fn order(&self, servers: &[String], reserves: &[String]) -> Vec<String> {
         let mut order = [servers, reserves].concat();
         order.sort_by_cached_key(|server| {
@@ -53,7 +53,7 @@ impl Choice {
         order
     }
 
-    /// The best of `servers`, if it has answered a probe and hasn't failed since.
+    /// Returns the best of `servers`, if it has passed a probe and hasn't failed since.
     pub(super) fn preferred(&self, servers: &[String]) -> Option<String> {
         let best = self.order(servers, &[]).into_iter().next()?;
         (!self.is_suspect(&best) && self.round_trips.contains_key(&best)).then_some(best)
@@ -67,14 +67,14 @@ impl Choice {
         self.suspects.contains_key(server)
     }
 
-    /// Whether a request has failed there, and no probe has told yet if the server is the cause.
+    /// Whether a request to the server has failed, but no probe has confirmed the failure yet.
     pub(super) fn is_unconfirmed_suspect(&self, server: &str) -> bool {
         self.suspects
             .get(server)
             .is_some_and(|suspect| !suspect.is_confirmed)
     }
 
-    /// A request or a connection has failed there, or was late.
+    /// Records that a request or a connection to the server has failed or was late.
     pub(super) fn suspect(&mut self, server: &str) {
         self.suspicions += 1;
         let suspect = Suspect {
@@ -84,7 +84,8 @@ impl Choice {
         self.suspects.insert(server.to_owned(), suspect);
     }
 
-    /// Takes the results of probes: the round trip to each server that is ready. Forgets all but `servers`.
+    /// Records probe results: a round-trip time for each ready server, `None` for the others. Servers that aren't in
+    /// `servers` are forgotten.
     pub(super) fn probed(&mut self, servers: &[String], results: Vec<(String, Option<Duration>)>) {
         for (server, result) in results {
             match result {
@@ -115,7 +116,7 @@ impl Choice {
         self.near = near.map(|(server, _)| server.clone()).collect();
     }
 
-    /// A hash of the seed and the name (rendezvous hashing), by the steps of `SplitMix64`.
+    /// Hashes the seed and the server's name for rendezvous hashing, with the mixing steps of `SplitMix64`.
     fn rank(&self, server: &str) -> u64 {
         server.bytes().fold(self.seed, |hash, byte| {
             let hash = (hash ^ u64::from(byte)).wrapping_add(0x9e37_79b9_7f4a_7c15);

@@ -17,15 +17,16 @@ use tokio::time::Instant;
 
 /// How long connecting may take, including the TLS handshake. It allows for a great distance and a lost packet.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A peer that leaves a ping unanswered for this long is gone. Without it a lost segment, or a host that died
-/// without a FIN, would block the connection forever. Twice the time of connecting is added.
+/// The HTTP/2 keep-alive. Without it, a lost segment or a host that died without a FIN would block the connection
+/// forever. Twice the time that connecting took is added to the timeout.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Lists are megabytes in size. Windows of this size keep them from waiting for round trips.
+/// The HTTP/2 flow control windows. They are large, so that lists of several megabytes don't wait for round trips.
 const STREAM_WINDOW: u32 = 4 << 20;
 const CONNECTION_WINDOW: u32 = 16 << 20;
 
-/// A panic closes the connection, and the next request opens another.
+/// The name of the connection tasks in panic reports. A panic closes the connection, and the next request opens
+/// another.
 const UNIT: &str = "API connection";
 
 /// A live HTTP/2 connection. Cheap to clone.
@@ -35,7 +36,7 @@ pub(super) struct Connection {
     tls: bool,
     generation: u64,
     opened_at: Instant,
-    /// What the last response said.
+    /// Whether the last response had the fencing header.
     understands_fences: Arc<Mutex<Option<bool>>>,
     sender: http2::SendRequest<Full<Bytes>>,
 }
@@ -57,7 +58,7 @@ impl Connection {
         self.opened_at.elapsed()
     }
 
-    /// `None` before the first response.
+    /// Whether the server supports fencing. `None` before the first response.
     pub(super) fn understands_fences(&self) -> Option<bool> {
         *self
             .understands_fences

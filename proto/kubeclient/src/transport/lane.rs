@@ -1,4 +1,4 @@
-//! The connection that one kind of requests shares.
+//! A lane holds the connection that one class of requests shares: watches, or all other calls.
 
 use super::connection::Connection;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -21,7 +21,7 @@ impl Lane {
         *self.current() = Some(connection);
     }
 
-    /// Gives the connection no further request if `is_meant` holds for it. Requests in progress continue.
+    /// Stops using the current connection if `is_meant` returns true for it. Requests in progress continue.
     pub(super) fn drop_if(&self, is_meant: impl FnOnce(&Connection) -> bool) -> bool {
         self.current()
             .take_if(|connection| is_meant(connection))

@@ -1,11 +1,11 @@
-//! Tells the operator when a client reaches no API server.
+//! Logs a warning when a client can't reach any API server.
 
 use std::error::Error;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A shorter outage is a restart of a server.
+/// Shorter outages aren't logged, because they are usually a restart of a server.
 const LASTING: Duration = Duration::from_secs(5);
 const WARN_AGAIN: Duration = Duration::from_secs(30);
 
@@ -18,7 +18,7 @@ struct Times {
 }
 
 impl Outage {
-    /// A request got no response from any server.
+    /// Records that a request got no response from any server.
     pub(super) fn failed(&self, error: &(dyn Error + 'static)) {
         let mut times = self.times();
         let times = times.get_or_insert_with(|| Times {

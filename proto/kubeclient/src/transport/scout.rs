@@ -11,22 +11,22 @@ use std::sync::Weak;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Commands that end sooner make no probes.
+/// The delay before the first probe, so that short-lived commands make none.
 const FIRST: Duration = Duration::from_secs(5);
-/// The pause between rounds, and the shortest one between probes of a server that has failed.
+/// The interval between rounds, and the shortest interval between probes of a failed server.
 const ROUND: Duration = Duration::from_secs(2);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// How often the round trip to a working server is measured.
 const REMEASURE_INTERVAL: Duration = Duration::from_secs(600);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
-/// The round trip is the shortest of this many.
+/// The number of pings in a probe. The fastest one gives the round-trip time.
 const PINGS: usize = 3;
-/// An unreadable object is the same on all servers.
+/// The readiness check. It excludes `stored-objects`, because an unreadable object affects all servers alike.
 const READY: &str = "/readyz?exclude=stored-objects";
 
-/// Runs as long as the client exists.
+/// Probes the servers until the client is dropped.
 pub(super) async fn scout(transport: Weak<Inner>) {
-    // When each server was probed, and the pause before the next probe if it fails.
+    // For each server, the time of its last probe and the backoff that applies while it is suspect.
     let mut probes: BTreeMap<String, (Instant, Duration)> = BTreeMap::new();
     sleep(FIRST).await;
     while let Some(transport) = transport.upgrade().map(Transport) {
@@ -68,7 +68,8 @@ pub(super) async fn scout(transport: Weak<Inner>) {
     }
 }
 
-/// The round trip to a server, if it is ready. A server that doesn't tell this client counts as ready.
+/// Returns the round-trip time to a server if it is ready. A server that denies this client access to `/readyz` counts
+/// as ready.
 async fn probe(transport: &Transport, server: &str) -> Option<Duration> {
     let credentials = transport.0.handle.active();
     let connection = connect_http2(&transport.0.env, server, &credentials).await.ok()?;

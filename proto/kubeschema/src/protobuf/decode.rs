@@ -1,4 +1,4 @@
-//! Protobuf messages to JSON values.
+//! Decodes protobuf messages into JSON values.
 
 use super::reader::{Item, Reader};
 use super::{MAX_DEPTH, ProtobufError, scalars};
@@ -88,7 +88,8 @@ fn field(
     Ok(())
 }
 
-/// Only plain scalars are left out: int-or-string is a struct in Go, which is always written.
+/// Whether `omitempty` drops this value. That applies only to plain scalars: an int-or-string is a Go struct, which is
+/// always written.
 fn zero(ty: &Type, value: &Value) -> bool {
     match value {
         _ if matches!(ty, Type::Scalar(Scalar::IntOrString)) => false,
@@ -154,7 +155,7 @@ fn empty_item(ty: &Type) -> Item<'static> {
     }
 }
 
-/// `{1: repeated string}`
+/// Decodes a wrapped list of strings: `{1: repeated string}`.
 fn wrapped_strings(name: &str, item: &Item) -> Result<Value> {
     let Item::Bytes(bytes) = item else {
         return Err(wrong_wire(name, item));
@@ -169,7 +170,7 @@ fn wrapped_strings(name: &str, item: &Item) -> Result<Value> {
     Ok(Value::Array(list))
 }
 
-/// One value; `None` is a value that JSON leaves out whatever its field says (the zero time).
+/// Decodes one value. Returns `None` for a value that JSON always omits, such as the zero time.
 fn value(table: &Table, name: &str, ty: &Type, item: &Item, depth: usize) -> Result<Option<Value>> {
     Ok(match (ty, item) {
         (Type::Scalar(Scalar::String), Item::Bytes(b)) => {
@@ -207,7 +208,7 @@ fn value(table: &Table, name: &str, ty: &Type, item: &Item, depth: usize) -> Res
     })
 }
 
-/// Free-form parts: a message with JSON bytes in field 1, or a choice of schema, list and boolean.
+/// Decodes a free-form value: a message with JSON bytes in field 1, or a union of schema, list and boolean.
 fn any(kind: AnyKind, name: &str, bytes: &[u8], depth: usize) -> Result<Option<Value>> {
     if depth > MAX_DEPTH {
         return Err(ProtobufError::TooDeep);

@@ -1,4 +1,4 @@
-//! JSON values to protobuf messages.
+//! Encodes JSON values as protobuf messages.
 
 use super::{MAX_DEPTH, ProtobufError, scalars, writer};
 use crate::schema::{AnyKind, Field, Scalar, Table, Type, TypeDef, WireTarget};
@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 type Result<T> = std::result::Result<T, ProtobufError>;
 
-/// Writes the fields of one message in the order of their numbers; `null` is absent.
+/// Writes the fields of one message in the order of their numbers. Fields that are `null` are omitted.
 pub(super) fn message(
     table: &Table,
     def: &TypeDef,

@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 const MAGIC: &[u8; 4] = b"k8s\0";
 
-/// The opened envelope.
+/// A decoded `runtime.Unknown` envelope.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unknown<'b> {
     pub api_version: String,
@@ -27,7 +27,7 @@ pub fn is_protobuf(bytes: &[u8]) -> bool {
     bytes.starts_with(MAGIC)
 }
 
-/// Opens the envelope without reading the message.
+/// Decodes the envelope, but not the message inside it.
 pub fn open(bytes: &[u8]) -> Result<Unknown<'_>, ProtobufError> {
     let body = bytes.strip_prefix(MAGIC).ok_or(ProtobufError::NotProtobuf)?;
     let text = |b: &[u8]| String::from_utf8_lossy(b).into_owned();
@@ -58,10 +58,10 @@ pub fn open(bytes: &[u8]) -> Result<Unknown<'_>, ProtobufError> {
     Ok(unknown)
 }
 
-/// Reads an enveloped built-in object; the value carries `apiVersion` and `kind`.
+/// Decodes a built-in object from its envelope. The value includes `apiVersion` and `kind`.
 ///
 /// # Errors
-/// Malformed bytes, a kind without a built-in schema (custom resources have no protobuf form).
+/// When the bytes are malformed, or the kind isn't built in. Custom resources have no protobuf form.
 pub fn decode(bytes: &[u8]) -> Result<(GroupVersionKind, Value), ProtobufError> {
     let unknown = open(bytes)?;
     let gvk = unknown.gvk();
@@ -69,7 +69,7 @@ pub fn decode(bytes: &[u8]) -> Result<(GroupVersionKind, Value), ProtobufError> 
     Ok((gvk, value))
 }
 
-/// Like [`decode`], for requests that know the kind (a body may leave it out).
+/// Like [`decode`], but uses `default` if the envelope names no kind.
 pub fn decode_as(
     bytes: &[u8],
     default: &GroupVersionKind,
@@ -109,7 +109,7 @@ fn builtin(gvk: &GroupVersionKind) -> Result<crate::ObjectRef<'static>, Protobuf
         })
 }
 
-/// Writes an enveloped built-in object, its kind taken from the value.
+/// Encodes a built-in object with its envelope. The kind is taken from the value.
 pub fn encode(value: &Value) -> Result<Vec<u8>, ProtobufError> {
     let text = |name: &str| value.get(name).and_then(Value::as_str).unwrap_or_default();
     encode_as(
@@ -118,7 +118,7 @@ pub fn encode(value: &Value) -> Result<Vec<u8>, ProtobufError> {
     )
 }
 
-/// Writes an enveloped built-in object of a known kind.
+/// Encodes a built-in object of the kind `gvk` with its envelope.
 pub fn encode_as(gvk: &GroupVersionKind, value: &Value) -> Result<Vec<u8>, ProtobufError> {
     let object = builtin(gvk)?;
     let Value::Object(map) = value else {
@@ -146,8 +146,8 @@ pub fn seal(gvk: &GroupVersionKind, raw: &[u8]) -> Vec<u8> {
     out
 }
 
-/// One frame of a `application/vnd.kubernetes.protobuf;stream=watch` body: four bytes of big-endian
-/// length, then a bare `meta.v1.WatchEvent` around the enveloped object.
+/// Encodes one frame of an `application/vnd.kubernetes.protobuf;stream=watch` body: four bytes of big-endian length,
+/// then a bare `meta.v1.WatchEvent` around the enveloped object.
 pub fn encode_watch_event(event: &str, enveloped: &[u8]) -> Vec<u8> {
     let mut object = Vec::with_capacity(enveloped.len() + 8);
     writer::bytes_field(&mut object, 1, enveloped);

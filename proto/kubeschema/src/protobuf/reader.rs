@@ -6,13 +6,13 @@ pub(super) struct Reader<'b> {
     bytes: &'b [u8],
 }
 
-/// One field as it stands on the wire.
+/// The value of one field on the wire.
 pub(super) enum Item<'b> {
     Varint(u64),
     Fixed64(u64),
     Bytes(&'b [u8]),
     Fixed32,
-    /// groups are skipped: Kubernetes never uses them
+    /// A group, which is skipped. Kubernetes never uses groups.
     Group,
 }
 
@@ -59,7 +59,7 @@ impl<'b> Reader<'b> {
         Ok(Some((number, item)))
     }
 
-    /// Varints until the end, for packed lists.
+    /// Returns the next varint of a packed list, or `None` at its end.
     pub(super) fn next_varint(&mut self) -> Result<Option<u64>, ProtobufError> {
         if self.bytes.is_empty() {
             Ok(None)
@@ -114,7 +114,8 @@ impl<'b> Reader<'b> {
         self.take(N)?.try_into().map_err(|_| ProtobufError::Truncated)
     }
 
-    /// Skips to the end of a group whose start tag was read; iterative, so depth costs nothing.
+    /// Skips to the end of a group whose start tag was read. It doesn't recurse, so deep nesting can't overflow the
+    /// stack.
     fn skip_group(&mut self) -> Result<(), ProtobufError> {
         let mut open = 1_usize;
         while open > 0 {

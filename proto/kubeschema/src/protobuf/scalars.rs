@@ -1,4 +1,4 @@
-//! Values whose JSON form is not their wire form: times, quantities, int-or-string, durations.
+//! Converts the values whose JSON form differs from their wire form: times, quantities, int-or-string and durations.
 
 use super::ProtobufError;
 use super::reader::{Item, Reader};
@@ -6,7 +6,7 @@ use super::writer;
 use crate::time;
 use serde_json::{Number, Value};
 
-/// `{1: seconds, 2: nanos}`; an empty message is the zero time.
+/// Decodes a time: `{1: seconds, 2: nanos}`. An empty message is the zero time.
 pub(super) fn read_time(bytes: &[u8], micros: bool) -> Result<Option<Value>, ProtobufError> {
     if bytes.is_empty() {
         return Ok(None);
@@ -36,7 +36,7 @@ pub(super) fn write_time(out: &mut Vec<u8>, text: &str, micros: bool) -> Option<
     Some(())
 }
 
-/// `{1: text}`; an empty text is the zero quantity.
+/// Decodes a quantity: `{1: text}`. An empty text is zero.
 pub(super) fn read_quantity(bytes: &[u8]) -> Result<Value, ProtobufError> {
     let mut text = String::new();
     let mut reader = Reader::new(bytes);
@@ -51,7 +51,7 @@ pub(super) fn read_quantity(bytes: &[u8]) -> Result<Value, ProtobufError> {
     Ok(Value::String(text))
 }
 
-/// `{1: kind (0 int, 1 string), 2: int, 3: string}`.
+/// Decodes an int-or-string: `{1: kind (0 int, 1 string), 2: int, 3: string}`.
 pub(super) fn read_int_or_string(bytes: &[u8]) -> Result<Value, ProtobufError> {
     let (mut is_text, mut number_value, mut text) = (false, 0_i32, String::new());
     let mut reader = Reader::new(bytes);
@@ -82,7 +82,7 @@ pub(super) fn write_int_or_string(out: &mut Vec<u8>, value: &Value) -> Option<()
     Some(())
 }
 
-/// `{1: nanoseconds}`.
+/// Decodes a duration: `{1: nanoseconds}`.
 pub(super) fn read_duration(bytes: &[u8]) -> Result<Value, ProtobufError> {
     let mut nanos = 0_i64;
     let mut reader = Reader::new(bytes);
@@ -94,7 +94,7 @@ pub(super) fn read_duration(bytes: &[u8]) -> Result<Value, ProtobufError> {
     Ok(Value::String(format_duration(nanos)))
 }
 
-/// Go's `time.Duration.String`.
+/// Formats a duration like Go's `time.Duration.String`.
 fn format_duration(nanos: i64) -> String {
     let sign = if nanos < 0 { "-" } else { "" };
     let all = nanos.unsigned_abs();
@@ -122,7 +122,7 @@ fn format_duration(nanos: i64) -> String {
     format!("{sign}{text}")
 }
 
-/// Go's `time.ParseDuration`, in nanoseconds.
+/// Parses a duration into nanoseconds, like Go's `time.ParseDuration`.
 pub(super) fn parse_duration(text: &str) -> Option<i64> {
     let (negative, mut rest) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),
@@ -155,7 +155,7 @@ pub(super) fn parse_duration(text: &str) -> Option<i64> {
     (parts > 0 && total.abs() < 9.2e18).then_some(total as i64)
 }
 
-/// A whole number, also when it is written as a float.
+/// Returns a number as an integer if it is whole, even if it is written as a float.
 pub(super) fn integer(number: &Number) -> Option<i64> {
     number.as_i64().or_else(|| {
         let float = number.as_f64()?;
@@ -163,7 +163,7 @@ pub(super) fn integer(number: &Number) -> Option<i64> {
     })
 }
 
-/// Whole floats are written without a fraction, as Go does.
+/// Converts a float to JSON. A whole number is written without a fraction, as in Go.
 pub(super) fn float(value: f64) -> Option<Value> {
     if value.fract() == 0.0 && value.abs() < 1e15 {
         return Some(Value::from(value as i64));

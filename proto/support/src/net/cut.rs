@@ -2,7 +2,7 @@ use super::{BoxedIo, Listener, Network};
 use async_trait::async_trait;
 use std::io;
 
-/// A network in which nothing is ever answered, as behind a cut cable. For tests.
+/// A network for tests in which connecting and listening never complete.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct CutNetwork;
 

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 
-/// The first byte of `stream`, and the stream as it was before. `None`: it ended without one.
+/// Returns the first byte of `stream`, or `None` if it is empty, and a stream that still yields that byte.
 pub async fn first_byte(mut stream: BoxedIo) -> io::Result<(Option<u8>, BoxedIo)> {
     let mut byte = [0];
     if stream.read(&mut byte).await? == 0 {
@@ -20,7 +20,7 @@ pub async fn first_byte(mut stream: BoxedIo) -> io::Result<(Option<u8>, BoxedIo)
     Ok((Some(first), Box::new(whole)))
 }
 
-/// A stream with a byte put back before it.
+/// A stream that yields one peeked byte before the rest.
 struct Unread {
     first: Option<u8>,
     rest: BoxedIo,

@@ -11,7 +11,7 @@ pub async fn connect(path: &str) -> io::Result<BoxedIo> {
     Ok(Box::new(UnixStream::connect(path).await?))
 }
 
-/// Replaces a socket that a dead process left behind, but not one on which a process still answers.
+/// Listens on `path`. A stale socket file is replaced, but not one on which a process still listens.
 pub async fn listen(path: &str) -> io::Result<Box<dyn Listener>> {
     if std::fs::exists(path)? {
         if UnixStream::connect(path).await.is_ok() {
@@ -45,7 +45,7 @@ impl Listener for Socket {
 
 impl Drop for Socket {
     fn drop(&mut self) {
-        // Another process may have removed it.
+        // An error is ignored, because another process may have removed the file.
         let _gone = std::fs::remove_file(&self.path);
     }
 }

@@ -1,4 +1,4 @@
-//! Wall-clock time of the simulated world, and of machines whose clock is wrong.
+//! The simulated wall clock, with a skew for each machine.
 
 use crate::WallClock;
 use jiff::{SignedDuration, Timestamp};
@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-/// 2026-01-01T00:00:00Z: every simulated world begins here.
+/// The start time of every simulation: 2026-01-01T00:00:00Z.
 const EPOCH_SECONDS: i64 = 1_767_225_600;
 
-/// How far a machine's clock is ahead of the world's clock in milliseconds; negative if it is behind. All clones
-/// belong to the same machine.
+/// How far a machine's clock is ahead of simulated time in milliseconds; negative if it is behind. All clones belong to
+/// the same machine.
 #[derive(Debug, Clone, Default)]
 pub struct Skew(Arc<AtomicI64>);
 
@@ -33,7 +33,7 @@ pub struct SimClock {
 }
 
 impl SimClock {
-    /// The clock of a machine.
+    /// Creates the clock of a machine with this skew.
     pub fn of(skew: &Skew) -> Self {
         Self { skew: skew.clone() }
     }
@@ -42,7 +42,7 @@ impl SimClock {
 impl WallClock for SimClock {
     fn now(&self) -> Timestamp {
         let epoch = Timestamp::from_second(EPOCH_SECONDS).expect("a constant within range");
-        // While the world is being built, there is no elapsed time.
+        // There is no elapsed time before the simulation has started.
         epoch + turmoil::sim_elapsed().unwrap_or(Duration::ZERO) + self.skew.get()
     }
 }

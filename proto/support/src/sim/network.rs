@@ -1,4 +1,4 @@
-//! turmoil TCP behind the network seam; every chunk read or written goes into the trace.
+//! Implements the network with turmoil TCP. Every chunk that is read or written is added to the trace.
 
 use super::Trace;
 use crate::{BoxedIo, Listener, Network};
@@ -43,8 +43,8 @@ impl Network for SimNetwork {
     async fn connect(&self, address: &str) -> io::Result<BoxedIo> {
         let asked = tokio::time::Instant::now();
         let stream = TcpStream::connect(address).await.map_err(|error| {
-            // Turmoil reports both as refused. A host that refuses needs time to answer, but a message that the
-            // network loses fails at once.
+            // Turmoil also reports a partition as "connection refused". A real refusal takes a round trip, so an
+            // immediate one means that the host is unreachable.
             if error.kind() == io::ErrorKind::ConnectionRefused && asked.elapsed().is_zero() {
                 io::Error::new(io::ErrorKind::HostUnreachable, address.to_owned())
             } else {
@@ -53,7 +53,7 @@ impl Network for SimNetwork {
         })?;
         let own = stream.local_addr()?;
         if !own.ip().is_loopback() {
-            // The address is always the same.
+            // If the address is already set, it has the same value.
             let _ = self.own.set(own.ip());
         }
         let label = format!("{own}>{address}");

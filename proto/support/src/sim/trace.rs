@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// Lines kept for the report of a failure; older ones are dropped.
+/// The number of recent events that are kept for a failure report.
 const KEPT_LINES: usize = 2_000;
 
 /// A hash of everything that happened. Two runs of one seed must end with equal summaries.
@@ -15,7 +15,7 @@ pub struct TraceSummary {
     pub events: u64,
 }
 
-/// Shared by all hosts of a world. Cheap to clone.
+/// The trace that all hosts of a simulation share. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Trace(Arc<Mutex<State>>);
 

@@ -1,5 +1,5 @@
-//! Lines that look like etcd's (`client/pkg/logutil/zap.go`): one JSON object with `level`, `ts`, `caller`,
-//! `msg`, then the event's fields.
+//! Formats log lines like etcd's (`client/pkg/logutil/zap.go`): one JSON object with `level`, `ts`, `caller`, `msg`,
+//! then the event's fields.
 
 use serde_json::{Map, Value};
 use std::error::Error;
@@ -52,7 +52,7 @@ fn level(level: &Level) -> &'static str {
     }
 }
 
-/// The last folder, the file and the line.
+/// Returns the event's source location as `directory/file:line`.
 fn caller(metadata: &Metadata<'_>) -> String {
     let file = metadata.file().unwrap_or_else(|| metadata.target());
     let short = match file.rmatch_indices('/').nth(1) {

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use tracing_subscriber::fmt::MakeWriter;
 
-/// Writes each line to every output. One that fails doesn't keep a line from the others.
+/// Writes each line to every output. If one output fails, the others still get the line.
 #[derive(Clone)]
 pub struct Outputs(Arc<Vec<Sink>>);
 

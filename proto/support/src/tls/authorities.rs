@@ -1,8 +1,8 @@
-//! The trusted authorities, and certificates that are trusted because they are themselves in the list of authorities.
+//! The trusted CAs, and peer certificates that are trusted because they are themselves in the CA bundle.
 //!
-//! A certificate made by `openssl req -x509` is marked as an authority, but is used both as the authority and as the
-//! certificate of a client or server. Go trusts every certificate in the list of authorities, whatever its extensions
-//! are (`crypto/x509/verify.go`, `Verify`). webpki rejects the certificate of an authority at the end of a chain.
+//! A certificate made by `openssl req -x509` is marked as a CA, but is often also used as the certificate of a client
+//! or server. Go trusts every certificate in the bundle, whatever its extensions are (`crypto/x509/verify.go`,
+//! `Verify`). webpki rejects a CA certificate as an end entity.
 
 use super::TlsError;
 use super::pem_text::certificates;
@@ -17,13 +17,13 @@ use x509_parser::prelude::{ExtendedKeyUsage, FromDer as _, X509Certificate};
 /// The purpose for which the peer presents its certificate.
 #[derive(Debug, Clone, Copy)]
 pub enum Purpose<'a> {
-    /// As a client.
+    /// The peer is a client.
     Client,
-    /// As a server with this name.
+    /// The peer is a server with this name.
     Server(&'a ServerName<'a>),
 }
 
-/// Authorities to trust.
+/// A bundle of trusted CA certificates.
 #[derive(Debug, Clone)]
 pub struct TrustedCas {
     certificates: Vec<CertificateDer<'static>>,
@@ -31,10 +31,10 @@ pub struct TrustedCas {
 }
 
 impl TrustedCas {
-    /// Every certificate of a text.
+    /// Parses a PEM bundle.
     ///
     /// # Errors
-    /// When one isn't a certificate, or there is none.
+    /// When the bundle is empty or contains an invalid certificate.
     pub fn from_pem(pem: &str) -> Result<Self, TlsError> {
         let certificates =
             certificates(pem).map_err(|error| TlsError::Pem(format!("certificate authority: {error}")))?;
@@ -53,13 +53,14 @@ impl TrustedCas {
         })
     }
 
-    /// Whether `certificate` is one of these, valid at `now`, and usable for `purpose`.
+    /// Whether `certificate` is itself in the bundle, valid at `now`, and usable for `purpose`.
     pub fn include(&self, certificate: &CertificateDer<'_>, purpose: Purpose<'_>, now: UnixTime) -> bool {
         self.certificates.contains(certificate) && is_good(certificate, purpose, now).unwrap_or(false)
     }
 }
 
-/// `None` if it can't be parsed, or has a critical extension that isn't supported.
+/// Checks a certificate's validity period and purpose. Returns `None` if it can't be parsed, or has an unsupported
+/// critical extension.
 fn is_good(der: &CertificateDer<'_>, purpose: Purpose<'_>, now: UnixTime) -> Option<bool> {
     let copy = readable(der);
     let parsed = ParsedCertificate::try_from(&copy).ok()?;

@@ -11,7 +11,7 @@ use rcgen::{
 use std::time::Duration;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-/// The clocks of members may differ by this much before a new certificate is "not yet valid".
+/// New certificates are backdated by this much, so that machines whose clocks are behind accept them.
 const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(5);
 const CA_VALIDITY: SignedDuration = SignedDuration::from_hours(24 * 365 * 10);
 
@@ -33,7 +33,7 @@ impl std::fmt::Debug for Identity {
 pub enum Usage {
     Client,
     Server,
-    /// Both ends, as between members of the store.
+    /// Both client and server authentication, as between members of the store.
     Peer,
 }
 
@@ -48,7 +48,7 @@ pub struct CertificateRequest {
     pub validity: Duration,
 }
 
-/// What a signer grants to a [`SigningRequest`].
+/// The usages and the lifetime of a certificate that is issued for a [`SigningRequest`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Terms {
     pub usage: Usage,
@@ -68,7 +68,7 @@ pub struct CertificateAuthority {
 }
 
 impl CertificateAuthority {
-    /// A new root, valid for ten years from `now`.
+    /// Generates a root CA that is valid for ten years from `now`.
     ///
     /// # Errors
     /// When a key can't be generated.
@@ -78,8 +78,8 @@ impl CertificateAuthority {
         Self::from_pem(&cert_pem, &key.serialize_pem())
     }
 
-    /// Signs the key of `other`. With this certificate in a server's chain, clients that trust only this authority
-    /// accept certificates that `other` has issued.
+    /// Cross-signs the CA `other`. With this certificate in a server's chain, clients that trust only this CA accept
+    /// certificates that `other` has issued.
     ///
     /// # Errors
     /// When `other` has no common name, or signing fails.
@@ -92,10 +92,10 @@ impl CertificateAuthority {
         Ok(params.signed_by(other.issuer.key(), &self.issuer)?.pem())
     }
 
-    /// If there are several certificates, the first one is the authority's.
+    /// Loads a CA. If `cert_pem` has several certificates, the first one is the CA's.
     ///
     /// # Errors
-    /// When either text isn't the PEM it should be.
+    /// When the certificate or the key is invalid.
     pub fn from_pem(cert_pem: &str, key_pem: &str) -> Result<Self, TlsError> {
         let issuer = Issuer::from_ca_cert_pem(cert_pem, KeyPair::from_pem(key_pem)?)?;
         let block = pem::parse(cert_pem).map_err(unreadable)?;
@@ -114,12 +114,12 @@ impl CertificateAuthority {
         &self.cert_pem
     }
 
-    /// The root's private key, to be written with mode 0600 and nowhere else.
+    /// Returns the CA's private key. Write it only to files with mode 0600.
     pub fn key_pem(&self) -> &str {
         &self.key_pem
     }
 
-    /// A new key with a certificate for it.
+    /// Generates a key and issues a certificate for it.
     ///
     /// # Errors
     /// When a name is neither a DNS name nor an address, or signing fails.
@@ -134,7 +134,7 @@ impl CertificateAuthority {
         })
     }
 
-    /// A certificate for the subject, the names and the key of `request`. It expires no later than the CA.
+    /// Issues a certificate for the subject, the names and the key of `request`. It expires no later than the CA.
     ///
     /// # Errors
     /// When the CA has expired, or signing fails.
@@ -159,7 +159,8 @@ impl CertificateAuthority {
         self.certify(&params, &request.subject, &request.key)
     }
 
-    /// rcgen keeps one value for each type of attribute, so both names in its draft are replaced.
+    /// Signs a certificate. rcgen keeps only one value for each attribute type, so the issuer and the subject in its
+    /// draft are replaced.
     fn certify(
         &self,
         params: &CertificateParams,
@@ -231,7 +232,7 @@ fn signed(duration: Duration) -> SignedDuration {
 
 fn subject(common_name: &str, organizations: &[String]) -> DistinguishedName {
     let mut name = DistinguishedName::new();
-    // rcgen keeps one value for each type, which is enough for a self-signed certificate.
+    // rcgen keeps only one organization, which is enough for a self-signed certificate.
     if let Some(first) = organizations.first() {
         name.push(DnType::OrganizationName, first.clone());
     }

@@ -44,7 +44,7 @@ impl Conditions {
         };
         match allowed {
             true => Ok(()),
-            // Sends the alert `bad_certificate`, as Go's TLS does.
+            // This error makes rustls send the alert `bad_certificate`, as Go's TLS does.
             false => Err(Error::InvalidCertificate(CertificateError::NotValidForName)),
         }
     }
@@ -54,7 +54,7 @@ impl Conditions {
 #[derive(Debug)]
 pub struct ClientCheck {
     pub inner: Arc<dyn ClientCertVerifier>,
-    /// The authorities that `inner` trusts.
+    /// The CAs that `inner` trusts.
     pub cas: TrustedCas,
     pub conditions: Conditions,
 }
@@ -119,8 +119,8 @@ impl ClientCertVerifier for ClientCheck {
     }
 }
 
-/// Verifies server certificates. Without `inner` and its authorities, every certificate is accepted: the connection
-/// is encrypted but not authenticated, as between etcd members with `--peer-auto-tls`.
+/// Verifies server certificates. Without `inner` and its CAs, every certificate is accepted: the connection is
+/// encrypted but not authenticated, as between etcd members with `--peer-auto-tls`.
 #[derive(Debug)]
 pub struct ServerCheck {
     pub inner: Option<(Arc<dyn ServerCertVerifier>, TrustedCas)>,

@@ -30,7 +30,7 @@ pub struct PeerIdentity {
     pub expires_at: Timestamp,
 }
 
-/// The client's side: trusted authorities and the client's own identity.
+/// A TLS client configuration: the trusted CAs and an optional client certificate.
 #[derive(Clone)]
 pub struct ClientTls {
     config: Arc<Reloading<ClientConfig>>,
@@ -43,7 +43,7 @@ impl std::fmt::Debug for ClientTls {
 }
 
 impl ClientTls {
-    /// Trusts servers certified by `ca_pem`. Presents `identity` on request. Offers h2 and HTTP/1.1.
+    /// Creates a client that trusts `ca_pem`, presents `identity` on request, and offers HTTP/2.
     ///
     /// # Errors
     /// When a PEM text can't be parsed.
@@ -75,11 +75,10 @@ impl ClientTls {
         })
     }
 
-    /// A client that presents the identity in `files` and trusts the authorities named there. It follows changes of
-    /// the files.
+    /// Creates a client with the certificate and the CAs in `files`. They are reloaded when they change.
     ///
     /// # Errors
-    /// When a file can't be read or doesn't fit the others.
+    /// When a file can't be read, or the key doesn't match the certificate.
     pub fn from_files(files: TlsFiles, policy: TlsPolicy) -> Result<Self, TlsError> {
         let config = Reloading::from_files(files.paths(), move || {
             let (cas, identity) = (files.read_cas()?, files.identity.read()?);
@@ -95,7 +94,7 @@ impl ClientTls {
         })
     }
 
-    /// The configuration, for libraries that make connections themselves.
+    /// Returns the rustls configuration, for libraries that make connections themselves.
     pub fn config(&self) -> Arc<ClientConfig> {
         self.config.current()
     }
@@ -105,7 +104,7 @@ impl ClientTls {
     /// # Errors
     /// When the host isn't a valid name or the handshake fails.
     pub async fn connect(&self, address: &str, stream: BoxedIo) -> io::Result<BoxedIo> {
-        // The address of a socket in the file system may be given as host and port.
+        // The path of a Unix socket may have the form `host:port`, which gives the expected server name.
         let address = address.strip_prefix("unix:").unwrap_or(address);
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
@@ -117,7 +116,7 @@ impl ClientTls {
     }
 }
 
-/// The server's side. It can be replaced while serving: new connections use the newest certificate.
+/// A TLS server configuration. Its certificate can be replaced while serving; new connections use the newest one.
 #[derive(Clone)]
 pub struct ServerTls {
     config: Arc<Reloading<ServerConfig>>,
@@ -144,11 +143,11 @@ impl ServerTls {
         })
     }
 
-    /// A server that presents the identity in `files` and requires client certificates that they trust. It follows
-    /// changes of the files.
+    /// Creates a server with the certificate in `files`. If they name CAs, clients must present a certificate. The
+    /// files are reloaded when they change.
     ///
     /// # Errors
-    /// When a file can't be read or doesn't fit the others.
+    /// When a file can't be read, or the key doesn't match the certificate.
     pub fn from_files(files: TlsFiles, policy: TlsPolicy) -> Result<Self, TlsError> {
         let config = Reloading::from_files(files.paths(), move || {
             let (cas, identity) = (files.read_cas()?, files.identity.read()?);
@@ -165,7 +164,7 @@ impl ServerTls {
         })
     }
 
-    /// Serves new connections with `identity` from now on. Not for a server that follows files.
+    /// Serves new connections with `identity` from now on. Don't use this on a server that was created from files.
     ///
     /// # Errors
     /// When a PEM text can't be parsed; the old certificate stays.
@@ -204,7 +203,7 @@ pub fn peer_identity(der: &[u8]) -> Option<PeerIdentity> {
     })
 }
 
-/// The chain and the key to present, if they belong together.
+/// Parses the certificate chain and the key, and checks that they match.
 fn presented(identity: &Identity, provider: &CryptoProvider) -> Result<Arc<SingleCertAndKey>, TlsError> {
     let (chain, key) = parse(identity)?;
     let mut certified = CertifiedKey::from_der(chain.iter().map(readable).collect(), key, provider)?;
@@ -212,7 +211,7 @@ fn presented(identity: &Identity, provider: &CryptoProvider) -> Result<Arc<Singl
     Ok(Arc::new(SingleCertAndKey::from(certified)))
 }
 
-/// Without authorities, every server is trusted.
+/// Builds a client configuration. Without `ca_pem`, every server is trusted.
 fn client_config(
     ca_pem: Option<&str>,
     identity: Option<&Identity>,

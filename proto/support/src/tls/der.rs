@@ -2,7 +2,7 @@
 
 use x509_parser::der_parser::asn1_rs::{Any, FromDer as _};
 
-/// The positions of the names among the fields of a version 3 certificate (RFC 5280, section 4.1).
+/// The positions of the issuer and the subject among the fields of a version 3 certificate (RFC 5280, section 4.1).
 pub const ISSUER: usize = 3;
 pub const SUBJECT: usize = 5;
 
@@ -59,6 +59,6 @@ fn items(der: &[u8]) -> Option<Vec<Vec<u8>>> {
         items.push(rest[..rest.len() - after.len()].to_vec());
         rest = after;
     }
-    // This refuses other tags, trailing bytes and padded lengths.
+    // Comparing with the re-encoded sequence rejects other tags, trailing bytes and padded lengths.
     (sequence(&items).as_slice() == der).then_some(items)
 }

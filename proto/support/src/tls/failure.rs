@@ -10,7 +10,7 @@ pub fn handshake_failure(error: &io::Error) -> String {
     match inner {
         Some(Error::AlertReceived(alert)) => format!("remote error: tls: {}", alert_text(*alert)),
         Some(Error::NoCertificatesPresented) => "tls: client didn't provide a certificate".to_owned(),
-        // etcd `client/pkg/transport/listener.go`.
+        // This is etcd's message, from `client/pkg/transport/listener.go`.
         Some(Error::InvalidCertificate(CertificateError::NotValidForName)) => {
             "client certificate authentication failed".to_owned()
         }
@@ -19,10 +19,10 @@ pub fn handshake_failure(error: &io::Error) -> String {
     }
 }
 
-/// Whether a client's handshake failed because the server's certificate isn't from an authority that the client trusts.
+/// Whether a client's handshake failed because the server's certificate isn't from a CA that the client trusts.
 pub fn is_from_another_authority(error: &io::Error) -> bool {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
-    // An authority with the same name but another key causes an invalid signature.
+    // A CA with the same name but another key causes `BadSignature`.
     matches!(
         inner,
         Some(Error::InvalidCertificate(
@@ -31,7 +31,7 @@ pub fn is_from_another_authority(error: &io::Error) -> bool {
     )
 }
 
-/// Go `crypto/tls/alert.go`.
+/// Returns Go's text for a TLS alert (`crypto/tls/alert.go`).
 fn alert_text(alert: AlertDescription) -> String {
     let text = match alert {
         AlertDescription::BadCertificate => "bad certificate",

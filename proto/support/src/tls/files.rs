@@ -1,17 +1,17 @@
-//! The paths of keys, certificates and authorities.
+//! Reads keys, certificates and CA bundles from files.
 
 use super::revocation::Revoked;
 use super::{Identity, TlsError};
 use std::path::{Path, PathBuf};
 
-/// Where Linux distributions keep the public authorities.
+/// The paths of the system's CA bundle on common Linux distributions.
 const SYSTEM_CA_BUNDLES: [&str; 3] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/ssl/cert.pem",
 ];
 
-/// A certificate chain and its key, both PEM.
+/// The paths of a certificate chain and its key, both in PEM.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IdentityFiles {
     pub cert: PathBuf,
@@ -27,22 +27,22 @@ impl IdentityFiles {
     }
 }
 
-/// The trusted authorities.
+/// The source of the trusted CAs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Trust {
-    /// The authorities in this PEM file.
+    /// The CAs in this PEM file.
     File(PathBuf),
-    /// The authorities that the operating system trusts.
+    /// The CAs that the operating system trusts.
     System,
     /// No check: the connection is encrypted, but not authenticated.
     Anyone,
 }
 
 impl Trust {
-    /// The authorities as PEM. `None` if certificates aren't checked.
+    /// Reads the CA bundle as PEM. Returns `None` if certificates aren't verified.
     ///
     /// # Errors
-    /// The file can't be read, or the machine has no authorities.
+    /// When the file can't be read, or the system has no CA bundle.
     pub fn read(&self) -> Result<Option<String>, TlsError> {
         match self {
             Self::File(path) => text(path).map(Some),
@@ -59,13 +59,13 @@ impl Trust {
     }
 }
 
-/// The files of one end of a connection.
+/// The TLS files of a client or a server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
     pub identity: IdentityFiles,
-    /// The authorities for the peer's certificate. If a server has them, every client must present a certificate.
+    /// The CAs that verify the peer's certificate. If a server has them, every client must present a certificate.
     pub trust: Option<Trust>,
-    /// Revoked certificates of peers, DER or PEM.
+    /// A certificate revocation list in DER or PEM.
     pub revoked: Option<PathBuf>,
 }
 

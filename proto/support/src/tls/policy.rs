@@ -17,13 +17,13 @@ pub enum TlsVersion {
 pub enum Allowed {
     #[default]
     Anyone,
-    /// Its common name is one of these.
+    /// The certificate's common name must be one of these.
     CommonNames(Vec<String>),
-    /// One of its DNS names or addresses is, or matches, one of these.
+    /// The certificate must be valid for one of these DNS names or IP addresses.
     Hostnames(Vec<String>),
 }
 
-/// Conditions of a handshake.
+/// The allowed TLS versions, cipher suites and peer names.
 #[derive(Debug, Clone, Default)]
 pub struct TlsPolicy {
     /// The lowest version; by default 1.2.
@@ -85,7 +85,7 @@ fn is_tls13(suite: &SupportedCipherSuite) -> bool {
     suite.tls13().is_some()
 }
 
-/// The IANA name. rustls gives the suites of TLS 1.3 a prefix of its own.
+/// Returns a suite's IANA name. rustls uses its own prefix for the suites of TLS 1.3.
 fn suite_name(suite: &SupportedCipherSuite) -> String {
     let name = suite.suite().as_str().unwrap_or_default();
     name.replacen("TLS13_", "TLS_", 1)

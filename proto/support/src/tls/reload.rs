@@ -1,4 +1,4 @@
-//! A TLS configuration that follows its files.
+//! A TLS configuration that is reloaded when its files change.
 //!
 //! Files are checked before a handshake and read only if one of them has changed. Certificate and key are two files
 //! that are replaced one after the other. A combination that doesn't match is rejected, and the next change is tried
@@ -12,7 +12,7 @@ use std::time::SystemTime;
 
 type Build<C> = dyn Fn() -> Result<C, TlsError> + Send + Sync;
 
-/// A configuration and its source.
+/// A TLS configuration, and optionally the files from which it is rebuilt.
 pub struct Reloading<C> {
     current: RwLock<Arc<C>>,
     source: Option<Source<C>>,
@@ -25,7 +25,7 @@ struct Source<C> {
     build: Box<Build<C>>,
 }
 
-/// Identifies the content of a file without reading it.
+/// The metadata that shows whether a file has changed, without reading it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Stamp {
     modified: Option<SystemTime>,
@@ -50,7 +50,7 @@ impl<C> Reloading<C> {
         files: Vec<PathBuf>,
         build: impl Fn() -> Result<C, TlsError> + Send + Sync + 'static,
     ) -> Result<Self, TlsError> {
-        // Stamped before reading, so that a change in between is noticed later.
+        // The metadata is recorded before the files are read, so that a change in between isn't missed.
         let seen = stamps(&files);
         Ok(Self {
             current: RwLock::new(Arc::new(build()?)),
@@ -76,7 +76,7 @@ impl<C> Reloading<C> {
 
     fn reload_if_changed(&self, source: &Source<C>) {
         let now = stamps(&source.files);
-        // Held while reading, so that a second handshake waits for the new configuration.
+        // The lock is held during the reload, so that a concurrent handshake waits for the new configuration.
         let mut seen = source.seen.lock().unwrap_or_else(PoisonError::into_inner);
         if *seen == now {
             return;

@@ -4,15 +4,15 @@ use super::TlsError;
 use std::collections::BTreeSet;
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _, X509Certificate};
 
-/// Serial numbers, as in etcd's `transport.checkCRL`: the signature of the list isn't checked, because its file is as
-/// trusted as the authority's.
+/// The serial numbers in a revocation list. As in etcd's `transport.checkCRL`, the list's signature isn't checked,
+/// because its file is as trusted as the CA's.
 #[derive(Debug, Clone, Default)]
 pub struct Revoked {
     serials: BTreeSet<Vec<u8>>,
 }
 
 impl Revoked {
-    /// Reads a list, DER or PEM.
+    /// Parses a certificate revocation list in DER or PEM.
     pub fn parse(bytes: &[u8]) -> Result<Self, TlsError> {
         let broken = |reason: &dyn std::fmt::Display| TlsError::Pem(format!("revocation list: {reason}"));
         let decoded = if bytes.starts_with(b"-----BEGIN") {
@@ -41,7 +41,7 @@ impl Revoked {
     }
 }
 
-/// DER adds a zero byte before numbers whose first bit is set.
+/// Strips leading zeros from a serial number. DER adds one if the first bit is set.
 fn significant(serial: &[u8]) -> Vec<u8> {
     let start = serial.iter().position(|byte| *byte != 0).unwrap_or(serial.len());
     serial[start..].to_vec()

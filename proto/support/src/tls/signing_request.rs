@@ -1,4 +1,5 @@
-//! A PKCS#10 request. It is parsed once, and a certificate contains nothing of it but the values that are kept here.
+//! A PKCS#10 certificate signing request. It is parsed once, and only the values that are kept here go into a
+//! certificate.
 
 use super::subject::Subject;
 use rcgen::string::Ia5String;
@@ -35,7 +36,7 @@ pub enum AltName {
     Uri(String),
 }
 
-/// A request whose author holds the private key.
+/// A signing request whose signature has been verified.
 #[derive(Debug)]
 pub struct SigningRequest {
     pub subject: Subject,
@@ -92,7 +93,7 @@ impl AltName {
             GeneralName::IPAddress(bytes) => {
                 let v4 = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
                 let v6 = <[u8; 16]>::try_from(*bytes).map(IpAddr::from);
-                // For Go, an IPv4-mapped address is the IPv4 address.
+                // An IPv4-mapped IPv6 address counts as the IPv4 address, as in Go.
                 Self::Ip(
                     v4.or(v6)
                         .map_err(|_| SigningRequestError::Extension)?

@@ -10,7 +10,8 @@ const COMMON_NAME: u8 = 3;
 const SERIAL_NUMBER: u8 = 5;
 const COUNTRY: u8 = 6;
 const ORGANIZATION: u8 = 10;
-/// Those of Go's `pkix.Name`. The others are locality, province, street, organizational unit and postal code.
+/// The attribute types that are kept: those of Go's `pkix.Name`. The unnamed ones are locality, province, street,
+/// organizational unit and postal code.
 const KNOWN: [u8; 9] = [COMMON_NAME, SERIAL_NUMBER, COUNTRY, 7, 8, 9, ORGANIZATION, 11, 17];
 
 /// The known attributes of a name, in their order.
@@ -27,7 +28,7 @@ impl Subject {
         )
     }
 
-    /// `None` if the value of a known attribute can't be read.
+    /// Reads a name. Returns `None` if the value of a known attribute is malformed.
     pub(super) fn read(name: &X509Name<'_>) -> Option<Self> {
         let mut attributes = Vec::new();
         for attribute in name.iter_attributes() {
@@ -40,12 +41,12 @@ impl Subject {
         Some(Self(attributes))
     }
 
-    /// The user's name. Of several, the last one counts, as in Go.
+    /// Returns the common name, which is the user's name. If there are several, the last one counts, as in Go.
     pub fn common_name(&self) -> Option<&str> {
         self.values(COMMON_NAME).pop()
     }
 
-    /// The user's groups.
+    /// Returns the organizations, which are the user's groups.
     pub fn organizations(&self) -> Vec<&str> {
         self.values(ORGANIZATION)
     }
@@ -79,7 +80,7 @@ fn text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
 }
 
 fn encode(kind: u8, value: &str) -> Vec<u8> {
-    // RFC 5280 prescribes the type of these two.
+    // RFC 5280 requires a PrintableString for the country and the serial number.
     let printable =
         matches!(kind, COUNTRY | SERIAL_NUMBER) && value.bytes().all(|byte| byte.is_ascii_alphanumeric());
     let oid = ObjectIdentifier::from_slice(&[2, 5, 4, u64::from(kind)]);

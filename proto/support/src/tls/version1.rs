@@ -11,9 +11,10 @@ use rustls_pki_types::{
 };
 use webpki::{EndEntityCert, KeyUsage};
 
-/// Serial number, algorithm, issuer, validity, subject and key. Later versions have at least one more field.
+/// The number of fields in version 1: serial number, algorithm, issuer, validity, subject and key. Later versions have
+/// more.
 const FIELDS: usize = 6;
-/// `[0] EXPLICIT INTEGER 2`
+/// The version field of a version 3 certificate: `[0] EXPLICIT INTEGER 2`.
 const VERSION_3: [u8; 5] = [0xa0, 3, 2, 1, 2];
 
 /// A version 1 certificate.
@@ -25,7 +26,7 @@ pub struct Version1 {
 }
 
 impl Version1 {
-    /// `None` for any other version, and for bytes that aren't a certificate.
+    /// Parses a version 1 certificate. Returns `None` for other versions and for malformed bytes.
     pub fn parse(der: &[u8]) -> Option<Self> {
         let mut parts = Parts::parse(der).filter(|parts| parts.fields.len() == FIELDS)?;
         let signed_message = parts.message();
@@ -66,7 +67,8 @@ impl Version1 {
     }
 }
 
-/// The certificate in a form from which rustls can read the key and the names. The issuer's signature may not fit it.
+/// Returns the certificate in a form from which rustls can read the key and the names. For version 1, that is a copy
+/// whose signature is invalid.
 pub fn readable<'a>(certificate: &CertificateDer<'a>) -> CertificateDer<'a> {
     match Version1::parse(certificate) {
         Some(version1) => version1.copy,
@@ -84,7 +86,8 @@ fn to_rustls_error(error: webpki::Error) -> Error {
     })
 }
 
-/// An algorithm that verifies the original when it is asked about the copy.
+/// A signature algorithm that verifies the original certificate's bytes when webpki passes it those of the version 3
+/// copy.
 #[derive(Debug)]
 struct OverOriginal<'a> {
     inner: &'static dyn SignatureVerificationAlgorithm,

@@ -13,13 +13,13 @@ use opentelemetry_sdk::trace::{Sampler, SdkTracerProvider};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// How long a process waits at its end until the collector has received the last spans.
+/// How long a process waits at exit for the collector to receive the last spans.
 const LAST_SPANS: Duration = Duration::from_secs(2);
-/// The port of collectors for OTLP over gRPC.
+/// The default port for OTLP over gRPC.
 const PORT: u16 = 4317;
 const MILLION: f64 = 1_000_000.0;
 
-/// Traces can't be exported as configured.
+/// An error in the configuration of trace export.
 #[derive(Debug, thiserror::Error)]
 pub enum TraceError {
     #[error("the collector's address {0:?} isn't a URL such as http://127.0.0.1:4317")]
@@ -46,10 +46,10 @@ pub struct TraceExport {
 }
 
 impl TraceExport {
-    /// As the environment says. `None` when it names no collector.
+    /// Reads the configuration from the `OTEL_*` environment variables. Returns `None` if they name no collector.
     ///
     /// # Errors
-    /// The environment asks for something else than gRPC.
+    /// When they select a protocol other than gRPC.
     pub fn from_environment(service: &str) -> Result<Option<Self>, TraceError> {
         Self::from_variables(service, |name| std::env::var(name).ok())
     }
@@ -81,7 +81,7 @@ impl TraceExport {
     /// Exports the spans of this process from now on. Must be called inside a tokio runtime that outlives the exporter.
     ///
     /// # Errors
-    /// The configuration can't be used. A collector that doesn't answer is no error: its spans are dropped.
+    /// When the configuration is invalid. An unreachable collector isn't an error: its spans are dropped.
     pub fn start(&self, env: &Env) -> Result<TraceExporter, TraceError> {
         let (address, tls) = self.address()?;
         let tls = if tls { Some(collector_tls()?) } else { None };

@@ -5,9 +5,9 @@ use crate::kinds::Kind;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
-/// Clients that aren't processes under test: users, schedulers and node agents.
+/// The name in the history for clients that aren't under test: users, schedulers and node agents.
 const USERS: &str = "users";
-/// Number of writes that are printed with a broken promise.
+/// The number of writes that are printed with a violation.
 const PRINTED_WRITES: usize = 25;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,6 +39,8 @@ impl Deletion {
 
 /// The actions of users and node agents: immediate and without faults.
 impl Api {
+    /// Creates an object.
+    ///
     /// # Panics
     /// When the object can't be created, which is an error of the test.
     pub fn create(&self, plural: &str, object: Value) -> Value {
@@ -115,7 +117,7 @@ impl Api {
         mut object: Value,
     ) -> Result<Value, Failure> {
         if kind.plural == "events" && !self.0.keeps_events {
-            // Removed because nobody reads them, and there are many.
+            // Events aren't stored, because there are many and the tests don't read them.
             object["metadata"]["resourceVersion"] = json!("1");
             return Ok(object);
         }
@@ -306,7 +308,7 @@ fn check_invariants(
     });
 }
 
-/// Terminating and missing namespaces accept nothing.
+/// Rejects a creation in a namespace that is missing or terminating.
 fn admit(state: &State, kind: &Kind, namespace: &str) -> Result<(), Failure> {
     if !kind.namespaced || !state.has_namespaces || kind.plural == "leases" {
         return Ok(());
@@ -327,7 +329,7 @@ fn existing(state: &State, place: &Place) -> Result<Arc<Value>, Failure> {
     found.ok_or_else(|| Failure::not_found(&place.name))
 }
 
-/// If a write names a uid and version, they must be the object's.
+/// Checks that the UID and the resourceVersion of a write, if it has them, match the object's.
 fn meets(old: &Value, new: &Value) -> Result<(), Failure> {
     for field in ["uid", "resourceVersion"] {
         let wanted = &new["metadata"][field];
@@ -343,7 +345,7 @@ fn written(old: &Value, new: &Value, subresource: Subresource) -> Value {
     match subresource {
         Subresource::Status => {
             let mut next = with(old, "status", &new["status"]);
-            // The only metadata that a status may change.
+            // A status update may change only these metadata fields.
             for field in ["annotations", "finalizers"] {
                 next["metadata"] = with(&next["metadata"], field, &new["metadata"][field]);
             }
@@ -422,7 +424,7 @@ fn marked(old: &Value, deletion: &Deletion, now: &str) -> Value {
     new
 }
 
-/// Whether an object in this state is removed.
+/// Whether the object is deleted and has no grace period or finalizer left.
 fn ends(place: &Place, object: &Value) -> bool {
     let metadata = &object["metadata"];
     let empty = |list: &Value| list.as_array().is_none_or(Vec::is_empty);
@@ -441,7 +443,7 @@ fn named(plural: &str, namespace: &str, name: &str) -> Place {
     )
 }
 
-/// A JSON merge patch; a strategic one merges conditions by their types.
+/// Applies a JSON merge patch. A strategic one merges conditions by their types.
 fn merge(into: &mut Value, from: Value, strategic: bool) {
     match (into, from) {
         (Value::Object(into), Value::Object(from)) => {

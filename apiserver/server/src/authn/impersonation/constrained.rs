@@ -1,5 +1,5 @@
-//! Constrained impersonation needs two rights: `impersonate:MODE` for the identity, and `impersonate-on:MODE:VERB` for
-//! the request.
+//! Constrained impersonation needs two permissions: `impersonate:MODE` for the identity, and `impersonate-on:MODE:VERB`
+//! for the request.
 
 use super::{GROUP, Impersonation, access_requests, denial, service_account};
 use crate::authz::AccessRequest;
@@ -11,7 +11,7 @@ const NODE_NAME: &str = "authentication.kubernetes.io/node-name";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mode {
-    /// The node on which the requester's pod runs.
+    /// The requester impersonates the node on which its own pod runs.
     AssociatedNode,
     ArbitraryNode,
     ServiceAccount,
@@ -29,7 +29,7 @@ impl Mode {
     }
 }
 
-/// Returns `None` if no mode allows the request.
+/// Tries each applicable mode of constrained impersonation. Returns `None` if no mode allows the request.
 pub(super) async fn grant(
     state: &State,
     requester: &UserInfo,
@@ -62,7 +62,7 @@ pub(super) async fn grant(
     Ok(None)
 }
 
-/// The modes that can grant an identity.
+/// Returns the modes under which `requester` could impersonate this user.
 fn modes(requester: &UserInfo, requested: &UserInfo) -> &'static [Mode] {
     let is_name_only = requested.uid.is_empty() && requested.groups.is_empty() && requested.extra.is_empty();
     let runs_on = |node: &str| {

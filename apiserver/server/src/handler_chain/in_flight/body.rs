@@ -1,4 +1,4 @@
-//! A response body whose frames are charged until the connection drops them.
+//! A response body whose frames count against the user's limit until the connection drops them.
 
 use super::{Charge, Kind, MARGIN_BYTES, Seat, Transfer, overloaded};
 use crate::http::{Body, Response, buffered_size};
@@ -11,10 +11,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-/// A response of this size costs no more than its connection. It isn't counted.
+/// Responses up to this size aren't counted, because they use no more memory than their connection.
 const SMALL_BYTES: usize = 16 << 10;
 
 impl Transfer {
+    /// Checks that the user may receive this response.
+    ///
     /// # Errors
     /// 429 for a large or streamed response, if the user is at the limit.
     pub(in crate::handler_chain) fn admit(&self, response: Response) -> Result<Response, ApiError> {
@@ -51,7 +53,7 @@ fn is_small(response: &Response) -> bool {
 
 struct ChargedBody {
     inner: Body,
-    /// For a body that is in memory already. Its only frame takes this over.
+    /// The charge for a body that is already in memory. It moves to the body's only frame.
     unsent: Option<Charge>,
     transfer: Arc<Transfer>,
 }
@@ -69,7 +71,8 @@ impl AsRef<[u8]> for ChargedBytes {
 
 impl ChargedBody {
     fn charged(&mut self, bytes: Bytes) -> Bytes {
-        // The cache holds shared bytes anyway. A small charge still shows whether the client reads them.
+        // Bytes shared with the cache need no extra memory. They get a small charge only to detect whether the client
+        // reads.
         let is_cached = !bytes.is_unique() && self.transfer.kind != Kind::Stream;
         let size = if is_cached {
             bytes.len().min(SMALL_BYTES)
@@ -95,7 +98,8 @@ impl http_body::Body for ChargedBody {
         let Some(frame) = ready!(Pin::new(&mut self.inner).poll_frame(context)?) else {
             return Poll::Ready(None);
         };
-        // An idle stream costs nothing, so a user may have opened any number of them.
+        // The limit is checked for each frame, because idle streams are free and a user may have opened any number of
+        // them.
         if matches!(self.transfer.kind, Kind::Watch | Kind::Stream)
             && self.transfer.exceeds_limit_by(MARGIN_BYTES)
         {

@@ -1,7 +1,7 @@
-//! Calls to the store, and when they are sent again.
+//! Sends calls to the store and decides when to retry them.
 //!
-//! - If an answer is late, the member is asked whether it is alive. A slow answer is waited for, but not a dead member.
-//! - The time limits are those for a fast store. They grow with its measured answers ([`crate::store::connectivity`]).
+//! - If a response is late, the member gets a liveness check. The call waits for a slow member, but not for a dead one.
+//! - The timeouts are for a fast store. They grow with its measured latency ([`crate::store::connectivity`]).
 
 use super::{ATTEMPT_TIMEOUT, Endpoint, Endpoints, Found, StoreIdentity, cluster_of, doubled};
 use crate::store::error::{is_not_executed, is_transient};
@@ -20,25 +20,26 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-/// After this time without an answer, a member is asked whether it is alive.
+/// After this time without a response, the member gets a liveness check.
 const LIVENESS_CHECK_AFTER: Duration = Duration::from_secs(1);
-/// A member answers this without asking others, however busy it is.
+/// The timeout of a liveness check. A member responds to it locally, however busy it is.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
-/// All attempts of one call together.
+/// The timeout for all attempts of one call together.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// A call fails after this time if no member has a leader. An election would be over by then.
 const LEADERLESS: Duration = Duration::from_secs(5);
 
-/// Whether a call is sent again after an attempt that may have been executed.
+/// Whether a call is retried after an attempt that may have been executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::store) enum RetryPolicy {
     Always,
     Never,
-    /// As `Never`, but a silent member is waited for as long as the connection lasts, because only it can tell the outcome.
+    /// Like `Never`, but waits for a silent member as long as the connection lasts, because only that member knows the
+    /// outcome.
     NeverButWait,
 }
 
-/// A response that contains the id of its store.
+/// A store response, whose header contains the cluster ID.
 pub(in crate::store) trait StoreResponse {
     fn header(&self) -> Option<&ResponseHeader>;
 
@@ -77,7 +78,7 @@ store_responses!(
 );
 
 impl Endpoints {
-    /// Runs a call that does no harm if it is repeated, until it succeeds, fails permanently, or the time is up.
+    /// Runs an idempotent call, and retries it until it succeeds, fails permanently, or times out.
     pub(in crate::store) async fn attempt<T, F, Fut>(&self, call: F) -> Result<T, StoreError>
     where
         T: StoreResponse,
@@ -87,8 +88,8 @@ impl Endpoints {
         self.repeat(RetryPolicy::Always, call, &mut false).await
     }
 
-    /// As [`Endpoints::attempt`], for a write. The flag says that an earlier attempt may have been applied. In that case,
-    /// every error is [`StoreError::Unknown`].
+    /// Like [`Endpoints::attempt`], for a write. The returned flag is true if an earlier attempt may have been applied.
+    /// In that case, every error is [`StoreError::Unknown`].
     pub(in crate::store) async fn attempt_write<T, F, Fut>(
         &self,
         repeat: RetryPolicy,
@@ -122,7 +123,7 @@ impl Endpoints {
             Duration::from_millis(500),
             self.env.random.clone(),
         );
-        // The member that has refused this call already.
+        // The member that last rejected this call.
         let mut rejected_by: Option<Arc<Endpoint>> = None;
         let mut timeouts = 0;
         loop {
@@ -151,7 +152,8 @@ impl Endpoints {
                                 self.newest_revision.fetch_max(revision, Ordering::Relaxed);
                                 return Ok(response.into_inner());
                             }
-                            // A restored copy has the record of the original, so it accepts writes.
+                            // The response is from another cluster ID. A restored copy has the original's identity
+                            // record, so it may have applied the write.
                             *in_doubt |= response.get_ref().has_written();
                             chosen.endpoint.record_cluster(cluster, Some(identity.cluster));
                             Some(Undecided::Foreign(cluster).to_string())
@@ -177,7 +179,7 @@ impl Endpoints {
                             return Err(self.unavailable("the store has no leader".to_owned()));
                         }
                         Found::Member | Found::NoLeader => failure,
-                        // Has a restored one taken the place of ours?
+                        // A restored copy may have replaced our store, so the store is identified again.
                         Found::Foreign => {
                             match timeout_at(deadline, self.reidentify(Some(&identity))).await {
                                 Ok(Err(StoreError::Unavailable(why))) => Some(why),
@@ -205,7 +207,8 @@ impl Endpoints {
     }
 }
 
-/// `None` if the time is up or the member is dead. `time_limit` stretches the time limits.
+/// Waits for a call while checking that the member is alive. Returns `None` after a timeout or if the member is dead.
+/// `time_limit` scales the timeouts.
 async fn await_reply<T>(
     call: impl Future<Output = Result<Response<T>, Status>>,
     channel: Channel,
@@ -234,7 +237,7 @@ async fn is_alive(channel: Channel, within: Duration) -> bool {
     let mut member = MaintenanceClient::new(channel);
     match timeout(within, member.status(StatusRequest {})).await {
         Ok(Ok(_)) => true,
-        // A refusal is a sign, too; a broken connection is not.
+        // An error response also proves that the member is alive, but a broken connection doesn't.
         Ok(Err(status)) => !is_transient(&status),
         Err(_) => false,
     }

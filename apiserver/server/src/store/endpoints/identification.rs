@@ -1,4 +1,4 @@
-//! Asks the endpoints which store they belong to, and records the one that is ours. [`identity`] has the rules.
+//! Queries the endpoints for their cluster IDs and records which store is ours. The rules are in [`identity`].
 
 use super::{ATTEMPT_TIMEOUT, Endpoint, Endpoints, StoreIdentity, cluster_of, doubled};
 use crate::store::identity::{self, ObservedStore};
@@ -12,11 +12,11 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long an endpoint may take to identify its store. It doubles each time that this wasn't enough.
+/// How long an endpoint may take to identify its store. The timeout doubles each time it is exceeded.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Endpoints {
-    /// The store in use. Identifies it first if it isn't known.
+    /// Returns the identity of the store in use, and identifies the store first if necessary.
     pub(in crate::store) async fn identity(&self) -> Result<Arc<StoreIdentity>, StoreError> {
         match self.known() {
             Some(identity) => Ok(identity),
@@ -24,7 +24,7 @@ impl Endpoints {
         }
     }
 
-    /// Looks which store is ours, unless another call has changed `seen` meanwhile.
+    /// Identifies the store again, unless another call has replaced the identity `seen` meanwhile.
     pub(in crate::store) async fn reidentify(
         &self,
         seen: Option<&Arc<StoreIdentity>>,
@@ -89,7 +89,8 @@ impl Endpoints {
     }
 }
 
-/// The state of the endpoint's store, with the record and its revision. `None` if it doesn't answer.
+/// Reads an endpoint's cluster ID, and its identity record with the revision. Returns `None` if the endpoint doesn't
+/// respond.
 async fn probe(index: usize, member: &Endpoint) -> Option<(ObservedStore, Option<(Bytes, i64)>)> {
     let mut store = client::kv(member.channel.clone());
     let request = RangeRequest {
@@ -120,7 +121,7 @@ async fn probe(index: usize, member: &Endpoint) -> Option<(ObservedStore, Option
     Some((seen, record.map(|kv| (kv.value, kv.mod_revision))))
 }
 
-/// Writes the store's id to the store, unless it is there. Returns the record.
+/// Writes the identity record unless it already names this cluster ID. Returns the record.
 async fn write_record(
     member: &Endpoint,
     ours: &ObservedStore,
@@ -144,7 +145,8 @@ async fn write_record(
     let response = written
         .map_err(|_| StoreError::Unavailable("no answer in time".to_owned()))??
         .into_inner();
-    // Usually, another replica wrote the same. Otherwise, read it again.
+    // A conflict usually means that another replica wrote the same record. Otherwise the caller must identify the store
+    // again.
     if response.succeeded || write::found_by(&response, 0).is_some_and(|kv| kv.value == text) {
         Ok(text)
     } else {
