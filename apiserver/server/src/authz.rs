@@ -9,7 +9,7 @@ mod index;
 mod webhook;
 
 pub(crate) use access_request::{AccessDecision, AccessRequest, field_requirements, label_requirements};
-use chain::Link;
+use chain::ChainEntry;
 pub(crate) use chain::{Authorizers, WebhookDecision};
 pub use configuration::AuthorizerConfig;
 pub(crate) use index::{Authorizer, start_indexers};
