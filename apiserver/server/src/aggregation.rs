@@ -92,7 +92,7 @@ impl Remote {
             port: tree::int(service, &["port"]).unwrap_or(443),
             ca_pem: (!tree::flag(spec, &["insecureSkipTLSVerify"]))
                 .then(|| String::from_utf8_lossy(&bundle).into_owned()),
-            unavailable: Some("it has not been asked yet".to_owned()),
+            unavailable: Some("its availability hasn't been checked yet".to_owned()),
         })
     }
 
@@ -123,7 +123,7 @@ impl Remote {
                 "error trying to reach service: {error}"
             ))),
             Err(_) => Err(ApiError::service_unavailable(
-                "error trying to reach service: no TLS handshake in time",
+                "error trying to reach service: the TLS handshake timed out",
             )),
         }
     }
@@ -219,7 +219,7 @@ pub(crate) async fn run(state: Arc<State>, cancel: CancellationToken) {
             if let Err(error) = sync_api_services(&state).await {
                 // A 404 isn't logged: in a new cluster, the necessary objects are created a moment later.
                 if error.code != 404 {
-                    tracing::warn!(%error, "aggregated API servers, trying again");
+                    tracing::warn!(%error, "failed to sync the APIServices; retrying");
                 }
                 tokio::time::sleep(RETRY).await;
             }
@@ -273,7 +273,7 @@ async fn check_all(state: &State, remotes: Vec<Remote>) -> Result<(), ApiError> 
     let checks = futures::future::join_all(remotes.into_iter().map(|mut remote| async move {
         let result = availability::discover(state, &remote).await;
         if let Err(error) = availability::write_condition(state, &remote.name, &result).await {
-            tracing::debug!(name = %remote.name, %error, "condition of an APIService");
+            tracing::debug!(name = %remote.name, %error, "failed to update the Available condition of an APIService");
         }
         remote.unavailable = result
             .as_ref()

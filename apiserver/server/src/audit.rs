@@ -53,8 +53,8 @@ impl AuditLog {
         for part in ignored {
             tracing::warn!(%part, "a part of the audit policy is ignored");
         }
-        let file =
-            LogFile::open(path, LARGEST_FILE).with_context(|| format!("audit log {}", path.display()))?;
+        let file = LogFile::open(path, LARGEST_FILE)
+            .with_context(|| format!("failed to open the audit log {}", path.display()))?;
         Ok(Self {
             policy,
             file: Mutex::new(file),
@@ -64,7 +64,7 @@ impl AuditLog {
     fn write(&self, event: &Value, now: Timestamp) {
         let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
         if let Err(error) = file.append(&format!("{event}\n"), now) {
-            tracing::error!(%error, path = %file.path.display(), "the audit log can't be written");
+            tracing::error!(%error, path = %file.path.display(), "failed to write to the audit log; the event is lost");
         }
     }
 }

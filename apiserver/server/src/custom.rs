@@ -74,7 +74,7 @@ pub(crate) async fn try_catch_up(state: &State) {
     )
     .await;
     if !matches!(caught_up, Ok(Ok(()))) {
-        tracing::debug!("discovery may lack the newest custom resources");
+        tracing::debug!("failed to catch up with the CRDs; discovery may lack the newest custom resources");
     }
 }
 
@@ -95,7 +95,7 @@ fn crd_resource(state: &State) -> Result<Arc<Resource>, ApiError> {
     let found = registry.lookup("apiextensions.k8s.io", "v1", "customresourcedefinitions");
     found
         .cloned()
-        .ok_or_else(|| ApiError::internal("customresourcedefinitions is a built-in resource"))
+        .ok_or_else(|| ApiError::internal("the built-in resource customresourcedefinitions is missing"))
 }
 
 fn cache(state: &State) -> Result<Arc<WatchCache>, ApiError> {
@@ -124,7 +124,7 @@ fn serve(state: &State, cache: &WatchCache) {
         let source: Source = Arc::new(entry.json.clone());
         let read = support::panics::contain("CRD loop", || Definition::read(source, before.as_deref()));
         let Ok(Some(crd)) = read else {
-            tracing::warn!(name = %entry.name, "a stored definition can't be read, its resources are not served");
+            tracing::warn!(name = %entry.name, "failed to read a stored CRD; its resources are not served");
             changes.push((before, None));
             continue;
         };
@@ -177,7 +177,7 @@ pub(crate) async fn run(state: Arc<State>, cancel: CancellationToken) {
         let mut cleanups = cleanup::Cleanups::new(Arc::clone(&state));
         loop {
             if let Err(error) = watch_crds(&state, &mut cleanups).await {
-                tracing::warn!(%error, "definitions of custom resources, trying again");
+                tracing::warn!(%error, "failed to watch the CRDs; retrying");
                 tokio::time::sleep(RETRY).await;
             }
         }
@@ -206,7 +206,7 @@ async fn watch_crds(state: &State, cleanups: &mut cleanup::Cleanups) -> Result<(
             } else if !crd.is_settled() {
                 let settled = settle(state, crd, &known).await;
                 if let Err(error) = &settled {
-                    tracing::warn!(name = crd.name(), %error, "status of a definition, trying again");
+                    tracing::warn!(name = crd.name(), %error, "failed to update the status of a CRD; retrying");
                 }
                 all_settled &= settled.is_ok();
             }

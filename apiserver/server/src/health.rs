@@ -150,5 +150,5 @@ pub(crate) async fn check_store(state: &State) -> Result<(), String> {
         state.caches.recovered().await.map_err(|error| error.to_string())
     };
     let checked = tokio::time::timeout(state.store.connectivity().scaled_timeout(STORE_TIMEOUT), check).await;
-    checked.unwrap_or_else(|_| Err("the store doesn't answer".to_owned()))
+    checked.unwrap_or_else(|_| Err("the store didn't respond in time".to_owned()))
 }

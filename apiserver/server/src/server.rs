@@ -47,13 +47,17 @@ impl ApiServer {
     /// When a key or certificate can't be used, or an address is missing.
     pub fn new(config: ApiServerConfig, env: Env) -> anyhow::Result<Self> {
         anyhow::ensure!(!config.listen.is_empty(), "no address to listen on");
-        anyhow::ensure!(!config.store.endpoints.is_empty(), "no store endpoint");
+        anyhow::ensure!(
+            !config.store.endpoints.is_empty(),
+            "no store endpoint is configured"
+        );
         let serving = config.serving.as_ref();
         let tls = serving
             .map(|identity| ServerTls::new(identity, Some(&config.client_ca_pem), false))
             .transpose()
-            .context("serving certificate or client CA")?;
-        let tokens = TokenKeys::new(&config.service_account).context("service account signing key")?;
+            .context("failed to load the serving certificate or client CA")?;
+        let tokens = TokenKeys::new(&config.service_account)
+            .context("failed to load the service account signing key")?;
         Ok(Self {
             config,
             env,
@@ -85,7 +89,7 @@ impl ApiServer {
     pub fn with_account_keys(mut self, public_keys_pem: &str) -> anyhow::Result<Self> {
         self.tokens
             .trust(public_keys_pem)
-            .context("public keys of service accounts")?;
+            .context("failed to load the public keys of service accounts")?;
         Ok(self)
     }
 
@@ -157,7 +161,8 @@ impl ApiServer {
     /// # Errors
     /// When its configuration can't be used.
     pub fn with_token_webhook(mut self, config: &TokenWebhookConfig) -> anyhow::Result<Self> {
-        let webhook = TokenWebhook::new(config, &self.env).context("authentication webhook")?;
+        let webhook =
+            TokenWebhook::new(config, &self.env).context("failed to configure the authentication webhook")?;
         self.authenticators.webhook = Some(webhook);
         Ok(self)
     }
@@ -207,7 +212,7 @@ impl ApiServer {
                 .net
                 .listen(address)
                 .await
-                .with_context(|| format!("listening on {address}"))?;
+                .with_context(|| format!("failed to listen on {address}"))?;
             listeners.push(listener);
         }
         let mut config = self.config;
@@ -303,7 +308,7 @@ impl BoundApiServer {
                 .local_addr()
                 .map(|address| address.to_string())
                 .unwrap_or_default();
-            tracing::info!(%address, "API server listens");
+            tracing::info!(%address, "the API server is listening");
             tasks.spawn(serve(
                 listener,
                 self.tls.clone(),
@@ -334,7 +339,7 @@ impl BoundApiServer {
             crate::startup::run(Arc::clone(&chain.state), Arc::clone(&chain.health), cancel)
         });
         let foreign_data = cancel.run_until_cancelled(state.store.foreign_data()).await;
-        tracing::info!("API server stops");
+        tracing::info!("the API server is shutting down");
         health.stopping.store(true, Ordering::Relaxed);
         crate::startup::leave(&state).await;
         stop.cancel();

@@ -44,13 +44,13 @@ pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, cancel: Cancella
         let mut backoff = Backoff::new(RETRY, RETRY_MAX, state.env.random.fork());
         let (mut suspects, mut repair_at) = (BTreeMap::new(), Instant::now());
         while let Err(error) = objects(&state).await {
-            tracing::warn!(%error, "start-up objects, trying again");
+            tracing::warn!(%error, "failed to create the start-up objects; retrying");
             // A replica may have reserved the IP of `default/kubernetes` and died before it wrote the Service. Without
             // a repair, no replica would ever become ready.
             if Instant::now() >= repair_at {
                 repair_at = Instant::now() + REPAIR_AT_START;
                 log(
-                    "repair of Service reservations",
+                    "failed to repair the IP and node port reservations of Services",
                     repair(&state, &mut suspects).await,
                 );
             }
@@ -61,16 +61,22 @@ pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, cancel: Cancella
         let mut suspects = BTreeMap::new();
         let maintenance = async {
             loop {
-                log("identity lease", identity::renew(&state).await);
-                log("local APIServices", local_services::mark_available(&state).await);
+                log(
+                    "failed to renew the API server's identity Lease",
+                    identity::renew(&state).await,
+                );
+                log(
+                    "failed to mark the local APIServices as available",
+                    local_services::mark_available(&state).await,
+                );
                 if Instant::now() >= objects_at {
                     objects_at = Instant::now() + OBJECTS_EVERY;
-                    log("start-up objects", objects(&state).await);
+                    log("failed to reconcile the start-up objects", objects(&state).await);
                 }
                 if Instant::now() >= repair_at {
                     repair_at = Instant::now() + REPAIR_EVERY;
                     log(
-                        "repair of Service reservations",
+                        "failed to repair the IP and node port reservations of Services",
                         repair(&state, &mut suspects).await,
                     );
                 }
@@ -97,7 +103,7 @@ async fn stay_listed(state: &State) {
         } else {
             Instant::now() + RETRY_MAX
         };
-        log("endpoints of default/kubernetes", renewed);
+        log("failed to update the endpoints of default/kubernetes", renewed);
         tokio::time::sleep_until(next).await;
     }
 }
@@ -110,8 +116,11 @@ pub(crate) async fn leave(state: &State) {
     )
     .await;
     match left {
-        Ok(left) => log("leaving the endpoints", left),
-        Err(_) => tracing::warn!("leaving the endpoints: the store doesn't answer"),
+        Ok(left) => log(
+            "failed to remove this server from the endpoints of default/kubernetes",
+            left,
+        ),
+        Err(_) => tracing::warn!("timed out removing this server from the endpoints of default/kubernetes"),
     }
 }
 

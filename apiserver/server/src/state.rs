@@ -206,7 +206,7 @@ impl State {
         let registry = self.registry();
         let resource = registry
             .lookup(group, version, resource)
-            .ok_or_else(|| ApiError::internal(format!("no built-in resource {resource}")))?;
+            .ok_or_else(|| ApiError::internal(format!("the built-in resource {resource} is missing")))?;
         let cache = self.cache_of(resource);
         self.caches
             .ready(&cache)

@@ -114,7 +114,7 @@ async fn readings<'a>(
         match pair(state, &node, &slot).await {
             Ok(pair) => Some((name, pair)),
             Err(error) => {
-                tracing::debug!(node = %name, %error, "the usage of a node can't be read");
+                tracing::debug!(node = %name, %error, "failed to read the resource metrics of a node; omitting it");
                 None
             }
         }
@@ -147,9 +147,12 @@ async fn read(state: &State, node: &Value) -> Result<Arc<Reading>, ApiError> {
     let query = tokio::time::timeout(RESPONSE_TIMEOUT, query_node(state, node, request));
     let (response, text) = query
         .await
-        .map_err(|_| ApiError::timeout("no answer in time", 0))??;
+        .map_err(|_| ApiError::timeout("timed out waiting for a response", 0))??;
     if response.status != StatusCode::OK {
-        return Err(ApiError::internal(format!("status {}", response.status)));
+        return Err(ApiError::internal(format!(
+            "the node responded with status {}",
+            response.status
+        )));
     }
     let text = String::from_utf8_lossy(&text);
     Ok(Arc::new(Reading::read(&text, state.now())))

@@ -36,9 +36,9 @@ impl std::fmt::Debug for Credentials {
 /// Why a client can't be created.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    #[error("no API server is named")]
+    #[error("no API server is configured")]
     NoServers,
-    #[error("TLS of the API client")]
+    #[error("failed to configure TLS for the API client")]
     Tls(#[from] TlsError),
     #[error("the bearer token isn't a valid header value")]
     Token,
@@ -133,11 +133,11 @@ impl ClientHandle {
         if let Some(watched) = self.files.as_deref().filter(|watched| watched.have_changed()) {
             match self.replace(&Credentials::Files(watched.files.clone())) {
                 Ok(()) => {
-                    tracing::info!(file = %watched.files.cert.display(), "a new certificate is in use")
+                    tracing::info!(file = %watched.files.cert.display(), "loaded a new client certificate")
                 }
                 Err(error) => {
                     let error = &error as &dyn std::error::Error;
-                    tracing::warn!(file = %watched.files.cert.display(), error, "the new certificate can't be used");
+                    tracing::warn!(file = %watched.files.cert.display(), error, "failed to load the new client certificate; the old one stays in use");
                 }
             }
         }

@@ -161,7 +161,11 @@ impl LeaderElection {
         F: Future<Output = ()>,
     {
         while let Some(leadership) = self.acquire(cancel).await {
-            tracing::info!(lease = self.config.name, identity = self.identity, "leading");
+            tracing::info!(
+                lease = self.config.name,
+                identity = self.identity,
+                "became the leader"
+            );
             tokio::select! {
                 biased;
                 () = leadership.lost() => {
@@ -271,7 +275,9 @@ impl LeaderElection {
 
     fn lead(&self, Reply { lease, can_fence }: Reply, elected_at: Instant) -> Result<Leadership, Failure> {
         let fence = lease::fence(&lease, &self.config);
-        let fence = fence.ok_or_else(|| Failure::Other("the stored lease names no valid term".to_owned()))?;
+        let fence = fence.ok_or_else(|| {
+            Failure::Other("the stored lease lacks a valid holder or acquire time".to_owned())
+        })?;
         let term = Arc::new(Term::new(fence));
         if !can_fence {
             term.needs_margin();

@@ -93,7 +93,7 @@ impl EventRecorder {
             message: message.into(),
         };
         if self.sender.try_send(occurrence).is_err() {
-            tracing::debug!("event dropped");
+            tracing::debug!("dropped an event, because the queue is full");
         }
     }
 }
@@ -132,7 +132,10 @@ impl Writer {
             let client = self.client.clone();
             panics::spawn("event", async move {
                 if let Err(error) = write(client, event, count).await {
-                    tracing::debug!(error = &error as &dyn std::error::Error, "event not written");
+                    tracing::debug!(
+                        error = &error as &dyn std::error::Error,
+                        "failed to write an event; dropping it"
+                    );
                 }
                 drop(permit);
             });

@@ -72,7 +72,7 @@ impl Servers {
             };
             let servers = addresses(slice);
             if !servers.is_empty() && servers != last {
-                tracing::info!(?servers, "the cluster's API servers");
+                tracing::info!(?servers, "updated the list of API servers");
                 learned(&servers);
                 self.learn(servers.clone());
                 last = servers;

@@ -72,7 +72,7 @@ pub(crate) enum TransportError {
         #[source]
         last: io::Error,
     },
-    #[error("no answer from {server} within {RESPONSE_TIMEOUT:?}")]
+    #[error("no response from {server} within {RESPONSE_TIMEOUT:?}")]
     Timeout { server: String },
 }
 
@@ -379,7 +379,7 @@ impl Transport {
                     return Ok((order[winner].clone(), connection));
                 }
                 Some((loser, Err(error))) => {
-                    tracing::debug!(server = order[loser], %error, "API server unreachable");
+                    tracing::debug!(server = order[loser], %error, "failed to connect to an API server");
                     last = error;
                 }
                 None => break,

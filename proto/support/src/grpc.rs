@@ -85,7 +85,7 @@ fn connector(
                 Ok(stream) => stream.map(TokioIo::new),
                 Err(_) => Err(io::Error::new(
                     io::ErrorKind::TimedOut,
-                    format!("connecting to {target}"),
+                    format!("timed out connecting to {target}"),
                 )),
             }
         }
@@ -191,7 +191,7 @@ pub fn incoming(
     incoming_with(
         listener,
         security,
-        |remote, error| tracing::debug!(%remote, %error, "handshake failed"),
+        |remote, error| tracing::debug!(%remote, %error, "a client's TLS handshake failed"),
     )
 }
 
@@ -214,7 +214,7 @@ pub fn incoming_with(
                 Ok(accepted) => accepted,
                 Err(error) => {
                     // The error may be temporary, for example when no file descriptors are left.
-                    tracing::warn!(%error, "accept failed");
+                    tracing::warn!(%error, "failed to accept a connection; retrying");
                     tokio::time::sleep(Duration::from_millis(50)).await;
                     continue;
                 }
@@ -225,7 +225,10 @@ pub fn incoming_with(
                     Security::Plain => Ok((stream, None)),
                     _ => match tokio::time::timeout(CONNECT_TIMEOUT * 5, security.secure(stream)).await {
                         Ok(done) => done,
-                        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "TLS handshake")),
+                        Err(_) => Err(io::Error::new(
+                            io::ErrorKind::TimedOut,
+                            "the TLS handshake timed out",
+                        )),
                     },
                 };
                 match accepted {

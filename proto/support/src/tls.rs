@@ -33,11 +33,11 @@ pub use subject::Subject;
 /// Errors with keys and certificates.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    #[error("certificate generation failed")]
+    #[error("failed to generate a certificate or parse its key")]
     Generate(#[from] rcgen::Error),
-    #[error("TLS configuration refused")]
+    #[error("invalid TLS configuration")]
     Config(#[from] rustls::Error),
-    #[error("client verifier refused")]
+    #[error("failed to build the certificate verifier")]
     Verifier(#[from] rustls::server::VerifierBuilderError),
     #[error("{0}")]
     Pem(String),

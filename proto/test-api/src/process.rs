@@ -169,14 +169,14 @@ impl Process {
         }
         self.wait(self.faults().latency).await;
         if self.chance(faults.lost_answers) {
-            return Err("the answer was lost".into());
+            return Err("the response was lost".into());
         }
         Ok(response)
     }
 
     async fn carry(&self, call: &Call) -> Result<ApiResponse, BoxError> {
         if self.reach().await {
-            return Err("cut off".into());
+            return Err("the process is partitioned from the server".into());
         }
         self.wait(self.faults().latency).await;
         if self.chance(self.faults().lost_requests) {

@@ -174,7 +174,7 @@ fn collection(api: &Api, by: &str, call: &Call, kind: &'static Kind) -> Result<(
             api.remove_all(by, kind, &call.namespace);
             Ok((StatusCode::OK, success()))
         }
-        _ => Err(Failure::bad("not for a collection")),
+        _ => Err(Failure::bad("this method isn't allowed on a collection")),
     }
 }
 
@@ -205,7 +205,7 @@ fn single(api: &Api, by: &str, call: &Call, kind: &'static Kind) -> Result<(Stat
             api.remove(by, &place, &Deletion::read(&call.body))?;
             success()
         }
-        _ => return Err(Failure::bad("not for one object")),
+        _ => return Err(Failure::bad("this method isn't allowed on an object")),
     };
     Ok((StatusCode::OK, object))
 }

@@ -27,8 +27,15 @@ impl Server {
     /// # Panics
     /// When no port is left.
     pub async fn start(api: &Api, env: &Env, faults: Faults) -> Self {
-        let listener = env.net.listen("127.0.0.1:0").await.expect("a port");
-        let address = listener.local_addr().expect("an address").to_string();
+        let listener = env
+            .net
+            .listen("127.0.0.1:0")
+            .await
+            .expect("a loopback port is free");
+        let address = listener
+            .local_addr()
+            .expect("a bound listener has an address")
+            .to_string();
         let process = Process::with_api(api.clone(), env.random.fork(), &address, faults);
         Self {
             _task: AbortOnDropHandle::new(tokio::spawn(accept(listener, process.clone()))),

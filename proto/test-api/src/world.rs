@@ -121,7 +121,7 @@ pub fn seeds() -> Range<u64> {
         return 0..60;
     };
     let (from, to) = text.split_once("..").expect("TRIREME_SEEDS=FROM..TO");
-    from.parse().expect("a number")..to.parse().expect("a number")
+    from.parse().expect("TRIREME_SEEDS has two numbers")..to.parse().expect("TRIREME_SEEDS has two numbers")
 }
 
 /// Prints the whole history at the end if `TRIREME_TRACE` is set, even after a panic.

@@ -138,7 +138,7 @@ impl Authorizer for DeferredAuthorizer<'_> {
                 error: Some(result.error).filter(|error| !error.is_empty()),
             },
             None => Decision {
-                error: Some("a webhook has to be asked".to_owned()),
+                error: Some("a webhook call is still pending".to_owned()),
                 ..Decision::default()
             },
         }
@@ -159,7 +159,7 @@ impl Parameters<'_> {
             if let Some(resource) = resource {
                 let cache = self.state.cache_of(&resource);
                 if let Err(error) = self.state.caches.serving(&cache).await {
-                    tracing::warn!(%error, kind = %kind.kind, "parameters of admission policies");
+                    tracing::warn!(%error, kind = %kind.kind, "failed to load the parameters of an admission policy");
                 }
             }
         }

@@ -52,7 +52,7 @@ impl Conversions {
             object: object.clone(),
             kind: kind.clone(),
         });
-        Err(ApiError::internal("a webhook has to be asked"))
+        Err(ApiError::internal("a webhook call is still pending"))
     }
 
     fn cached(&self, object: &Value, kind: &GroupVersionKind) -> Option<Result<Value, ApiError>> {
@@ -79,7 +79,7 @@ impl Conversions {
             let result = crate::custom::to_version(state, vec![object.clone()], &resource, &kind).await;
             let converted = result.and_then(|objects| {
                 let object = objects.into_iter().next();
-                object.ok_or_else(|| ApiError::internal(format!("conversion to {kind} gave no object")))
+                object.ok_or_else(|| ApiError::internal(format!("conversion to {kind} returned no object")))
             });
             let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
             cached.push(Converted {

@@ -170,7 +170,7 @@ async fn patched(
     };
     let new = patch(PatchType::Json, change, &seen, target).map_err(|error| {
         ApiError::internal(format!(
-            "admission webhook {:?}: its patch doesn't apply: {error}",
+            "admission webhook {:?}: failed to apply its patch: {error}",
             webhook.name
         ))
     })?;

@@ -58,7 +58,7 @@ async fn check_policy(state: &State, resource: &Resource, policy: &Value) {
     }
     // A failed write is retried at the next change of the policy.
     if let Err(error) = write(state, resource, policy).await {
-        tracing::warn!(%error, policy = tree::name(policy), "type checking of an admission policy");
+        tracing::warn!(%error, policy = tree::name(policy), "failed to write the type-checking status of an admission policy");
     }
 }
 

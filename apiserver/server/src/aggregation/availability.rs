@@ -44,7 +44,7 @@ pub(super) async fn discover(state: &State, remote: &Remote) -> Result<Vec<Resou
     };
     let list = match tokio::time::timeout(RESPONSE_TIMEOUT, discovery).await {
         Ok(result) => result.map_err(|error| failed(remote, &error))?,
-        Err(_) => return Err(failed(remote, &"no answer in time")),
+        Err(_) => return Err(failed(remote, &"timed out waiting for a response")),
     };
     Ok(aggregated_resources(&remote.group, &remote.version, &list))
 }

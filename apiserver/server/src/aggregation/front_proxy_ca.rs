@@ -63,8 +63,9 @@ impl FrontProxyCa {
                 .map_err(|error| store_error(&error))?;
             if let Some(stored) = found {
                 // The parser's error is dropped, because it may quote the private key.
-                return serde_json::from_slice(&stored.value)
-                    .map_err(|_| ApiError::internal(format!("{} is damaged", Self::KEY)));
+                return serde_json::from_slice(&stored.value).map_err(|_| {
+                    ApiError::internal(format!("the front proxy's CA at {} is corrupt", Self::KEY))
+                });
             }
             let new = Self::generate(state.now()).map_err(ApiError::internal)?;
             let written = state.store.put(Self::KEY, &new.to_json(), 0, 0).await;

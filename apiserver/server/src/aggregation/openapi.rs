@@ -92,6 +92,6 @@ async fn read(state: &State, remote: &Remote, etag: &str) -> Fetched {
         Ok((status, ..)) => format!("status {status}"),
         Err(error) => error.message,
     };
-    tracing::debug!(name = %remote.name, %why, "OpenAPI v2 of an aggregated server can't be read");
+    tracing::debug!(name = %remote.name, %why, "failed to fetch the OpenAPI v2 document of an aggregated server");
     Fetched::None
 }

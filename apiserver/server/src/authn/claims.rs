@@ -239,16 +239,16 @@ impl Claims {
 
     /// Validates the claims and returns their user, or the reason for rejecting them. `now` is in Unix seconds.
     pub(crate) fn user(&self, claims: &Value, now: i64) -> Result<UserInfo, String> {
-        let expires = tree::int(claims, &["exp"]).ok_or("no exp")?;
+        let expires = tree::int(claims, &["exp"]).ok_or("the token has no exp claim")?;
         if now >= expires {
-            return Err("it has expired".to_owned());
+            return Err("the token has expired".to_owned());
         }
         if tree::int(claims, &["nbf"]).is_some_and(|begins| begins > now + LEEWAY) {
-            return Err("it isn't valid yet".to_owned());
+            return Err("the token isn't valid yet".to_owned());
         }
         let audiences = listed(&claims["aud"]);
         if !audiences.iter().any(|audience| self.audiences.contains(audience)) {
-            return Err(format!("it is for {audiences:?}"));
+            return Err(format!("the token is for other audiences: {audiences:?}"));
         }
         for (claim, value) in &self.required {
             if tree::text(claims, &[claim]) != value {
@@ -282,7 +282,7 @@ impl Claims {
         let found = self.username.value(claims)?;
         let name = found.as_ref().and_then(Value::as_str).unwrap_or_default();
         if name.is_empty() {
-            return Err("the claims name no user".to_owned());
+            return Err("the token's username claim is missing or empty".to_owned());
         }
         if let Source::Claim { name: claim, .. } = &self.username
             && claim == "email"
@@ -360,7 +360,7 @@ mod tests {
             ..config()
         });
         assert_eq!(by_mail.user(&claims, 99), Err("email not verified".to_owned()));
-        assert_eq!(rules.user(&claims, 100), Err("it has expired".to_owned()));
+        assert_eq!(rules.user(&claims, 100), Err("the token has expired".to_owned()));
         for (claim, value) in [
             ("aud", json!("x")),
             ("hd", json!("other")),

@@ -117,7 +117,8 @@ impl Oidc {
                 "the OIDC issuer {address:?} must be an https:// address"
             );
         }
-        let tls = ClientTls::with_alpn(ca_pem, None, &[b"http/1.1"]).context("authorities of OIDC")?;
+        let tls = ClientTls::with_alpn(ca_pem, None, &[b"http/1.1"])
+            .context("invalid CA bundle for the OIDC issuer")?;
         Ok(Self {
             issuer: issuer.to_owned(),
             discovery,
@@ -139,9 +140,9 @@ impl Oidc {
         match self.verified(token).await {
             Ok(claims) => match self.claims.user(&claims, self.env.clock.now().as_second()) {
                 Ok(user) => return Some(user),
-                Err(why) => tracing::debug!(%why, "OIDC token refused"),
+                Err(why) => tracing::debug!(%why, "rejected an OIDC token"),
             },
-            Err(error) => tracing::debug!(error = %format!("{error:#}"), "OIDC token refused"),
+            Err(error) => tracing::debug!(error = %format!("{error:#}"), "rejected an OIDC token"),
         }
         None
     }
@@ -149,7 +150,11 @@ impl Oidc {
     /// Verifies the token's signature with the issuer's keys and returns its claims.
     async fn verified(&self, token: &str) -> anyhow::Result<Value> {
         let header = jsonwebtoken::decode_header(token)?;
-        anyhow::ensure!(ALGORITHMS.contains(&header.alg), "algorithm {:?}", header.alg);
+        anyhow::ensure!(
+            ALGORITHMS.contains(&header.alg),
+            "unsupported signature algorithm {:?}",
+            header.alg
+        );
         let key = self.key(header.kid.as_deref()).await?;
         let mut validation = Validation::new(header.alg);
         // Expiry and audience are checked later with the other claims, using the injected clock.
@@ -171,7 +176,11 @@ impl Oidc {
             let recently = keys.fetched.is_some_and(|at| at.elapsed() < MIN_FETCH_INTERVAL);
             anyhow::ensure!(!recently, "the issuer has no such key");
             keys.fetched = Some(Instant::now());
-            keys.set = Some(self.fetch_keys().await.context("keys of the OIDC issuer")?);
+            keys.set = Some(
+                self.fetch_keys()
+                    .await
+                    .context("failed to fetch the keys of the OIDC issuer")?,
+            );
         }
         let key = find(&keys.set).context("the issuer has no such key")?;
         Ok(DecodingKey::from_jwk(&key)?)
@@ -183,19 +192,19 @@ impl Oidc {
         let named = tree::text(&discovery, &["issuer"]);
         anyhow::ensure!(
             named == self.issuer,
-            "its discovery document names the issuer {named:?}"
+            "the discovery document is for another issuer, {named:?}"
         );
         let keys = self.get(tree::text(&discovery, &["jwks_uri"])).await?;
         Ok(serde_json::from_slice(&keys)?)
     }
 
     async fn get(&self, url: &str) -> anyhow::Result<Bytes> {
-        let uri: http::Uri = url.parse().with_context(|| format!("address {url:?}"))?;
+        let uri: http::Uri = url.parse().with_context(|| format!("invalid URL {url:?}"))?;
         anyhow::ensure!(
             uri.scheme_str() == Some("https"),
             "{url:?} isn't an https:// address"
         );
-        let host = uri.host().context("no host")?;
+        let host = uri.host().context("the URL has no host")?;
         let address = format!("{host}:{}", uri.port_u16().unwrap_or(443));
         let fetching = async {
             let stream = self.env.net.connect(&address).await?;
@@ -216,7 +225,7 @@ impl Oidc {
         };
         let fetched_body = tokio::time::timeout(FETCH_TIMEOUT, fetching).await;
         fetched_body
-            .context("no answer in time")?
-            .with_context(|| format!("GET {url}"))
+            .context("timed out waiting for a response")?
+            .with_context(|| format!("failed to fetch {url}"))
     }
 }

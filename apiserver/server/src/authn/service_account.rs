@@ -33,7 +33,7 @@ pub(super) async fn authenticate(
     let claims = match state.tokens.verify(token, state.now().as_second()) {
         Ok(claims) => claims,
         Err(error) => {
-            tracing::debug!(%error, "token refused");
+            tracing::debug!(%error, "failed to verify a token as a service account token");
             return Ok(None);
         }
     };

@@ -70,9 +70,9 @@ pub(crate) struct SecretClaims {
 pub(crate) enum TokenError {
     #[error("the signing key is not a P-256 private key in PKCS#8 PEM")]
     BadKey,
-    #[error("signing failed")]
+    #[error("failed to sign the token")]
     Sign(#[source] jsonwebtoken::errors::Error),
-    #[error("not a token of this issuer")]
+    #[error("the token wasn't issued by this cluster")]
     Foreign,
     #[error("{0}")]
     Invalid(String),

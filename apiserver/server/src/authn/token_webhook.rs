@@ -64,7 +64,7 @@ impl TokenWebhook {
         match self.cache.get_or_call(&review, call).await {
             Ok(found) => found,
             Err(error) => {
-                tracing::warn!(%error, "the token webhook failed");
+                tracing::warn!(%error, "failed to call the token webhook; rejecting the token");
                 None
             }
         }
@@ -78,7 +78,7 @@ fn owner(
     audiences: &[String],
     own: &str,
 ) -> Result<Option<(UserInfo, Vec<String>)>, String> {
-    let status = tree::at(response, &["status"]).ok_or("the answer has no status")?;
+    let status = tree::at(response, &["status"]).ok_or("the webhook's response has no status")?;
     if !tree::flag(status, &["authenticated"]) {
         return match tree::text(status, &["error"]) {
             "" => Ok(None),
@@ -108,7 +108,7 @@ fn owner(
     }
     let user = &status["user"];
     if tree::text(user, &["username"]).is_empty() {
-        return Err("the answer names no user".to_owned());
+        return Err("the webhook's response has no username".to_owned());
     }
     let extra: BTreeMap<String, Vec<String>> = tree::map(user, &["extra"])
         .into_iter()

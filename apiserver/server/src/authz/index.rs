@@ -66,7 +66,7 @@ impl Authorizer {
         match tokio::time::timeout(READY_TIMEOUT, all).await {
             Ok(Ok(_)) => Ok(()),
             _ => Err(ApiError::service_unavailable(
-                "the rules of authorization are not loaded yet",
+                "the authorization rules are not loaded yet",
             )),
         }
     }

@@ -125,7 +125,7 @@ impl WebhookAuthorizer {
     }
 
     fn failed(&self, error: String) -> WebhookDecision {
-        tracing::warn!(authorizer = %self.name, %error, "an authorization webhook failed");
+        tracing::warn!(authorizer = %self.name, %error, "failed to evaluate an authorization webhook; applying its failure policy");
         let decision = if self.denies_on_failure {
             Decision::Deny
         } else {
@@ -133,7 +133,7 @@ impl WebhookAuthorizer {
         };
         WebhookDecision {
             decision: decision(String::new()),
-            error: format!("authorizer {:?} couldn't be asked", self.name),
+            error: format!("failed to call the authorizer {:?}", self.name),
         }
     }
 }
@@ -178,7 +178,7 @@ fn spec(user: &UserInfo, access: &AccessRequest) -> Value {
 }
 
 fn decision(response: &Value) -> Result<Decision, String> {
-    let status = tree::at(response, &["status"]).ok_or("the answer has no status")?;
+    let status = tree::at(response, &["status"]).ok_or("the webhook's response has no status")?;
     let reason = tree::text(status, &["reason"]).to_owned();
     match (tree::flag(status, &["allowed"]), tree::flag(status, &["denied"])) {
         (true, true) => Err("webhook subject access review returned both allow and deny response".to_owned()),

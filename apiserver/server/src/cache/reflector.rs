@@ -46,7 +46,7 @@ pub(super) async fn reflect(
                 Err(error) => error,
             };
             source.failed();
-            tracing::warn!(prefix = %cache.prefix, %error, "watch cache starts over");
+            tracing::warn!(prefix = %cache.prefix, %error, "failed to list or watch the store; refilling the watch cache");
             tokio::time::sleep(backoff.delay()).await;
         }
     };
@@ -157,7 +157,7 @@ async fn watch_store(
         if cache.revision() > resumed_at || began.elapsed() >= PROGRESS_TIMEOUT {
             backoff.reset();
         }
-        tracing::debug!(prefix = %cache.prefix, error = %failure, "store watch broke, resuming");
+        tracing::debug!(prefix = %cache.prefix, error = %failure, "the watch of the store failed; resuming it");
         let mut losses = store.connectivity().losses();
         // The backoff ends early when the store becomes reachable again.
         let _ = tokio::time::timeout(backoff.delay(), losses.changed()).await;
@@ -197,7 +197,7 @@ async fn run(
             () = tokio::time::sleep_until(silent_at.unwrap_or_else(Instant::now)), if requested_at.is_some() => {
                 *was_silent = true;
                 watch.abandon(store).await;
-                return StoreError::Unavailable("the store doesn't say how far its watch is".to_owned());
+                return StoreError::Unavailable("the store didn't respond to a watch progress request".to_owned());
             }
         };
         match message {

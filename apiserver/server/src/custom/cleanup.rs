@@ -76,14 +76,16 @@ async fn clean_up(state: &State, crd: &Arc<Definition>) {
                     set_condition(object, "Terminating", "True", reason, message, now);
                 })
                 .await
-                .and(Err(ApiError::internal("objects are left")))
+                .and(Err(ApiError::internal("custom resources of the CRD still exist")))
             }
-            Ok(_) => Err(ApiError::internal("objects are left")),
+            Ok(_) => Err(ApiError::internal("custom resources of the CRD still exist")),
             Err(error) => Err(error),
         };
         match done {
             Ok(()) => return,
-            Err(error) => tracing::debug!(name = crd.name(), %error, "clean-up of custom resources"),
+            Err(error) => {
+                tracing::debug!(name = crd.name(), %error, "failed to finalize a deleted CRD; retrying")
+            }
         }
         tokio::time::sleep(backoff.delay()).await;
     }

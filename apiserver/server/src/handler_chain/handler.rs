@@ -151,7 +151,7 @@ impl HandlerChain {
             describe(&span, &request_state, (&method, &path), response.status());
         }
         drop(span);
-        tracing::debug!(%remote, %method, %path, status = response.status().as_u16(), "answered");
+        tracing::debug!(%remote, %method, %path, status = response.status().as_u16(), "handled a request");
         if let Some(record) = request_state.record.take() {
             response = record.complete(response, request_state.long_running).await;
         }

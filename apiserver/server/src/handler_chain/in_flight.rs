@@ -126,10 +126,9 @@ impl InFlight {
 
 impl Transfer {
     pub(crate) fn from_extensions(extensions: &http::Extensions) -> Result<Arc<Self>, ApiError> {
-        extensions
-            .get()
-            .cloned()
-            .ok_or_else(|| ApiError::internal("the request has no account for its response"))
+        extensions.get().cloned().ok_or_else(|| {
+            ApiError::internal("the request lacks the extension that counts its response bytes")
+        })
     }
 
     /// Reserves memory for the response. Only the user's other responses count towards the limit, so a single list is

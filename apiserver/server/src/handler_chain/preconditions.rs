@@ -53,7 +53,7 @@ pub(super) async fn term_of(state: &State, user: &UserInfo, parts: &Parts) -> Re
     let registry = state.registry();
     let leases = registry
         .lookup("coordination.k8s.io", "v1", "leases")
-        .ok_or_else(|| ApiError::internal("no built-in resource leases"))?;
+        .ok_or_else(|| ApiError::internal("the built-in resource leases is missing"))?;
     crate::verbs::check_permission(state, user, "get", leases, (&fence.namespace, &fence.name)).await?;
     Ok(Some(Arc::new((leases.key(&fence.namespace, &fence.name), fence))))
 }

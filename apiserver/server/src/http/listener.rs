@@ -84,7 +84,7 @@ pub(crate) async fn serve<H: Handler>(
         let connection = match accepted {
             Some(Ok(connection)) => connection,
             Some(Err(error)) => {
-                tracing::warn!(%error, "accepting connections");
+                tracing::warn!(%error, "failed to accept a connection");
                 continue;
             }
             None => break,
@@ -116,7 +116,7 @@ pub(crate) async fn serve<H: Handler>(
                 }
             };
             if let Err(error) = outcome {
-                tracing::debug!(%error, "connection ended");
+                tracing::debug!(%error, "a client connection ended with an error");
             }
         };
         connections.spawn(panics::contained(
@@ -129,7 +129,7 @@ pub(crate) async fn serve<H: Handler>(
     tokio::select! {
         biased;
         () = connections.wait() => {}
-        () = tokio::time::sleep(DRAIN_TIMEOUT) => tracing::warn!("requests still running after the drain time"),
+        () = tokio::time::sleep(DRAIN_TIMEOUT) => tracing::warn!("failed to drain all requests before the shutdown timeout"),
     }
 }
 

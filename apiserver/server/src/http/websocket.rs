@@ -72,7 +72,7 @@ impl WebSocketUpgrade {
         support::panics::spawn("WebSocket", async move {
             let connection = match upgrade.await {
                 Ok(connection) => TokioIo::new(connection),
-                Err(error) => return tracing::debug!(%error, "upgrade to a WebSocket failed"),
+                Err(error) => return tracing::debug!(%error, "failed to upgrade a connection to a WebSocket"),
             };
             let socket = WebSocketStream::from_raw_socket(connection, Role::Server, Some(send_only())).await;
             tokio::select! {

@@ -70,7 +70,7 @@ pub(crate) async fn repair(state: &State, suspects: &mut BTreeMap<String, i64>) 
                 continue;
             }
             if suspects.get(&key) == Some(&stored.mod_revision) {
-                tracing::info!(key, "releasing a reservation without a Service");
+                tracing::info!(key, "releasing a cluster IP or node port that no Service uses");
                 state
                     .store
                     .delete(&key, stored.mod_revision)

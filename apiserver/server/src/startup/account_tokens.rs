@@ -69,7 +69,7 @@ async fn secret_changed(state: &State, event: &Event) {
     if let Some(entry) = &event.current {
         let secret = entry.value();
         if let Err(error) = fill(state, &secret).await {
-            tracing::warn!(%error, secret = %entry.key, "service account token");
+            tracing::warn!(%error, secret = %entry.key, "failed to sync a service account token Secret");
         }
     }
 }
@@ -92,7 +92,7 @@ async fn account_changed(state: &State, event: &Event) {
             continue;
         }
         if let Err(error) = fill(state, &secret).await {
-            tracing::warn!(%error, secret = %entry.key, "service account token");
+            tracing::warn!(%error, secret = %entry.key, "failed to sync a service account token Secret");
         }
     }
 }

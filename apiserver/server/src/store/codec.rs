@@ -106,11 +106,11 @@ impl Codec {
             reason: reason.to_owned(),
         };
         if self.ciphers.is_empty() {
-            return Err(corrupt("sealed, and there is no encryption key"));
+            return Err(corrupt("it is encrypted, but no encryption key is configured"));
         }
         let (nonce, sealed) = sealed
             .split_at_checked(NONCE_BYTES)
-            .ok_or_else(|| corrupt("shorter than its nonce"))?;
+            .ok_or_else(|| corrupt("the encrypted value is truncated"))?;
         let open = |cipher: &Aes256Gcm| {
             let payload = Payload {
                 msg: sealed,
@@ -121,7 +121,7 @@ impl Codec {
         let opened = self.ciphers.iter().find_map(open);
         opened
             .map(Bytes::from)
-            .ok_or_else(|| corrupt("does not open with the encryption key"))
+            .ok_or_else(|| corrupt("no configured encryption key decrypts it"))
     }
 }
 

@@ -26,7 +26,7 @@ pub(crate) async fn run_compaction(store: &StoreClient, cancel: CancellationToke
         if Instant::now() >= next_round {
             next_round = Instant::now() + INTERVAL;
             if let Err(error) = round.advance(store).await {
-                tracing::warn!(%error, "compaction round failed");
+                tracing::warn!(%error, "failed to compact the store; retrying at the next interval");
             }
         }
         if let Ok((Some(stored), _)) = store.get(KEY).await {
@@ -53,7 +53,7 @@ impl Round {
                 self.seen = revision;
                 if compact_to > 0 {
                     store.compact(compact_to).await?;
-                    tracing::debug!(revision = compact_to, "compacted");
+                    tracing::debug!(revision = compact_to, "compacted the store");
                 }
             }
             Put::Conflict(found) => {

@@ -82,7 +82,7 @@ impl Connectivity {
     pub(super) fn confirmed(&self) {
         self.measured().confirmed_at = Instant::now();
         if self.is_lost() && self.is_lost.send_replace(false) {
-            tracing::info!("the store answers again");
+            tracing::info!("the store is reachable again");
         }
     }
 

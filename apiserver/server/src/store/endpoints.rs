@@ -307,7 +307,7 @@ impl Endpoints {
             .unwrap_or(failed);
         self.choose_now(next);
         if !Arc::ptr_eq(next, failed) {
-            tracing::info!(from = %failed.address, to = %next.address, "store failover");
+            tracing::info!(from = %failed.address, to = %next.address, "failing over to another store member");
         }
         *last = if found.is_some() {
             Found::Member

@@ -20,12 +20,12 @@ pub(crate) enum StoreError {
     #[error("the outcome of the write is unknown: {0}")]
     Unknown(String),
     /// A fenced write wasn't applied, because the leader's term has ended.
-    #[error("the request depends on a Lease that has changed hands")]
+    #[error("the request depends on a Lease whose holder has changed")]
     Fenced,
-    #[error("the store refused: {0}")]
+    #[error("the store rejected the request: {0}")]
     Rejected(String),
     /// A value can't be decrypted: the encryption key is wrong, or the bytes are corrupt.
-    #[error("stored value of {key}: {reason}")]
+    #[error("failed to decrypt the stored value of {key}: {reason}")]
     Corrupt { key: String, reason: String },
     #[error("refusing to use a store with another API server's data: {0}")]
     ForeignData(super::Unreadable),

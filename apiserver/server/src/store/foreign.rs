@@ -73,6 +73,7 @@ async fn read(
         ..RangeRequest::default()
     };
     let response = tokio::time::timeout(PAGE_TIMEOUT, client::kv(channel.clone()).range(request)).await;
-    let response = response.map_err(|_| StoreError::Unavailable("no answer in time".to_owned()))?;
+    let response =
+        response.map_err(|_| StoreError::Unavailable("timed out waiting for a response".to_owned()))?;
     Ok(response?.into_inner())
 }

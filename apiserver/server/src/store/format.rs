@@ -9,7 +9,7 @@ use serde_json::Value;
 pub(crate) enum Defect {
     #[error("it is in kube-apiserver's protobuf format")]
     Protobuf,
-    #[error("no configured encryption key opens it")]
+    #[error("no configured encryption key decrypts it")]
     Encrypted,
     #[error("it isn't a valid object in JSON")]
     Malformed,

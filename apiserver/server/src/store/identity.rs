@@ -136,17 +136,20 @@ pub(super) fn decide(
 impl std::fmt::Display for Undecided {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Silent => write!(f, "no endpoint answers"),
+            Self::Silent => write!(f, "no store endpoint responds"),
             Self::Empty(id) => write!(
                 f,
-                "cluster {id:016x} is empty, and too few other endpoints answer to conclude that the cluster is new"
+                "cluster {id:016x} is empty, and too few other endpoints respond to conclude that the cluster is new"
             ),
             Self::Copy(id) => write!(
                 f,
-                "cluster {id:016x} is a restored copy, and too few other endpoints answer to tell that it has replaced \
+                "cluster {id:016x} is a restored copy, and too few other endpoints respond to tell that it has replaced \
                  the original; start the API server without the endpoints that are gone for good"
             ),
-            Self::Foreign(id) => write!(f, "only the store of another cluster answers, {id:016x}"),
+            Self::Foreign(id) => write!(
+                f,
+                "only the store of another cluster responds, with the ID {id:016x}"
+            ),
         }
     }
 }

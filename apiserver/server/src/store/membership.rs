@@ -33,7 +33,7 @@ pub(crate) async fn sync_members(store: &StoreClient) {
             Ok(addresses) => store.endpoints.replace(&addresses),
             Err(error) => {
                 pause = FIRST_INTERVAL;
-                tracing::debug!(%error, "asking for the store's members");
+                tracing::debug!(%error, "failed to list the store's members; retrying");
             }
         }
     }

@@ -93,7 +93,7 @@ impl StoreClient {
             }
         };
         let found = timeout(self.connectivity().scaled_timeout(HISTORY_TIMEOUT), history).await;
-        found.map_err(|_| StoreError::Unavailable("no answer in time".to_owned()))?
+        found.map_err(|_| StoreError::Unavailable("timed out waiting for a response".to_owned()))?
     }
 
     async fn find_in_history(&self, creation: &Creation<'_>, until: i64) -> Result<Option<i64>, StoreError> {

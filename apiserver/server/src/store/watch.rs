@@ -120,7 +120,7 @@ impl StoreWatch {
         if self.cluster.is_some_and(|ours| ours != cluster) {
             store.endpoints.leave(&self.endpoint).await;
             return Err(StoreError::Unavailable(
-                "another cluster's store answered".to_owned(),
+                "the watch reached the store of another cluster".to_owned(),
             ));
         }
         if response.canceled {
@@ -163,5 +163,5 @@ impl StoreWatch {
 /// Returns the error that ends a watch when calls fail over. A member that has stopped applying entries keeps its
 /// watches open, and only calls detect that.
 fn left() -> StoreError {
-    StoreError::Unavailable("calls go to another member".to_owned())
+    StoreError::Unavailable("the client failed over to another store member".to_owned())
 }

@@ -118,7 +118,9 @@ impl StoreClient {
                 return Ok(Put::Done { revision });
             }
         }
-        Err(StoreError::Unavailable("no answer in time".to_owned()))
+        Err(StoreError::Unavailable(
+            "timed out waiting for a response".to_owned(),
+        ))
     }
 
     /// Deletes the key if `guard` holds.
@@ -158,7 +160,7 @@ impl StoreClient {
             return Ok(done.unwrap_or(Put::Conflict(found)));
         }
         if in_doubt && !Box::pin(self.was_overtaken(key, guard.revision, value)).await {
-            let why = "an answer was lost, and the object has changed since";
+            let why = "the store's response was lost, and the object has changed since";
             return Err(StoreError::Unknown(why.to_owned()));
         }
         Ok(Put::Conflict(found))
@@ -227,7 +229,9 @@ impl StoreClient {
             }
             // All other comparisons held, so the identity record has changed: the store was wiped.
             let reidentified = match std::mem::replace(&mut has_reidentified, true) {
-                true => Err(StoreError::Unavailable("the store's record changes".to_owned())),
+                true => Err(StoreError::Unavailable(
+                    "the store's identity record was changed concurrently".to_owned(),
+                )),
                 false => self.endpoints.reidentify(seen.as_ref()).await,
             };
             reidentified.map_err(|error| error.after_doubt(in_doubt))?;

@@ -98,7 +98,7 @@ fn a_member_that_knows_its_leader_but_makes_no_progress_is_not_healthy() {
         stranger.has_read = false;
         stranger.status.header.as_mut().expect("a header").cluster_id = 7;
     });
-    assert_eq!(of_another_store, "what answers here isn't a member of this store");
+    assert_eq!(of_another_store, "this endpoint isn't a member of this store");
 }
 
 #[test]

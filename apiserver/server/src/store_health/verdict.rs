@@ -126,7 +126,7 @@ fn from_endpoint(endpoint: &Endpoint, listed: &[Member], observation: &Observati
                 .find(|member| member.id == report.id() && is_ours(report));
             Ok((
                 report,
-                member.ok_or("what answers here isn't a member of this store")?,
+                member.ok_or("this endpoint isn't a member of this store")?,
             ))
         });
     let (report, member) = match found {

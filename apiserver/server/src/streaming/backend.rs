@@ -95,14 +95,14 @@ impl Backend {
                     tls.connect(&self.address, stream).await
                 }
                 None => Err(std::io::Error::other(
-                    "this server has no identity towards node agents",
+                    "this server has no client certificate for node agents",
                 )),
             }
         };
         let why = match tokio::time::timeout(CONNECT_TIMEOUT, connecting).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => error.to_string(),
-            Err(_) => "no answer in time".to_owned(),
+            Err(_) => "timed out waiting for a response".to_owned(),
         };
         Err(match self.protocol {
             Protocol::Agent => ApiError::internal(format!("error dialing backend: {}: {why}", self.address)),

@@ -48,7 +48,7 @@ pub(crate) async fn proxy_request(
         .map_err(failed)?;
     support::panics::spawn("backend connection", async move {
         if let Err(error) = connection.with_upgrades().await {
-            tracing::debug!(%error, "connection to a backend ended");
+            tracing::debug!(%error, "a connection to a backend ended with an error");
         }
     });
     let upgrading = request.headers().contains_key(UPGRADE);
@@ -86,7 +86,7 @@ pub(crate) async fn proxy_request(
     }
     let Some(client) = client else {
         return Err(ApiError::internal(
-            "the backend switched protocols without being asked",
+            "the backend switched protocols without an upgrade request",
         ));
     };
     let backend = hyper::upgrade::on(&mut backend_response);
@@ -98,7 +98,7 @@ pub(crate) async fn proxy_request(
         // The client's upgrade completes only after it has received our response.
         match tokio::try_join!(client, backend) {
             Ok((client, backend)) => copy(TokioIo::new(client), TokioIo::new(backend), cancel).await,
-            Err(error) => tracing::debug!(%error, "upgrade failed"),
+            Err(error) => tracing::debug!(%error, "failed to upgrade a proxied connection"),
         }
     });
     Ok(response)
@@ -145,7 +145,7 @@ where
         () = cancel.cancelled() => {}
         copied = copying => {
             if let Err(error) = copied {
-                tracing::debug!(%error, "stream ended");
+                tracing::debug!(%error, "a proxied stream ended with an error");
             }
         }
     }

@@ -61,7 +61,7 @@ pub(super) async fn handle(
                     () = send(io, logs.into_body(), socket.base64) => {}
                 }
             }
-            Err(error) => tracing::debug!(%error, "the client did not upgrade"),
+            Err(error) => tracing::debug!(%error, "failed to upgrade a log request to a WebSocket"),
         }
     });
     Ok(response)
@@ -80,7 +80,7 @@ async fn checked(response: Response) -> Result<Response, ApiError> {
         StatusCode::BAD_REQUEST => ApiError::bad_request(text),
         StatusCode::NOT_FOUND => ApiError::new(404, Reason::NotFound, text),
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-            ApiError::internal(format!("the node refused this API server: {text}"))
+            ApiError::internal(format!("the node denied access to this API server: {text}"))
         }
         _ => ApiError::internal(text),
     })
@@ -163,7 +163,7 @@ where
         biased;
         sent = sending => {
             if let Err(error) = sent {
-                tracing::debug!(%error, "the client of a log went away");
+                tracing::debug!(%error, "failed to send logs over a WebSocket");
             }
         }
         () = closed => {}

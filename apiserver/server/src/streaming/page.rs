@@ -103,7 +103,7 @@ async fn read(body: Body, mut charge: Charge) -> (Read, bool) {
         match chunk {
             Ok(chunk) => whole.extend_from_slice(&chunk),
             Err(error) => {
-                tracing::debug!(%error, "a proxied page broke off");
+                tracing::debug!(%error, "failed to read a proxied page; it is truncated");
                 return (Read::Whole(whole.freeze()), false);
             }
         }

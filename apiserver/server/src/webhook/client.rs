@@ -42,12 +42,11 @@ pub(crate) async fn call(
     // The future is boxed to save stack space, because it is awaited deep inside a request handler.
     let response = span.run(Box::pin(exchange)).await;
     if !matches!(&response, Ok(Ok((status, _))) if status.is_success()) {
-        span.fail("the webhook didn't answer with a success".to_owned());
+        span.fail("the webhook call failed".to_owned());
     }
     match response {
-        Ok(Ok((status, response))) if status.is_success() => {
-            kubeschema::json::parse(&response).map_err(|error| format!("couldn't decode the answer: {error}"))
-        }
+        Ok(Ok((status, response))) if status.is_success() => kubeschema::json::parse(&response)
+            .map_err(|error| format!("failed to decode the response: {error}")),
         Ok(Ok((StatusCode::NOT_FOUND, _))) => {
             Err("the server could not find the requested resource".to_owned())
         }
@@ -139,6 +138,6 @@ pub(super) async fn send(
     })?;
     let (parts, body) = response.into_parts();
     let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
-    let body = body.map_err(|error| SendError::Failed(format!("reading the answer: {error}")))?;
+    let body = body.map_err(|error| SendError::Failed(format!("failed to read the response: {error}")))?;
     Ok((parts.status, body.to_bytes()))
 }

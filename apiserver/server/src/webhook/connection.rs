@@ -121,7 +121,7 @@ pub(super) async fn open(
         .map_err(|error| error.to_string())?;
     support::panics::spawn("backend connection", async move {
         if let Err(error) = connection.await {
-            tracing::debug!(%error, "connection to a webhook ended");
+            tracing::debug!(%error, "a connection to a webhook ended with an error");
         }
     });
     Ok(sender)

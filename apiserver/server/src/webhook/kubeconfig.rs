@@ -33,7 +33,7 @@ fn text(pem: &Pem) -> anyhow::Result<String> {
 }
 
 fn read_file(path: &Path) -> anyhow::Result<String> {
-    std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))
+    std::fs::read_to_string(path).with_context(|| format!("failed to read {}", path.display()))
 }
 
 /// The TLS settings for a webhook.
@@ -100,7 +100,8 @@ impl Authorization {
 }
 
 fn secret(text: &str) -> anyhow::Result<HeaderValue> {
-    let mut value = HeaderValue::try_from(text).context("the credentials can't stand in a header")?;
+    let mut value =
+        HeaderValue::try_from(text).context("the credentials aren't a valid HTTP header value")?;
     value.set_sensitive(true);
     Ok(value)
 }
@@ -130,7 +131,7 @@ impl ReviewServer {
             let directory = file.parent().unwrap_or(Path::new("."));
             Self::from_config(config, directory, env)
         };
-        read().with_context(|| format!("kubeconfig {}", file.display()))
+        read().with_context(|| format!("failed to load the kubeconfig {}", file.display()))
     }
 
     fn from_config(config: Kubeconfig, directory: &Path, env: &Env) -> anyhow::Result<Self> {
@@ -144,7 +145,9 @@ impl ReviewServer {
             ensure!(is_absent, "{field} isn't supported");
         }
         let server = &cluster.server;
-        let uri: Uri = server.parse().with_context(|| format!("server {server:?}"))?;
+        let uri: Uri = server
+            .parse()
+            .with_context(|| format!("invalid server {server:?}"))?;
         let authority = uri
             .authority()
             .with_context(|| format!("server {server:?} has no host"))?;
@@ -164,7 +167,7 @@ impl ReviewServer {
         let identity = match (user.certificate(directory)?, user.key(directory)?) {
             (Some(cert), Some(key)) => Some((cert, key)),
             (None, None) => None,
-            _ => bail!("client-certificate and client-key belong together"),
+            _ => bail!("client-certificate and client-key must be set together"),
         };
         let security = Security {
             ca: cluster.ca(directory)?,
@@ -202,7 +205,7 @@ impl ReviewServer {
                 let (status, response) = self.exchange(&body).await?;
                 if status.is_success() {
                     return kubeschema::json::parse(&response)
-                        .map_err(|error| format!("couldn't decode the answer: {error}"));
+                        .map_err(|error| format!("failed to decode the response: {error}"));
                 }
                 // These statuses are retried, as in upstream's `DefaultShouldRetry`.
                 let later = matches!(status.as_u16(), 429 | 500 | 504);
@@ -215,7 +218,7 @@ impl ReviewServer {
         };
         match tokio::time::timeout(timeout, attempts).await {
             Ok(response) => response.map_err(|why| format!("webhook {}: {why}", self.host)),
-            Err(_) => Err(format!("webhook {}: no answer in {timeout:?}", self.host)),
+            Err(_) => Err(format!("webhook {}: no response within {timeout:?}", self.host)),
         }
     }
 
@@ -325,7 +328,7 @@ mod tests {
             ),
             (
                 config(server(), json!({"client-certificate": "c"})),
-                "belong together",
+                "must be set together",
             ),
             (config(server(), json!({"tokenFile": "t"})), "reading /nowhere/t"),
         ] {

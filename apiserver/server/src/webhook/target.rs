@@ -59,7 +59,7 @@ pub(super) fn read(config: &Value) -> Result<(Target, String), String> {
     }
     let parsed: Uri = url.parse().map_err(|error| format!("Unparsable URL: {error}"))?;
     let (Some("https"), Some(authority)) = (parsed.scheme_str(), parsed.authority()) else {
-        return Err(format!("Unparsable URL: {url:?} is no https URL"));
+        return Err(format!("Unparsable URL: {url:?} isn't an https URL"));
     };
     let host = match authority.port() {
         Some(_) => authority.to_string(),

@@ -224,7 +224,7 @@ async fn without_its_webhook_a_server_says_that_it_cannot_tell() {
     assert_eq!(code, 500, "{told}");
     let message = told["message"].as_str().unwrap_or_default();
     assert!(
-        message.contains("authorizer \"company\" couldn't be asked"),
+        message.contains("failed to call the authorizer \"company\""),
         "{message}"
     );
     // Requests that don't need the webhook are served.

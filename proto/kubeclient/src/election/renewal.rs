@@ -42,7 +42,7 @@ impl Renewal {
             .duration
             .min(RELEASE_TIMEOUT);
         match timeout(time_limit, self.release()).await {
-            Ok(Ok(())) => tracing::info!(lease = self.requests.name, "released"),
+            Ok(Ok(())) => tracing::info!(lease = self.requests.name, "released the lease"),
             _ => tracing::debug!(
                 lease = self.requests.name,
                 "failed to release the lease; it will expire"
@@ -77,7 +77,7 @@ impl Renewal {
                         tracing::warn!(lease = self.requests.name, %error, "failed to renew the lease");
                         return LeadershipLost;
                     }
-                    tracing::debug!(lease = self.requests.name, %error, "not renewed");
+                    tracing::debug!(lease = self.requests.name, %error, "failed to renew the lease; retrying");
                     failing_since.get_or_insert(sent_at);
                     sleep(RETRY).await;
                 }

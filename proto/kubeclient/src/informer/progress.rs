@@ -66,7 +66,7 @@ impl Progress {
         if outage.is_persistent() && !before.is_some_and(Outage::is_persistent) {
             tracing::warn!(resource, error, "failed to list or watch a resource");
         } else {
-            tracing::debug!(resource, error, "watch interrupted");
+            tracing::debug!(resource, error, "a list or watch was interrupted; retrying");
         }
     }
 

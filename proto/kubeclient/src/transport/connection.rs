@@ -105,7 +105,7 @@ pub(super) async fn connect_http2(
     let name = Arc::clone(&server);
     panics::spawn(UNIT, async move {
         if let Err(error) = driver.await {
-            tracing::debug!(server = %name, %error, "API connection ended");
+            tracing::debug!(server = %name, %error, "a connection to an API server ended with an error");
         }
     });
     Ok(Connection {
@@ -143,7 +143,7 @@ async fn open(env: &Env, server: &str, tls: Option<&ClientTls>) -> io::Result<Bo
         Ok(stream) => stream,
         Err(_) => Err(io::Error::new(
             io::ErrorKind::TimedOut,
-            format!("connecting to {server}"),
+            format!("timed out connecting to {server}"),
         )),
     }
 }

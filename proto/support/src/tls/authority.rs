@@ -87,7 +87,7 @@ impl CertificateAuthority {
         let name = certificates(&other.cert_pem)
             .ok()
             .and_then(|chain| peer_identity(chain.first()?))
-            .ok_or_else(|| TlsError::Pem("certificate authority: it has no name".to_owned()))?;
+            .ok_or_else(|| TlsError::Pem("the CA certificate has no common name".to_owned()))?;
         let params = ca_params(&name.common_name, now)?;
         Ok(params.signed_by(other.issuer.key(), &self.issuer)?.pem())
     }

@@ -50,9 +50,9 @@ impl Trust {
                 let found = SYSTEM_CA_BUNDLES
                     .iter()
                     .find_map(|path| std::fs::read_to_string(path).ok());
-                found.map(Some).ok_or_else(|| {
-                    TlsError::Pem("certificate authority: the system has no list of authorities".to_owned())
-                })
+                found
+                    .map(Some)
+                    .ok_or_else(|| TlsError::Pem("failed to find the system's CA bundle".to_owned()))
             }
             Self::Anyone => Ok(None),
         }

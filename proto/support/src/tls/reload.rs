@@ -84,11 +84,11 @@ impl<C> Reloading<C> {
         *seen = now;
         match (source.build)() {
             Ok(config) => {
-                tracing::info!(files = ?source.files, "TLS files have changed and are in use");
+                tracing::info!(files = ?source.files, "reloaded the changed TLS files");
                 self.replace(config);
             }
             Err(error) => {
-                tracing::warn!(files = ?source.files, %error, "TLS files have changed and can't be used: the old ones stay in use");
+                tracing::warn!(files = ?source.files, %error, "failed to reload the changed TLS files; the old ones stay in use");
             }
         }
     }

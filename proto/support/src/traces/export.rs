@@ -26,9 +26,9 @@ pub enum TraceError {
     Address(String),
     #[error("OTEL_EXPORTER_OTLP_PROTOCOL is {0:?}, but traces are only exported by \"grpc\"")]
     Protocol(String),
-    #[error("certificates for the collector")]
+    #[error("failed to load the CA bundle for the trace collector")]
     Tls(#[source] TlsError),
-    #[error("creating the exporter of traces")]
+    #[error("failed to create the trace exporter")]
     Exporter(#[source] ExporterBuildError),
 }
 
@@ -143,7 +143,7 @@ pub struct TraceExporter(SdkTracerProvider);
 impl Drop for TraceExporter {
     fn drop(&mut self) {
         if let Err(error) = self.0.shutdown_with_timeout(LAST_SPANS) {
-            tracing::debug!(%error, "the last spans were not exported");
+            tracing::debug!(%error, "failed to export the last spans");
         }
     }
 }

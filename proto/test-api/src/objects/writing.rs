@@ -44,7 +44,7 @@ impl Api {
     /// # Panics
     /// When the object can't be created, which is an error of the test.
     pub fn create(&self, plural: &str, object: Value) -> Value {
-        let kind = Kind::named(plural).expect("a resource that is known");
+        let kind = Kind::named(plural).expect("the test names a known resource");
         let namespace = object["metadata"]["namespace"]
             .as_str()
             .unwrap_or_default()
@@ -192,7 +192,7 @@ impl Api {
         let old = existing(&state, place)?;
         let uid = &binding["metadata"]["uid"];
         if !uid.is_null() && *uid != old["metadata"]["uid"] {
-            return Err(Failure::conflict("another pod of this name"));
+            return Err(Failure::conflict("the binding's UID doesn't match the pod"));
         }
         if !old["spec"]["nodeName"].is_null() || !old["metadata"]["deletionTimestamp"].is_null() {
             return Err(Failure::conflict("bound already, or being deleted"));
@@ -212,7 +212,9 @@ impl Api {
         if differs(&deletion.uid, &metadata["uid"])
             || differs(&deletion.resource_version, &metadata["resourceVersion"])
         {
-            return Err(Failure::conflict("another object, or another version of it"));
+            return Err(Failure::conflict(
+                "the UID or resourceVersion doesn't match the object",
+            ));
         }
         let new = marked(&old, deletion, &self.now());
         self.store(&mut state, by, place.clone(), new);
@@ -334,7 +336,9 @@ fn meets(old: &Value, new: &Value) -> Result<(), Failure> {
     for field in ["uid", "resourceVersion"] {
         let wanted = &new["metadata"][field];
         if !wanted.is_null() && *wanted != old["metadata"][field] {
-            return Err(Failure::conflict("another object, or another version of it"));
+            return Err(Failure::conflict(
+                "the UID or resourceVersion doesn't match the object",
+            ));
         }
     }
     Ok(())
@@ -437,7 +441,7 @@ fn ends(place: &Place, object: &Value) -> bool {
 
 fn named(plural: &str, namespace: &str, name: &str) -> Place {
     place(
-        Kind::named(plural).expect("a resource that is known"),
+        Kind::named(plural).expect("the test names a known resource"),
         namespace,
         name,
     )

@@ -191,7 +191,7 @@ impl Endpoints {
             };
             let delay = backoff.delay();
             if Instant::now() + delay >= deadline || (*in_doubt && repeat != RetryPolicy::Always) {
-                let failure = failure.unwrap_or_else(|| "no answer in time".to_owned());
+                let failure = failure.unwrap_or_else(|| "timed out waiting for a response".to_owned());
                 return Err(self.unavailable(failure));
             }
             sleep(delay).await;

@@ -66,7 +66,7 @@ impl Endpoints {
         let (_, record) = stores
             .iter()
             .find(|(seen, _)| seen == ours)
-            .expect("the choice is one of them");
+            .expect("the chosen store is among the observed ones");
         let endpoint = &members[ours.endpoint];
         if known.is_none() && ours.used {
             match record {
@@ -76,7 +76,7 @@ impl Endpoints {
         }
         let record = write_record(endpoint, ours, record.as_ref()).await?;
         if cluster != Some(ours.cluster) {
-            tracing::info!(cluster = %format!("{:016x}", ours.cluster), "store found");
+            tracing::info!(cluster = %format!("{:016x}", ours.cluster), "identified the store's cluster");
         }
         let identity = Arc::new(StoreIdentity {
             cluster: ours.cluster,
@@ -143,13 +143,15 @@ async fn write_record(
     let mut store = client::kv(member.channel.clone());
     let written = timeout(ATTEMPT_TIMEOUT, store.txn(request)).await;
     let response = written
-        .map_err(|_| StoreError::Unavailable("no answer in time".to_owned()))??
+        .map_err(|_| StoreError::Unavailable("timed out waiting for a response".to_owned()))??
         .into_inner();
     // A conflict usually means that another replica wrote the same record. Otherwise the caller must identify the store
     // again.
     if response.succeeded || write::found_by(&response, 0).is_some_and(|kv| kv.value == text) {
         Ok(text)
     } else {
-        Err(StoreError::Unavailable("the store's record changes".to_owned()))
+        Err(StoreError::Unavailable(
+            "the store's identity record was changed concurrently".to_owned(),
+        ))
     }
 }
