@@ -1,7 +1,8 @@
 //! Starts an API server over a running etcd v3 store, with keys and certificates of its own.
 //!
 //! `cargo run -p apiserver-server --example apiserver -- 127.0.0.1:2379 127.0.0.1:6443 /tmp/trireme-api` writes an
-//! administrator's kubeconfig, the authority and the signing key into the folder; a second start with the same folder uses them.
+//! administrator's kubeconfig, the CA and the signing key into the directory. A second start with the same directory
+//! reuses them.
 
 use anyhow::Context as _;
 use apiserver_server::{ApiServer, ApiServerConfig, FrontLimits, ServiceAccountConfig, StoreConfig};

@@ -227,8 +227,7 @@ mod tests {
         assert!(informer.store().get("map-1").is_some());
     }
 
-    /// Without a pause, three control planes without permissions blocked each other's start with twenty refused lists
-    /// a second for each resource.
+    /// Without a backoff, informers that lack permissions would flood the server with rejected lists.
     #[tokio::test(start_paused = true)]
     async fn lists_that_are_rejected_are_asked_for_less_and_less_often() {
         let asked = Arc::new(AtomicU64::new(0));

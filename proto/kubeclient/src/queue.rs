@@ -323,8 +323,7 @@ mod tests {
         assert_eq!(*queue.next().await.expect("a key").key(), "a");
     }
 
-    /// Real processes showed this: a garbage collector that lost its leadership while it was working never processed
-    /// those objects again.
+    /// For example, a controller that loses its leadership in the middle of its work must process the key again later.
     #[tokio::test]
     async fn work_that_is_cancelled_comes_again() {
         let queue = queue();

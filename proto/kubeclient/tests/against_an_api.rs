@@ -69,7 +69,7 @@ async fn an_informer_lists_follows_and_tells_every_change_across_servers() {
 
     objects.create("leases", lease("b"));
     assert_eq!(within("an addition", changes.recv()).await.key, "kube-system/b");
-    // Whichever server carries the watch, losing one and then the other's turn must not lose a change.
+    // No change may be lost when either server fails, whichever one carries the watch.
     drop(first);
     objects.create("leases", lease("c"));
     assert_eq!(
@@ -87,7 +87,7 @@ async fn an_informer_lists_follows_and_tells_every_change_across_servers() {
 async fn a_server_that_never_answers_is_left_for_one_that_does() {
     let env = env();
     let objects = Objects::with_events(&env);
-    // Accepts connections and says nothing.
+    // This listener accepts connections but never responds.
     let silent = env.net.listen("127.0.0.1:0").await.expect("a port");
     let silent_address = silent.local_addr().expect("an address").to_string();
     let held = tokio::spawn(async move {

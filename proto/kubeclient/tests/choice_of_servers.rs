@@ -63,7 +63,7 @@ fn simulate<F: Future<Output = ()>>(seed: u64, test: impl FnOnce(kube::Client, S
     sim.run().expect("the test ends");
 }
 
-/// The name of the server that answers a call.
+/// Returns the name of the server that serves a call.
 async fn called(client: &kube::Client) -> Option<String> {
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), "default");
     let mut list = maps.list(&kube::api::ListParams::default()).await.ok()?;

@@ -1,4 +1,4 @@
-//! Leaders that are dead, cut off, slow or replaced, against an API server in a simulated network.
+//! Leaders that are dead, partitioned, slow or replaced, against an API server in a simulated network.
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, ObjectMeta, PostParams};

@@ -71,7 +71,7 @@ impl Sequence {
     }
 }
 
-/// Everything of `sent` is in `back`; what a type always writes may be there beside it.
+/// Checks that everything in `sent` is in `back`, which may also have the fields that a type always writes.
 fn lost(sent: &Value, back: &Value, path: &str) -> Option<String> {
     match (sent, back) {
         (Value::Object(sent), Value::Object(back)) => sent.iter().find_map(|(key, value)| {

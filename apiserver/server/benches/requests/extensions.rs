@@ -1,6 +1,6 @@
-//! What operators add to a cluster: definitions of custom resources, webhooks and policies.
+//! What operators add to a cluster: CRDs, webhooks and policies.
 //!
-//! The webhooks and policies are about the creation of pods, and allow it.
+//! The webhooks and policies match the creation of pods and allow it.
 
 use super::server::Server;
 use base64::Engine as _;
@@ -45,7 +45,7 @@ pub async fn install(server: &Server) {
             .await;
     }
     let (port, ca) = serve().await;
-    // Those of a run that was interrupted name a port that is gone.
+    // The webhooks of an interrupted run point to a closed port.
     remove_webhooks(server).await;
     for kind in ["mutating", "validating"] {
         let path = format!("{ADMISSION}/{kind}webhookconfigurations");
@@ -60,7 +60,7 @@ pub async fn install(server: &Server) {
     }
 }
 
-/// Removes the webhooks: nobody answers them any more, and no pod could be created.
+/// Removes the webhooks, which would otherwise block all pod creations once this process has ended.
 pub async fn remove_webhooks(server: &Server) {
     for kind in ["mutating", "validating"] {
         let path = format!("{ADMISSION}/{kind}webhookconfigurations/bench");
@@ -76,7 +76,7 @@ async fn is_served(server: &Server) -> bool {
         .is_some_and(|resources| resources.len() >= CRDS)
 }
 
-/// As large as an operator's usually are: some tens of fields in three levels.
+/// Builds a CRD of a typical operator's size: some tens of fields in three levels.
 fn crd(number: usize) -> Value {
     let leaf = |field: usize| json!({"type": "string", "maxLength": 100, "description": format!("What field {field} is good for, in a sentence.")});
     let object = |fields: Value| json!({"type": "object", "properties": fields});
@@ -95,7 +95,7 @@ fn crd(number: usize) -> Value {
             "versions": [{"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": schema}}]}})
 }
 
-/// A webhook in this process; gives its port and authority.
+/// Starts a webhook in this process and returns its port and CA.
 async fn serve() -> (u16, String) {
     let now = jiff::Timestamp::now();
     let ca = CertificateAuthority::generate("bench", now).unwrap();
@@ -116,7 +116,7 @@ async fn serve() -> (u16, String) {
                 let (stream, _) = tls.accept(stream).await.unwrap();
                 let connection = hyper::server::conn::http1::Builder::new()
                     .serve_connection(TokioIo::new(stream), service_fn(allow));
-                // It ends when the API server closes it.
+                // The connection ends when the API server closes it.
                 drop(connection.await);
             });
         }

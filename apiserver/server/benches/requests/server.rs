@@ -1,4 +1,4 @@
-//! One API server under load: where it is, and what its processes have used.
+//! A client of one API server under load, which also measures the server's resource usage.
 
 use bytes::Bytes;
 use http::{Method, Request};
@@ -100,7 +100,7 @@ impl Server {
             let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("the process runs");
             let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or("").split_whitespace().collect();
             let ticks = |at: usize| fields[at].parse::<f64>().unwrap();
-            // The 14th and 15th field, a hundred a second on Linux.
+            // User and system time are fields 14 and 15, in ticks of 10 ms on Linux.
             (ticks(11) + ticks(12)) * 10.0
         };
         self.processes.iter().map(used).sum()
@@ -110,7 +110,7 @@ impl Server {
         let stream = TokioNetwork.connect(&self.address).await.unwrap();
         let stream = self.tls.connect(&self.address, stream).await.unwrap();
         let (sender, connection) = handshake(TokioIo::new(stream)).await.unwrap();
-        // The next request notices when it ends.
+        // If the connection fails, the next request reports it.
         tokio::spawn(async move { drop(connection.await) });
         sender
     }
@@ -153,7 +153,7 @@ impl Server {
         assert!(matches!(status, 200 | 201 | 409), "{path}: {response}");
     }
 
-    /// `total` requests by `clients` at once. Each sends the next one when it has read the answer to the last.
+    /// Sends `total` requests from `clients` concurrent clients. Each waits for a response before its next request.
     pub async fn load(
         &self,
         clients: usize,

@@ -15,7 +15,7 @@ const LATEST: Duration = Duration::from_secs(30);
 /// A label that contains the time at which the change was sent.
 const SENT: &str = "bench-sent";
 
-/// How long each of many changes takes from its request to the one watch that shows it.
+/// Measures the time from each update's request to its arrival at the one watch that matches it.
 pub async fn changes(server: &Server, round: usize, pods: usize) -> Measured {
     let start = Instant::now();
     // The pods may have labels of earlier runs.
@@ -35,7 +35,7 @@ pub async fn changes(server: &Server, round: usize, pods: usize) -> Measured {
         }));
     }
     drop(seen);
-    // The pods that were there have arrived.
+    // The pause lets the initial events arrive.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let began = Instant::now();
     let mut ticks = tokio::time::interval(PAUSE);
@@ -75,7 +75,7 @@ pub async fn changes(server: &Server, round: usize, pods: usize) -> Measured {
     }
 }
 
-/// Tells how old each change of this run is when it arrives.
+/// Reports the latency of each change of this run when it arrives.
 async fn follow(mut body: Incoming, start: Instant, run: String, seen: mpsc::Sender<Duration>) {
     let mark = format!("\"{SENT}\":\"{run}-");
     let mut line = Vec::new();

@@ -1,4 +1,4 @@
-//! The loads.
+//! The workloads of the benchmark.
 
 use super::Options;
 use super::server::{Measured, Server, exchange};
@@ -16,7 +16,7 @@ const PAGE: usize = 500;
 
 pub struct Work {
     pub name: &'static str,
-    /// Server, round.
+    /// Runs one round of the workload against a server.
     pub run: for<'a> fn(&'a Server, usize, &'a Options) -> BoxFuture<'a, Measured>,
 }
 
@@ -51,7 +51,7 @@ pub const WORKS: &[Work] = &[
     },
 ];
 
-/// The namespace with its service account, which controllers would make.
+/// Creates the namespace and its service account, because no controllers run.
 pub async fn prepare(server: &Server) {
     let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "bench"}});
     server.ensure("/api/v1/namespaces", &namespace).await;
@@ -140,7 +140,7 @@ async fn pages(server: &Server) -> Measured {
     }
 }
 
-/// The list's metadata is at one of its ends: the pods between aren't parsed.
+/// Extracts the continue token from the metadata at either end of a page, without parsing the pods.
 fn next_page(page: &[u8]) -> Option<String> {
     let ends = [
         &page[..page.len().min(1024)],

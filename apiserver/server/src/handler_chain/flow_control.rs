@@ -290,7 +290,7 @@ mod tests {
         let flow_controller = Arc::new(FlowController::new(&limits));
         let write = RequestInfo::read("POST", "/api/v1/namespaces/default/pods", "").expect("a request");
         let (ann, node) = (of("ann", "people"), of("system:node:n", "system:nodes"));
-        // Every level has one place of its own, and global-default may borrow.
+        // Every level has one seat of its own, and global-default may borrow.
         let mut held = Vec::new();
         while let Ok(seat) =
             tokio::time::timeout(Duration::from_millis(1), flow_controller.enter(&ann, &write)).await

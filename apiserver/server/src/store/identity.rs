@@ -23,7 +23,7 @@ const LINEAGE: usize = 16;
 /// Builds the identity record for a recovered store with the ID `cluster`. It must be written before that store serves,
 /// so that writes of API servers that still expect the former store fail.
 ///
-/// The API servers of the store `followed_from` switch to the recovered one. All others refuse it until they are
+/// The API servers of the store `followed_from` switch to the recovered one. All others reject it until they are
 /// restarted.
 pub fn store_record(cluster: u64, followed_from: Option<u64>) -> PutRequest {
     PutRequest {
@@ -234,7 +234,7 @@ mod tests {
     fn a_restored_store_replaces_the_original_once_that_is_gone() {
         let (original, copy) = (store(0, 1, &[1], true), store(1, 2, &[1], true));
         for known in [None, Some(1)] {
-            // Restored in place, and beside an original that runs, or may merely be down.
+            // The copy was restored in place, or beside an original that runs or may just be down.
             assert_eq!(chosen(std::slice::from_ref(&copy), 1, known), Ok(2));
             assert_eq!(chosen(&[copy.clone(), original.clone()], 2, known), Ok(1));
             assert_eq!(

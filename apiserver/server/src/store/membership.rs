@@ -138,7 +138,7 @@ mod tests {
             addresses(&[("a.example:1", Some(1))], &listed),
             ["a.example:1", "b:1"]
         );
-        // It has never answered, so it isn't known whether it is one of them.
+        // This endpoint has never responded, so its member ID is unknown.
         assert_eq!(
             addresses(&[("a.example:1", None)], &listed),
             ["a.example:1", "localhost:1", "b:1"]

@@ -163,8 +163,8 @@ mod tests {
     use crate::store::Stored;
     use serde_json::json;
 
-    /// Found with real processes: an answer was lost, the pod was bound meanwhile, and the same UID was given to a second
-    /// pod under another generated name.
+    /// The response was lost and the pod was bound meanwhile. The same UID must not go to a second pod with another
+    /// generated name.
     #[test]
     fn what_a_lost_answer_has_made_is_known_by_its_uid() {
         let stored = Stored {

@@ -1,4 +1,4 @@
-//! An API server behind this one, as metrics-server is.
+//! API aggregation, with an extension server like metrics-server.
 
 use crate::cluster::{Client, Cluster};
 use crate::custom::until;
@@ -41,7 +41,7 @@ impl Network for PodNetwork {
     }
 }
 
-/// Answers with the user whom the API server names; only for who has a certificate of `client_ca`.
+/// Responds with the user that the API server names. Requires a client certificate of `client_ca`.
 async fn serve_things(cluster: &Cluster, client_ca: &str) -> (String, JoinHandle<()>) {
     let request = CertificateRequest {
         common_name: "things".to_owned(),
@@ -157,7 +157,7 @@ pub async fn with_things() -> (Cluster, JoinHandle<()>) {
     (cluster, serving)
 }
 
-/// Makes the server behind the API server answer for a group version.
+/// Registers the extension server for a group version.
 async fn register(cluster: &Cluster, group: &str, version: &str) {
     let client = cluster.client();
     let bundle = STANDARD.encode(cluster.ca.cert_pem());

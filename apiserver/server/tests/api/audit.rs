@@ -65,7 +65,7 @@ async fn webhooks_and_policies_annotate_the_events_of_what_they_have_seen() {
         });
         event.unwrap_or_else(|| panic!("{name} isn't in {text}"))["annotations"].clone()
     };
-    // The reason of a refusal is the most important part of the log.
+    // The reason for a rejection is the most important part of the log.
     for annotations in [annotations_of("m", 201), annotations_of("refused", 422)] {
         assert_eq!(
             annotations["fill.example.com/why"], "it was empty",

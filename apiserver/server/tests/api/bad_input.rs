@@ -1,4 +1,4 @@
-//! Wrong requests get upstream's code, reason and words, and change nothing.
+//! Invalid requests get upstream's code, reason and message, and change nothing.
 
 use crate::cluster::Cluster;
 use bytes::Bytes;

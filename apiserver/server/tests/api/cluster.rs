@@ -25,13 +25,13 @@ use tokio_util::sync::CancellationToken;
 
 pub const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Debian's etcd on a free port, with its own data folder.
+/// Debian's etcd on a free port, with its own data directory.
 pub struct Etcd {
     child: Child,
     pub address: String,
     peer: u16,
     directory: TempDir,
-    /// The folder for its data, below the test's folder.
+    /// Its data directory, below the test's directory.
     data: &'static str,
 }
 
@@ -121,33 +121,33 @@ impl Etcd {
         }
     }
 
-    /// The first is never there: every server has to find another. An empty store is taken into use only if most
-    /// endpoints answer.
+    /// The first endpoint is always down, so every server has to fail over. An empty store is used only if a majority
+    /// of the endpoints respond.
     pub fn endpoints(&self) -> Vec<String> {
         let by_name = self.address.replace("127.0.0.1", "localhost");
         vec!["127.0.0.1:1".to_owned(), self.address.clone(), by_name]
     }
 
-    /// Like a power failure.
+    /// Kills the process, like a power failure.
     pub fn kill(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 
-    /// Comes back with its data.
+    /// Restarts the process with its data.
     pub async fn restart(&mut self) {
         let data = self.directory.path().join(self.data);
         self.child = Self::spawn(&data, &self.address, self.peer, &[]);
         self.listening().await;
     }
 
-    /// Saves what it holds now.
+    /// Saves a snapshot.
     pub fn save(&self) {
         let file = self.directory.path().join("snapshot");
         self.etcdctl(&["snapshot", "save", &file.display().to_string()]);
     }
 
-    /// Comes back with what was saved, as an operator restores it: as a new cluster.
+    /// Restores the snapshot as a new cluster, as an operator would.
     pub async fn restore(&mut self) {
         self.kill();
         self.data = "restored";
@@ -198,7 +198,7 @@ impl Drop for Etcd {
     }
 }
 
-/// One authority, one store, any number of API servers.
+/// One CA, one store, and any number of API servers.
 pub struct Cluster {
     pub etcd: Etcd,
     pub ca: CertificateAuthority,
@@ -226,7 +226,7 @@ impl Server {
         stopped.expect("no panic").expect_err("an error").to_string()
     }
 
-    /// A clean stop, waited for.
+    /// Stops the server gracefully and waits for it.
     pub async fn stop(self) {
         self.cancel.cancel();
         let stopped = tokio::time::timeout(DEADLINE, self.task)
@@ -278,7 +278,7 @@ impl Cluster {
         self.add(advertised, |server| server).await;
     }
 
-    /// A server with more than the usual.
+    /// Adds a server with additional options.
     pub async fn add_server_with(&mut self, more: impl FnOnce(ApiServer) -> ApiServer) {
         self.add("127.0.0.1", more).await;
     }

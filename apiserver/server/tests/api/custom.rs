@@ -1,4 +1,4 @@
-//! Custom resources, from their definition to their end.
+//! Custom resources, from the creation of their CRD to its deletion.
 
 use crate::cluster::{Client, Cluster, DEADLINE};
 use crate::webhook_server::{WebhookServer, patched};
@@ -36,7 +36,7 @@ pub fn crd(plural: &str, kind: &str) -> Value {
     })
 }
 
-/// Creates a definition and waits until it is established.
+/// Creates a CRD and waits until it is established.
 pub async fn define(client: &Client, crd: Value) {
     let created = client.create(CRDS, crd).await;
     let path = format!("{CRDS}/{}", created["metadata"]["name"].as_str().expect("a name"));
@@ -249,7 +249,7 @@ async fn a_changed_crd_holds_at_once_on_every_replica() {
     assert_eq!(listed["items"][0]["spec"]["wheels"], 4);
     while watch.next().await.is_some() {}
 
-    // Names that are taken.
+    // A second CRD claims names that are taken.
     let mut rival = crd("rivals", "Toy");
     rival["spec"]["names"]["listKind"] = json!("RivalList");
     here.create(CRDS, rival).await;
@@ -261,7 +261,7 @@ async fn a_changed_crd_holds_at_once_on_every_replica() {
     assert_eq!(here.get("/apis/example.com/v1/rivals").await.0, 404);
 }
 
-/// The answer to a `ConversionReview` of toys: what v1 calls size is the length in v1beta1.
+/// Builds the response to a `ConversionReview` of toys. `size` in v1 is `length` in v1beta1.
 pub fn converted_toys(request: &Value) -> Value {
     let wanted = &request["desiredAPIVersion"];
     let (from, to) = if wanted == "example.com/v1" {

@@ -112,7 +112,7 @@ async fn every_kind_of_write_is_stored_only_during_its_term() {
     assert_eq!(create(client, "a").await, 409);
     assert_eq!(create(client, "").await, 400);
 
-    // Who may not read the Lease learns nothing about its holder.
+    // A user who may not read the Lease learns nothing about its holder.
     let stranger = cluster.client_to(0, Some(&cluster.issue("ann", "nobody", Usage::Client)));
     let reviews = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
     assert_eq!(stranger.post(reviews, json!({})).await.0, 201);

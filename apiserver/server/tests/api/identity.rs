@@ -93,7 +93,7 @@ async fn a_service_account_token_does_what_its_roles_say_until_the_account_is_go
         assert!(Instant::now() < deadline, "the binding takes no effect");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    // Users can't grant rights that they don't have.
+    // Users can't grant permissions that they don't have.
     let grab = json!({"metadata": {"name": "grab"},
         "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "cluster-admin"},
         "subjects": [{"kind": "ServiceAccount", "name": "robot", "namespace": "default"}]});
@@ -204,7 +204,7 @@ async fn a_token_in_a_secret_is_good_until_the_secret_goes() {
     }
 }
 
-/// Found by an operator: `trireme up` alone gave joining nodes their rights.
+/// Joining nodes get their permissions from the API server itself, not only from `trireme up`.
 #[tokio::test(flavor = "multi_thread")]
 async fn every_cluster_lets_nodes_join_by_token() {
     let cluster = Cluster::start().await;
@@ -385,7 +385,7 @@ async fn the_audit_log_contains_users_requests_and_results() {
     assert_eq!(rejected["annotations"]["authorization.k8s.io/decision"], "forbid");
 }
 
-/// An issuer of ID tokens with one key, which answers each connection once.
+/// Starts an OIDC issuer with one key, which serves one request for each connection.
 async fn issuer(cluster: &Cluster, key: &rcgen::KeyPair) -> String {
     use base64::Engine as _;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

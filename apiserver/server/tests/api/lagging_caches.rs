@@ -1,4 +1,4 @@
-//! Admission on a server whose watches of the store stand still, while its reads and writes work.
+//! Admission on a server whose store watches are stalled, while its reads and writes work.
 
 use crate::cluster::Cluster;
 use futures::StreamExt as _;

@@ -64,7 +64,7 @@ async fn a_policy_limits_replicas_by_its_parameter() {
     let end = "ValidatingAdmissionPolicy 'replicas' with binding 'here' denied request: at most 3 replicas";
     assert!(message.ends_with(end), "{message}");
     client.create(DEPLOYMENTS, deployment("small", 3)).await;
-    // An update is judged like a creation, and so is a patch.
+    // Updates and patches are validated like creations.
     let more = json!({"spec": {"replicas": 4}});
     let path = format!("{DEPLOYMENTS}/small");
     let (code, _) = client
@@ -103,7 +103,7 @@ async fn a_policy_adds_what_is_missing() {
     );
 }
 
-/// Whatever version the client uses. The parameter is of another version than the one stored, too.
+/// The policy applies whatever version the client uses. Its parameter's version also differs from the stored one.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_policy_sees_and_changes_the_version_that_its_rules_name() {
     let cluster = Cluster::start().await;

@@ -1,4 +1,4 @@
-//! Users without rights get nothing from any resource, verb or format.
+//! Users without permissions get nothing from any resource, verb or format.
 
 use crate::aggregation::with_things;
 use crate::cluster::Client;
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use support::tls::Usage;
 
-/// Questions that every authenticated user may ask about itself.
+/// The reviews that every authenticated user may request about itself.
 const OPEN: [&str; 3] = [
     "selfsubjectaccessreviews",
     "selfsubjectrulesreviews",
@@ -39,7 +39,7 @@ const VIEWS: [&str; 5] = [
 struct Attempt {
     method: Method,
     path: String,
-    /// `content-type` or, of what has no body, `accept`.
+    /// The media type for `content-type`, or for `accept` if the request has no body.
     header: (&'static str, &'static str),
 }
 

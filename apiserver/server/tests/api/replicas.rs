@@ -1,4 +1,4 @@
-//! Several API servers over one store are one API server.
+//! Several API servers with one store behave like a single one.
 
 use crate::cluster::{Cluster, DEADLINE};
 use serde_json::{Value, json};
@@ -124,7 +124,7 @@ async fn one_of_many_writers_wins_each_round() {
     assert_eq!(map["data"]["n"], "40", "no update was lost");
 }
 
-/// A network on which answers take some time.
+/// A network that delays responses.
 struct SlowResponses;
 
 #[async_trait::async_trait]
@@ -160,8 +160,8 @@ impl Network for SlowResponses {
     }
 }
 
-/// A write starts from the replica's cache, which may not have heard of the last one. Conditions must not fail because of
-/// that, nor hold.
+/// A write starts from the replica's cache, which may lack the last write. That must not change the result of a
+/// precondition.
 #[tokio::test(flavor = "multi_thread")]
 async fn conditions_of_writes_are_judged_by_what_other_replicas_have_written() {
     let mut cluster = Cluster::start().await;

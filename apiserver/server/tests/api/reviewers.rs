@@ -172,7 +172,7 @@ async fn a_webhook_decides_where_it_stands_among_the_authorizers() {
     a_policy_asks_the_webhook(&cluster).await;
 }
 
-/// Expressions of policies can't wait, yet they get the webhook's answer.
+/// CEL expressions can't wait for a webhook, but they still get its decision.
 async fn a_policy_asks_the_webhook(cluster: &Cluster) {
     let admin = cluster.client();
     let group = "/apis/admissionregistration.k8s.io/v1";

@@ -19,7 +19,7 @@ async fn a_service_cidr_that_is_ready_adds_addresses() {
     let message = rejected["message"].as_str().unwrap_or_default();
     assert_eq!(code, 422);
     assert!(message.contains("not in the valid range"), "{message}");
-    // The controllers say so.
+    // The test sets the condition, because no controller runs.
     let ready = json!({"status": {"conditions": [{"type": "Ready", "status": "True", "reason": "", "message": "",
         "lastTransitionTime": "2026-01-01T00:00:00Z"}]}});
     let (code, response) = client

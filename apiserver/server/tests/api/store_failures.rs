@@ -59,7 +59,7 @@ async fn readiness(client: &Client, query: &str, wanted: &str) -> String {
     }
 }
 
-/// Found by operators: after a failover the server went on with another cluster's store, and said that it was ready.
+/// After a failover, the server must neither use another cluster's store nor report that it is ready.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_never_uses_the_store_of_another_cluster() {
     let mut cluster = Cluster::without_server().await;

@@ -19,7 +19,7 @@ enum Lost {
     Reply,
 }
 
-/// Once armed, it loses the next request that contains a mark, or its answer.
+/// A relay that, once armed, loses the next request that contains a mark, or that request's response.
 #[derive(Default)]
 struct Trap {
     armed: Mutex<Option<(&'static str, Lost)>>,

@@ -1,4 +1,4 @@
-//! A webhook of a test's own, on loopback.
+//! A webhook server for tests, on loopback.
 
 use crate::cluster::Cluster;
 use bytes::Bytes;
@@ -61,7 +61,7 @@ impl WebhookServer {
     }
 }
 
-/// Answers POST requests for any path with JSON. Returns its port on loopback.
+/// Serves POST requests for any path with JSON. Returns its port on loopback.
 pub async fn serve_json(
     cluster: &Cluster,
     reply: impl Fn(&str, Value) -> Value + Send + Sync + 'static,

@@ -213,7 +213,7 @@ async fn a_webhook_that_has_side_effects_is_not_called_for_a_dry_run() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
     let server = WebhookServer::start(&cluster, |_| json!({"allowed": false})).await;
-    // Configurations can't be refused by webhooks: a wrong one could never be taken back.
+    // Webhooks can't reject changes of webhook configurations. Otherwise a bad one could never be removed.
     install(
         &client,
         "validating",

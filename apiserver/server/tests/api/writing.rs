@@ -187,7 +187,7 @@ async fn a_quota_rejects_what_goes_beyond_it() {
     );
 }
 
-/// Each create used to write the quota by itself, so that parallel ones refused each other with a conflict.
+/// Parallel creations must not fail with conflicts on the quota.
 #[tokio::test(flavor = "multi_thread")]
 async fn parallel_creations_on_two_replicas_use_up_a_quota_exactly() {
     let mut cluster = Cluster::start().await;
@@ -209,7 +209,7 @@ async fn parallel_creations_on_two_replicas_use_up_a_quota_exactly() {
         200
     );
     for client in &clients {
-        // A consistent list: the server's own view has it from here on.
+        // After a consistent list, the server's cache has the quota.
         let (_, list) = client.get(quotas).await;
         assert_eq!(list["items"][0]["status"]["hard"], hard);
     }

@@ -339,7 +339,7 @@ mod tests {
         assert!((3500..=3600).contains(&valid_seconds), "{valid_seconds}");
     }
 
-    /// While an authority is being replaced, some clients know only the old one.
+    /// During a CA rotation, some clients know only the old CA.
     #[tokio::test]
     async fn a_client_of_an_old_ca_trusts_one_that_it_has_signed() {
         let now = Timestamp::now();

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-/// A folder that is removed after the test.
+/// A directory that is removed after the test.
 struct TempDir(PathBuf);
 
 impl TempDir {
@@ -238,7 +238,7 @@ async fn a_certificate_that_vouches_for_itself_can_be_trusted_by_itself_or_by_an
     assert!(!connected(&strict, &server).await);
 }
 
-/// Like `openssl req -x509`: the certificate of an authority that names a server.
+/// Like `openssl req -x509`: a CA certificate that also names a server.
 fn authority_of_itself(host: &str, change: impl FnOnce(&mut CertificateParams)) -> Identity {
     let key = KeyPair::generate().expect("a key");
     let mut params = CertificateParams::new([host.to_owned()]).expect("a name");

@@ -94,7 +94,7 @@ async fn a_watcher_that_does_not_keep_up_is_let_go_and_the_others_stay() {
     assert_eq!(received, WATCHER_QUEUE);
 }
 
-/// Against the plain truth: a copy of all keys and revisions after each change.
+/// Compares the cache with a naive model: a copy of all keys and revisions after each change.
 #[tokio::test]
 async fn pages_show_the_state_of_their_first_page() {
     let cache = filled();

@@ -250,7 +250,7 @@ mod tests {
     use support::{CutNetwork, Env};
     use tokio::time::Instant;
 
-    /// Found with real processes: a member behind a cut cable was waited for until the attempt's end.
+    /// A call must not wait for a partitioned member until its attempt times out.
     #[tokio::test(start_paused = true)]
     async fn a_member_that_gives_no_sign_of_life_is_not_waited_for_to_the_end() {
         let env = Env {

@@ -141,7 +141,7 @@ fn recorded() -> Verdicts {
     rows(RECORD).iter().map(read).collect()
 }
 
-/// Refusals of what succeeds upstream count too. Otherwise a server that denies everything would pass.
+/// Denials of requests that succeed upstream count too. Otherwise a server that denies everything would pass.
 fn compare(names: &[&str], ours: &Verdicts) {
     let upstream = recorded();
     let all_denied = vec![DENIED.to_string().repeat(ACTIONS.len()); USERS.len()];
