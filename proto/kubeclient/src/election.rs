@@ -13,15 +13,11 @@
 mod lease;
 mod renewal;
 mod requests;
-mod term;
 mod timing;
-mod trouble;
-
-pub use term::add_fence;
-pub(crate) use term::{FENCE, Term};
-pub use trouble::Trouble;
 
 use crate::informer::{Changes, Informer};
+use crate::term::{Protection, Term};
+use crate::trouble::{Check, Trouble};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
 use kube::runtime::watcher;
@@ -33,11 +29,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use support::Env;
 use support::panics::{self, Panicked};
-use timing::Protection;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-use trouble::Check;
 
 /// After a failed request, a candidate waits for one to two times this duration.
 const RETRY: Duration = Duration::from_millis(125);

@@ -7,7 +7,7 @@ mod store;
 pub use changes::{Change, Changes};
 pub use store::{ObjectKey, Store, object_key};
 
-use crate::election::Trouble;
+use crate::trouble::Trouble;
 use futures::{Stream, StreamExt as _};
 use kube::Api;
 use kube::runtime::watcher::{self, Event};

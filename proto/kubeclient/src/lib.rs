@@ -12,19 +12,26 @@
 
 mod adapter;
 mod client;
+mod config;
 mod credentials;
 mod election;
 mod events;
 mod informer;
 mod queue;
+mod server_discovery;
 mod servers;
+mod term;
 mod transport;
+mod trouble;
 
 pub use adapter::is_unreadable;
-pub use client::{ClientConfig, client, replaceable_client};
+pub use client::{client, replaceable_client};
+pub use config::ClientConfig;
 pub use credentials::{ClientError, ClientHandle, Credentials};
-pub use election::{LeaderElection, LeaderElectionConfig, Leadership, LeadershipLost, Trouble, add_fence};
+pub use election::{LeaderElection, LeaderElectionConfig, Leadership, LeadershipLost};
 pub use events::{EventKind, EventRecorder};
 pub use informer::{Change, Changes, Informer, ObjectKey, Store, object_key};
 pub use queue::{Processing, Queue};
 pub use servers::Servers;
+pub use term::add_fence;
+pub use trouble::Trouble;

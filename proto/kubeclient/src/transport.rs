@@ -16,10 +16,10 @@ mod lane;
 mod outage;
 mod scout;
 
-use crate::client::ClientConfig;
+use crate::config::ClientConfig;
 use crate::credentials::{ClientError, ClientHandle};
-use crate::election::Term;
 use crate::servers::Servers;
+use crate::term::Term;
 use bytes::Bytes;
 use choice::Choice;
 use connection::{Connection, connect_http1, connect_http2};

@@ -330,7 +330,10 @@ mod tests {
                 config(server(), json!({"client-certificate": "c"})),
                 "must be set together",
             ),
-            (config(server(), json!({"tokenFile": "t"})), "failed to read /nowhere/t"),
+            (
+                config(server(), json!({"tokenFile": "t"})),
+                "failed to read /nowhere/t",
+            ),
         ] {
             let error = read(&config).expect_err("refused");
             assert!(error.contains(why), "{error}");

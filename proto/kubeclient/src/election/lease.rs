@@ -1,6 +1,7 @@
 //! Reads the Lease of an election and builds its next versions.
 
-use super::{LeaderElectionConfig, Trouble};
+use super::LeaderElectionConfig;
+use crate::trouble::Trouble;
 use http::HeaderValue;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};

@@ -3,9 +3,8 @@
 use super::LeadershipLost;
 use super::lease;
 use super::requests::{Failure, LeaseRequests, Reply};
-use super::term::Term;
-use super::timing::Protection;
-use super::trouble::Check;
+use crate::term::{Protection, Term};
+use crate::trouble::Check;
 use k8s_openapi::api::coordination::v1::Lease;
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,8 +3,8 @@
 //! A late request isn't cancelled, because it may only be slow. A copy is sent to another server, because the first one
 //! may be dead. This is safe: all copies of a write have the same resourceVersion, so at most one succeeds.
 
-use super::term::FENCE;
 use super::timing::WriteTimes;
+use crate::term::FENCE;
 use crate::transport::LateAfter;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;

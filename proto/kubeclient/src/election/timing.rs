@@ -1,6 +1,7 @@
 //! The timing of an election. It adapts to the measured latency of Lease writes, so a slow webhook or store needs no
 //! configuration.
 
+use crate::term::{Protection, UNFENCED_MARGIN};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -8,26 +9,15 @@ use std::time::Duration;
 const RENEW_INTERVAL: Duration = Duration::from_millis(750);
 /// The duration of a lease while writes are fast.
 const DURATION: Duration = Duration::from_millis(1700);
-/// Upstream's timing, which applies without fencing: the renewal interval, the lease duration, and how long before
-/// expiry a leader stops writing.
+/// Upstream's renewal interval and lease duration, which apply without fencing.
 const UNFENCED_INTERVAL: Duration = Duration::from_secs(2);
 const UNFENCED_DURATION: Duration = Duration::from_secs(15);
-pub(super) const UNFENCED_MARGIN: Duration = Duration::from_secs(5);
 /// The number of latency samples that are kept.
 const WRITES: usize = 16;
 /// The cap for a latency sample. It is a little more than the longest timeout of a webhook.
 const SLOWEST_WRITE: Duration = Duration::from_secs(35);
 /// The minimum time before a request counts as late.
 const LATE: Duration = Duration::from_millis(400);
-
-/// The mechanism that keeps a former leader from writing.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Protection {
-    /// The store rejects the former leader's writes.
-    Fence,
-    /// The leader stops writing well before its lease expires.
-    Margin,
-}
 
 impl Protection {
     pub(super) fn renew_interval(self) -> Duration {

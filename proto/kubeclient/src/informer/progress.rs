@@ -1,6 +1,6 @@
 //! Tracks whether an informer keeps up with the API server.
 
-use crate::election::Trouble;
+use crate::trouble::Trouble;
 use kube::runtime::watcher::Error;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! The informer's cache, sorted by key. It has one writer and any number of readers.
 
 use super::changes::{Changes, Pending};
-use crate::is_unreadable;
+use crate::adapter::is_unreadable;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use tokio::sync::watch;

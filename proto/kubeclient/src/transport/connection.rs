@@ -1,7 +1,7 @@
 //! Opens connections and checks that they are alive.
 
 use crate::credentials::ActiveCredentials;
-use crate::election::FENCE;
+use crate::term::FENCE;
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::Full;

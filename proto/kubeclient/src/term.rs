@@ -4,7 +4,6 @@
 //! doesn't support this, only timing protects the write: it waits until the leader has announced a long lease, and is
 //! sent only well before that lease ends.
 
-use super::timing::{Protection, UNFENCED_MARGIN};
 use http::{HeaderMap, HeaderName, HeaderValue, Request};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +16,17 @@ use tokio_util::sync::CancellationToken;
 pub(crate) const FENCE: HeaderName = HeaderName::from_static("trireme-fence");
 /// How long the lease duration stays extended after a server without fencing was used. No request lasts longer.
 const UNFENCED_FOR: Duration = Duration::from_secs(65);
+/// Without fencing, a leader stops writing this long before its lease expires, as upstream.
+pub(crate) const UNFENCED_MARGIN: Duration = Duration::from_secs(5);
+
+/// The mechanism that keeps a former leader from writing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Protection {
+    /// The store rejects the former leader's writes.
+    Fence,
+    /// The leader stops writing well before its lease expires.
+    Margin,
+}
 
 tokio::task_local! {
     static CURRENT: Arc<Term>;
@@ -26,9 +36,9 @@ pub(crate) struct Term {
     fence: HeaderValue,
     margin: watch::Sender<Margin>,
     /// Notified when an unfenced write is waiting for a renewal with an extended duration.
-    pub(super) renewal_wanted: Notify,
-    pub(super) lost: CancellationToken,
-    pub(super) stop: CancellationToken,
+    pub(crate) renewal_wanted: Notify,
+    pub(crate) lost: CancellationToken,
+    pub(crate) stop: CancellationToken,
 }
 
 #[derive(Default)]
@@ -39,7 +49,7 @@ struct Margin {
     valid_until: Option<Instant>,
 }
 
-/// Adds the fence to a write that is made within [`Leadership::fenced`](super::Leadership::fenced). The clients of this
+/// Adds the fence to a write that is made within [`Leadership::fenced`](crate::Leadership::fenced). The clients of this
 /// crate do that automatically. This function is for other clients, whose servers must all support fencing.
 pub fn add_fence<B>(request: &mut Request<B>) {
     if let Some(term) = Term::current().filter(|_| !request.method().is_safe()) {
@@ -48,7 +58,7 @@ pub fn add_fence<B>(request: &mut Request<B>) {
 }
 
 impl Term {
-    pub(super) fn new(fence: HeaderValue) -> Self {
+    pub(crate) fn new(fence: HeaderValue) -> Self {
         Self {
             fence,
             margin: watch::Sender::default(),
@@ -63,7 +73,7 @@ impl Term {
         CURRENT.try_with(Arc::clone).ok()
     }
 
-    pub(super) fn scope<F: Future>(self: &Arc<Self>, work: F) -> impl Future<Output = F::Output> {
+    pub(crate) fn scope<F: Future>(self: &Arc<Self>, work: F) -> impl Future<Output = F::Output> {
         CURRENT.scope(Arc::clone(self), work)
     }
 
@@ -86,7 +96,7 @@ impl Term {
     }
 
     /// Records that a server without fencing is in use, so that renewals extend the lease duration.
-    pub(super) fn needs_margin(&self) {
+    pub(crate) fn needs_margin(&self) {
         self.margin.send_if_modified(|margin| {
             margin.needed_at = Some(Instant::now());
             false
@@ -95,7 +105,7 @@ impl Term {
 
     /// Returns the duration for the next renewal; call it before sending that. The renewal may shorten the lease even
     /// if its response is lost, so the deadline for unfenced writes is lowered first.
-    pub(super) fn announce(
+    pub(crate) fn announce(
         &self,
         duration_of: impl FnOnce(Protection) -> Duration,
     ) -> (Protection, Duration) {
@@ -113,7 +123,7 @@ impl Term {
     }
 
     /// Records that the renewal sent at `sent_at` has succeeded.
-    pub(super) fn renewed(&self, sent_at: Instant, announced: (Protection, Duration)) {
+    pub(crate) fn renewed(&self, sent_at: Instant, announced: (Protection, Duration)) {
         self.margin
             .send_modify(|margin| margin.valid_until = valid_until(sent_at, announced));
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 const STUCK_AFTER: Duration = Duration::from_secs(90);
 
 /// A health check that runs before each write of the lease. It gets the time since the election.
-pub(super) type Check = Arc<dyn Fn(Duration) -> Option<Trouble> + Send + Sync>;
+pub(crate) type Check = Arc<dyn Fn(Duration) -> Option<Trouble> + Send + Sync>;
 
 /// The reason why a leader can't work. It names a resource or a loop, never an object.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
