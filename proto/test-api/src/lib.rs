@@ -15,13 +15,13 @@
 //!
 //! It knows no component. It has no defaulting, validation, authorization or versions of a resource.
 
+mod call;
 mod faults;
 mod kinds;
 mod objects;
 mod process;
 mod request;
 mod server;
-mod watching;
 mod world;
 
 pub use faults::Faults;

@@ -4,8 +4,8 @@ mod writing;
 
 pub(crate) use writing::{Deletion, Subresource};
 
+use crate::call::Call;
 use crate::kinds::Kind;
-use crate::request::Call;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -1,10 +1,12 @@
 //! One run of a component: its connection to the server, until it crashes.
 
+mod watching;
+
 use crate::Api;
+use crate::call::{self, Call};
 use crate::faults::Faults;
 use crate::objects::Failure;
-use crate::request::{self, ApiResponse, Call};
-use crate::watching;
+use crate::request::{self, ApiResponse};
 use crate::world::{World, chance};
 use futures::future::pending;
 use http::{HeaderValue, Method, Request};
@@ -126,7 +128,7 @@ impl Process {
         if self.0.dead.is_cancelled() {
             return pending().await;
         }
-        let mut call = request::read(request).await?;
+        let mut call = call::read(request).await?;
         let faults = self.faults();
         call.fence = call.fence.filter(|_| !faults.ignores_fences);
         let mut response = match faults.without_store {
@@ -136,7 +138,7 @@ impl Process {
         if !faults.ignores_fences {
             response
                 .headers_mut()
-                .insert(request::FENCE, HeaderValue::from_static("v1"));
+                .insert(call::FENCE, HeaderValue::from_static("v1"));
         }
         Ok(response)
     }

@@ -1,8 +1,9 @@
 //! Watches, which report every event once and in order, but with delays.
 
+use super::Process;
 use crate::Api;
-use crate::process::Process;
-use crate::request::{ApiResponse, Call};
+use crate::call::Call;
+use crate::request::ApiResponse;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream;
