@@ -136,7 +136,7 @@ pub enum Type {
 pub enum Presence {
     /// The field is omitted when it is zero.
     NonZero,
-    /// The field is a pointer in Go, so absent and zero differ.
+    /// An absent field differs from a zero one, as with a pointer in Go.
     Optional,
     /// The field is written even when it is zero. Such an object is a plain struct in Go and is never absent. Such a
     /// list or map is written as `null` when it is absent.

@@ -16,7 +16,7 @@ const REVIEWS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
 /// A kubeconfig that leads to a port of this machine.
 fn kubeconfig(cluster: &Cluster, port: u16) -> PathBuf {
     let ca = cluster.directory().join("reviewer-ca.crt");
-    std::fs::write(&ca, cluster.authority.cert_pem()).expect("a file");
+    std::fs::write(&ca, cluster.ca.cert_pem()).expect("a file");
     let config = json!({"apiVersion": "v1", "kind": "Config", "current-context": "c",
         "contexts": [{"name": "c", "context": {"cluster": "s", "user": "u"}}],
         "clusters": [{"name": "s", "cluster": {"server": format!("https://127.0.0.1:{port}/review"),

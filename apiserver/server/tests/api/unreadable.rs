@@ -1,7 +1,7 @@
 //! A stored value that can't be read is never taken for absent.
 
 use crate::cluster::{Client, Cluster};
-use crate::custom::{define, definition};
+use crate::custom::{crd, define};
 use crate::routes::{rule, user_with};
 use http::Method;
 use serde_json::json;
@@ -104,8 +104,8 @@ async fn an_unreadable_quota_or_crd_is_not_a_missing_one() {
         200
     );
 
-    let crd = "/registry/apiextensions.k8s.io/customresourcedefinitions/toys.example.com";
-    cluster.etcd.etcdctl(&["put", crd, "junk"]);
+    let key = "/registry/apiextensions.k8s.io/customresourcedefinitions/toys.example.com";
+    cluster.etcd.etcdctl(&["put", key, "junk"]);
     assert_eq!(admin.get("/apis/example.com/v1/toys").await.0, 500);
     assert_eq!(admin.get("/apis/example.com/v1/boats").await.0, 404);
 }
@@ -135,10 +135,10 @@ async fn a_server_stops_on_foreign_data_before_it_writes() {
 async fn a_very_deep_object_is_rejected_but_a_stored_one_is_read_and_deleted() {
     let cluster = Cluster::start().await;
     let admin = cluster.client();
-    let mut crd = definition("toys", "Toy");
-    crd["spec"]["versions"] = json!([{"name": "v1", "served": true, "storage": true,
+    let mut toys = crd("toys", "Toy");
+    toys["spec"]["versions"] = json!([{"name": "v1", "served": true, "storage": true,
         "schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}}}]);
-    define(&admin, crd).await;
+    define(&admin, toys).await;
     let nested = |key: &str, depth| (0..depth).fold(json!({}), |inner, _| json!({key: inner}));
     let toy = |name: &str, depth| {
         json!({"apiVersion": "example.com/v1", "kind": "Toy",

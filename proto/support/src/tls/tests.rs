@@ -45,7 +45,7 @@ impl Drop for TempDir {
     }
 }
 
-fn authority() -> CertificateAuthority {
+fn new_ca() -> CertificateAuthority {
     CertificateAuthority::generate("test", Timestamp::now()).expect("a root")
 }
 
@@ -59,9 +59,8 @@ fn request(common_name: &str, host: &str) -> CertificateRequest {
     }
 }
 
-fn issue(authority: &CertificateAuthority, common_name: &str, host: &str) -> Identity {
-    authority
-        .issue(&request(common_name, host), Timestamp::now())
+fn issue(ca: &CertificateAuthority, common_name: &str, host: &str) -> Identity {
+    ca.issue(&request(common_name, host), Timestamp::now())
         .expect("a valid request")
 }
 
@@ -86,7 +85,7 @@ async fn connected(client: &ClientTls, server: &ServerTls) -> bool {
 #[tokio::test]
 async fn a_server_follows_its_files_and_keeps_what_worked() {
     let directory = TempDir::new("follow");
-    let (old, new) = (authority(), authority());
+    let (old, new) = (new_ca(), new_ca());
     let server_files = directory.identity("server", &issue(&old, "server", "a"));
     let server = ServerTls::from_files(files(server_files.clone(), None), TlsPolicy::default()).expect("tls");
     let trusting = |ca: &CertificateAuthority| ClientTls::new(ca.cert_pem(), None).expect("tls");
@@ -110,7 +109,7 @@ async fn a_server_follows_its_files_and_keeps_what_worked() {
 #[tokio::test]
 async fn a_client_follows_its_files() {
     let directory = TempDir::new("client");
-    let (old, new) = (authority(), authority());
+    let (old, new) = (new_ca(), new_ca());
     let trusted = directory.write("trusted.crt", new.cert_pem());
     let server_files = directory.identity("server", &issue(&new, "server", "a"));
     let server =
@@ -126,7 +125,7 @@ async fn a_client_follows_its_files() {
 #[tokio::test]
 async fn only_allowed_names_are_let_in() {
     let directory = TempDir::new("names");
-    let ca = authority();
+    let ca = new_ca();
     let trusted = directory.write("ca.crt", ca.cert_pem());
     let identity = directory.identity("server", &issue(&ca, "server", "a"));
     let client = ClientTls::new(ca.cert_pem(), Some(&issue(&ca, "m1", "m1.example.com"))).expect("tls");
@@ -152,7 +151,7 @@ async fn only_allowed_names_are_let_in() {
 #[tokio::test]
 async fn a_revoked_certificate_is_turned_away_as_soon_as_the_list_says_so() {
     let directory = TempDir::new("revoked");
-    let ca = authority();
+    let ca = new_ca();
     let client_identity = issue(&ca, "m1", "b");
     let client = ClientTls::new(ca.cert_pem(), Some(&client_identity)).expect("tls");
     let list = directory.write("list.crl", revocation_list(&ca, None));
@@ -201,7 +200,7 @@ fn revocation_list(ca: &CertificateAuthority, revoked: Option<&Identity>) -> Vec
 #[tokio::test]
 async fn versions_that_have_nothing_in_common_do_not_meet() {
     let directory = TempDir::new("versions");
-    let ca = authority();
+    let ca = new_ca();
     let identity = directory.identity("server", &issue(&ca, "server", "a"));
     let trusted = directory.write("ca.crt", ca.cert_pem());
     let policy = |min, max| TlsPolicy {
@@ -234,12 +233,12 @@ async fn a_certificate_that_vouches_for_itself_can_be_trusted_by_itself_or_by_an
     };
     let careless = ClientTls::from_files(careless, TlsPolicy::default()).expect("tls");
     assert!(connected(&careless, &server).await);
-    let strict = ClientTls::new(authority().cert_pem(), None).expect("tls");
+    let strict = ClientTls::new(new_ca().cert_pem(), None).expect("tls");
     assert!(!connected(&strict, &server).await);
 }
 
 /// Like `openssl req -x509`: a CA certificate that also names a server.
-fn authority_of_itself(host: &str, change: impl FnOnce(&mut CertificateParams)) -> Identity {
+fn self_signed_ca(host: &str, change: impl FnOnce(&mut CertificateParams)) -> Identity {
     let key = KeyPair::generate().expect("a key");
     let mut params = CertificateParams::new([host.to_owned()]).expect("a name");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -254,14 +253,14 @@ fn authority_of_itself(host: &str, change: impl FnOnce(&mut CertificateParams)) 
 async fn a_ca_that_is_trusted_may_be_an_end_itself() {
     let day = time::Duration::days(1);
     let (own, other) = ("127.0.0.1", "localhost");
-    let good = || authority_of_itself(own, |_| ());
-    let expired = authority_of_itself(own, |params| {
+    let good = || self_signed_ca(own, |_| ());
+    let expired = self_signed_ca(own, |params| {
         params.not_after = time::OffsetDateTime::now_utc() - day;
     });
-    let early = authority_of_itself(own, |params| {
+    let early = self_signed_ca(own, |params| {
         params.not_before = time::OffsetDateTime::now_utc() + day;
     });
-    let usage = |usage| authority_of_itself(own, |params| params.extended_key_usages = vec![usage]);
+    let usage = |usage| self_signed_ca(own, |params| params.extended_key_usages = vec![usage]);
     let (clients, servers) = (
         usage(ExtendedKeyUsagePurpose::ClientAuth),
         usage(ExtendedKeyUsagePurpose::ServerAuth),
@@ -270,12 +269,7 @@ async fn a_ca_that_is_trusted_may_be_an_end_itself() {
         ("good", &good(), true, true),
         ("expired", &expired, false, false),
         ("early", &early, false, false),
-        (
-            "of another name",
-            &authority_of_itself(other, |_| ()),
-            false,
-            true,
-        ),
+        ("of another name", &self_signed_ca(other, |_| ()), false, true),
         ("for clients", &clients, false, true),
         ("for servers", &servers, true, false),
     ] {

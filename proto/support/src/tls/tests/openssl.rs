@@ -1,6 +1,6 @@
 //! Certificates that the program `openssl` has made.
 
-use super::{TempDir, authority, connected, files, issue};
+use super::{TempDir, connected, files, issue, new_ca};
 use crate::tls::version1::Version1;
 use crate::tls::{
     CertificateAuthority, ClientTls, Identity, ServerTls, TlsPolicy, TlsVersion, peer_identity,
@@ -62,7 +62,7 @@ impl TempDir {
 
     /// A server that requires a certificate of `ca.crt`.
     fn server(&self, version: TlsVersion) -> ServerTls {
-        let identity = self.identity("server", &issue(&authority(), "server", "a"));
+        let identity = self.identity("server", &issue(&new_ca(), "server", "a"));
         let policy = TlsPolicy {
             max: Some(version),
             ..TlsPolicy::default()
