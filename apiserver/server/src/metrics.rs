@@ -160,7 +160,7 @@ impl Metrics {
     }
 
     pub(crate) fn write(&self, text: &mut String) {
-        // Writing to a String can't fail.
+        // The results of `writeln!` are ignored, because writing to a String can't fail.
         text.push_str("# TYPE apiserver_request_total counter\n");
         for ((label, code), count) in lock(&self.requests).iter() {
             let _ = writeln!(text, "apiserver_request_total{{{label},code=\"{code}\"}} {count}");

@@ -112,7 +112,7 @@ struct Writer {
     env: Env,
     source: EventSource,
     series: BTreeMap<SeriesKey, Series>,
-    /// The series by the time of their last use.
+    /// The series in order of their last use, for LRU eviction.
     oldest: BTreeMap<u64, SeriesKey>,
     turn: u64,
 }

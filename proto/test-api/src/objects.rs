@@ -52,7 +52,7 @@ struct Shared {
 #[derive(Default)]
 struct State {
     objects: Objects,
-    /// The event of revision `n` is at `n - 1`.
+    /// All events so far. The event of revision `n` is at index `n - 1`.
     log: Vec<Event>,
     checks: Vec<InvariantCheck>,
     broken: Option<String>,

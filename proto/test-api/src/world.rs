@@ -10,7 +10,7 @@ use support::{Env, Random, Sabotage, WallClock};
 use tokio::runtime::{Builder, RngSeed};
 use tokio::time::Instant;
 
-/// 2026-01-01 00:00 UTC.
+/// The start time of every test: 2026-01-01 00:00 UTC.
 const EPOCH_SECONDS: i64 = 1_767_225_600;
 
 /// Everything that a test needs from a seed. Cheap to clone.

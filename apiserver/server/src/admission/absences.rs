@@ -38,7 +38,7 @@ impl AbsenceCache {
         {
             return Ok(false);
         }
-        // `0` is the byte after `/`.
+        // `0` is the byte after `/`, so the range covers exactly this namespace.
         let end = format!("{}{namespace}0", cache.prefix);
         let found = state.store.newest(start.as_bytes(), end.as_bytes()).await;
         let (newest, count, _) = found.map_err(|error| store_error(&error))?;

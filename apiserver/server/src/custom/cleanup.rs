@@ -51,7 +51,7 @@ impl Cleanups {
             Some(Ok(name)) => {
                 self.names.remove(&name);
             }
-            // The runtime is shutting down.
+            // A task is only cancelled when the runtime shuts down.
             Some(Err(_)) => {}
         }
     }

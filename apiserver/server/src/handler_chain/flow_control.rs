@@ -218,7 +218,7 @@ impl FlowController {
     /// Writes upstream's `apiserver_flowcontrol_*` metrics.
     pub(crate) fn write_metrics(&self, text: &mut String) {
         let queues = self.queues();
-        // Writing to a String can't fail.
+        // The results of `writeln!` are ignored, because writing to a String can't fail.
         for (name, of) in [
             ("current_executing_requests", 0),
             ("current_inqueue_requests", 1),

@@ -101,7 +101,7 @@ impl Metrics {
 
     /// Appends the metrics in the Prometheus text format.
     pub(crate) fn render(&self, text: &mut String) {
-        // Writing to a String can't fail.
+        // The results of `writeln!` are ignored, because writing to a String can't fail.
         let mut last = "";
         for ((name, labels), count) in self
             .counters

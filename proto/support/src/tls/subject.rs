@@ -69,7 +69,7 @@ impl Subject {
 fn text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let bytes = attribute.as_slice();
     match attribute.attr_value().tag() {
-        // Go reads this type as Latin-1.
+        // A T61String is read as Latin-1, as in Go.
         Tag::T61String => Some(bytes.iter().copied().map(char::from).collect()),
         Tag::BmpString => bytes
             .chunks(2)

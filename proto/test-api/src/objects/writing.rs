@@ -1,4 +1,4 @@
-//! Writes and their rules.
+//! Applies writes to the fake API server's objects.
 
 use super::{Api, Event, Failure, Place, State, Write, place};
 use crate::kinds::Kind;

@@ -70,7 +70,7 @@ impl Watcher {
             }
             let events = self.api.events(self.sent, &self.call);
             let count = events.len() as u64;
-            // A slow watch may stop at any state in between.
+            // A slow watch delivers only a random prefix of the events.
             let some = match self.slow && faults.slow > 0 {
                 true => self.process.random().below(1..count + 1),
                 false => count,
