@@ -1,16 +1,16 @@
-//! Admission: plugins, policies and webhooks, which may change or refuse a write.
+//! Admission control: plugins, policies and webhooks that may change or reject a write.
 //!
-//! Upstream's order: the mutating plugins, mutating policies and webhooks, then again those that want to see later
-//! changes; then, on the object to be stored, the validating plugins, policies and webhooks. If the caches lacked
-//! something, plugins run again, but webhooks aren't called again for that.
+//! The order is upstream's. First come the mutating plugins, policies and webhooks, then those that asked for
+//! reinvocation. The validating plugins, policies and webhooks then check the final object. After a cache miss the
+//! plugins run again, but webhooks aren't called again for that reason.
 
 mod absences;
+mod cel_inputs;
 mod configurations;
 mod conversions;
 mod hooks;
 mod objects;
 mod plugins;
-mod questions;
 mod subject;
 mod type_checking;
 
@@ -20,17 +20,17 @@ use crate::subresources::{scale_of, scaled};
 use crate::user::UserInfo;
 use crate::verbs::Writer;
 use apiserver_core::{ApiError, GroupVersionKind, RequestInfo, Resource, tree};
-use hooks::Order;
+use hooks::ReinvocationOrder;
 use objects::prepare;
 use serde_json::{Value, json};
 use subject::Subject;
 
-pub(crate) use absences::Absences;
+pub(crate) use absences::AbsenceCache;
 pub(crate) use apiserver_core::admission::Operation;
 pub(crate) use configurations::Configurations;
 pub(crate) use type_checking::check_types;
 
-/// Everything that may change an object that is created or updated.
+/// Runs mutating admission on an object that is created or updated.
 pub(crate) async fn mutate(
     state: &State,
     resource: &Resource,
@@ -45,14 +45,14 @@ pub(crate) async fn mutate(
         return Ok(());
     }
     if writer.subresource == "scale" {
-        // Others see the `Scale`, not the workload behind it.
+        // Policies and webhooks see the `Scale`, not the workload behind it.
         let (mut scale, old) = (scale_of(new, resource), old.map(|old| scale_of(old, resource)));
-        change_as_sent(state, resource, writer, operation, &mut scale, old.as_ref()).await?;
+        mutate_posted(state, resource, writer, operation, &mut scale, old.as_ref()).await?;
         *new = scaled(new, &scale, tree::name(new), resource)?;
         return Ok(());
     }
     let subject = Subject::new(state, resource, writer, operation, new, old).await?;
-    let mut order = Order::default();
+    let mut order = ReinvocationOrder::default();
     if hooks::mutate(state, &subject, writer, Some(&mut *new), &mut order).await? {
         plugins::mutate(state, resource, writer, operation, new, old).await?;
         order.second_round(Some(&*new));
@@ -61,7 +61,7 @@ pub(crate) async fn mutate(
     Ok(())
 }
 
-/// Everything that may still refuse the write; `new` is absent for a deletion.
+/// Runs validating admission. `new` is `None` for a deletion.
 pub(crate) async fn validate(
     state: &State,
     resource: &Resource,
@@ -72,31 +72,31 @@ pub(crate) async fn validate(
 ) -> Result<(), ApiError> {
     prepare(state).await?;
     let deletes = operation == Operation::Delete;
-    let asked = !writer.admitted
+    let needs_hooks = !writer.admitted
         && (state.configurations.may_validate() || (deletes && state.configurations.may_mutate()));
-    if !asked {
+    if !needs_hooks {
         return plugins::validate(state, resource, writer, operation, new, old).await;
     }
     let scales = (writer.subresource == "scale").then(|| {
         let scale = |object: Option<&Value>| object.map(|object| scale_of(object, resource));
         (scale(new), scale(old))
     });
-    let (seen, seen_old) = match &scales {
+    let (visible, visible_old) = match &scales {
         Some((new, old)) => (new.as_ref(), old.as_ref()),
         None => (new, old),
     };
-    let about = seen.or(seen_old).unwrap_or(&Value::Null);
-    let subject = Subject::new(state, resource, writer, operation, about, seen_old).await?;
+    let object_or_old = visible.or(visible_old).unwrap_or(&Value::Null);
+    let subject = Subject::new(state, resource, writer, operation, object_or_old, visible_old).await?;
     if deletes {
-        // There is nothing to change, but mutating webhooks may refuse a deletion as well.
-        hooks::mutate(state, &subject, writer, None, &mut Order::default()).await?;
+        // A deletion has no object to mutate, but mutating webhooks may still reject it.
+        hooks::mutate(state, &subject, writer, None, &mut ReinvocationOrder::default()).await?;
     }
     plugins::validate(state, resource, writer, operation, new, old).await?;
-    hooks::validate(state, &subject, writer, seen).await
+    hooks::validate(state, &subject, writer, visible).await
 }
 
-/// Policies and webhooks for an object that is posted to a subresource: a `Binding`, an `Eviction`, a `TokenRequest`.
-/// Its effects on other objects are then the server's own writes.
+/// Runs policies and webhooks on an object that is posted to a subresource: a `Binding`, an `Eviction` or a
+/// `TokenRequest`. The writes that result from it aren't sent to them again.
 pub(crate) async fn admit_posted(
     state: &State,
     resource: &Resource,
@@ -105,7 +105,7 @@ pub(crate) async fn admit_posted(
 ) -> Result<(), ApiError> {
     prepare(state).await?;
     if !writer.admitted && (state.configurations.may_mutate() || state.configurations.may_validate()) {
-        change_as_sent(state, resource, writer, Operation::Create, posted, None).await?;
+        mutate_posted(state, resource, writer, Operation::Create, posted, None).await?;
         let subject = Subject::new(state, resource, writer, Operation::Create, posted, None).await?;
         hooks::validate(state, &subject, writer, Some(&*posted)).await?;
     }
@@ -113,8 +113,8 @@ pub(crate) async fn admit_posted(
     Ok(())
 }
 
-/// Lets policies and webhooks change an object that was sent to a subresource. No plugin applies to it.
-async fn change_as_sent(
+/// Runs mutating policies and webhooks on an object that was sent to a subresource. Plugins don't apply to it.
+async fn mutate_posted(
     state: &State,
     resource: &Resource,
     writer: &mut Writer,
@@ -123,7 +123,7 @@ async fn change_as_sent(
     old: Option<&Value>,
 ) -> Result<(), ApiError> {
     let subject = Subject::new(state, resource, writer, operation, sent, old).await?;
-    let mut order = Order::default();
+    let mut order = ReinvocationOrder::default();
     if hooks::mutate(state, &subject, writer, Some(&mut *sent), &mut order).await? {
         order.second_round(Some(&*sent));
         hooks::mutate(state, &subject, writer, Some(sent), &mut order).await?;
@@ -131,7 +131,7 @@ async fn change_as_sent(
     Ok(())
 }
 
-/// `exec`, `attach`, `portforward` and `proxy`: what the query asks for, as an object.
+/// Runs admission for `exec`, `attach`, `portforward` and `proxy`. The admitted object is built from the query.
 pub(crate) async fn connect(
     state: &State,
     info: &RequestInfo,
@@ -150,11 +150,11 @@ pub(crate) async fn connect(
     writer.admitted = false;
     writer.user = user.clone();
     writer.subresource.clone_from(&info.subresource);
-    writer.annotations = Annotations::of(parts);
+    writer.annotations = Annotations::from_parts(parts);
     let subresource = resource.subresource(&info.subresource);
     let kind = subresource.map_or_else(|| resource.gvk(), |subresource| subresource.kind.clone());
     let options = connect_options(&kind, parts.uri.query().unwrap_or_default(), info);
-    // The object has no name of its own.
+    // An options object has no metadata, so the name and the namespace come from the request.
     let mut about = options.clone();
     tree::set(&mut about, &["metadata", "name"], info.name.as_str());
     tree::set(&mut about, &["metadata", "namespace"], info.namespace.as_str());
@@ -165,13 +165,13 @@ pub(crate) async fn connect(
         &subject,
         &mut writer,
         Some(&mut options),
-        &mut Order::default(),
+        &mut ReinvocationOrder::default(),
     )
     .await?;
     hooks::validate(state, &subject, &mut writer, Some(&options)).await
 }
 
-/// `PodExecOptions` and its like.
+/// Builds `PodExecOptions` or a similar object from the query.
 fn connect_options(kind: &GroupVersionKind, query: &str, info: &RequestInfo) -> Value {
     let mut options = json!({"kind": kind.kind, "apiVersion": kind.api_version()});
     let mut lists: std::collections::BTreeMap<&str, Vec<Value>> = std::collections::BTreeMap::new();

@@ -1,8 +1,8 @@
 //! Aggregated API servers, which serve the group versions of APIServices.
 //!
-//! Every replica asks the Services behind the APIServices for their resources, includes these in its own discovery,
-//! and forwards requests with the name of the user (`X-Remote-User` and similar headers) and a client certificate
-//! that only API servers have. A server that doesn't answer is unavailable, and its resources stay as they were.
+//! Every replica fetches the discovery documents of these servers, merges them into its own discovery, and forwards
+//! requests with the name of the user (`X-Remote-User` and similar headers) and a client certificate that only API
+//! servers have. A server that doesn't respond is marked unavailable, but its resources stay in discovery.
 //!
 //! Follows kube-aggregator (Kubernetes 1.36).
 
@@ -16,7 +16,7 @@ pub use front_proxy_ca::FrontProxyCa;
 use crate::cache::{Filter, Start};
 use crate::http::Response;
 use crate::state::{State, read_error};
-use crate::streaming::{connect_to_service, pass_on};
+use crate::streaming::{connect_to_service, proxy_request};
 use crate::user::UserInfo;
 use apiserver_core::{ApiError, GroupVersionResource, Resource, tree, usage};
 use base64::Engine as _;
@@ -33,50 +33,50 @@ use support::BoxedIo;
 use support::tls::{ClientTls, Identity};
 use tokio_util::sync::CancellationToken;
 
-/// Interval between checks of all APIServices. Changes of one are processed at once.
-const ROUND: Duration = Duration::from_secs(10);
-/// After a failure of the store.
+/// The interval between checks of all APIServices. A change of an APIService triggers a check at once.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// The delay before a retry after a store error.
 const RETRY: Duration = Duration::from_secs(1);
-const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The group versions that other servers serve.
+/// The state of API aggregation: the group versions that other servers serve.
 #[derive(Default)]
 pub(crate) struct Aggregation {
     remotes: RwLock<Arc<BTreeMap<GroupVersion, Remote>>>,
     documents: openapi::Documents,
-    /// Our client certificate for them.
+    /// The client certificate that this server presents to aggregated servers.
     identity: RwLock<Option<Arc<Identity>>>,
 }
 
 impl Aggregation {
-    /// Their parts of OpenAPI v2.
+    /// Returns the aggregated servers' parts of the OpenAPI v2 document.
     pub(crate) fn documents(&self) -> Vec<Arc<Value>> {
         self.documents.parts()
     }
 }
 
-/// `metrics.k8s.io`, `v1beta1`.
+/// A group and a version, such as `metrics.k8s.io` and `v1beta1`.
 type GroupVersion = (String, String);
 
-/// An APIService with a Service.
+/// An APIService that is backed by a Service.
 #[derive(Clone, Debug)]
 struct Remote {
-    /// Of the APIService.
+    /// The name of the APIService.
     name: String,
     group: String,
     version: String,
     namespace: String,
     service: String,
     port: i64,
-    /// PEM of the authorities for its certificate. `None` accepts any certificate.
+    /// The CA bundle for the server's certificate, in PEM. `None` accepts any certificate.
     ca_pem: Option<String>,
-    /// Why requests aren't passed on now.
-    trouble: Option<String>,
+    /// Why the server is unavailable. Requests aren't proxied while this is set.
+    unavailable: Option<String>,
 }
 
 impl Remote {
-    /// `None` for an APIService of this server itself.
-    fn of(object: &Value) -> Option<Self> {
+    /// Reads an APIService. Returns `None` for a local one, which has no Service.
+    fn from_api_service(object: &Value) -> Option<Self> {
         let spec = object.get("spec")?;
         let service = tree::at(spec, &["service"])?;
         let text = |value: &Value, field: &str| tree::text(value, &[field]).to_owned();
@@ -92,11 +92,11 @@ impl Remote {
             port: tree::int(service, &["port"]).unwrap_or(443),
             ca_pem: (!tree::flag(spec, &["insecureSkipTLSVerify"]))
                 .then(|| String::from_utf8_lossy(&bundle).into_owned()),
-            trouble: Some("it has not been asked yet".to_owned()),
+            unavailable: Some("its availability hasn't been checked yet".to_owned()),
         })
     }
 
-    /// The name that its certificate has.
+    /// Returns the DNS name that the server's certificate must have.
     fn host(&self) -> String {
         format!("{}.{}.svc", self.service, self.namespace)
     }
@@ -116,20 +116,21 @@ impl Remote {
         };
         let tls = tls.map_err(|error| ApiError::service_unavailable(format!("{}: {error}", self.name)))?;
         let address = format!("{}:{}", self.host(), self.port);
-        let handshake = tokio::time::timeout(HANDSHAKE_WITHIN, tls.connect(&address, stream));
+        let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.connect(&address, stream));
         match handshake.await {
             Ok(Ok(stream)) => Ok(stream),
             Ok(Err(error)) => Err(ApiError::service_unavailable(format!(
                 "error trying to reach service: {error}"
             ))),
             Err(_) => Err(ApiError::service_unavailable(
-                "error trying to reach service: no TLS handshake in time",
+                "error trying to reach service: the TLS handshake timed out",
             )),
         }
     }
 }
 
-/// The server that answers for `path`, which is one below `/apis/GROUP/VERSION` or that of its OpenAPI document.
+/// Returns the aggregated server for `path`, which is below `/apis/GROUP/VERSION` or is that version's OpenAPI
+/// document.
 fn remote_of(state: &State, path: &str) -> Option<Remote> {
     let remotes = Arc::clone(
         &state
@@ -147,12 +148,12 @@ fn remote_of(state: &State, path: &str) -> Option<Remote> {
     remotes.get(&wanted).cloned()
 }
 
-/// Whether another server serves `path`.
+/// Whether an aggregated server serves `path`.
 pub(crate) fn is_aggregated(state: &State, path: &str) -> bool {
     remote_of(state, path).is_some()
 }
 
-/// Passes a request on to the server that answers for its path.
+/// Proxies a request to the aggregated server for its path.
 pub(crate) async fn proxy(
     state: &State,
     parts: Parts,
@@ -160,7 +161,7 @@ pub(crate) async fn proxy(
     user: &UserInfo,
 ) -> Result<Response, ApiError> {
     let remote = remote_of(state, parts.uri.path()).ok_or_else(ApiError::path_not_found)?;
-    if remote.trouble.is_some() {
+    if remote.unavailable.is_some() {
         return Err(ApiError::service_unavailable("service unavailable"));
     }
     let stream = remote.connect(state).await?;
@@ -170,7 +171,7 @@ pub(crate) async fn proxy(
         .map_or("/", |target| target.as_str())
         .to_owned();
     let request = Request::from_parts(parts, body);
-    pass_on(
+    proxy_request(
         state,
         stream,
         &remote.host(),
@@ -181,7 +182,7 @@ pub(crate) async fn proxy(
     .await
 }
 
-/// Headers with the user, for a server that trusts our certificate (`RequestHeader` authentication).
+/// Returns the headers that identify the user to an aggregated server (`RequestHeader` authentication).
 fn user_headers(user: &UserInfo) -> HeaderMap {
     let mut headers = HeaderMap::new();
     let mut add = |name: &str, value: &str| {
@@ -211,14 +212,14 @@ fn user_headers(user: &UserInfo) -> HeaderMap {
     headers
 }
 
-/// Follows the APIServices until cancelled.
+/// Watches the APIServices until cancelled.
 pub(crate) async fn run(state: Arc<State>, cancel: CancellationToken) {
     let work = async {
         loop {
-            if let Err(error) = follow(&state).await {
-                // In a new cluster, the necessary objects are created a moment later.
+            if let Err(error) = sync_api_services(&state).await {
+                // A 404 isn't logged: in a new cluster, the necessary objects are created a moment later.
                 if error.code != 404 {
-                    tracing::warn!(%error, "aggregated API servers, trying again");
+                    tracing::warn!(%error, "failed to sync the APIServices; retrying");
                 }
                 tokio::time::sleep(RETRY).await;
             }
@@ -231,7 +232,7 @@ pub(crate) async fn run(state: Arc<State>, cancel: CancellationToken) {
     }
 }
 
-async fn follow(state: &State) -> Result<(), ApiError> {
+async fn sync_api_services(state: &State) -> Result<(), ApiError> {
     let mut ca = None;
     let cache = state
         .filled("apiregistration.k8s.io", "v1", "apiservices")
@@ -242,7 +243,7 @@ async fn follow(state: &State) -> Result<(), ApiError> {
         .map_err(|error| read_error(&error.into()))?
         .queue;
     loop {
-        // A server without TLS is part of a simulation, in which keys would make two runs different.
+        // Only simulations run without TLS. They skip this, because generated keys would make them nondeterministic.
         if state.config.serving.is_some() {
             match front_proxy::refresh(state, &mut ca).await {
                 Ok(()) => {}
@@ -254,37 +255,40 @@ async fn follow(state: &State) -> Result<(), ApiError> {
             .list(&Filter::default())
             .0
             .iter()
-            .filter_map(|entry| Remote::of(&entry.shared()))
+            .filter_map(|entry| Remote::from_api_service(&entry.shared()))
             .collect();
-        round(state, remotes).await?;
+        check_all(state, remotes).await?;
         tokio::select! {
             change = changes.recv() => if change.is_none() {
                 return Ok(());
             },
-            () = tokio::time::sleep(ROUND) => {}
+            () = tokio::time::sleep(CHECK_INTERVAL) => {}
         }
         while changes.try_recv().is_ok() {}
     }
 }
 
-/// Asks all of them, and serves their resources.
-async fn round(state: &State, remotes: Vec<Remote>) -> Result<(), ApiError> {
-    let asked = futures::future::join_all(remotes.into_iter().map(|mut remote| async move {
-        let answer = availability::ask(state, &remote).await;
-        if let Err(error) = availability::tell(state, &remote.name, &answer).await {
-            tracing::debug!(name = %remote.name, %error, "condition of an APIService");
+/// Checks all aggregated servers and updates the registry with their resources.
+async fn check_all(state: &State, remotes: Vec<Remote>) -> Result<(), ApiError> {
+    let checks = futures::future::join_all(remotes.into_iter().map(|mut remote| async move {
+        let result = availability::discover(state, &remote).await;
+        if let Err(error) = availability::write_condition(state, &remote.name, &result).await {
+            tracing::debug!(name = %remote.name, %error, "failed to update the Available condition of an APIService");
         }
-        remote.trouble = answer.as_ref().err().map(|trouble| trouble.message.clone());
-        (remote, answer.ok())
+        remote.unavailable = result
+            .as_ref()
+            .err()
+            .map(|unavailable| unavailable.message.clone());
+        (remote, result.ok())
     }));
     let mut known = BTreeMap::new();
     let mut found: BTreeMap<GroupVersion, Option<Vec<Resource>>> = BTreeMap::new();
-    for (remote, resources) in asked.await {
+    for (remote, resources) in checks.await {
         let key = (remote.group.clone(), remote.version.clone());
         found.insert(key.clone(), resources);
         known.insert(key, remote);
     }
-    // Without an identity towards nodes, there is nothing to serve.
+    // The built-in `metrics.k8s.io` needs a client certificate for the node agents.
     if state.config.kubelet.is_some() {
         let group_version = (usage::GROUP.to_owned(), usage::VERSION.to_owned());
         found
@@ -298,7 +302,7 @@ async fn round(state: &State, remotes: Vec<Remote>) -> Result<(), ApiError> {
         .map(|resource| resource.gvr.clone())
         .collect();
     let wanted: Vec<&Resource> = found.values().flatten().flatten().collect();
-    // If a server doesn't answer, its resources stay.
+    // The resources of a server that doesn't respond stay registered.
     let silent = |gvr: &GroupVersionResource| {
         matches!(found.get(&(gvr.group.clone(), gvr.version.clone())), Some(None))
     };
@@ -331,7 +335,7 @@ async fn round(state: &State, remotes: Vec<Remote>) -> Result<(), ApiError> {
         .write()
         .unwrap_or_else(PoisonError::into_inner) = Arc::new(known.clone());
     if openapi::update(state, &known).await {
-        // Makes the documents anew.
+        // An empty change of the registry invalidates the cached OpenAPI documents.
         state.change_registry(|_| {});
     }
     Ok(())

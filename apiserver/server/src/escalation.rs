@@ -1,9 +1,9 @@
-//! Rights that depend on what a write contains: users can't grant rights that they don't have, and the parts of a
-//! ResourceClaim's status have different writers.
+//! Permission checks that depend on the content of a write. Users can't grant permissions that they don't have, and
+//! each part of a ResourceClaim's status needs its own permission.
 //!
 //! Follows pkg/registry/rbac/{role,rolebinding,clusterrole,clusterrolebinding}/policybased (Kubernetes 1.36).
 
-use crate::authz::{Question, allowed};
+use crate::authz::{AccessRequest, allowed};
 use crate::state::State;
 use crate::user::UserInfo;
 use crate::verbs::{Writer, fetch};
@@ -15,16 +15,19 @@ use serde_json::Value;
 
 const RBAC: &str = "rbac.authorization.k8s.io";
 const DEVICES: &str = "resource.k8s.io";
-/// What the garbage collector changes. Any other change can grant rights: a label does by aggregation.
+/// The fields that the garbage collector changes, which need no check. Any other change can grant permissions, even a
+/// label through role aggregation.
 const HARMLESS: [[&str; 2]; 3] = [
     ["metadata", "ownerReferences"],
     ["metadata", "finalizers"],
     ["metadata", "managedFields"],
 ];
 
+/// Rejects a write that would escalate the user's privileges.
+///
 /// # Errors
-/// 403 when the writer would grant more than they hold, 404 for a binding to a role that isn't there. 422 for rules
-/// that are too large to check, and for a part of a claim's status that isn't the writer's.
+/// 403 when the write grants permissions that the user lacks, 404 for a binding to a missing role. 422 for rules that
+/// are too large to check, and for a part of a claim's status that the user may not write.
 pub(crate) async fn check(
     state: &State,
     resource: &Resource,
@@ -61,7 +64,7 @@ struct Write<'a> {
 
 impl Write<'_> {
     async fn role(&self, old: Option<&Value>) -> Result<(), ApiError> {
-        // A POST has no name in its path, so a rule for certain names doesn't apply to it.
+        // A POST has no name in its path, so a rule with `resourceNames` doesn't apply to it.
         let name = if self.verb() == "create" {
             ""
         } else {
@@ -69,13 +72,15 @@ impl Write<'_> {
         };
         let (kind, namespace) = (&self.resource.gvr.resource, tree::namespace(self.new));
         if self
-            .may(Question::resource("escalate", RBAC, kind, "", namespace, name))
+            .may(AccessRequest::resource(
+                "escalate", RBAC, kind, "", namespace, name,
+            ))
             .await?
         {
             return Ok(());
         }
         self.holds(&rules_of(self.new), "rules")?;
-        // A role that aggregates others grants whatever will match.
+        // An aggregated ClusterRole can gain any rule later, so writing one needs all permissions.
         let aggregates =
             |role: &Value| !tree::list(role, &["aggregationRule", "clusterRoleSelectors"]).is_empty();
         if (aggregates(self.new) || old.is_some_and(aggregates))
@@ -93,7 +98,7 @@ impl Write<'_> {
             RoleRef::ClusterRole(name) => ("clusterroles", name, ""),
         };
         if self
-            .may(Question::resource("bind", RBAC, kind, "", namespace, &name))
+            .may(AccessRequest::resource("bind", RBAC, kind, "", namespace, &name))
             .await?
         {
             return Ok(());
@@ -113,26 +118,26 @@ impl Write<'_> {
             verb: self.verb(),
             node: node_of_account(&self.writer.user),
         };
-        'rights: for right in change.needed_rights() {
-            for verb in &right.verbs {
-                let question = Question::resource(
+        'permissions: for permission in change.needed_rights() {
+            for verb in &permission.verbs {
+                let access = AccessRequest::resource(
                     verb,
                     DEVICES,
                     "resourceclaims",
-                    right.subresource,
-                    right.namespace,
-                    right.name,
+                    permission.subresource,
+                    permission.namespace,
+                    permission.name,
                 );
-                if self.may(question).await? {
-                    continue 'rights;
+                if self.may(access).await? {
+                    continue 'permissions;
                 }
             }
-            return Err(self.invalid(right.refusal));
+            return Err(self.invalid(permission.refusal));
         }
         Ok(())
     }
 
-    /// `field` is where the object has the rules, or refers to them.
+    /// Checks that the user holds all `wanted` rules. `field` is the path to report in an error.
     fn holds(&self, wanted: &[Rule], field: &str) -> Result<(), ApiError> {
         let user = &self.writer.user;
         let held = self
@@ -152,11 +157,11 @@ impl Write<'_> {
             })
     }
 
-    async fn may(&self, question: Question) -> Result<bool, ApiError> {
-        Ok(allowed(self.state, &self.writer.user, &question).await?.allowed)
+    async fn may(&self, access: AccessRequest) -> Result<bool, ApiError> {
+        Ok(allowed(self.state, &self.writer.user, &access).await?.allowed)
     }
 
-    /// The verb that the request was authorized for.
+    /// Returns the verb for which the request was authorized.
     fn verb(&self) -> &'static str {
         match tree::text(&self.writer.options, &["kind"]) {
             "PatchOptions" => "patch",
@@ -190,7 +195,7 @@ fn everything() -> Rule {
     }
 }
 
-/// The node in the token of a service account.
+/// Returns the node that a service account's token is bound to.
 fn node_of_account(user: &UserInfo) -> Option<&str> {
     match user
         .extra

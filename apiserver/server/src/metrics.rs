@@ -16,7 +16,7 @@ const BUCKETS: [f64; 23] = [
 /// Additional text for `/metrics`, generated for each scrape.
 pub type MoreMetrics = Arc<dyn Fn() -> String + Send + Sync>;
 
-/// What a request is counted as.
+/// The label values under which a request is counted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Label {
     verb: &'static str,
@@ -28,8 +28,9 @@ pub(crate) struct Label {
 }
 
 impl Label {
-    /// Paths that aren't in the registry share a label, so clients can't create new series.
-    pub(crate) fn of(info: &RequestInfo, applies: bool, registry: &Registry) -> Self {
+    /// Returns the labels of a request. All unknown resources share the same labels, so clients can't create new
+    /// series.
+    pub(crate) fn from_request(info: &RequestInfo, applies: bool, registry: &Registry) -> Self {
         let verb = match info.verb.as_str() {
             _ if matches!(
                 info.subresource.as_str(),
@@ -75,7 +76,7 @@ impl Label {
         }
     }
 
-    /// Such as `LIST pods` or `PATCH deployments/status`; `None` for requests that aren't about resources.
+    /// Returns a span name such as `LIST pods` or `PATCH deployments/status`, or `None` for a non-resource request.
     pub(crate) fn span_name(&self) -> Option<String> {
         if self.resource.is_empty() {
             return None;
@@ -110,7 +111,7 @@ impl std::fmt::Display for Label {
 pub(crate) struct Metrics {
     requests: Mutex<BTreeMap<(Label, u16), u64>>,
     durations: Mutex<BTreeMap<Label, Histogram>>,
-    /// Under way: reads, writes, and what stays open.
+    /// The numbers of read, write and long-running requests in flight.
     reading: AtomicI64,
     writing: AtomicI64,
     long_running: AtomicI64,
@@ -123,24 +124,24 @@ struct Histogram {
     sum: f64,
 }
 
-/// A request under way, until it is dropped.
-pub(crate) struct UnderWay<'a>(&'a AtomicI64);
+/// Counts a request as in flight until it is dropped.
+pub(crate) struct InFlightGuard<'a>(&'a AtomicI64);
 
-impl Drop for UnderWay<'_> {
+impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 impl Metrics {
-    pub(crate) fn begin(&self, info: &RequestInfo, long_running: bool) -> UnderWay<'_> {
+    pub(crate) fn begin(&self, info: &RequestInfo, long_running: bool) -> InFlightGuard<'_> {
         let gauge = match info.verb.as_str() {
             _ if long_running => &self.long_running,
             "get" | "list" | "head" | "options" => &self.reading,
             _ => &self.writing,
         };
         gauge.fetch_add(1, Ordering::Relaxed);
-        UnderWay(gauge)
+        InFlightGuard(gauge)
     }
 
     pub(crate) fn observe(&self, label: &Label, code: u16, took: Duration) {
@@ -159,7 +160,7 @@ impl Metrics {
     }
 
     pub(crate) fn write(&self, text: &mut String) {
-        // Writing to a String can't fail.
+        // The results of `writeln!` are ignored, because writing to a String can't fail.
         text.push_str("# TYPE apiserver_request_total counter\n");
         for ((label, code), count) in lock(&self.requests).iter() {
             let _ = writeln!(text, "apiserver_request_total{{{label},code=\"{code}\"}} {count}");
@@ -214,12 +215,12 @@ mod tests {
         let registry = Registry::built_in();
         let unknown = RequestInfo::read("GET", "/api/v1/typo", "").expect("a request");
         metrics.observe(
-            &Label::of(&info, false, &registry),
+            &Label::from_request(&info, false, &registry),
             200,
             Duration::from_millis(30),
         );
         metrics.observe(
-            &Label::of(&unknown, false, &registry),
+            &Label::from_request(&unknown, false, &registry),
             404,
             Duration::from_millis(30),
         );

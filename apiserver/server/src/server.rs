@@ -1,4 +1,4 @@
-//! The running server: listeners in front, background work behind, one clean stop.
+//! Starts the API server's listeners and background tasks, and shuts them down gracefully.
 
 use crate::audit::AuditLog;
 use crate::authn::{
@@ -7,12 +7,12 @@ use crate::authn::{
 use crate::authz::{AuthorizerConfig, Authorizers};
 use crate::background::Background;
 use crate::config::ApiServerConfig;
-use crate::front::Front;
+use crate::handler_chain::HandlerChain;
 use crate::health::Health;
 use crate::http::serve;
 use crate::metrics::MoreMetrics;
 use crate::state::State;
-use crate::store::{StoreClient, follow_members, run_compaction};
+use crate::store::{StoreClient, run_compaction, sync_members};
 use anyhow::Context as _;
 use apiserver_core::admission::DefaultTolerations;
 use futures::future::BoxFuture;
@@ -33,7 +33,7 @@ pub struct ApiServer {
     tolerations: DefaultTolerations,
     more_metrics: Option<MoreMetrics>,
     audit: Option<Arc<AuditLog>>,
-    follows_members: bool,
+    syncs_members: bool,
     store_cluster: Option<u64>,
     more_encryption_keys: Vec<[u8; 32]>,
     authenticators: Authenticators,
@@ -41,19 +41,23 @@ pub struct ApiServer {
 }
 
 impl ApiServer {
-    /// Checks keys and certificates; nothing is opened yet.
+    /// Validates the keys and certificates. No socket is opened yet.
     ///
     /// # Errors
     /// When a key or certificate can't be used, or an address is missing.
     pub fn new(config: ApiServerConfig, env: Env) -> anyhow::Result<Self> {
         anyhow::ensure!(!config.listen.is_empty(), "no address to listen on");
-        anyhow::ensure!(!config.store.endpoints.is_empty(), "no store endpoint");
+        anyhow::ensure!(
+            !config.store.endpoints.is_empty(),
+            "no store endpoint is configured"
+        );
         let serving = config.serving.as_ref();
         let tls = serving
             .map(|identity| ServerTls::new(identity, Some(&config.client_ca_pem), false))
             .transpose()
-            .context("serving certificate or client CA")?;
-        let tokens = TokenKeys::new(&config.service_account).context("service account signing key")?;
+            .context("failed to load the serving certificate or client CA")?;
+        let tokens = TokenKeys::new(&config.service_account)
+            .context("failed to load the service account signing key")?;
         Ok(Self {
             config,
             env,
@@ -62,7 +66,7 @@ impl ApiServer {
             tolerations: DefaultTolerations::default(),
             more_metrics: None,
             audit: None,
-            follows_members: false,
+            syncs_members: false,
             store_cluster: None,
             more_encryption_keys: Vec::new(),
             authenticators: Authenticators::default(),
@@ -70,22 +74,22 @@ impl ApiServer {
         })
     }
 
-    /// With other tolerations for pods that don't say how long they stay on a failing node. All replicas of a cluster
-    /// should have the same.
+    /// Sets the default tolerations that pods get for not-ready and unreachable nodes. All replicas of a cluster should
+    /// use the same.
     #[must_use]
     pub fn with_tolerations(self, tolerations: DefaultTolerations) -> Self {
         Self { tolerations, ..self }
     }
 
-    /// Also takes tokens of service accounts that were signed with the private halves of these keys, in PEM: while the key is
-    /// replaced, the replicas don't all sign with the same.
+    /// Adds public keys in PEM that verify service account tokens. During a key rotation, replicas sign with different
+    /// keys.
     ///
     /// # Errors
-    /// When one isn't a P-256 key.
+    /// When a key isn't a P-256 key.
     pub fn with_account_keys(mut self, public_keys_pem: &str) -> anyhow::Result<Self> {
         self.tokens
             .trust(public_keys_pem)
-            .context("public keys of service accounts")?;
+            .context("failed to load the public keys of service accounts")?;
         Ok(self)
     }
 
@@ -98,7 +102,7 @@ impl ApiServer {
         }
     }
 
-    /// Writes down who asked for what.
+    /// Enables the audit log.
     #[must_use]
     pub fn with_audit(self, log: AuditLog) -> Self {
         Self {
@@ -111,12 +115,12 @@ impl ApiServer {
     #[must_use]
     pub fn with_members_followed(self) -> Self {
         Self {
-            follows_members: true,
+            syncs_members: true,
             ..self
         }
     }
 
-    /// Uses only the store with this cluster id, or one that has taken its place.
+    /// Pins the store's cluster ID. The server uses only that store, or a restored copy that has replaced it.
     #[must_use]
     pub fn with_store_cluster(self, cluster: u64) -> Self {
         Self {
@@ -125,7 +129,7 @@ impl ApiServer {
         }
     }
 
-    /// Also reads what was encrypted with these keys: while the key is replaced, the replicas don't all write with the same.
+    /// Adds keys that decrypt stored values. During a key rotation, replicas encrypt with different keys.
     #[must_use]
     pub fn with_encryption_keys(self, more: &[[u8; 32]]) -> Self {
         Self {
@@ -134,19 +138,19 @@ impl ApiServer {
         }
     }
 
-    /// Takes the ID tokens of an OpenID Connect issuer.
+    /// Accepts the ID tokens of an OpenID Connect issuer.
     ///
     /// # Errors
-    /// When the issuer isn't an HTTPS address, or its authorities can't be read.
+    /// When the issuer isn't an HTTPS address, or its CA bundle can't be read.
     pub fn with_oidc(mut self, config: &OidcConfig) -> anyhow::Result<Self> {
         self.authenticators.issuers.push(Oidc::new(config, &self.env)?);
         Ok(self)
     }
 
-    /// Takes what an `AuthenticationConfiguration` says, a document in YAML.
+    /// Configures authentication from an `AuthenticationConfiguration` in YAML.
     ///
     /// # Errors
-    /// What is wrong with it, and where.
+    /// When the document is invalid. The error names the field.
     pub fn with_authentication(mut self, configuration: &str) -> anyhow::Result<Self> {
         self.authenticators.read(configuration, &self.env)?;
         Ok(self)
@@ -157,34 +161,35 @@ impl ApiServer {
     /// # Errors
     /// When its configuration can't be used.
     pub fn with_token_webhook(mut self, config: &TokenWebhookConfig) -> anyhow::Result<Self> {
-        let webhook = TokenWebhook::new(config, &self.env).context("authentication webhook")?;
+        let webhook =
+            TokenWebhook::new(config, &self.env).context("failed to configure the authentication webhook")?;
         self.authenticators.webhook = Some(webhook);
         Ok(self)
     }
 
-    /// Says where requests without credentials are let in.
+    /// Sets the paths on which anonymous requests are accepted.
     #[must_use]
     pub fn with_anonymous(mut self, anonymous: Anonymous) -> Self {
         self.authenticators.anonymous = anonymous;
         self
     }
 
-    /// Asks these authorizers in their order, instead of Node and RBAC.
+    /// Uses these authorizers in order, instead of Node and RBAC.
     ///
     /// # Errors
-    /// When there is none, or the configuration of a webhook can't be used.
+    /// When the list is empty, or the configuration of a webhook can't be used.
     pub fn with_authorizers(mut self, authorizers: &[AuthorizerConfig]) -> anyhow::Result<Self> {
-        self.authorizers = Authorizers::of(authorizers, &self.env)?;
+        self.authorizers = Authorizers::from_configs(authorizers, &self.env)?;
         Ok(self)
     }
 
-    /// Handle to replace the serving certificate while running; `None` when plain TCP is served.
+    /// Returns a handle that replaces the serving certificate at run time, or `None` for plain TCP.
     pub fn tls(&self) -> Option<ServerTls> {
         self.tls.clone()
     }
 
-    /// Listens and serves until cancelled. Boxed, so that the machine code of it all is made in this crate, and not
-    /// again in every program and test that runs one.
+    /// Listens and serves until cancelled. The future is boxed so that it is compiled once in this crate, and not in
+    /// every program and test that runs a server.
     ///
     /// # Errors
     /// When an address can't be listened on.
@@ -195,7 +200,7 @@ impl ApiServer {
         })
     }
 
-    /// Opens the listeners. The addresses are known from here on.
+    /// Opens the listeners, so that their addresses are known before serving starts.
     ///
     /// # Errors
     /// When an address can't be listened on.
@@ -207,7 +212,7 @@ impl ApiServer {
                 .net
                 .listen(address)
                 .await
-                .with_context(|| format!("listening on {address}"))?;
+                .with_context(|| format!("failed to listen on {address}"))?;
             listeners.push(listener);
         }
         let mut config = self.config;
@@ -224,7 +229,7 @@ impl ApiServer {
             tolerations: self.tolerations,
             more_metrics: self.more_metrics,
             audit: self.audit,
-            follows_members: self.follows_members,
+            syncs_members: self.syncs_members,
             store_cluster: self.store_cluster,
             more_encryption_keys: self.more_encryption_keys,
             authenticators: self.authenticators,
@@ -243,7 +248,7 @@ pub struct BoundApiServer {
     tolerations: DefaultTolerations,
     more_metrics: Option<MoreMetrics>,
     audit: Option<Arc<AuditLog>>,
-    follows_members: bool,
+    syncs_members: bool,
     store_cluster: Option<u64>,
     more_encryption_keys: Vec<[u8; 32]>,
     authenticators: Authenticators,
@@ -252,7 +257,7 @@ pub struct BoundApiServer {
 }
 
 impl BoundApiServer {
-    /// The addresses listened on.
+    /// Returns the local addresses of the listeners.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.listeners
             .iter()
@@ -260,7 +265,7 @@ impl BoundApiServer {
             .collect()
     }
 
-    /// Serves until cancelled; boxed as [`ApiServer::run`].
+    /// Serves until cancelled. The future is boxed for the same reason as in [`ApiServer::run`].
     ///
     /// # Errors
     /// When the store holds another API server's data. Other failures are retried and logged.
@@ -283,7 +288,7 @@ impl BoundApiServer {
             work.clone(),
         ));
         let health = Arc::new(Health::new(Arc::clone(&state)));
-        let front = Arc::new(Front::new(
+        let chain = Arc::new(HandlerChain::new(
             Arc::clone(&state),
             Arc::clone(&health),
             self.more_metrics,
@@ -294,8 +299,8 @@ impl BoundApiServer {
             tasks: &tasks,
             cancel: &work,
         };
-        background.run("flow control loop", &front, |front, _| async move {
-            front.follow().await
+        background.run("flow control loop", &chain, |chain, _| async move {
+            chain.run().await
         });
         let stop = CancellationToken::new();
         for listener in self.listeners {
@@ -303,38 +308,38 @@ impl BoundApiServer {
                 .local_addr()
                 .map(|address| address.to_string())
                 .unwrap_or_default();
-            tracing::info!(%address, "API server listens");
+            tracing::info!(%address, "the API server is listening");
             tasks.spawn(serve(
                 listener,
                 self.tls.clone(),
-                Arc::clone(&front),
+                Arc::clone(&chain),
                 Arc::clone(&state.env.clock),
                 stop.clone(),
             ));
         }
         background.run("store contact loop", &state.store, |store, _| async move {
-            crate::store::keep_contact(&store).await
+            crate::store::monitor_connectivity(&store).await
         });
         background.run("compaction loop", &state.store, |store, cancel| async move {
             run_compaction(&store, cancel).await
         });
-        if self.follows_members {
+        if self.syncs_members {
             background.run("store membership loop", &state.store, |store, _| async move {
-                follow_members(&store).await
+                sync_members(&store).await
             });
         }
-        crate::authz::follow_all(&state, &tasks, &work);
+        crate::authz::start_indexers(&state, &tasks, &work);
         background.run("CRD loop", &state, crate::custom::run);
         background.run("policy type checker", &state, crate::admission::check_types);
         background.run("aggregation loop", &state, crate::aggregation::run);
         background.run("token Secret loop", &state, |state, _| async move {
-            crate::startup::follow_token_secrets(&state).await
+            crate::startup::sync_token_secrets(&state).await
         });
-        background.run("start-up loop", &front, |front, cancel| {
-            crate::startup::run(Arc::clone(&front.state), Arc::clone(&front.health), cancel)
+        background.run("start-up loop", &chain, |chain, cancel| {
+            crate::startup::run(Arc::clone(&chain.state), Arc::clone(&chain.health), cancel)
         });
-        let refusal = cancel.run_until_cancelled(state.store.foreign_data()).await;
-        tracing::info!("API server stops");
+        let foreign_data = cancel.run_until_cancelled(state.store.foreign_data()).await;
+        tracing::info!("the API server is shutting down");
         health.stopping.store(true, Ordering::Relaxed);
         crate::startup::leave(&state).await;
         stop.cancel();
@@ -342,6 +347,6 @@ impl BoundApiServer {
         tasks.close();
         tasks.wait().await;
         state.caches.stopped().await;
-        refusal.map_or(Ok(()), |error| Err(error.into()))
+        foreign_data.map_or(Ok(()), |error| Err(error.into()))
     }
 }

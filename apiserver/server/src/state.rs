@@ -4,9 +4,9 @@ use crate::admission::Configurations;
 use crate::aggregation::Aggregation;
 use crate::authn::{Authenticators, TokenKeys};
 use crate::authz::{Authorizer, Authorizers};
-use crate::cache::{Caches, ReadError, Reading, WatchCache};
+use crate::cache::{Caches, Decoding, ReadError, WatchCache};
 use crate::config::ApiServerConfig;
-use crate::custom::Definitions;
+use crate::custom::ServedCrds;
 use crate::store::{EventLeases, StoreClient, StoreError, Unreadable};
 use apiserver_core::admission::DefaultTolerations;
 use apiserver_core::custom::Definition;
@@ -20,7 +20,8 @@ use support::Env;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-/// Lists that read from the store at once. Each makes its own copy of the objects, so further ones wait.
+/// The maximum number of concurrent lists that read from the store. Each copies its objects into memory, so further
+/// ones wait.
 const STORE_LISTS: usize = 4;
 
 pub(crate) struct State {
@@ -30,24 +31,25 @@ pub(crate) struct State {
     pub caches: Arc<Caches>,
     pub store_lists: Semaphore,
     pub event_leases: EventLeases,
-    pub quotas: crate::quota::QuotaLines,
-    pub absences: crate::admission::Absences,
+    pub quotas: crate::quota::QuotaQueues,
+    pub absences: crate::admission::AbsenceCache,
     pub tokens: TokenKeys,
-    /// Further authenticators, and the authorizers.
+    /// The configured external authenticators, and the chain of authorizers.
     pub authenticators: Authenticators,
     pub authorizers: Authorizers,
-    /// Roles, bindings, and what nodes may read.
+    /// The indexes of the RBAC and Node authorizers.
     pub authorizer: Authorizer,
-    /// The default tolerations of pods for failing nodes.
+    /// The default tolerations of pods for not-ready and unreachable nodes.
     pub tolerations: DefaultTolerations,
-    /// The API servers behind this one.
+    /// The aggregated API servers.
     pub aggregation: Aggregation,
     pub readings: crate::usage::NodeReadings,
-    /// The definitions of custom resources that are served.
-    pub definitions: Definitions,
-    /// The documents with the number of the registry's state. Created at the first request after each change.
+    /// The CRDs that are served.
+    pub crds: ServedCrds,
+    /// The cached OpenAPI documents and the registry version that they are for. They are rebuilt at the first request
+    /// after a change.
     openapi: Mutex<Option<(u64, Arc<OpenApi>)>>,
-    /// The webhooks and policies in effect.
+    /// The admission webhooks and policies in effect.
     pub configurations: Configurations,
     pub webhooks: crate::webhook::Client,
     admission_ready: AtomicBool,
@@ -56,7 +58,7 @@ pub(crate) struct State {
     registry: RwLock<Served>,
 }
 
-/// The registry, and how often it has changed.
+/// The registry of resources, and a counter of its changes.
 struct Served {
     registry: Arc<Registry>,
     changes: u64,
@@ -77,8 +79,8 @@ impl State {
             store,
             store_lists: Semaphore::new(STORE_LISTS),
             event_leases: EventLeases::default(),
-            quotas: crate::quota::QuotaLines::default(),
-            absences: crate::admission::Absences::default(),
+            quotas: crate::quota::QuotaQueues::default(),
+            absences: crate::admission::AbsenceCache::default(),
             tokens,
             authenticators,
             authorizers,
@@ -86,7 +88,7 @@ impl State {
             tolerations,
             aggregation: Aggregation::default(),
             readings: crate::usage::NodeReadings::default(),
-            definitions: Definitions::default(),
+            crds: ServedCrds::default(),
             openapi: Mutex::default(),
             configurations: Configurations::default(),
             webhooks: crate::webhook::Client::default(),
@@ -113,7 +115,7 @@ impl State {
         change(Arc::make_mut(&mut served.registry));
     }
 
-    /// The OpenAPI documents of what is served now.
+    /// Returns the OpenAPI documents for the current registry.
     pub(crate) fn openapi(&self) -> Arc<OpenApi> {
         let (registry, changes) = {
             let served = self.registry.read().unwrap_or_else(PoisonError::into_inner);
@@ -130,7 +132,7 @@ impl State {
         documents
     }
 
-    /// `host:port` under which clients find this replica.
+    /// Returns the `host:port` at which clients reach this replica.
     pub(crate) fn advertised(&self) -> String {
         format!(
             "{}:{}",
@@ -143,7 +145,7 @@ impl State {
         self.env.clock.now()
     }
 
-    /// The caches that admission reads are filled.
+    /// Whether the caches that admission reads are filled.
     pub(crate) fn admission_ready(&self) -> bool {
         self.admission_ready.load(Ordering::Relaxed)
     }
@@ -152,19 +154,17 @@ impl State {
         self.admission_ready.store(true, Ordering::Relaxed);
     }
 
-    /// The cache behind a served resource; resources that are views of the same objects share one.
+    /// Returns the watch cache of a resource. Resources that share their stored objects share one cache.
     pub(crate) fn cache_of(&self, resource: &Resource) -> Arc<WatchCache> {
-        let definition = self.present_definition(resource);
-        let reading_id = definition
-            .as_ref()
-            .map_or_else(String::new, |definition| definition.spec_id());
-        self.caches.cache(&resource.key_prefix(""), &reading_id, || {
-            self.reading_of(resource)
+        let crd = self.current_crd(resource);
+        let decoding_id = crd.as_ref().map_or_else(String::new, |crd| crd.spec_id());
+        self.caches.cache(&resource.key_prefix(""), &decoding_id, || {
+            self.decoding_of(resource)
         })
     }
 
-    /// The definition of a custom resource as it is now: a request may have found its resource just before it changed.
-    fn present_definition(&self, resource: &Resource) -> Option<Arc<Definition>> {
+    /// Returns the current CRD of a custom resource, which may have changed since the request looked the resource up.
+    fn current_crd(&self, resource: &Resource) -> Option<Arc<Definition>> {
         let found = &resource.defined_by.as_ref()?.definition;
         let registry = self.registry();
         let present = registry
@@ -173,18 +173,18 @@ impl State {
         Some(Arc::clone(present.map_or(found, |version| &version.definition)))
     }
 
-    /// How stored objects are read.
-    pub(crate) fn reading_of(&self, resource: &Resource) -> Reading {
-        let definition = self.present_definition(resource);
-        let rule = match &definition {
-            Some(definition) => definition.cached_fields(),
+    /// Returns how the cache decodes the stored objects of a resource.
+    pub(crate) fn decoding_of(&self, resource: &Resource) -> Decoding {
+        let crd = self.current_crd(resource);
+        let rule = match &crd {
+            Some(crd) => crd.cached_fields(),
             None => self
                 .registry()
                 .storage_of(resource)
                 .map_or(&resource.field_rule, |stored| &stored.field_rule)
                 .clone(),
         };
-        Reading {
+        Decoding {
             fields: Arc::new(move |object| {
                 rule.fields()
                     .into_iter()
@@ -192,11 +192,11 @@ impl State {
                     .map(|field| (field.to_owned(), rule.value_of(field, object)))
                     .collect()
             }),
-            definition,
+            crd,
         }
     }
 
-    /// The cache of a built-in resource, filled. For our own look-ups.
+    /// Returns the cache of a built-in resource once it is filled, for the server's own lookups.
     pub(crate) async fn filled(
         &self,
         group: &str,
@@ -206,7 +206,7 @@ impl State {
         let registry = self.registry();
         let resource = registry
             .lookup(group, version, resource)
-            .ok_or_else(|| ApiError::internal(format!("no built-in resource {resource}")))?;
+            .ok_or_else(|| ApiError::internal(format!("the built-in resource {resource} is missing")))?;
         let cache = self.cache_of(resource);
         self.caches
             .ready(&cache)
@@ -216,7 +216,7 @@ impl State {
     }
 }
 
-/// The one mapping of the store's failures to what clients see.
+/// Maps a store error to the API error that clients see. This is the only such mapping.
 pub(crate) fn store_error(error: &StoreError) -> ApiError {
     match error {
         StoreError::Compacted => {
@@ -228,9 +228,9 @@ pub(crate) fn store_error(error: &StoreError) -> ApiError {
         StoreError::ForeignData(_) => {
             ApiError::service_unavailable("the store holds another API server's data")
         }
-        StoreError::Deposed => ApiError::new(409, Reason::Conflict, error.to_string()),
-        // Without `Retry-After`, which would make clients repeat the write.
-        StoreError::Unknown(_) | StoreError::Refused(_) | StoreError::Corrupt { .. } => {
+        StoreError::Fenced => ApiError::new(409, Reason::Conflict, error.to_string()),
+        // These errors have no `Retry-After`, because clients would repeat a write that may have succeeded.
+        StoreError::Unknown(_) | StoreError::Rejected(_) | StoreError::Corrupt { .. } => {
             ApiError::internal(error)
         }
     }
@@ -242,7 +242,7 @@ impl From<Unreadable> for ApiError {
     }
 }
 
-/// As [`store_error`], for reads by way of a cache.
+/// Like [`store_error`], for reads from a watch cache.
 pub(crate) fn read_error(error: &ReadError) -> ApiError {
     use crate::cache::CacheError;
     let unsigned = |revision: i64| u64::try_from(revision).unwrap_or(0);
@@ -255,7 +255,8 @@ pub(crate) fn read_error(error: &ReadError) -> ApiError {
             ApiError::resource_version_too_large(unsigned(*wanted), unsigned(*current))
         }
         ReadError::Cache(CacheError::Unreadable(value)) => value.clone().into(),
-        // As upstream's cacher. After 429, client-go resumes its watch; after other errors, it lists again.
+        // Upstream's cacher also returns 429. After it, client-go resumes its watch; after other errors, it lists
+        // again.
         ReadError::Cache(error @ CacheError::Stale) => ApiError::too_many_requests(error.to_string(), 1),
         ReadError::Cache(CacheError::NotReady) => {
             ApiError::service_unavailable("storage is (re)initializing")

@@ -1,7 +1,7 @@
-//! Requests that pass through: logs, exec, attach and port-forward to node agents; proxies to pods, services, nodes.
+//! Proxied requests: logs, exec, attach and port-forward to node agents, and `proxy` to pods, Services and nodes.
 //!
-//! An upgraded connection is two byte streams that are copied into each other: the protocols (websocket channels,
-//! SPDY) are spoken by the ends. Follows pkg/registry/core/pod/{strategy,rest} (Kubernetes 1.36).
+//! After an upgrade, the server only copies bytes in both directions. The client and the backend speak the protocol
+//! (WebSocket channels or SPDY). Follows pkg/registry/core/pod/{strategy,rest} (Kubernetes 1.36).
 
 mod backend;
 mod forward;
@@ -13,9 +13,9 @@ mod proxied;
 mod service;
 mod unverified;
 
-pub(crate) use forward::{exchange, pass_on};
+pub(crate) use forward::{exchange, proxy_request};
 
-use crate::authz::{Question, allowed, forbidden};
+use crate::authz::{AccessRequest, allowed, forbidden};
 use crate::http::{Body, Response};
 use crate::state::State;
 use crate::user::UserInfo;
@@ -29,16 +29,16 @@ use hyper::body::Incoming;
 use serde_json::Value;
 use support::BoxedIo;
 
-/// The destination of a request: a connection and the path on it.
+/// The destination of a proxied request: a backend and the path on it.
 struct Target {
     backend: backend::Backend,
     path_and_query: String,
 }
 
-/// A plain connection to one ready endpoint of a Service, found by the Service's port number.
+/// Opens a TCP connection to a ready endpoint of a Service. `port` is the Service's port number.
 ///
 /// # Errors
-/// 503 when there is no such Service, port or endpoint, or it doesn't answer.
+/// 503 when there is no such Service, port or endpoint, or the connection fails.
 pub(crate) async fn connect_to_service(
     state: &State,
     namespace: &str,
@@ -54,13 +54,13 @@ pub(crate) async fn connect_to_service(
     endpoint.backend()?.connect(state).await
 }
 
-/// Asks the agent of a node object.
-pub(crate) async fn ask_node(
+/// Sends a request to the agent of `node` and reads the whole response.
+pub(crate) async fn query_node(
     state: &State,
     node: &Value,
     mut request: Request<Body>,
 ) -> Result<(http::response::Parts, Bytes), ApiError> {
-    let backend = backend::Backend::of_node(node)?;
+    let backend = backend::Backend::for_node(node)?;
     let host = HeaderValue::from_str(&backend.address).map_err(ApiError::internal)?;
     request.headers_mut().insert(HOST, host);
     exchange(backend.connect(state).await?, request).await
@@ -80,29 +80,29 @@ pub(crate) async fn proxy(
     }
     let target = match connect {
         Connect::Stream => {
-            // A websocket is opened by GET, yet it does what POST does: it needs that right as well.
+            // A WebSocket is opened with GET but has the effect of a POST, so it also needs the `create` permission.
             if info.verb == "get" {
-                let question = Question {
+                let access = AccessRequest {
                     verb: "create".to_owned(),
-                    ..Question::of_request(&info, query)
+                    ..AccessRequest::from_request(&info, query)
                 };
-                let answer = allowed(state, &user, &question).await?;
-                if !answer.allowed {
-                    return Err(forbidden(&user, &question, &answer.reason));
+                let result = allowed(state, &user, &access).await?;
+                if !result.allowed {
+                    return Err(forbidden(&user, &access, &result.reason));
                 }
             }
             pod::stream(state, &info, query).await?
         }
         Connect::Log => {
             let target = pod::log(state, &info, query).await?;
-            return log::answer(state, target, Request::from_parts(parts, body)).await;
+            return log::handle(state, target, Request::from_parts(parts, body)).await;
         }
         Connect::Proxy => {
             if let Some(redirect) = proxied::redirect(&parts, &info) {
                 return Ok(redirect);
             }
             let target = proxied::target(state, &info, &parts).await?;
-            return page::answer(state, target, &info, Request::from_parts(parts, body)).await;
+            return page::handle(state, target, &info, Request::from_parts(parts, body)).await;
         }
     };
     forward::forward(state, target, Request::from_parts(parts, body)).await

@@ -1,11 +1,11 @@
-//! Sub-resources: views of an object's part, and things that are done by posting to an object.
+//! Dispatches requests for subresources, such as `status`, `scale`, `binding` and `eviction`.
 
 mod binding;
 mod eviction;
 mod scale;
 mod token;
 
-use crate::front::{Call, not_allowed};
+use crate::handler_chain::{Call, not_allowed};
 use crate::http::Response;
 use crate::state::State;
 use crate::verbs;
@@ -15,7 +15,7 @@ use apiserver_core::{ApiError, Resource};
 pub(crate) use binding::bind_by_body;
 pub(crate) use scale::{scale_of, scaled};
 
-pub(crate) async fn answer(
+pub(crate) async fn handle(
     state: &State,
     resource: &Resource,
     verb: Verb,
@@ -30,7 +30,7 @@ pub(crate) async fn answer(
         ("binding", Verb::Create) => binding::create(state, resource, call).await,
         ("eviction", Verb::Create) => eviction::create(state, resource, call).await,
         ("token", Verb::Create) => token::create(state, resource, call).await,
-        // The other ones show the object itself, and the strategy says which part may change.
+        // Other subresources, such as `status`, expose the whole object. Its strategy decides which part may change.
         (_, Verb::Get) if subresource.kind.kind == resource.kind => verbs::get(state, resource, call).await,
         (_, Verb::Update) if subresource.kind.kind == resource.kind => {
             verbs::update(state, resource, call).await

@@ -1,13 +1,13 @@
-//! Calls to webhooks: of admission, and all others that have a `clientConfig`.
+//! HTTP clients for admission, conversion, authentication and authorization webhooks.
 
 pub(crate) mod client;
 mod connection;
 mod kubeconfig;
-mod memory;
 mod metrics;
+mod response_cache;
 mod target;
 
 pub(crate) use client::Client;
 pub(crate) use kubeconfig::ReviewServer;
-pub(crate) use memory::Memory;
 pub(crate) use metrics::{Called, Metrics, Phase};
+pub(crate) use response_cache::ResponseCache;

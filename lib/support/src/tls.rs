@@ -2,8 +2,8 @@
 //!
 //! - Keys are ECDSA P-256. Private keys never reach a log, because the `Debug` output of the types that hold them omits
 //!   them.
-//! - An end that is configured with files checks them before every handshake and follows their changes. An invalid file
-//!   changes nothing and is logged.
+//! - A client or server that is configured with files checks them before every handshake and reloads them after a
+//!   change. An invalid file changes nothing and is logged.
 
 mod authorities;
 mod authority;
@@ -33,11 +33,11 @@ pub use subject::Subject;
 /// Errors with keys and certificates.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    #[error("certificate generation failed")]
+    #[error("failed to generate a certificate or parse its key")]
     Generate(#[from] rcgen::Error),
-    #[error("TLS configuration refused")]
+    #[error("invalid TLS configuration")]
     Config(#[from] rustls::Error),
-    #[error("client verifier refused")]
+    #[error("failed to build the certificate verifier")]
     Verifier(#[from] rustls::server::VerifierBuilderError),
     #[error("{0}")]
     Pem(String),

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 use tower::BoxError;
 
-/// A server of the objects. There may be several. Dropping it closes its connections and its port.
+/// A socket server for an [`Api`]. Several may share one. Dropping it closes its connections and its port.
 pub struct Server {
     pub address: String,
     process: Process,
@@ -22,14 +22,21 @@ pub struct Server {
 }
 
 impl Server {
-    /// Listens on a loopback port without TLS. All clients suffer `faults`.
+    /// Listens on a loopback port without TLS. `faults` apply to all clients.
     ///
     /// # Panics
     /// When no port is left.
     pub async fn start(api: &Api, env: &Env, faults: Faults) -> Self {
-        let listener = env.net.listen("127.0.0.1:0").await.expect("a port");
-        let address = listener.local_addr().expect("an address").to_string();
-        let process = Process::of(api.clone(), env.random.fork(), &address, faults);
+        let listener = env
+            .net
+            .listen("127.0.0.1:0")
+            .await
+            .expect("a loopback port is free");
+        let address = listener
+            .local_addr()
+            .expect("a bound listener has an address")
+            .to_string();
+        let process = Process::with_api(api.clone(), env.random.fork(), &address, faults);
         Self {
             _task: AbortOnDropHandle::new(tokio::spawn(accept(listener, process.clone()))),
             address,
@@ -47,15 +54,18 @@ async fn accept(listener: Box<dyn Listener>, process: Process) {
     let mut connections = JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
         let process = process.clone();
-        let service = service_fn(move |request| answer(process.clone(), request));
+        let service = service_fn(move |request| handle(process.clone(), request));
         let connection =
             http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service);
         connections.spawn(connection.map(drop));
     }
 }
 
-/// A lost response ends its stream.
-async fn answer(process: Process, request: Request<Incoming>) -> Result<crate::request::Answer, BoxError> {
+/// Handles one request. An injected loss of the response resets its stream.
+async fn handle(
+    process: Process,
+    request: Request<Incoming>,
+) -> Result<crate::request::ApiResponse, BoxError> {
     let (parts, body) = request.into_parts();
     let body = body.collect().await?.to_bytes();
     process.send(Request::from_parts(parts, Body::from(body))).await

@@ -1,8 +1,8 @@
-//! The objects of a request in other versions, for rules and parameters that name one.
+//! Converts the objects of an admission request to the API version that a rule or a parameter names.
 //!
-//! The definition of a custom resource may have a webhook that converts its objects, and expressions can't wait for it.
-//! What they need is noted, [`Conversions::complete`] asks the webhook, and the expressions are evaluated again. Nothing is
-//! converted twice for one request.
+//! A CRD may have a conversion webhook, and CEL expressions can't wait for it. So the needed conversions are recorded,
+//! [`Conversions::complete`] calls the webhook, and the expressions are evaluated again. No object is converted twice
+//! for one request.
 
 use crate::state::State;
 use apiserver_core::{ApiError, GroupVersionKind, Resource, conversion};
@@ -11,27 +11,27 @@ use std::sync::{Mutex, PoisonError};
 
 #[derive(Default)]
 pub(super) struct Conversions {
-    known: Mutex<Vec<Known>>,
-    open: Mutex<Vec<Wanted>>,
+    cached: Mutex<Vec<Converted>>,
+    pending: Mutex<Vec<Pending>>,
 }
 
-struct Known {
+struct Converted {
     object: Value,
     kind: GroupVersionKind,
     converted: Result<Value, ApiError>,
 }
 
-struct Wanted {
+struct Pending {
     resource: Resource,
     object: Value,
     kind: GroupVersionKind,
 }
 
 impl Conversions {
-    /// An object of `resource` as `kind`.
+    /// Returns `object` converted to `kind`. If that needs a webhook call, records the call as pending.
     ///
     /// # Errors
-    /// The webhook has failed, or has to be asked first.
+    /// When the webhook has failed or hasn't been called yet.
     pub(super) fn find(
         &self,
         resource: &Resource,
@@ -43,46 +43,46 @@ impl Conversions {
             conversion::convert(&mut object, kind);
             return Ok(object);
         }
-        if let Some(known) = self.known(object, kind) {
-            return known;
+        if let Some(cached) = self.cached(object, kind) {
+            return cached;
         }
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        open.push(Wanted {
+        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        pending.push(Pending {
             resource: resource.clone(),
             object: object.clone(),
             kind: kind.clone(),
         });
-        Err(ApiError::internal("a webhook has to be asked"))
+        Err(ApiError::internal("a webhook call is still pending"))
     }
 
-    fn known(&self, object: &Value, kind: &GroupVersionKind) -> Option<Result<Value, ApiError>> {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let found = known
+    fn cached(&self, object: &Value, kind: &GroupVersionKind) -> Option<Result<Value, ApiError>> {
+        let cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        let found = cached
             .iter()
-            .find(|known| known.kind == *kind && known.object == *object);
-        found.map(|known| known.converted.clone())
+            .find(|cached| cached.kind == *kind && cached.object == *object);
+        found.map(|cached| cached.converted.clone())
     }
 
-    /// Asks webhooks for what was missing; false if nothing was.
+    /// Calls the webhooks for all pending conversions. Returns false if none was pending.
     pub(super) async fn complete(&self, state: &State) -> bool {
-        let open = std::mem::take(&mut *self.open.lock().unwrap_or_else(PoisonError::into_inner));
-        let any = !open.is_empty();
-        for Wanted {
+        let pending = std::mem::take(&mut *self.pending.lock().unwrap_or_else(PoisonError::into_inner));
+        let any = !pending.is_empty();
+        for Pending {
             resource,
             object,
             kind,
-        } in open
+        } in pending
         {
-            if self.known(&object, &kind).is_some() {
+            if self.cached(&object, &kind).is_some() {
                 continue;
             }
-            let answer = crate::custom::to_version(state, vec![object.clone()], &resource, &kind).await;
-            let converted = answer.and_then(|objects| {
+            let result = crate::custom::to_version(state, vec![object.clone()], &resource, &kind).await;
+            let converted = result.and_then(|objects| {
                 let object = objects.into_iter().next();
-                object.ok_or_else(|| ApiError::internal(format!("conversion to {kind} gave no object")))
+                object.ok_or_else(|| ApiError::internal(format!("conversion to {kind} returned no object")))
             });
-            let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-            known.push(Known {
+            let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+            cached.push(Converted {
                 object,
                 kind,
                 converted,
@@ -91,10 +91,10 @@ impl Conversions {
         any
     }
 
-    /// As [`Conversions::find`], for those who can wait.
+    /// Like [`Conversions::find`], but waits for the webhook.
     ///
     /// # Errors
-    /// The webhook has failed.
+    /// When the webhook fails.
     pub(super) async fn convert(
         &self,
         state: &State,

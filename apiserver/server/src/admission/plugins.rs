@@ -1,14 +1,14 @@
-//! The plugins of `apiserver_core::admission` over what this server's caches hold.
+//! Runs the plugins of `apiserver_core::admission` against this server's caches.
 
 use super::Operation;
-use super::objects::Looked;
+use super::objects::ObjectLookup;
 use crate::state::State;
 use crate::verbs::Writer;
 use apiserver_core::admission::{Context, Request};
 use apiserver_core::{ApiError, Resource, names, tree};
 use serde_json::Value;
 
-/// The mutating plugins.
+/// Runs the mutating plugins.
 pub(super) async fn mutate(
     state: &State,
     resource: &Resource,
@@ -17,7 +17,7 @@ pub(super) async fn mutate(
     new: &mut Value,
     old: Option<&Value>,
 ) -> Result<(), ApiError> {
-    let mut objects = Looked::new(state, &writer.user);
+    let mut objects = ObjectLookup::new(state, &writer.user);
     loop {
         let mut candidate = new.clone();
         let (outcome, warnings) = {
@@ -43,7 +43,7 @@ pub(super) async fn mutate(
     }
 }
 
-/// The validating plugins; `new` is absent for a deletion.
+/// Runs the validating plugins. `new` is `None` for a deletion.
 pub(super) async fn validate(
     state: &State,
     resource: &Resource,
@@ -52,7 +52,7 @@ pub(super) async fn validate(
     new: Option<&Value>,
     old: Option<&Value>,
 ) -> Result<(), ApiError> {
-    let mut objects = Looked::new(state, &writer.user);
+    let mut objects = ObjectLookup::new(state, &writer.user);
     loop {
         let (outcome, warnings) = {
             let mut suffix = suffix(state);

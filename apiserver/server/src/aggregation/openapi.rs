@@ -1,4 +1,5 @@
-//! The OpenAPI v2 documents of aggregated API servers, which become parts of ours. Requests for v3 are passed on instead.
+//! Fetches the OpenAPI v2 documents of aggregated API servers, which are merged into ours. Requests for v3 are proxied
+//! instead.
 
 use super::{GroupVersion, Remote, availability};
 use crate::state::State;
@@ -10,15 +11,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// After a document was read, as upstream. A server without one is asked in each round.
-const AGAIN: Duration = Duration::from_secs(60);
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+/// How long a fetched document is cached, as upstream. A failed fetch is retried at the next availability check.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
-pub(super) struct Documents(Mutex<BTreeMap<GroupVersion, Known>>);
+pub(super) struct Documents(Mutex<BTreeMap<GroupVersion, CachedDocument>>);
 
-struct Known {
-    /// `None`: the last attempt failed.
+struct CachedDocument {
+    /// When the document was fetched. `None` if the last attempt failed.
     read: Option<Instant>,
     etag: String,
     part: Option<Arc<Value>>,
@@ -30,67 +31,67 @@ impl Documents {
         known.values().filter_map(|known| known.part.clone()).collect()
     }
 
-    /// The tag of the known document, empty without one; `None` if it was read a moment ago.
+    /// Returns the `ETag` to send (empty without a cached document), or `None` if no refresh is due.
     fn due(&self, key: &GroupVersion) -> Option<String> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match known.get(key) {
-            Some(known) if known.read.is_some_and(|read| read.elapsed() < AGAIN) => None,
+            Some(known) if known.read.is_some_and(|read| read.elapsed() < REFRESH_INTERVAL) => None,
             Some(known) => Some(known.etag.clone()),
             None => Some(String::new()),
         }
     }
 }
 
-/// Reads the documents of the servers that answer, where that is due. True when something has changed.
+/// Refreshes the documents of the available servers where that is due. Returns whether any document has changed.
 pub(super) async fn update(state: &State, remotes: &BTreeMap<GroupVersion, Remote>) -> bool {
     let documents = &state.aggregation.documents;
     let due = remotes
         .iter()
-        .filter(|(_, remote)| remote.trouble.is_none())
+        .filter(|(_, remote)| remote.unavailable.is_none())
         .filter_map(|(key, remote)| Some((key, remote, documents.due(key)?)));
-    let asked = futures::future::join_all(due.map(|(key, remote, etag)| async move {
-        let answer = tokio::time::timeout(ANSWER_WITHIN, read(state, remote, &etag)).await;
-        (key, etag, answer.unwrap_or(Answer::None))
+    let checks = futures::future::join_all(due.map(|(key, remote, etag)| async move {
+        let result = tokio::time::timeout(RESPONSE_TIMEOUT, read(state, remote, &etag)).await;
+        (key, etag, result.unwrap_or(Fetched::None))
     }));
-    let asked = asked.await;
+    let checks = checks.await;
     let mut known = documents.0.lock().unwrap_or_else(PoisonError::into_inner);
     let count = known.len();
     known.retain(|key, _| remotes.contains_key(key));
     let mut changed = known.len() != count;
-    for (key, etag, answer) in asked {
-        let read = (!matches!(answer, Answer::None)).then(Instant::now);
-        let (etag, part) = match answer {
-            Answer::New(etag, part) => (etag, part.map(Arc::new)),
-            // What was known stays, also of a server that doesn't answer now.
-            Answer::Same | Answer::None => (etag, known.get(key).and_then(|known| known.part.clone())),
+    for (key, etag, result) in checks {
+        let read = (!matches!(result, Fetched::None)).then(Instant::now);
+        let (etag, part) = match result {
+            Fetched::New(etag, part) => (etag, part.map(Arc::new)),
+            // The cached document is kept, even if its server doesn't respond.
+            Fetched::Same | Fetched::None => (etag, known.get(key).and_then(|known| known.part.clone())),
         };
         changed |= known.get(key).and_then(|known| known.part.as_ref()) != part.as_ref();
-        known.insert(key.clone(), Known { read, etag, part });
+        known.insert(key.clone(), CachedDocument { read, etag, part });
     }
     changed
 }
 
-enum Answer {
-    /// With its tag; `None` for one that says nothing of the group version.
+enum Fetched {
+    /// A new document with its `ETag`. The value is `None` if the document doesn't describe the group version.
     New(String, Option<Value>),
     Same,
     None,
 }
 
-async fn read(state: &State, remote: &Remote, etag: &str) -> Answer {
+async fn read(state: &State, remote: &Remote, etag: &str) -> Fetched {
     let read = async {
         let stream = remote.connect(state).await?;
         availability::get(remote, stream, "/openapi/v2", etag).await
     };
     let why = match read.await {
         Ok((StatusCode::OK, etag, body)) => match kubeschema::json::parse(&body) {
-            Ok(document) => return Answer::New(etag, part(&document, &remote.group, &remote.version)),
+            Ok(document) => return Fetched::New(etag, part(&document, &remote.group, &remote.version)),
             Err(error) => error.to_string(),
         },
-        Ok((StatusCode::NOT_MODIFIED, ..)) => return Answer::Same,
+        Ok((StatusCode::NOT_MODIFIED, ..)) => return Fetched::Same,
         Ok((status, ..)) => format!("status {status}"),
         Err(error) => error.message,
     };
-    tracing::debug!(name = %remote.name, %why, "OpenAPI v2 of an aggregated server can't be read");
-    Answer::None
+    tracing::debug!(name = %remote.name, %why, "failed to fetch the OpenAPI v2 document of an aggregated server");
+    Fetched::None
 }

@@ -22,10 +22,10 @@ use support::tls::{ClientTls, Trust};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-const FETCH_WITHIN: Duration = Duration::from_secs(10);
-const FETCH_AGAIN: Duration = Duration::from_secs(10);
-const LARGEST_ANSWER: usize = 1 << 20;
-/// Never a symmetric one: the key that checks would sign.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(10);
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
+/// The accepted signature algorithms. None is symmetric, because a symmetric verification key could also sign tokens.
 const ALGORITHMS: [Algorithm; 9] = [
     Algorithm::RS256,
     Algorithm::RS384,
@@ -38,17 +38,17 @@ const ALGORITHMS: [Algorithm; 9] = [
     Algorithm::EdDSA,
 ];
 
-/// Whose tokens are taken, and who their owners are here.
+/// The settings of an OIDC issuer: which tokens are accepted, and how their claims map to a user.
 #[derive(Debug, Clone)]
 pub struct OidcConfig {
-    /// `https://` address, as the tokens' `iss` has it.
+    /// The `https://` URL that the `iss` claim must equal.
     pub issuer: String,
-    /// The tokens must be for this client (`aud`).
+    /// The client ID that the `aud` claim must contain.
     pub client_id: String,
-    /// The authorities that the issuer's certificate is checked against.
+    /// The CA bundle for the issuer's serving certificate.
     pub ca_pem: String,
     pub username_claim: String,
-    /// `None`: the issuer and `#`, but for the claim `email`, as upstream has it.
+    /// The prefix of user names. As upstream, the default is the issuer and `#`, or no prefix for the claim `email`.
     pub username_prefix: Option<String>,
     pub groups_claim: Option<String>,
     pub groups_prefix: String,
@@ -56,9 +56,9 @@ pub struct OidcConfig {
     pub required_claims: Vec<(String, String)>,
 }
 
-/// An issuer of tokens.
+/// Authenticates the tokens of one OIDC issuer.
 pub(crate) struct Oidc {
-    /// The `iss` in tokens.
+    /// The expected `iss` claim.
     issuer: String,
     /// The URL of the discovery document.
     discovery: String,
@@ -77,27 +77,27 @@ struct Keys {
 impl Oidc {
     pub(crate) fn new(config: &OidcConfig, env: &Env) -> anyhow::Result<Self> {
         anyhow::ensure!(!config.client_id.is_empty(), "an OIDC issuer needs a client id");
-        Self::of(
+        Self::build(
             &config.issuer,
             None,
             &config.ca_pem,
-            Claims::of_flags(config),
+            Claims::from_flags(config),
             env,
         )
     }
 
-    /// An issuer of an `AuthenticationConfiguration`.
+    /// Creates the authenticator for a `jwt` entry of an `AuthenticationConfiguration`.
     pub(super) fn read(jwt: &Jwt, env: &Env) -> anyhow::Result<Self> {
         let issuer = &jwt.issuer;
-        let authority = match issuer.certificate_authority.as_str() {
+        let ca_pem = match issuer.certificate_authority.as_str() {
             "" => Trust::System.read()?.unwrap_or_default(),
             given => given.to_owned(),
         };
         let discovery = Some(issuer.discovery_url.as_str()).filter(|address| !address.is_empty());
-        Self::of(&issuer.url, discovery, &authority, Claims::read(jwt)?, env)
+        Self::build(&issuer.url, discovery, &ca_pem, Claims::read(jwt)?, env)
     }
 
-    fn of(
+    fn build(
         issuer: &str,
         discovery: Option<&str>,
         ca_pem: &str,
@@ -117,7 +117,8 @@ impl Oidc {
                 "the OIDC issuer {address:?} must be an https:// address"
             );
         }
-        let tls = ClientTls::with_alpn(ca_pem, None, &[b"http/1.1"]).context("authorities of OIDC")?;
+        let tls = ClientTls::with_alpn(ca_pem, None, &[b"http/1.1"])
+            .context("invalid CA bundle for the OIDC issuer")?;
         Ok(Self {
             issuer: issuer.to_owned(),
             discovery,
@@ -128,9 +129,9 @@ impl Oidc {
         })
     }
 
-    /// The owner of a token; `None` if it isn't this issuer's, or isn't good.
+    /// Returns the token's user, or `None` if the token is invalid or from another issuer.
     pub(crate) async fn authenticate(&self, token: &str) -> Option<UserInfo> {
-        // Read before it is verified, only to find out who issued it.
+        // The claims are read without verification here, only to find the issuer.
         let body = token.split('.').nth(1)?;
         let claims: Value = kubeschema::json::parse(&URL_SAFE_NO_PAD.decode(body).ok()?).ok()?;
         if tree::text(&claims, &["iss"]) != self.issuer {
@@ -139,20 +140,24 @@ impl Oidc {
         match self.verified(token).await {
             Ok(claims) => match self.claims.user(&claims, self.env.clock.now().as_second()) {
                 Ok(user) => return Some(user),
-                Err(why) => tracing::debug!(%why, "OIDC token refused"),
+                Err(why) => tracing::debug!(%why, "rejected an OIDC token"),
             },
-            Err(error) => tracing::debug!(error = %format!("{error:#}"), "OIDC token refused"),
+            Err(error) => tracing::debug!(error = %format!("{error:#}"), "rejected an OIDC token"),
         }
         None
     }
 
-    /// The claims, if one of the issuer's keys has signed them.
+    /// Verifies the token's signature with the issuer's keys and returns its claims.
     async fn verified(&self, token: &str) -> anyhow::Result<Value> {
         let header = jsonwebtoken::decode_header(token)?;
-        anyhow::ensure!(ALGORITHMS.contains(&header.alg), "algorithm {:?}", header.alg);
+        anyhow::ensure!(
+            ALGORITHMS.contains(&header.alg),
+            "unsupported signature algorithm {:?}",
+            header.alg
+        );
         let key = self.key(header.kid.as_deref()).await?;
         let mut validation = Validation::new(header.alg);
-        // Times and audience are judged with the other claims, against the clock that was handed to this component.
+        // Expiry and audience are checked later with the other claims, using the injected clock.
         validation.validate_exp = false;
         validation.validate_aud = false;
         validation.required_spec_claims.clear();
@@ -168,10 +173,14 @@ impl Oidc {
                 .cloned()
         };
         if find(&keys.set).is_none() {
-            let recently = keys.fetched.is_some_and(|at| at.elapsed() < FETCH_AGAIN);
+            let recently = keys.fetched.is_some_and(|at| at.elapsed() < MIN_FETCH_INTERVAL);
             anyhow::ensure!(!recently, "the issuer has no such key");
             keys.fetched = Some(Instant::now());
-            keys.set = Some(self.fetch_keys().await.context("keys of the OIDC issuer")?);
+            keys.set = Some(
+                self.fetch_keys()
+                    .await
+                    .context("failed to fetch the keys of the OIDC issuer")?,
+            );
         }
         let key = find(&keys.set).context("the issuer has no such key")?;
         Ok(DecodingKey::from_jwk(&key)?)
@@ -183,19 +192,19 @@ impl Oidc {
         let named = tree::text(&discovery, &["issuer"]);
         anyhow::ensure!(
             named == self.issuer,
-            "its discovery document names the issuer {named:?}"
+            "the discovery document is for another issuer, {named:?}"
         );
         let keys = self.get(tree::text(&discovery, &["jwks_uri"])).await?;
         Ok(serde_json::from_slice(&keys)?)
     }
 
     async fn get(&self, url: &str) -> anyhow::Result<Bytes> {
-        let uri: http::Uri = url.parse().with_context(|| format!("address {url:?}"))?;
+        let uri: http::Uri = url.parse().with_context(|| format!("invalid URL {url:?}"))?;
         anyhow::ensure!(
             uri.scheme_str() == Some("https"),
             "{url:?} isn't an https:// address"
         );
-        let host = uri.host().context("no host")?;
+        let host = uri.host().context("the URL has no host")?;
         let address = format!("{host}:{}", uri.port_u16().unwrap_or(443));
         let fetching = async {
             let stream = self.env.net.connect(&address).await?;
@@ -208,13 +217,15 @@ impl Oidc {
             let request = http::Request::get(path).header(http::header::HOST, authority);
             let response = sender.send_request(request.body(Empty::<Bytes>::new())?).await?;
             anyhow::ensure!(response.status().is_success(), "{}", response.status());
-            let body = Limited::new(response.into_body(), LARGEST_ANSWER).collect().await;
+            let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES)
+                .collect()
+                .await;
             let body = body.map_err(|error| anyhow::anyhow!("{error}"))?;
             Ok::<Bytes, anyhow::Error>(body.to_bytes())
         };
-        let answer = tokio::time::timeout(FETCH_WITHIN, fetching).await;
-        answer
-            .context("no answer in time")?
-            .with_context(|| format!("GET {url}"))
+        let fetched_body = tokio::time::timeout(FETCH_TIMEOUT, fetching).await;
+        fetched_body
+            .context("timed out waiting for a response")?
+            .with_context(|| format!("failed to fetch {url}"))
     }
 }

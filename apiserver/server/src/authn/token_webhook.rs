@@ -1,9 +1,9 @@
-//! A webhook that authenticates tokens: it gets a `TokenReview`.
+//! Authenticates bearer tokens by sending a `TokenReview` to a webhook.
 //!
 //! Follows `apiserver/plugin/pkg/authenticator/token/webhook` (Kubernetes 1.36).
 
 use crate::user::UserInfo;
-use crate::webhook::{Memory, ReviewServer};
+use crate::webhook::{ResponseCache, ReviewServer};
 use anyhow::ensure;
 use apiserver_core::tree;
 use serde_json::{Value, json};
@@ -12,16 +12,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 use support::Env;
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Upstream's `--authentication-token-webhook-*`.
+/// The settings of the token webhook: upstream's `--authentication-token-webhook-*` flags.
 #[derive(Debug, Clone)]
 pub struct TokenWebhookConfig {
-    /// A kubeconfig that names the server.
+    /// The kubeconfig file with the webhook's address and credentials.
     pub config_file: PathBuf,
-    /// Of the `TokenReview`: `v1` or `v1beta1`.
+    /// The API version of the `TokenReview`: `v1` or `v1beta1`.
     pub version: String,
-    /// How long answers are remembered.
+    /// How long responses are cached.
     pub cache_ttl: Duration,
 }
 
@@ -29,7 +29,7 @@ pub(crate) struct TokenWebhook {
     server: ReviewServer,
     api_version: String,
     cache_ttl: Duration,
-    memory: Memory<Option<(UserInfo, Vec<String>)>>,
+    cache: ResponseCache<Option<(UserInfo, Vec<String>)>>,
 }
 
 impl TokenWebhook {
@@ -43,12 +43,12 @@ impl TokenWebhook {
             server: ReviewServer::read(&config.config_file, env)?,
             api_version: format!("authentication.k8s.io/{version}"),
             cache_ttl: config.cache_ttl,
-            memory: Memory::default(),
+            cache: ResponseCache::default(),
         })
     }
 
-    /// The token's owner, and for which of `audiences` it is valid; `None` if the webhook doesn't know it. `own`: the
-    /// audience of this API.
+    /// Returns the token's user and those of `audiences` for which it is valid, or `None` if the webhook rejects it or
+    /// fails. `own` is this API server's audience.
     pub(crate) async fn authenticate(
         &self,
         token: &str,
@@ -57,23 +57,28 @@ impl TokenWebhook {
     ) -> Option<(UserInfo, Vec<String>)> {
         let review = json!({"kind": "TokenReview", "apiVersion": self.api_version, "metadata": {},
             "spec": {"token": token, "audiences": audiences}});
-        let asking = async {
-            let answer = self.server.ask(&review, ANSWER_WITHIN).await?;
-            Ok::<_, String>((owner(&answer, audiences, own)?, self.cache_ttl))
+        let call = async {
+            let response = self.server.post(&review, RESPONSE_TIMEOUT).await?;
+            Ok::<_, String>((owner(&response, audiences, own)?, self.cache_ttl))
         };
-        match self.memory.answer(&review, asking).await {
+        match self.cache.get_or_call(&review, call).await {
             Ok(found) => found,
             Err(error) => {
-                tracing::warn!(%error, "the token webhook failed");
+                tracing::warn!(%error, "failed to call the token webhook; rejecting the token");
                 None
             }
         }
     }
 }
 
-/// The user that the answer names. Without audiences in the answer, the token is valid for this API only.
-fn owner(answer: &Value, audiences: &[String], own: &str) -> Result<Option<(UserInfo, Vec<String>)>, String> {
-    let status = tree::at(answer, &["status"]).ok_or("the answer has no status")?;
+/// Reads the user from a `TokenReview` response. If the response names no audiences, the token is valid for this API
+/// server's only.
+fn owner(
+    response: &Value,
+    audiences: &[String],
+    own: &str,
+) -> Result<Option<(UserInfo, Vec<String>)>, String> {
+    let status = tree::at(response, &["status"]).ok_or("the webhook's response has no status")?;
     if !tree::flag(status, &["authenticated"]) {
         return match tree::text(status, &["error"]) {
             "" => Ok(None),
@@ -103,7 +108,7 @@ fn owner(answer: &Value, audiences: &[String], own: &str) -> Result<Option<(User
     }
     let user = &status["user"];
     if tree::text(user, &["username"]).is_empty() {
-        return Err("the answer names no user".to_owned());
+        return Err("the webhook's response has no username".to_owned());
     }
     let extra: BTreeMap<String, Vec<String>> = tree::map(user, &["extra"])
         .into_iter()

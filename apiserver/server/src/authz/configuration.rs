@@ -4,7 +4,7 @@
 //!
 //! Follows `apis/apiserver/validation` of `k8s.io/apiserver` 1.36.
 
-use super::{AuthorizationWebhookConfig, Authorizers, Link, WebhookAuthorizer};
+use super::{AuthorizationWebhookConfig, Authorizers, ChainEntry, WebhookAuthorizer};
 use anyhow::{Context as _, ensure};
 use serde::Deserialize;
 use std::collections::BTreeSet;
@@ -85,7 +85,7 @@ struct MatchCondition {
     expression: String,
 }
 
-/// An authorizer by its upstream name.
+/// The configuration of one authorizer. The variants have upstream's names.
 #[derive(Debug, Clone)]
 pub enum AuthorizerConfig {
     Node,
@@ -96,7 +96,8 @@ pub enum AuthorizerConfig {
 }
 
 impl AuthorizerConfig {
-    /// `None` for `Webhook`, which needs more than a name, and for unknown names.
+    /// Returns the authorizer with this name. Returns `None` for unknown names and for `Webhook`, which needs further
+    /// settings.
     pub fn named(name: &str) -> Option<Self> {
         match name {
             "Node" => Some(Self::Node),
@@ -110,7 +111,7 @@ impl AuthorizerConfig {
     /// Reads an `AuthorizationConfiguration`.
     ///
     /// # Errors
-    /// What is wrong with it, and where.
+    /// When the document is invalid. The error names the field.
     pub fn read_all(text: &str) -> anyhow::Result<Vec<Self>> {
         let document: Document = yaml::from_slice_strict(text.as_bytes())?;
         let (version, kind) = (&document.api_version, &document.kind);
@@ -128,9 +129,11 @@ impl AuthorizerConfig {
                 "authorizers[{i}].name: duplicate value {name:?}"
             );
             if kind == "Webhook" {
-                let place = || format!("authorizers[{i}].webhook");
+                let field_path = || format!("authorizers[{i}].webhook");
                 let webhook = webhook.context("Required value when type is Webhook");
-                return webhook.and_then(|webhook| webhook.read(name)).with_context(place);
+                return webhook
+                    .and_then(|webhook| webhook.read(name))
+                    .with_context(field_path);
             }
             ensure!(
                 webhook.is_none(),
@@ -200,22 +203,22 @@ fn duration(field: &str, text: &str) -> anyhow::Result<Duration> {
 }
 
 impl Authorizers {
-    pub(crate) fn of(configs: &[AuthorizerConfig], env: &Env) -> anyhow::Result<Self> {
+    pub(crate) fn from_configs(configs: &[AuthorizerConfig], env: &Env) -> anyhow::Result<Self> {
         ensure!(!configs.is_empty(), "at least one authorizer is needed");
-        let links = configs.iter().map(|config| {
+        let entries = configs.iter().map(|config| {
             Ok(match config {
-                AuthorizerConfig::Node => Link::Node,
-                AuthorizerConfig::Rbac => Link::Rbac,
-                AuthorizerConfig::AlwaysAllow => Link::AlwaysAllow,
-                AuthorizerConfig::AlwaysDeny => Link::AlwaysDeny,
+                AuthorizerConfig::Node => ChainEntry::Node,
+                AuthorizerConfig::Rbac => ChainEntry::Rbac,
+                AuthorizerConfig::AlwaysAllow => ChainEntry::AlwaysAllow,
+                AuthorizerConfig::AlwaysDeny => ChainEntry::AlwaysDeny,
                 AuthorizerConfig::Webhook(config) => {
                     let webhook = WebhookAuthorizer::new(config, env)
                         .with_context(|| format!("authorizer {:?}", config.name))?;
-                    Link::Webhook(Box::new(webhook))
+                    ChainEntry::Webhook(Box::new(webhook))
                 }
             })
         });
-        Ok(Self::new(links.collect::<anyhow::Result<_>>()?))
+        Ok(Self::new(entries.collect::<anyhow::Result<_>>()?))
     }
 }
 
@@ -260,7 +263,7 @@ authorizers:
     }
 
     #[test]
-    fn wrong_configurations_are_refused() {
+    fn wrong_configurations_are_rejected() {
         for (from, to, why) in [
             ("timeout: 3s", "timeout: 3m", "authorizers[1].webhook"),
             (

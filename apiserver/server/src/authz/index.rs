@@ -1,4 +1,4 @@
-//! The authorizers' view of the cluster, followed from the watch caches.
+//! The indexes of the RBAC and Node authorizers, kept up to date from the watch caches.
 
 use crate::cache::{Change, Entry, Filter, Start};
 use crate::state::State;
@@ -15,8 +15,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 const RBAC: &str = "rbac.authorization.k8s.io";
-/// Everything that decisions are made of: group, resource.
-const FOLLOWED: [(&str, &str); 8] = [
+/// The resources on which authorization depends, as group and resource.
+const INDEXED: [(&str, &str); 8] = [
     (RBAC, "clusterroles"),
     (RBAC, "clusterrolebindings"),
     (RBAC, "roles"),
@@ -26,14 +26,14 @@ const FOLLOWED: [(&str, &str); 8] = [
     ("storage.k8s.io", "volumeattachments"),
     ("resource.k8s.io", "resourceslices"),
 ];
-/// How long a question waits at start-up.
-const READY_WITHIN: Duration = Duration::from_secs(15);
+/// How long an authorization check waits for the indexes at start-up.
+const READY_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(crate) struct Authorizer {
     rbac: RwLock<RbacIndex>,
     graph: RwLock<NodeGraph>,
     node: NodeAuthorizer,
-    /// How many of the followed resources are filled.
+    /// The number of resources that have been indexed completely.
     filled: watch::Sender<usize>,
 }
 
@@ -56,17 +56,17 @@ impl Authorizer {
         }
     }
 
-    /// Waits until all rules are known.
+    /// Waits until all resources have been indexed.
     pub(super) async fn ready(&self) -> Result<(), ApiError> {
-        if *self.filled.borrow() >= FOLLOWED.len() {
+        if *self.filled.borrow() >= INDEXED.len() {
             return Ok(());
         }
         let mut filled = self.filled.subscribe();
-        let all = filled.wait_for(|filled| *filled >= FOLLOWED.len());
-        match tokio::time::timeout(READY_WITHIN, all).await {
+        let all = filled.wait_for(|filled| *filled >= INDEXED.len());
+        match tokio::time::timeout(READY_TIMEOUT, all).await {
             Ok(Ok(_)) => Ok(()),
             _ => Err(ApiError::service_unavailable(
-                "the rules of authorization are not loaded yet",
+                "the authorization rules are not loaded yet",
             )),
         }
     }
@@ -80,16 +80,16 @@ impl Authorizer {
         self.with_rbac(|rbac| rbac.authorize(attributes))
     }
 
-    /// Looks at the roles and bindings as they are now.
-    pub(crate) fn with_rbac<T>(&self, look: impl FnOnce(&RbacIndex) -> T) -> T {
-        look(&self.rbac.read().unwrap_or_else(PoisonError::into_inner))
+    /// Runs a closure on the current index of roles and bindings.
+    pub(crate) fn with_rbac<T>(&self, read_index: impl FnOnce(&RbacIndex) -> T) -> T {
+        read_index(&self.rbac.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     pub(crate) fn rules_for(&self, user: Subject<'_>, namespace: &str) -> Vec<Rule> {
         self.with_rbac(|rbac| rbac.rules_for(user, namespace))
     }
 
-    /// An object that can't be indexed grants nothing, and doesn't hold up the others.
+    /// Adds or updates an object. If indexing it panics, the object grants nothing and other objects are unaffected.
     fn upsert(&self, resource: &str, entry: &Entry) {
         if panics::contain("authorizer", || self.index(resource, entry)).is_err() {
             self.remove(resource, &entry.namespace, &entry.name);
@@ -128,29 +128,30 @@ impl Authorizer {
     }
 }
 
-/// Starts following; ends with `cancel`.
-pub(crate) fn follow_all(state: &Arc<State>, tasks: &TaskTracker, cancel: &CancellationToken) {
-    for (group, resource) in FOLLOWED {
+/// Spawns one task for each indexed resource. The tasks end when `cancel` is cancelled.
+pub(crate) fn start_indexers(state: &Arc<State>, tasks: &TaskTracker, cancel: &CancellationToken) {
+    for (group, resource) in INDEXED {
         let (state, cancel) = (Arc::clone(state), cancel.clone());
         tasks.spawn(async move {
             let progress = Mutex::default();
             tokio::select! {
                 biased;
                 () = cancel.cancelled() => {}
-                () = panics::supervise("authorizer", || follow(&state, group, resource, &progress)) => {}
+                () = panics::supervise("authorizer", || sync_index(&state, group, resource, &progress)) => {}
             }
         });
     }
 }
 
-/// It outlives a panic, so that objects that are deleted meanwhile leave the index.
+/// The state of one indexing task. It survives a panic, so that objects deleted meanwhile are still removed from the
+/// index.
 #[derive(Default)]
 struct Progress {
     known: BTreeSet<(String, String)>,
     counted: bool,
 }
 
-async fn follow(state: &State, group: &str, resource: &str, progress: &Mutex<Progress>) {
+async fn sync_index(state: &State, group: &str, resource: &str, progress: &Mutex<Progress>) {
     let mut progress = progress.lock().await;
     let Progress { known, counted } = &mut *progress;
     loop {
@@ -176,7 +177,7 @@ async fn follow(state: &State, group: &str, resource: &str, progress: &Mutex<Pro
         if !std::mem::replace(counted, true) {
             state.authorizer.filled.send_modify(|filled| *filled += 1);
         }
-        // Ends when the cache lost its history: begin again with what it holds then.
+        // The queue closes when the cache loses its history. The outer loop then subscribes again.
         while let Some((change, event)) = subscription.queue.recv().await {
             match (change, &event.current, &event.previous) {
                 (Change::Deleted, _, Some(entry)) => {

@@ -1,4 +1,4 @@
-//! Deleted definitions: their objects go first (`pkg/controller/finalizer`, 1.36).
+//! Finalizes deleted CRDs by deleting their custom resources first (`pkg/controller/finalizer`, 1.36).
 
 use super::change;
 use crate::cache::Filter;
@@ -14,11 +14,11 @@ use std::time::Duration;
 use support::Backoff;
 use tokio::task::JoinSet;
 
-/// How often objects are checked that still have finalizers.
+/// The backoff between checks of objects that still have finalizers.
 const RETRY: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
-/// Clean-ups under way: one a definition. They end with this.
+/// The running clean-up tasks, one for each deleted CRD. Dropping this aborts them.
 pub(super) struct Cleanups {
     state: Arc<State>,
     names: BTreeSet<String>,
@@ -34,62 +34,64 @@ impl Cleanups {
         }
     }
 
-    pub(super) fn begin(&mut self, definition: &Arc<Definition>) {
-        if self.names.insert(definition.name().to_owned()) {
-            let (state, definition) = (Arc::clone(&self.state), Arc::clone(definition));
+    pub(super) fn begin(&mut self, crd: &Arc<Definition>) {
+        if self.names.insert(crd.name().to_owned()) {
+            let (state, crd) = (Arc::clone(&self.state), Arc::clone(crd));
             self.tasks.spawn(async move {
-                support::panics::supervise("CRD clean-up", || clean_up(&state, &definition)).await;
-                definition.name().to_owned()
+                support::panics::supervise("CRD clean-up", || clean_up(&state, &crd)).await;
+                crd.name().to_owned()
             });
         }
     }
 
-    /// Waits for the next one to finish; never returns if there is none.
+    /// Waits for the next clean-up to finish. Never returns if none is running.
     pub(super) async fn next(&mut self) {
         match self.tasks.join_next().await {
             None => std::future::pending().await,
             Some(Ok(name)) => {
                 self.names.remove(&name);
             }
-            // The runtime is shutting down.
+            // A task is only cancelled when the runtime shuts down.
             Some(Err(_)) => {}
         }
     }
 }
 
-/// Deletes all objects of a definition, waits until they are gone, and removes its finalizer.
-async fn clean_up(state: &State, definition: &Arc<Definition>) {
+/// Deletes all objects of a CRD, waits until they are gone, and removes the CRD's finalizer.
+async fn clean_up(state: &State, crd: &Arc<Definition>) {
     let mut backoff = Backoff::new(RETRY, RETRY_MAX, state.env.random.fork());
-    let mut told = false;
+    let mut reported = false;
     loop {
-        let left = match definition.storage_resource() {
+        let left = match crd.storage_resource() {
             Some(resource) => delete_objects(state, &resource).await,
             None => Ok(0),
         };
         let done = match left {
-            Ok(0) => change(state, definition.name(), "", &|object, _| finish_deletion(object)).await,
-            Ok(_) if !told => {
-                told = true;
-                change(state, definition.name(), "status", &|object, now| {
+            Ok(0) => change(state, crd.name(), "", &|object, _| finish_deletion(object)).await,
+            Ok(_) if !reported => {
+                reported = true;
+                change(state, crd.name(), "status", &|object, now| {
                     let message = "CustomResource deletion is in progress";
                     let reason = "InstanceDeletionInProgress";
                     set_condition(object, "Terminating", "True", reason, message, now);
                 })
                 .await
-                .and(Err(ApiError::internal("objects are left")))
+                .and(Err(ApiError::internal("custom resources of the CRD still exist")))
             }
-            Ok(_) => Err(ApiError::internal("objects are left")),
+            Ok(_) => Err(ApiError::internal("custom resources of the CRD still exist")),
             Err(error) => Err(error),
         };
         match done {
             Ok(()) => return,
-            Err(error) => tracing::debug!(name = definition.name(), %error, "clean-up of custom resources"),
+            Err(error) => {
+                tracing::debug!(name = crd.name(), %error, "failed to finalize a deleted CRD; retrying")
+            }
         }
         tokio::time::sleep(backoff.delay()).await;
     }
 }
 
-/// Asks for the deletion of all objects; how many there were.
+/// Requests the deletion of all objects of a resource, and returns their number.
 async fn delete_objects(state: &State, resource: &Resource) -> Result<usize, ApiError> {
     let cache = state.cache_of(resource);
     state

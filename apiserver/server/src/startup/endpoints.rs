@@ -1,6 +1,6 @@
-//! Endpoints and EndpointSlice of `default/kubernetes`: the addresses of all live replicas.
+//! Maintains the Endpoints and the EndpointSlice of `default/kubernetes`, which list all live replicas.
 //!
-//! Each replica keeps a key on a lease of 15 s; what hangs there is alive. Follows
+//! Each replica keeps a store key with a lease of 15 s, and counts as live while that key exists. Follows
 //! pkg/controlplane/reconcilers/lease.go (Kubernetes 1.36), with the port as part of the key.
 
 use super::built_in;
@@ -12,16 +12,16 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-const FOLDER: &str = "/registry/masterleases/";
+const PREFIX: &str = "/registry/masterleases/";
 const ALIVE_FOR: Duration = Duration::from_secs(15);
-/// The value of a replica's key, and that of releases which keep the front proxy's CA in a Secret.
+/// The value of a replica's key. Earlier releases, which keep the front proxy's CA in a Secret, write `EARLIER_VALUE`.
 const VALUE: &[u8] = br#"{"version":2}"#;
 const EARLIER_VALUE: &[u8] = b"{}";
 
 /// Whether another live replica keeps the front proxy's CA in a Secret.
 pub(crate) async fn earlier_release_runs(state: &State) -> Result<bool, ApiError> {
-    let end = crate::cache::prefix_end(FOLDER);
-    let page = state.store.list(FOLDER.as_bytes(), &end, 0, 0).await;
+    let end = crate::cache::prefix_end(PREFIX);
+    let page = state.store.list(PREFIX.as_bytes(), &end, 0, 0).await;
     let replicas = page.map_err(|error| store_error(&error))?.items;
     let own = own_key(state).unwrap_or_default();
     Ok(replicas
@@ -29,7 +29,7 @@ pub(crate) async fn earlier_release_runs(state: &State) -> Result<bool, ApiError
         .any(|replica| replica.key != own && replica.value == EARLIER_VALUE))
 }
 
-/// Says that this replica lives, and writes down who else does.
+/// Renews this replica's key and updates the endpoints with all live replicas.
 pub(super) async fn renew(state: &State) -> Result<(), ApiError> {
     let Some(own) = own_key(state) else { return Ok(()) };
     let lease = state
@@ -59,29 +59,29 @@ pub(super) async fn leave(state: &State) -> Result<(), ApiError> {
     reconcile(state).await
 }
 
-/// `None` for an address that pods can't reach: such a server isn't an endpoint.
+/// Returns this replica's store key, or `None` if pods can't reach its address, so that it isn't an endpoint.
 fn own_key(state: &State) -> Option<String> {
     let ip: IpAddr = state.config.advertise_address.parse().ok()?;
     if ip.is_loopback() || ip.is_unspecified() {
         return None;
     }
     Some(format!(
-        "{FOLDER}{ip}|{}",
+        "{PREFIX}{ip}|{}",
         state.config.advertise_port.unwrap_or(6443)
     ))
 }
 
 async fn reconcile(state: &State) -> Result<(), ApiError> {
-    let end = crate::cache::prefix_end(FOLDER);
+    let end = crate::cache::prefix_end(PREFIX);
     let page = state
         .store
-        .list(FOLDER.as_bytes(), &end, 0, 0)
+        .list(PREFIX.as_bytes(), &end, 0, 0)
         .await
         .map_err(|error| store_error(&error))?;
     let mut by_port: BTreeMap<u16, Vec<String>> = BTreeMap::new();
     for stored in page.items {
         let key = String::from_utf8_lossy(&stored.key).into_owned();
-        if let Some((ip, port)) = key.strip_prefix(FOLDER).and_then(|name| name.split_once('|'))
+        if let Some((ip, port)) = key.strip_prefix(PREFIX).and_then(|name| name.split_once('|'))
             && let Ok(port) = port.parse()
         {
             by_port.entry(port).or_default().push(ip.to_owned());
@@ -104,7 +104,7 @@ async fn reconcile(state: &State) -> Result<(), ApiError> {
             "labels": {"endpointslice.kubernetes.io/skip-mirror": "true"}},
         "subsets": subsets});
     write(state, "", "endpoints", endpoints, &["subsets"]).await?;
-    // A slice has one set of ports; replicas of a cluster share theirs.
+    // An EndpointSlice has only one set of ports, so it lists the replicas with the most common port.
     let Some((number, ips)) = by_port.iter().max_by_key(|(_, ips)| ips.len()) else {
         return Ok(());
     };
@@ -130,17 +130,17 @@ async fn write(
     state: &State,
     group: &str,
     resource: &str,
-    wanted: Value,
+    desired: Value,
     fields: &[&str],
 ) -> Result<(), ApiError> {
     let resource = built_in(state, group, resource)?;
     let mut change = |current: Option<&Value>| {
         let object = match current {
-            None => wanted.clone(),
+            None => desired.clone(),
             Some(current) => {
                 let mut next = current.clone();
                 for field in fields {
-                    next[*field] = wanted[*field].clone();
+                    next[*field] = desired[*field].clone();
                 }
                 next
             }

@@ -1,4 +1,4 @@
-//! Tells stored objects from values that this server can't read. No error contains any part of a value.
+//! Parses stored objects and classifies unreadable values. No error contains any part of a value.
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -9,7 +9,7 @@ use serde_json::Value;
 pub(crate) enum Defect {
     #[error("it is in kube-apiserver's protobuf format")]
     Protobuf,
-    #[error("no configured encryption key opens it")]
+    #[error("no configured encryption key decrypts it")]
     Encrypted,
     #[error("it isn't a valid object in JSON")]
     Malformed,
@@ -23,7 +23,7 @@ pub(crate) struct Unreadable {
 }
 
 impl Defect {
-    pub(super) fn of(value: &[u8]) -> Self {
+    pub(super) fn classify(value: &[u8]) -> Self {
         if kubeschema::protobuf::is_protobuf(value) {
             Self::Protobuf
         } else if value.starts_with(b"k8s:enc:") {
@@ -45,10 +45,10 @@ pub(crate) fn read_object(value: &[u8]) -> Result<Value, Defect> {
     let object = kubeschema::json::parse(value).ok();
     object
         .filter(|object| object["metadata"]["name"].is_string())
-        .ok_or_else(|| Defect::of(value))
+        .ok_or_else(|| Defect::classify(value))
 }
 
-/// Checks a value that is sent on as it is. This is much cheaper than [`read_object`].
+/// Checks a value that is sent to the client without decoding. This is much cheaper than [`read_object`].
 pub(crate) fn check_object(value: &[u8]) -> Result<(), Defect> {
     #[derive(Deserialize)]
     struct Object {
@@ -60,6 +60,6 @@ pub(crate) fn check_object(value: &[u8]) -> Result<(), Defect> {
     }
     match serde_json::from_slice::<Object>(value) {
         Ok(object) if object.metadata.name.is_some() => Ok(()),
-        _ => Err(Defect::of(value)),
+        _ => Err(Defect::classify(value)),
     }
 }

@@ -1,18 +1,18 @@
-//! Guarded writes, and what is known about their outcome.
+//! Conditional writes, and what is known about their outcome.
 //!
 //! Invariants:
-//! - A write takes effect once at most. A change or a deletion is guarded by a revision that never returns, so it may be
-//!   sent again. A creation is guarded by absence, which can return, so it is sent again only if it wasn't executed
-//!   and can't be any more ([`super::outcome`]).
-//! - After an attempt without an answer, a failed guard proves nothing: that attempt may be the cause. The outcome is then
-//!   [`StoreError::Unknown`], unless the key's history shows that a different write came first. Equal bytes prove
-//!   nothing, because two clients can make the same change.
+//! - A write takes effect at most once. An update or a deletion compares a revision that never recurs, so it may be
+//!   retried. A creation requires that the key is absent, which can recur, so it is retried only if it wasn't executed
+//!   and no longer can be ([`super::outcome`]).
+//! - After an attempt without a response, a failed comparison proves nothing, because that attempt may have caused it.
+//!   The outcome is then [`StoreError::Unknown`], unless the key's history shows that a different write came first.
+//!   Equal bytes prove nothing, because two clients can make the same change.
 
 use super::client::{bytes_of, guarded, kv, requiring_leader, revision_of, traced};
-use super::endpoints::{Home, Repeat};
+use super::endpoints::{RetryPolicy, StoreIdentity};
 use super::fence::{Fence, begins_with};
 use super::outcome::{Creation, not_revoked};
-use super::{StoreClient, StoreError, Stored, home};
+use super::{StoreClient, StoreError, Stored, identity};
 use bytes::Bytes;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request as Op;
@@ -23,25 +23,25 @@ use proto::etcdserverpb::{
 use proto::mvccpb::KeyValue;
 use support::Bug;
 
-/// A creation is given up after so many attempts without an answer.
+/// A creation fails after this many attempts without a response.
 const CREATION_ATTEMPTS: usize = 4;
 
-/// A guarded write's outcome.
+/// The outcome of a conditional write.
 #[derive(Debug, Clone)]
 pub(crate) enum Put {
     Done {
         revision: i64,
     },
-    /// The guard failed, and nothing was written. What is there instead, if anything.
+    /// The condition failed and nothing was written. Contains the key's current value, if any.
     Conflict(Option<Stored>),
 }
 
 /// The conditions of a write.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Guard<'a> {
-    /// The key's `mod_revision`; 0 for an absent key.
+    /// The expected `mod_revision` of the key, or 0 if it must be absent.
     pub revision: i64,
-    /// The key of a Lease, and the term that it must name.
+    /// The store key of a Lease, and the term that the Lease must still have.
     pub term: Option<&'a (String, Fence)>,
 }
 
@@ -51,18 +51,19 @@ impl From<i64> for Guard<'_> {
     }
 }
 
-/// The store's last word on a write.
-enum Answered {
+/// The result of a write's last transaction.
+enum TxnResult {
     Done(i64),
     Failed {
         found: Option<KeyValue>,
-        /// An earlier attempt may have been applied.
+        /// Whether an earlier attempt may have been applied.
         in_doubt: bool,
     },
 }
 
 impl StoreClient {
-    /// Writes `value` if `guard` holds. The value of a new key must be unique if it matters who has created it.
+    /// Writes `value` if `guard` holds. For a new key, the value must be unique if the caller needs to know that it was
+    /// the creator.
     pub(crate) async fn put<'a>(
         &self,
         key: &str,
@@ -78,8 +79,8 @@ impl StoreClient {
         if guard.revision == 0 && !self.sabotage.is(Bug::UnknownWriteRepeated) {
             return Box::pin(self.create(request, key, value, guard)).await;
         }
-        let answered = self.txn(request, guard, Repeat::Always, None).await?;
-        self.outcome(answered, key, guard, Some(value)).await
+        let result = self.txn(request, guard, RetryPolicy::Always, None).await?;
+        self.outcome(result, key, guard, Some(value)).await
     }
 
     async fn create(
@@ -89,10 +90,11 @@ impl StoreClient {
         value: &[u8],
         guard: Guard<'_>,
     ) -> Result<Put, StoreError> {
-        // Only progress requests can show that a history has no further event.
+        // Checking the outcome afterwards needs progress requests, which alone prove that a key's history has no
+        // further event.
         if !self.knows_progress() || !self.can_fence() {
-            let answered = self.txn(request, guard, Repeat::NeverButWait, None).await?;
-            return self.outcome(answered, key, guard, Some(value)).await;
+            let result = self.txn(request, guard, RetryPolicy::NeverButWait, None).await?;
+            return self.outcome(result, key, guard, Some(value)).await;
         }
         for _ in 0..CREATION_ATTEMPTS {
             let mut creation = Creation {
@@ -101,17 +103,24 @@ impl StoreClient {
                 since: 0,
                 cluster: self.cluster(),
             };
-            let answered = self
-                .txn(request.clone(), guard, Repeat::Never, Some(&mut creation.since))
+            let result = self
+                .txn(
+                    request.clone(),
+                    guard,
+                    RetryPolicy::Never,
+                    Some(&mut creation.since),
+                )
                 .await;
-            let Err(unknown @ StoreError::Unknown(_)) = answered else {
-                return self.outcome(answered?, key, guard, Some(value)).await;
+            let Err(unknown @ StoreError::Unknown(_)) = result else {
+                return self.outcome(result?, key, guard, Some(value)).await;
             };
             if let Some(revision) = self.outcome_of(&creation).await.map_err(|_| unknown)? {
                 return Ok(Put::Done { revision });
             }
         }
-        Err(StoreError::Unavailable("no answer in time".to_owned()))
+        Err(StoreError::Unavailable(
+            "timed out waiting for a response".to_owned(),
+        ))
     }
 
     /// Deletes the key if `guard` holds.
@@ -122,26 +131,26 @@ impl StoreClient {
             ..Default::default()
         };
         let request = guarded(key, guard.revision, Op::RequestDeleteRange(delete));
-        let answered = self.txn(request, guard, Repeat::Always, None).await?;
-        self.outcome(answered, key, guard, None).await
+        let result = self.txn(request, guard, RetryPolicy::Always, None).await?;
+        self.outcome(result, key, guard, None).await
     }
 
-    /// Whether writes can depend on a Lease. Stores without an id know only a few forms of a `Txn`.
+    /// Whether the store supports fenced writes. Stores without a cluster ID support only a few forms of `Txn`.
     pub(crate) fn can_fence(&self) -> bool {
         self.cluster() != Some(0)
     }
 
-    /// `value` is what the write puts; `None` for a deletion.
+    /// Turns a transaction's result into the write's outcome. `value` is the written value, or `None` for a deletion.
     async fn outcome(
         &self,
-        answered: Answered,
+        result: TxnResult,
         key: &str,
         guard: Guard<'_>,
         value: Option<&[u8]>,
     ) -> Result<Put, StoreError> {
-        let (found, in_doubt) = match answered {
-            Answered::Done(revision) => return Ok(Put::Done { revision }),
-            Answered::Failed { found, in_doubt } => (found.map(|kv| self.codec.read(kv)), in_doubt),
+        let (found, in_doubt) = match result {
+            TxnResult::Done(revision) => return Ok(Put::Done { revision }),
+            TxnResult::Failed { found, in_doubt } => (found.map(|kv| self.codec.read(kv)), in_doubt),
         };
         if in_doubt && self.sabotage.is(Bug::UnknownWriteRepeated) {
             let same = found.as_ref().filter(|found| Some(&found.value[..]) == value);
@@ -151,38 +160,38 @@ impl StoreClient {
             return Ok(done.unwrap_or(Put::Conflict(found)));
         }
         if in_doubt && !Box::pin(self.was_overtaken(key, guard.revision, value)).await {
-            let why = "an answer was lost, and the object has changed since";
+            let why = "the store's response was lost, and the object has changed since";
             return Err(StoreError::Unknown(why.to_owned()));
         }
         Ok(Put::Conflict(found))
     }
 
-    /// Sends a guarded write. It also fails on another cluster's store: a connection can be replaced at any time, and
-    /// another store may answer at the same address. With `revocable`, the write can be revoked; it gets the
-    /// revision that the last attempt has named.
+    /// Sends a conditional write. It also compares the identity record, because another cluster's store may appear at
+    /// the same address after any reconnect. If `revocable` is set, the write can be revoked, and `revocable` receives
+    /// the revision that the last attempt was made at.
     async fn txn(
         &self,
         mut request: TxnRequest,
         guard: Guard<'_>,
-        repeat: Repeat,
+        repeat: RetryPolicy,
         mut revocable: Option<&mut i64>,
-    ) -> Result<Answered, StoreError> {
+    ) -> Result<TxnResult, StoreError> {
         let term = guard.term.filter(|_| !self.sabotage.is(Bug::UnfencedLeader));
         let mut beginning = term.map(|(_, fence)| fence.beginning()).unwrap_or_default();
         request.failure.extend(term.map(|(key, _)| read_of(key)));
         request
             .failure
-            .extend(revocable.is_some().then(|| read_of(home::KEY)));
-        let (mut in_doubt, mut has_looked) = (false, false);
+            .extend(revocable.is_some().then(|| read_of(identity::KEY)));
+        let (mut in_doubt, mut has_reidentified) = (false, false);
         loop {
-            let seen = self.endpoints.home().await.ok();
+            let seen = self.endpoints.identity().await.ok();
             let since = revocable.as_deref_mut().map(|since| {
                 *since = self.endpoints.newest_revision();
                 *since
             });
-            let write = self.endpoints.attempt_write(repeat, |channel, home| {
+            let write = self.endpoints.attempt_write(repeat, |channel, identity| {
                 let mut request = request.clone();
-                request.compare.extend(belongs_to(&home));
+                request.compare.extend(belongs_to(&identity));
                 request.compare.extend(since.map(not_revoked));
                 request
                     .compare
@@ -192,25 +201,25 @@ impl StoreClient {
             });
             let written = traced("etcdserverpb.KV/Txn", Box::pin(write)).await;
             let (response, was_repeated) = written.map_err(|error| error.after_doubt(in_doubt))?;
-            self.contact().confirmed();
+            self.connectivity().confirmed();
             in_doubt |= was_repeated;
             if response.succeeded {
-                return Ok(Answered::Done(revision_of(response.header.as_ref())));
+                return Ok(TxnResult::Done(revision_of(response.header.as_ref())));
             }
             let found = found_by(&response, 0);
             if found.map_or(0, |kv| kv.mod_revision) != guard.revision {
                 let found = found.cloned();
-                return Ok(Answered::Failed { found, in_doubt });
+                return Ok(TxnResult::Failed { found, in_doubt });
             }
             if let Some((_, fence)) = term {
                 let lease = found_by(&response, 1).filter(|lease| fence.is_named_in(&lease.value));
-                let lease = lease.ok_or_else(|| StoreError::Deposed.after_doubt(in_doubt))?;
+                let lease = lease.ok_or_else(|| StoreError::Fenced.after_doubt(in_doubt))?;
                 if !lease.value.starts_with(&beginning) {
                     beginning = lease.value.clone();
                     continue;
                 }
             }
-            // Revoked together with another write.
+            // The write was revoked as a side effect of revoking another one, so it is sent again.
             let record = found_by(&response, request.failure.len() - 1);
             if since
                 .zip(record)
@@ -218,12 +227,14 @@ impl StoreClient {
             {
                 continue;
             }
-            // All else is as expected, so the store's own record has changed: the store was emptied.
-            let looked = match std::mem::replace(&mut has_looked, true) {
-                true => Err(StoreError::Unavailable("the store's record changes".to_owned())),
-                false => self.endpoints.look_again(seen.as_ref()).await,
+            // All other comparisons held, so the identity record has changed: the store was wiped.
+            let reidentified = match std::mem::replace(&mut has_reidentified, true) {
+                true => Err(StoreError::Unavailable(
+                    "the store's identity record was changed concurrently".to_owned(),
+                )),
+                false => self.endpoints.reidentify(seen.as_ref()).await,
             };
-            looked.map_err(|error| error.after_doubt(in_doubt))?;
+            reidentified.map_err(|error| error.after_doubt(in_doubt))?;
         }
     }
 }
@@ -247,7 +258,7 @@ pub(super) fn read_of(key: &str) -> RequestOp {
     }
 }
 
-/// What the read at `index` of a failed `Txn` has found.
+/// Returns the result of the read at `index` in the failure branch of a `Txn`.
 pub(super) fn found_by(response: &TxnResponse, index: usize) -> Option<&KeyValue> {
     match &response.responses.get(index)?.response {
         Some(OpResponse::ResponseRange(range)) => range.kvs.first(),
@@ -255,13 +266,14 @@ pub(super) fn found_by(response: &TxnResponse, index: usize) -> Option<&KeyValue
     }
 }
 
-/// Holds in the store that `home` is the record of. Stores that have no ids, and know few forms of a `Txn`, have none.
-pub(super) fn belongs_to(home: &Home) -> Option<Compare> {
-    (home.cluster != 0).then(|| Compare {
+/// Returns the comparison that the store has this identity record. Returns `None` for stores without a cluster ID,
+/// which support only a few forms of `Txn`.
+pub(super) fn belongs_to(identity: &StoreIdentity) -> Option<Compare> {
+    (identity.cluster != 0).then(|| Compare {
         result: CompareResult::Equal.into(),
         target: CompareTarget::Value.into(),
-        key: Bytes::from_static(home::KEY.as_bytes()),
+        key: Bytes::from_static(identity::KEY.as_bytes()),
         range_end: Bytes::new(),
-        target_union: Some(TargetUnion::Value(home.record.clone())),
+        target_union: Some(TargetUnion::Value(identity.record.clone())),
     })
 }

@@ -8,30 +8,30 @@ use std::time::Duration;
 use support::BoxedIo;
 use support::tls::ClientTls;
 
-const CONNECT_WITHIN: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const AGENT_PORT: i64 = 10250;
 
-/// How a backend is spoken to.
+/// The transport for connections to a backend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Speaks {
-    /// As the cluster's own client, over TLS: a node agent.
+pub(super) enum Protocol {
+    /// Mutual TLS with this server's client certificate, for a node agent.
     Agent,
     Plain,
-    /// TLS whose certificate can't be checked: a pod or a Service.
+    /// TLS without certificate verification, for a pod or a Service.
     Tls,
 }
 
 /// An address to connect to.
 #[derive(Debug)]
 pub(super) struct Backend {
-    /// `host:port`
+    /// The backend's `host:port`.
     pub address: String,
-    pub speaks: Speaks,
+    pub protocol: Protocol,
 }
 
 impl Backend {
-    /// The agent of a node object.
-    pub(super) fn of_node(node: &Value) -> Result<Self, ApiError> {
+    /// Returns the backend for the agent of a Node.
+    pub(super) fn for_node(node: &Value) -> Result<Self, ApiError> {
         let addresses = tree::list(node, &["status", "addresses"]);
         let of_type = |wanted: &str| {
             addresses
@@ -52,15 +52,15 @@ impl Backend {
             .unwrap_or(AGENT_PORT);
         Ok(Self {
             address: join(&host, port),
-            speaks: Speaks::Agent,
+            protocol: Protocol::Agent,
         })
     }
 
-    /// An address that a pod or an endpoint claims.
+    /// Returns the backend for the IP of a pod or an endpoint.
     ///
     /// # Errors
-    /// 400 for addresses of this machine: a user who can write a status must not reach services that listen here
-    /// (upstream: apimachinery/pkg/util/proxy, IsProxyableIP).
+    /// 400 for loopback, link-local and similar addresses. Otherwise a user who can write a status could reach services
+    /// on this machine (upstream: apimachinery/pkg/util/proxy, IsProxyableIP).
     pub(super) fn plain(host: &str, port: i64) -> Result<Self, ApiError> {
         let reachable = host.parse::<IpAddr>().is_ok_and(|ip| {
             let ip = ip.to_canonical();
@@ -75,37 +75,37 @@ impl Backend {
         }
         Ok(Self {
             address: join(host, port),
-            speaks: Speaks::Plain,
+            protocol: Protocol::Plain,
         })
     }
 
     pub(super) async fn connect(&self, state: &State) -> Result<BoxedIo, ApiError> {
         let connecting = async {
             let stream = state.env.net.connect(&self.address).await?;
-            match self.speaks {
-                Speaks::Agent => {}
-                Speaks::Plain => return Ok(stream),
-                Speaks::Tls => return super::unverified::connect(&self.address, stream).await,
+            match self.protocol {
+                Protocol::Agent => {}
+                Protocol::Plain => return Ok(stream),
+                Protocol::Tls => return super::unverified::connect(&self.address, stream).await,
             }
             match &state.config.kubelet {
-                // Upgrades exist in HTTP/1.1 only.
+                // Only HTTP/1.1 is offered, because HTTP/2 has no upgrades.
                 Some(agent) => {
                     let tls = ClientTls::with_alpn(&agent.ca_pem, Some(&agent.identity()?), &[b"http/1.1"])
                         .map_err(std::io::Error::other)?;
                     tls.connect(&self.address, stream).await
                 }
                 None => Err(std::io::Error::other(
-                    "this server has no identity towards node agents",
+                    "this server has no client certificate for node agents",
                 )),
             }
         };
-        let why = match tokio::time::timeout(CONNECT_WITHIN, connecting).await {
+        let why = match tokio::time::timeout(CONNECT_TIMEOUT, connecting).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => error.to_string(),
-            Err(_) => "no answer in time".to_owned(),
+            Err(_) => "timed out waiting for a response".to_owned(),
         };
-        Err(match self.speaks {
-            Speaks::Agent => ApiError::internal(format!("error dialing backend: {}: {why}", self.address)),
+        Err(match self.protocol {
+            Protocol::Agent => ApiError::internal(format!("error dialing backend: {}: {why}", self.address)),
             _ => ApiError::service_unavailable(format!(
                 "error trying to reach service: {}: {why}",
                 self.address

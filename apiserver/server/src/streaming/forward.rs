@@ -1,4 +1,4 @@
-//! One request to a backend and its answer back, upgraded or not.
+//! Forwards a request to a backend and returns its response, with support for upgrades.
 
 use super::Target;
 use crate::http::{Body, Response, empty};
@@ -15,9 +15,9 @@ use hyper_util::rt::TokioIo;
 use support::BoxedIo;
 use tokio_util::sync::CancellationToken;
 
-/// More than any list of resources, OpenAPI document or report of a node has.
-const ANSWER_BYTES: usize = 16 << 20;
-/// Bytes on the way from one end to the other, each direction.
+/// The limit for a buffered response. It is larger than any discovery document, OpenAPI document or node metrics.
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
+/// The buffer size for each direction of an upgraded connection.
 const COPY_BUFFER: usize = 64 << 10;
 
 pub(super) async fn forward(
@@ -27,15 +27,15 @@ pub(super) async fn forward(
 ) -> Result<Response, ApiError> {
     let stream = target.backend.connect(state).await?;
     let (host, path) = (&target.backend.address, &target.path_and_query);
-    pass_on(state, stream, host, path, HeaderMap::new(), request).await
+    proxy_request(state, stream, host, path, HeaderMap::new(), request).await
 }
 
-/// Sends a request on over `stream`, without the client's credentials and with `add` to its headers, and gives the answer
-/// back. An upgraded connection is copied until an end closes it.
+/// Proxies a request over `stream`, without the client's credentials and with the headers in `add`. After an upgrade,
+/// bytes are copied in both directions until one side closes.
 ///
 /// # Errors
 /// 500 when the backend doesn't speak HTTP.
-pub(crate) async fn pass_on(
+pub(crate) async fn proxy_request(
     state: &State,
     stream: BoxedIo,
     host: &str,
@@ -48,7 +48,7 @@ pub(crate) async fn pass_on(
         .map_err(failed)?;
     support::panics::spawn("backend connection", async move {
         if let Err(error) = connection.with_upgrades().await {
-            tracing::debug!(%error, "connection to a backend ended");
+            tracing::debug!(%error, "a connection to a backend ended with an error");
         }
     });
     let upgrading = request.headers().contains_key(UPGRADE);
@@ -56,11 +56,11 @@ pub(crate) async fn pass_on(
     let (parts, body) = request.into_parts();
     let mut outgoing = Request::builder().method(parts.method).uri(path_and_query);
     if let Some(headers) = outgoing.headers_mut() {
-        *headers = passed_on(&parts.headers, upgrading);
+        *headers = forwarded_headers(&parts.headers, upgrading);
         let host = HeaderValue::from_str(host);
         headers.insert(HOST, host.map_err(ApiError::internal)?);
         headers.extend(add);
-        support::traces::continue_in(headers);
+        support::traces::propagate(headers);
     }
     let body: Body = if upgrading {
         empty()
@@ -68,9 +68,9 @@ pub(crate) async fn pass_on(
         body.map_err(std::io::Error::other).boxed_unsync()
     };
     let outgoing = outgoing.body(body).map_err(ApiError::internal)?;
-    let mut answer = sender.send_request(outgoing).await.map_err(failed)?;
-    if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
-        let (mut parts, body) = answer.into_parts();
+    let mut backend_response = sender.send_request(outgoing).await.map_err(failed)?;
+    if backend_response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        let (mut parts, body) = backend_response.into_parts();
         for name in [
             CONNECTION,
             TRANSFER_ENCODING,
@@ -86,36 +86,37 @@ pub(crate) async fn pass_on(
     }
     let Some(client) = client else {
         return Err(ApiError::internal(
-            "the backend switched protocols without being asked",
+            "the backend switched protocols without an upgrade request",
         ));
     };
-    let backend = hyper::upgrade::on(&mut answer);
+    let backend = hyper::upgrade::on(&mut backend_response);
     let mut response = Response::new(empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-    *response.headers_mut() = answer.headers().clone();
+    *response.headers_mut() = backend_response.headers().clone();
     let cancel = state.cancel.clone();
     support::panics::spawn("backend connection", async move {
-        // The client's half is there only once it got our answer.
+        // The client's upgrade completes only after it has received our response.
         match tokio::try_join!(client, backend) {
             Ok((client, backend)) => copy(TokioIo::new(client), TokioIo::new(backend), cancel).await,
-            Err(error) => tracing::debug!(%error, "upgrade failed"),
+            Err(error) => tracing::debug!(%error, "failed to upgrade a proxied connection"),
         }
     });
     Ok(response)
 }
 
-/// Gives a backend's page an origin of its own. In the API server's origin, it could read the console's token and use the
-/// browser's client certificate. Browsers enforce all policies of a response, so the backend can't lift this one.
+/// Sandboxes a backend's page, so that it gets its own origin. In the API server's origin, it could read the console's
+/// token and use the browser's client certificate. Browsers enforce all policies of a response, so the backend can't
+/// override this one.
 fn sandbox(headers: &mut HeaderMap) {
     let policy = "sandbox allow-scripts allow-forms allow-popups allow-modals allow-downloads";
     headers.append(CONTENT_SECURITY_POLICY, HeaderValue::from_static(policy));
     headers.remove("service-worker-allowed");
 }
 
-/// Sends one request over `stream` and reads the whole answer.
+/// Sends one request over `stream` and reads the whole response.
 ///
 /// # Errors
-/// 503 when there is none, or one that is too large.
+/// 503 when the request fails or the response is too large.
 pub(crate) async fn exchange(
     stream: BoxedIo,
     request: Request<Body>,
@@ -124,11 +125,11 @@ pub(crate) async fn exchange(
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
         .await
         .map_err(|error| broken(&error))?;
-    // Ends with the sender.
+    // The connection task ends when `sender` is dropped.
     support::panics::spawn("backend connection", connection);
-    let answer = sender.send_request(request).await;
-    let (parts, body) = answer.map_err(|error| broken(&error))?.into_parts();
-    let body = Limited::new(body, ANSWER_BYTES).collect().await;
+    let backend_response = sender.send_request(request).await;
+    let (parts, body) = backend_response.map_err(|error| broken(&error))?.into_parts();
+    let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
     Ok((parts, body.map_err(|error| broken(&error))?.to_bytes()))
 }
 
@@ -144,14 +145,14 @@ where
         () = cancel.cancelled() => {}
         copied = copying => {
             if let Err(error) = copied {
-                tracing::debug!(%error, "stream ended");
+                tracing::debug!(%error, "a proxied stream ended with an error");
             }
         }
     }
 }
 
-/// The client's headers without those that are about this connection, and without its credentials.
-fn passed_on(headers: &HeaderMap, upgrading: bool) -> HeaderMap {
+/// Returns the client's headers without hop-by-hop headers and credentials.
+fn forwarded_headers(headers: &HeaderMap, upgrading: bool) -> HeaderMap {
     let mut passed = HeaderMap::new();
     for (name, value) in headers {
         let about_connection = name == CONNECTION
@@ -180,7 +181,7 @@ fn passed_on(headers: &HeaderMap, upgrading: bool) -> HeaderMap {
     passed
 }
 
-/// Browsers send their token as a websocket protocol: it is a credential too.
+/// Removes the WebSocket subprotocol in which browsers send their bearer token.
 fn strip_token_protocol(headers: &mut HeaderMap) {
     let name = HeaderName::from_static("sec-websocket-protocol");
     let Some(text) = headers.get(&name).and_then(|value| value.to_str().ok()) else {

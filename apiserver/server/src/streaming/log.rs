@@ -1,4 +1,5 @@
-//! Logs: a refusal becomes a `Status`, because clients show nothing else, and browsers get them over WebSocket.
+//! Serves pod logs over HTTP or a WebSocket. An error from the node becomes a `Status`, because clients display nothing
+//! else.
 //!
 //! Follows `registry/generic/rest/response_checker.go` and `wsstream/stream.go` (Kubernetes 1.36).
 
@@ -20,18 +21,18 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::Role;
 
-/// The longest refusal that is read.
+/// The maximum number of bytes to read from a node's error response.
 const LONGEST_TEXT: usize = 50_000;
 const BASE64: &str = "base64.binary.k8s.io";
 const PROTOCOLS: [&str; 2] = ["binary.k8s.io", BASE64];
 
-/// `target`: `None` for a pod without a node, which has no logs.
-pub(super) async fn answer(
+/// Streams a pod's logs. `target` is `None` for an unscheduled pod, whose logs are empty.
+pub(super) async fn handle(
     state: &State,
     target: Option<Target>,
     mut request: Request<Incoming>,
 ) -> Result<Response, ApiError> {
-    let socket = WantedSocket::of(request.headers())?;
+    let socket = WebSocketRequest::from_headers(request.headers())?;
     let upgrade = socket.is_some().then(|| hyper::upgrade::on(&mut request));
     for header in [UPGRADE, CONNECTION, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL] {
         request.headers_mut().remove(header);
@@ -43,7 +44,7 @@ pub(super) async fn answer(
     let (Some(socket), Some(upgrade)) = (socket, upgrade) else {
         return Ok(logs);
     };
-    let response = socket.answer();
+    let response = socket.handshake_response();
     let cancel = state.cancel.clone();
     support::panics::spawn("WebSocket", async move {
         match upgrade.await {
@@ -60,13 +61,13 @@ pub(super) async fn answer(
                     () = send(io, logs.into_body(), socket.base64) => {}
                 }
             }
-            Err(error) => tracing::debug!(%error, "the client did not upgrade"),
+            Err(error) => tracing::debug!(%error, "failed to upgrade a log request to a WebSocket"),
         }
     });
     Ok(response)
 }
 
-/// The node's answer, if it is one.
+/// Returns a successful response of the node unchanged, and turns any other into an API error.
 async fn checked(response: Response) -> Result<Response, ApiError> {
     let status = response.status();
     if status.is_success() {
@@ -79,21 +80,21 @@ async fn checked(response: Response) -> Result<Response, ApiError> {
         StatusCode::BAD_REQUEST => ApiError::bad_request(text),
         StatusCode::NOT_FOUND => ApiError::new(404, Reason::NotFound, text),
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-            ApiError::internal(format!("the node refused this API server: {text}"))
+            ApiError::internal(format!("the node denied access to this API server: {text}"))
         }
         _ => ApiError::internal(text),
     })
 }
 
-struct WantedSocket {
+struct WebSocketRequest {
     key: String,
-    /// The one that client and server have in common; `None` if the client named none.
+    /// The negotiated subprotocol. `None` if the client offered none.
     protocol: Option<String>,
     base64: bool,
 }
 
-impl WantedSocket {
-    fn of(headers: &HeaderMap) -> Result<Option<Self>, ApiError> {
+impl WebSocketRequest {
+    fn from_headers(headers: &HeaderMap) -> Result<Option<Self>, ApiError> {
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
         let upgrade = text(UPGRADE).unwrap_or_default();
         let (true, Some(key)) = (upgrade.eq_ignore_ascii_case("websocket"), text(SEC_WEBSOCKET_KEY)) else {
@@ -105,7 +106,7 @@ impl WantedSocket {
             .filter_map(|value| value.to_str().ok())
             .flat_map(|value| value.split(','))
             .map(str::trim)
-            // A browser's token.
+            // This entry is a browser's bearer token, not a real subprotocol.
             .filter(|name| !name.starts_with("base64url.bearer."))
             .collect();
         let protocol = named.iter().find(|name| PROTOCOLS.contains(name));
@@ -120,7 +121,7 @@ impl WantedSocket {
         }))
     }
 
-    fn answer(&self) -> Response {
+    fn handshake_response(&self) -> Response {
         let mut response = Response::new(empty());
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
         let headers = response.headers_mut();
@@ -162,7 +163,7 @@ where
         biased;
         sent = sending => {
             if let Err(error) = sent {
-                tracing::debug!(%error, "the client of a log went away");
+                tracing::debug!(%error, "failed to send logs over a WebSocket");
             }
         }
         () = closed => {}
@@ -171,7 +172,7 @@ where
 
 #[cfg(test)]
 mod tests {
-    use super::{WantedSocket, checked};
+    use super::{WebSocketRequest, checked};
     use crate::http::text_response;
     use http::{HeaderMap, HeaderValue, StatusCode};
 
@@ -193,7 +194,7 @@ mod tests {
             if let Some(protocols) = protocols {
                 headers.insert("sec-websocket-protocol", HeaderValue::from_static(protocols));
             }
-            WantedSocket::of(&headers).map(|socket| {
+            WebSocketRequest::from_headers(&headers).map(|socket| {
                 let socket = socket.expect("a socket");
                 (socket.protocol.unwrap_or_default(), socket.base64)
             })
@@ -205,6 +206,10 @@ mod tests {
             ("base64.binary.k8s.io".to_owned(), true)
         );
         assert!(wanted(Some("channel.k8s.io")).is_err());
-        assert!(WantedSocket::of(&HeaderMap::new()).expect("fine").is_none());
+        assert!(
+            WebSocketRequest::from_headers(&HeaderMap::new())
+                .expect("fine")
+                .is_none()
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! A pod's streams, as paths of its node's agent.
+//! Maps a pod's exec, attach, port-forward and log requests to paths of its node agent.
 
 use super::Target;
 use super::backend::Backend;
@@ -24,10 +24,10 @@ async fn fetch_built_in(
 }
 
 pub(super) async fn node_backend(state: &State, node: &str) -> Result<Backend, ApiError> {
-    Backend::of_node(&fetch_built_in(state, "nodes", "", node).await?)
+    Backend::for_node(&fetch_built_in(state, "nodes", "", node).await?)
 }
 
-/// exec, attach and portforward.
+/// Returns the target of an exec, attach or port-forward request.
 pub(super) async fn stream(state: &State, info: &RequestInfo, query: &str) -> Result<Target, ApiError> {
     let pod = fetch_built_in(state, "pods", &info.namespace, &info.name).await?;
     let node = tree::text(&pod, &["spec", "nodeName"]);
@@ -101,7 +101,7 @@ pub(super) async fn stream(state: &State, info: &RequestInfo, query: &str) -> Re
     })
 }
 
-/// The logs; `None` for a pod without a node.
+/// Returns the target of a log request, or `None` for an unscheduled pod.
 pub(super) async fn log(state: &State, info: &RequestInfo, query: &str) -> Result<Option<Target>, ApiError> {
     let pod = fetch_built_in(state, "pods", &info.namespace, &info.name).await?;
     let mut params = Vec::new();
@@ -161,7 +161,7 @@ pub(super) async fn log(state: &State, info: &RequestInfo, query: &str) -> Resul
     }))
 }
 
-/// The asked container, or the only one, or the one that the pod's annotation names.
+/// Returns the container named in the query, or else the pod's only container or its default container.
 fn container(pod: &Value, query: &str) -> Result<String, ApiError> {
     let pod_name = tree::name(pod);
     let named = |field: &str| -> Vec<&str> {
@@ -171,8 +171,8 @@ fn container(pod: &Value, query: &str) -> Result<String, ApiError> {
             .collect()
     };
     let containers = named("containers");
-    let asked = query_value(query, "container").unwrap_or_default();
-    if asked.is_empty() {
+    let requested = query_value(query, "container").unwrap_or_default();
+    if requested.is_empty() {
         if let [only] = containers.as_slice() {
             return Ok((*only).to_owned());
         }
@@ -193,12 +193,12 @@ fn container(pod: &Value, query: &str) -> Result<String, ApiError> {
     }
     let known = ["containers", "initContainers", "ephemeralContainers"]
         .into_iter()
-        .any(|field| named(field).contains(&asked.as_str()));
+        .any(|field| named(field).contains(&requested.as_str()));
     if known {
-        Ok(asked)
+        Ok(requested)
     } else {
         Err(ApiError::bad_request(format!(
-            "container {asked} is not valid for pod {pod_name}"
+            "container {requested} is not valid for pod {pod_name}"
         )))
     }
 }

@@ -1,10 +1,10 @@
-//! TokenRequest: signed, bound, expiring tokens of a service account.
+//! The `token` subresource, which issues bound, expiring tokens for a service account.
 //!
 //! Follows pkg/registry/core/serviceaccount/storage/token.go (Kubernetes 1.36).
 
 use crate::admission::{self, Operation};
 use crate::authn::{Claims, ObjectRef, PrivateClaims};
-use crate::front::{Call, value_response};
+use crate::handler_chain::{Call, value_response};
 use crate::http::Response;
 use crate::state::State;
 use crate::verbs::{Writer, fetch};
@@ -15,8 +15,8 @@ use serde_json::{Value, json};
 const DEFAULT_SECONDS: i64 = 3600;
 const MIN_SECONDS: i64 = 600;
 const MAX_SECONDS: i64 = 1 << 32;
-/// Tokens of pods asked for by node agents for this long are warned about when used later than that, but live
-/// a year, for clients that don't reread their file (upstream: WarnOnlyBoundTokenExpirationPeriod).
+/// A pod's token that is requested for exactly this time is extended to a year, for clients that don't reload their
+/// token file. Its `warnafter` claim keeps the requested time (upstream: WarnOnlyBoundTokenExpirationPeriod).
 const WARN_ONLY_SECONDS: i64 = 3607;
 const EXTENDED_SECONDS: i64 = 365 * 24 * 3600;
 
@@ -32,8 +32,8 @@ pub(super) async fn create(
     let account = fetch(state, accounts, &namespace, &name).await?;
     tree::set(&mut request, &["metadata", "name"], name.as_str());
     tree::set(&mut request, &["metadata", "namespace"], namespace.as_str());
-    // A node gets tokens for its own pods only.
-    let mut writer = Writer::of(call, &options);
+    // The NodeRestriction plugin ensures that a node gets tokens only for its own pods.
+    let mut writer = Writer::from_call(call, &options);
     admission::admit_posted(state, accounts, &mut writer, &mut request).await?;
     admission::validate(
         state,
@@ -116,7 +116,7 @@ pub(super) async fn create(
     Ok(value_response(201, &request, call.accepted))
 }
 
-/// The object to which the token is bound.
+/// Looks up the request's `boundObjectRef` and adds it to the claims.
 async fn bind(
     state: &State,
     request: &Value,

@@ -1,9 +1,9 @@
-//! DELETE of everything that a list would show.
+//! Deletes all objects that match a list request (`deletecollection`).
 
 use super::delete::{Deleted, delete_object, delete_options};
 use super::list::{Listed, list_entries};
 use super::write::Writer;
-use crate::front::Call;
+use crate::handler_chain::Call;
 use crate::http::{Response, View};
 use crate::state::State;
 use apiserver_core::options::{ListOptions, WriteOptions};
@@ -11,7 +11,7 @@ use apiserver_core::{ApiError, Resource};
 use futures::{StreamExt as _, TryStreamExt as _};
 use std::sync::Arc;
 
-/// Deletions under way at once: the store commits them together.
+/// The number of concurrent deletions. The store commits them as a batch.
 const CONCURRENT: usize = 16;
 
 pub(crate) async fn delete_collection(
@@ -26,14 +26,14 @@ pub(crate) async fn delete_collection(
         ..WriteOptions::default()
     };
     let listed = list_entries(state, resource, &call.info.namespace, &call.info.name, &selected).await?;
-    let writer = Writer::of(call, &write_options);
+    let writer = Writer::from_call(call, &write_options);
     let (writer, options) = (&writer, &options);
     let deletions = futures::stream::iter(listed.entries).map(|entry| async move {
         let mut own = writer.clone_without_warnings();
         let deleted = delete_object(state, resource, &mut own, &entry.namespace, &entry.name, options).await;
         match deleted {
             Ok(Deleted::Removed(_) | Deleted::Waiting(_)) => Ok(Some(entry)),
-            // Gone already: as wanted.
+            // The object was already deleted, which isn't an error here.
             Err(error) if error.code == 404 => Ok(None),
             Err(error) => Err(error),
         }

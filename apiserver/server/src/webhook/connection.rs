@@ -13,23 +13,24 @@ use support::tls::{ClientTls, Trust};
 
 pub(super) type Connection = SendRequest<Full<Bytes>>;
 
-/// Idle connections to one target; more than that are closed.
+/// The maximum number of idle connections to one target.
 const IDLE: usize = 32;
-/// Targets of which something is kept. Configurations that are gone leave their entries behind until then.
+/// The maximum number of targets in the pool. A full pool is cleared, which also removes the targets of deleted
+/// configurations.
 const TARGETS: usize = 256;
 
 #[derive(Default)]
 pub(super) struct Pool {
-    targets: Mutex<BTreeMap<Target, Known>>,
+    targets: Mutex<BTreeMap<Target, TargetPool>>,
 }
 
-struct Known {
+struct TargetPool {
     tls: ClientTls,
     idle: Vec<Connection>,
 }
 
 impl Pool {
-    /// An open connection that was used before.
+    /// Takes an idle connection from the pool.
     pub(super) fn idle(&self, target: &Target) -> Option<Connection> {
         let mut targets = self.lock();
         let known = targets.get_mut(target)?;
@@ -68,27 +69,27 @@ impl Pool {
         open(stream, Some(&tls), &target.host).await
     }
 
-    /// Authorities are parsed once.
+    /// Returns the target's TLS configuration. It is cached, so that the CA bundle is parsed only once.
     fn tls(&self, target: &Target) -> Result<ClientTls, String> {
         let mut targets = self.lock();
         if let Some(known) = targets.get(target) {
             return Ok(known.tls.clone());
         }
         let system;
-        let authority = if target.authority.is_empty() {
+        let ca_pem = if target.ca_pem.is_empty() {
             system = Trust::System
                 .read()
                 .map_err(|error| error.to_string())?
                 .unwrap_or_default();
             &system
         } else {
-            &target.authority
+            &target.ca_pem
         };
-        let tls = ClientTls::with_alpn(authority, None, &[b"http/1.1"]).map_err(|error| error.to_string())?;
+        let tls = ClientTls::with_alpn(ca_pem, None, &[b"http/1.1"]).map_err(|error| error.to_string())?;
         if targets.len() >= TARGETS {
             targets.clear();
         }
-        let known = Known {
+        let known = TargetPool {
             tls: tls.clone(),
             idle: Vec::new(),
         };
@@ -96,12 +97,13 @@ impl Pool {
         Ok(tls)
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<Target, Known>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<Target, TargetPool>> {
         self.targets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// HTTP/1.1 over a stream that is open. `certified`: the `host:port` whose certificate is expected.
+/// Makes the TLS and HTTP/1.1 handshakes on `stream`. The server's certificate must be valid for the host in
+/// `certified`.
 pub(super) async fn open(
     stream: BoxedIo,
     tls: Option<&ClientTls>,
@@ -119,7 +121,7 @@ pub(super) async fn open(
         .map_err(|error| error.to_string())?;
     support::panics::spawn("backend connection", async move {
         if let Err(error) = connection.await {
-            tracing::debug!(%error, "connection to a webhook ended");
+            tracing::debug!(%error, "a connection to a webhook ended with an error");
         }
     });
     Ok(sender)

@@ -1,4 +1,4 @@
-//! Where a `clientConfig` leads.
+//! Parses the `clientConfig` of a webhook.
 
 use apiserver_core::tree;
 use base64::Engine as _;
@@ -7,21 +7,21 @@ use serde_json::Value;
 
 const HTTPS: i64 = 443;
 
-/// What a connection can be used for again. Ordered, so that it can be a key.
+/// The destination of a webhook call. It is the key of the connection pool.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Target {
     pub route: Route,
-    /// `host:port`: what the request names, and the certificate must.
+    /// The `host:port` for the `Host` header. The server's certificate must be valid for this host.
     pub host: String,
-    /// PEM; if empty, the machine's authorities are trusted.
-    pub authority: String,
+    /// The CA bundle in PEM. If it is empty, the system's CAs are trusted.
+    pub ca_pem: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Route {
-    /// By name or address.
+    /// Connects to the host of a URL.
     Direct,
-    /// To a pod behind a Service.
+    /// Connects to an endpoint of a Service.
     Service {
         namespace: String,
         name: String,
@@ -29,12 +29,12 @@ pub(super) enum Route {
     },
 }
 
-/// The target and the path on it.
+/// Returns the target and the URL path of a `clientConfig`.
 pub(super) fn read(config: &Value) -> Result<(Target, String), String> {
     let bundle = tree::text(config, &["caBundle"]);
     let bundle = base64::engine::general_purpose::STANDARD.decode(bundle);
     let bundle = bundle.map_err(|error| format!("caBundle: {error}"))?;
-    let authority = String::from_utf8(bundle).map_err(|_| "caBundle: not PEM".to_owned())?;
+    let ca_pem = String::from_utf8(bundle).map_err(|_| "caBundle: not PEM".to_owned())?;
     if let Some(service) = tree::at(config, &["service"]) {
         let text = |field: &str| tree::text(service, &[field]).to_owned();
         let (namespace, name) = (text("namespace"), text("name"));
@@ -49,7 +49,7 @@ pub(super) fn read(config: &Value) -> Result<(Target, String), String> {
                 name,
                 port,
             },
-            authority,
+            ca_pem,
         };
         return Ok((target, if path.is_empty() { "/".to_owned() } else { path }));
     }
@@ -58,17 +58,17 @@ pub(super) fn read(config: &Value) -> Result<(Target, String), String> {
         return Err("webhook configuration must have either service or URL".to_owned());
     }
     let parsed: Uri = url.parse().map_err(|error| format!("Unparsable URL: {error}"))?;
-    let (Some("https"), Some(authority_part)) = (parsed.scheme_str(), parsed.authority()) else {
-        return Err(format!("Unparsable URL: {url:?} is no https URL"));
+    let (Some("https"), Some(authority)) = (parsed.scheme_str(), parsed.authority()) else {
+        return Err(format!("Unparsable URL: {url:?} isn't an https URL"));
     };
-    let host = match authority_part.port() {
-        Some(_) => authority_part.to_string(),
-        None => format!("{authority_part}:{HTTPS}"),
+    let host = match authority.port() {
+        Some(_) => authority.to_string(),
+        None => format!("{authority}:{HTTPS}"),
     };
     let target = Target {
         route: Route::Direct,
         host,
-        authority,
+        ca_pem,
     };
     Ok((target, parsed.path().to_owned()))
 }

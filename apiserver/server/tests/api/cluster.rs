@@ -25,27 +25,27 @@ use tokio_util::sync::CancellationToken;
 
 pub const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Debian's etcd on a free port, with its own data folder.
+/// Debian's etcd on a free port, with its own data directory.
 pub struct Etcd {
     child: Child,
     pub address: String,
     peer: u16,
-    folder: TempDir,
-    /// The folder for its data, below the test's folder.
+    directory: TempDir,
+    /// Its data directory, below the test's directory.
     data: &'static str,
 }
 
 impl Etcd {
     pub async fn start() -> Self {
-        let folder = TempDir::new().expect("a folder");
+        let directory = TempDir::new().expect("a folder");
         let (address, peer) = (format!("127.0.0.1:{}", free_port()), free_port());
         let data = "data";
-        let child = Self::spawn(&folder.path().join(data), &address, peer, &[]);
+        let child = Self::spawn(&directory.path().join(data), &address, peer, &[]);
         let etcd = Self {
             child,
             address,
             peer,
-            folder,
+            directory,
             data,
         };
         etcd.listening().await;
@@ -54,7 +54,7 @@ impl Etcd {
 
     /// One more member of the same store, which begins as `default`.
     pub async fn grow(&self) -> Self {
-        let folder = TempDir::new().expect("a folder");
+        let directory = TempDir::new().expect("a folder");
         let (address, peer, data) = (format!("127.0.0.1:{}", free_port()), free_port(), "data");
         let url = format!("http://127.0.0.1:{peer}");
         self.etcdctl(&["member", "add", "second", &format!("--peer-urls={url}")]);
@@ -64,12 +64,12 @@ impl Etcd {
             "--initial-cluster-state=existing",
             &format!("--initial-cluster={all}"),
         ];
-        let child = Self::spawn(&folder.path().join(data), &address, peer, &joins);
+        let child = Self::spawn(&directory.path().join(data), &address, peer, &joins);
         let etcd = Self {
             child,
             address,
             peer,
-            folder,
+            directory,
             data,
         };
         etcd.listening().await;
@@ -82,8 +82,8 @@ impl Etcd {
         let line = members.lines().find(|line| line.contains(&format!(", {name},")));
         let id = line.and_then(|line| line.split(',').next()).expect("a member");
         let deadline = Instant::now() + DEADLINE;
-        while let Err(refusal) = self.try_etcdctl(&["member", "remove", id]) {
-            assert!(Instant::now() < deadline, "{refusal}");
+        while let Err(rejection) = self.try_etcdctl(&["member", "remove", id]) {
+            assert!(Instant::now() < deadline, "{rejection}");
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     }
@@ -121,39 +121,39 @@ impl Etcd {
         }
     }
 
-    /// The first is never there: every server has to find another. An empty store is taken into use only if most
-    /// endpoints answer.
+    /// The first endpoint is always down, so every server has to fail over. An empty store is used only if a majority
+    /// of the endpoints respond.
     pub fn endpoints(&self) -> Vec<String> {
         let by_name = self.address.replace("127.0.0.1", "localhost");
         vec!["127.0.0.1:1".to_owned(), self.address.clone(), by_name]
     }
 
-    /// Like a power failure.
+    /// Kills the process, like a power failure.
     pub fn kill(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 
-    /// Comes back with its data.
+    /// Restarts the process with its data.
     pub async fn restart(&mut self) {
-        let data = self.folder.path().join(self.data);
+        let data = self.directory.path().join(self.data);
         self.child = Self::spawn(&data, &self.address, self.peer, &[]);
         self.listening().await;
     }
 
-    /// Saves what it holds now.
+    /// Saves a snapshot.
     pub fn save(&self) {
-        let file = self.folder.path().join("snapshot");
+        let file = self.directory.path().join("snapshot");
         self.etcdctl(&["snapshot", "save", &file.display().to_string()]);
     }
 
-    /// Comes back with what was saved, as an operator restores it: as a new cluster.
+    /// Restores the snapshot as a new cluster, as an operator would.
     pub async fn restore(&mut self) {
         self.kill();
         self.data = "restored";
         let (file, data) = (
-            self.folder.path().join("snapshot"),
-            self.folder.path().join(self.data),
+            self.directory.path().join("snapshot"),
+            self.directory.path().join(self.data),
         );
         let peer = format!("http://127.0.0.1:{}", self.peer);
         self.etcdctl(&[
@@ -198,12 +198,12 @@ impl Drop for Etcd {
     }
 }
 
-/// One authority, one store, any number of API servers.
+/// One CA, one store, and any number of API servers.
 pub struct Cluster {
     pub etcd: Etcd,
-    pub authority: CertificateAuthority,
+    pub ca: CertificateAuthority,
     signing_key: String,
-    folder: TempDir,
+    directory: TempDir,
     pub servers: Vec<Server>,
     /// The store endpoints of the servers that are added from now on; else those of `etcd`.
     pub stores: Option<Vec<String>>,
@@ -226,7 +226,7 @@ impl Server {
         stopped.expect("no panic").expect_err("an error").to_string()
     }
 
-    /// A clean stop, waited for.
+    /// Stops the server gracefully and waits for it.
     pub async fn stop(self) {
         self.cancel.cancel();
         let stopped = tokio::time::timeout(DEADLINE, self.task)
@@ -247,9 +247,9 @@ impl Cluster {
     pub async fn without_server() -> Self {
         Self {
             etcd: Etcd::start().await,
-            authority: CertificateAuthority::generate("kubernetes", jiff::Timestamp::now()).expect("a root"),
+            ca: CertificateAuthority::generate("kubernetes", jiff::Timestamp::now()).expect("a root"),
             signing_key: rcgen::KeyPair::generate().expect("a key").serialize_pem(),
-            folder: TempDir::new().expect("a folder"),
+            directory: TempDir::new().expect("a folder"),
             servers: Vec::new(),
             stores: None,
             network: Arc::new(TokioNetwork),
@@ -264,7 +264,7 @@ impl Cluster {
             usage,
             validity: Duration::from_secs(3600),
         };
-        self.authority
+        self.ca
             .issue(&request, jiff::Timestamp::now())
             .expect("a certificate")
     }
@@ -278,7 +278,7 @@ impl Cluster {
         self.add(advertised, |server| server).await;
     }
 
-    /// A server with more than the usual.
+    /// Adds a server with additional options.
     pub async fn add_server_with(&mut self, more: impl FnOnce(ApiServer) -> ApiServer) {
         self.add("127.0.0.1", more).await;
     }
@@ -296,7 +296,7 @@ impl Cluster {
             advertise_port: (advertised != "127.0.0.1").then_some(6443),
             serving: Some(self.issue("apiserver", "trireme", Usage::Server)),
             static_tokens: std::collections::BTreeMap::new(),
-            client_ca_pem: self.authority.cert_pem().to_owned(),
+            client_ca_pem: self.ca.cert_pem().to_owned(),
             store: StoreConfig {
                 endpoints: self.stores.clone().unwrap_or_else(|| self.etcd.endpoints()),
                 tls: None,
@@ -312,7 +312,7 @@ impl Cluster {
             kubelet: Some(KubeletConfig {
                 client: self.issue("kube-apiserver-kubelet-client", "system:masters", Usage::Client),
                 client_files: None,
-                ca_pem: self.authority.cert_pem().to_owned(),
+                ca_pem: self.ca.cert_pem().to_owned(),
             }),
             limits: FrontLimits::default(),
         };
@@ -353,7 +353,7 @@ impl Cluster {
     pub fn client_to(&self, server: usize, identity: Option<&Identity>) -> Client {
         Client {
             address: self.servers[server].address.to_string(),
-            tls: ClientTls::with_alpn(self.authority.cert_pem(), identity, &[b"http/1.1"]).expect("TLS"),
+            tls: ClientTls::with_alpn(self.ca.cert_pem(), identity, &[b"http/1.1"]).expect("TLS"),
             token: None,
         }
     }
@@ -371,18 +371,18 @@ impl Cluster {
         let text = serde_json::json!({
             "apiVersion": "v1", "kind": "Config", "current-context": "t",
             "clusters": [{"name": "t", "cluster": {"server": format!("https://{}", self.servers[0].address),
-                "certificate-authority-data": encode(self.authority.cert_pem())}}],
+                "certificate-authority-data": encode(self.ca.cert_pem())}}],
             "users": [{"name": "admin", "user": {"client-certificate-data": encode(&admin.cert_pem),
                 "client-key-data": encode(&admin.key_pem)}}],
             "contexts": [{"name": "t", "context": {"cluster": "t", "user": "admin"}}],
         });
-        let path = self.folder.path().join("kubeconfig");
+        let path = self.directory.path().join("kubeconfig");
         std::fs::write(&path, text.to_string()).expect("a kubeconfig");
         path
     }
 
-    pub fn folder(&self) -> &std::path::Path {
-        self.folder.path()
+    pub fn directory(&self) -> &std::path::Path {
+        self.directory.path()
     }
 }
 

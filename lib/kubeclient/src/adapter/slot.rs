@@ -1,8 +1,8 @@
-//! What the typed clients expect at a position in a body.
+//! The type that `k8s-openapi` expects at a position in a JSON body.
 
 use kubeschema::{GroupVersionKind, ObjectRef, Scalar, Schema, Shape};
 
-/// `serde_json` reads 127 levels. This leaves 27 for the object and the list around a value without a schema.
+/// A value without a schema. `serde_json` reads 127 levels, so this leaves 27 for the enclosing object and list.
 pub(super) const OPAQUE: Slot = Slot::Opaque { levels: 100 };
 
 /// The schema of a whole object. `None` if its kind isn't built in.
@@ -33,15 +33,16 @@ pub(super) enum Slot {
 
 impl Slot {
     pub(super) fn root(schema: Root) -> Self {
-        schema.map_or(Self::Foreign, Self::of)
+        schema.map_or(Self::Foreign, Self::from_schema)
     }
 
-    fn of(schema: Schema<'static>) -> Self {
+    fn from_schema(schema: Schema<'static>) -> Self {
         match schema.shape() {
             Shape::Scalar(scalar) => Self::Scalar(scalar),
             Shape::List { item, .. } => Self::Array(item),
             Shape::Map { value, .. } => Self::Map(value),
-            // The only recursive type. Without it, the schema bounds the depth of every walk. No component reads it.
+            // This is the only recursive type. Treating it as opaque bounds the depth of every walk, and no component
+            // reads it.
             Shape::Object(object) if object.def.name == "apiextensions.v1.JSONSchemaProps" => OPAQUE,
             Shape::Object(object) => Self::Object(object),
             Shape::Any(_) => OPAQUE,
@@ -49,10 +50,12 @@ impl Slot {
     }
 
     fn named(name: &str) -> Self {
-        kubeschema::builtin().schema_named(name).map_or(OPAQUE, Self::of)
+        kubeschema::builtin()
+            .schema_named(name)
+            .map_or(OPAQUE, Self::from_schema)
     }
 
-    /// Whether a JSON object belongs here.
+    /// Whether this slot accepts a JSON object.
     pub(super) fn has_members(self) -> bool {
         match self {
             Self::Map(_)
@@ -72,9 +75,11 @@ impl Slot {
                 ([kind], "apiVersion") => Self::ApiVersion(kind),
                 ([kind], "kind") => Self::Kind(kind),
                 ([kind], "data") if kind.kind == "ControllerRevision" => Self::Revision,
-                _ => object.field(key).map_or(OPAQUE, |(_, schema)| Self::of(schema)),
+                _ => object
+                    .field(key)
+                    .map_or(OPAQUE, |(_, schema)| Self::from_schema(schema)),
             },
-            (Self::Map(value), _) => Self::of(value),
+            (Self::Map(value), _) => Self::from_schema(value),
             (Self::Opaque { levels }, _) => Self::Opaque {
                 levels: levels.saturating_sub(1),
             },
@@ -86,17 +91,17 @@ impl Slot {
         }
     }
 
-    /// `None` if no JSON array belongs here.
+    /// Returns the slot of an array's items, or `None` if this slot accepts no array.
     pub(super) fn item(self) -> Option<Self> {
         match self {
-            Self::Array(item) => Some(Self::of(item)),
+            Self::Array(item) => Some(Self::from_schema(item)),
             Self::Items(root) => Some(Self::root(root)),
             Self::Opaque { levels } => levels.checked_sub(1).map(|levels| Self::Opaque { levels }),
             _ => None,
         }
     }
 
-    /// The member that the type can't do without. Other required fields have default values.
+    /// Returns the time field that this type requires to deserialize. Other required fields have default values.
     pub(super) fn required_time(self) -> Option<&'static str> {
         let Self::Object(object) = self else {
             return None;

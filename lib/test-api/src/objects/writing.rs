@@ -1,14 +1,14 @@
-//! Writes and their rules.
+//! Applies writes to the fake API server's objects.
 
 use super::{Api, Event, Failure, Place, State, Write, place};
 use crate::kinds::Kind;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
-/// Clients that aren't processes under test: users, schedulers and node agents.
+/// The name in the history for clients that aren't under test: users, schedulers and node agents.
 const USERS: &str = "users";
-/// Number of writes that are printed with a broken promise.
-const TOLD: usize = 25;
+/// The number of writes that are printed with a violation.
+const PRINTED_WRITES: usize = 25;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Subresource {
@@ -39,10 +39,12 @@ impl Deletion {
 
 /// The actions of users and node agents: immediate and without faults.
 impl Api {
+    /// Creates an object.
+    ///
     /// # Panics
     /// When the object can't be created, which is an error of the test.
     pub fn create(&self, plural: &str, object: Value) -> Value {
-        let kind = Kind::named(plural).expect("a resource that is known");
+        let kind = Kind::named(plural).expect("the test names a known resource");
         let namespace = object["metadata"]["namespace"]
             .as_str()
             .unwrap_or_default()
@@ -115,7 +117,7 @@ impl Api {
         mut object: Value,
     ) -> Result<Value, Failure> {
         if kind.plural == "events" && !self.0.keeps_events {
-            // Removed because nobody reads them, and there are many.
+            // Events aren't stored, because there are many and the tests don't read them.
             object["metadata"]["resourceVersion"] = json!("1");
             return Ok(object);
         }
@@ -190,7 +192,7 @@ impl Api {
         let old = existing(&state, place)?;
         let uid = &binding["metadata"]["uid"];
         if !uid.is_null() && *uid != old["metadata"]["uid"] {
-            return Err(Failure::conflict("another pod of this name"));
+            return Err(Failure::conflict("the binding's UID doesn't match the pod"));
         }
         if !old["spec"]["nodeName"].is_null() || !old["metadata"]["deletionTimestamp"].is_null() {
             return Err(Failure::conflict("bound already, or being deleted"));
@@ -210,7 +212,9 @@ impl Api {
         if differs(&deletion.uid, &metadata["uid"])
             || differs(&deletion.resource_version, &metadata["resourceVersion"])
         {
-            return Err(Failure::conflict("another object, or another version of it"));
+            return Err(Failure::conflict(
+                "the UID or resourceVersion doesn't match the object",
+            ));
         }
         let new = marked(&old, deletion, &self.now());
         self.store(&mut state, by, place.clone(), new);
@@ -263,13 +267,13 @@ impl Api {
             by: by.to_owned(),
         });
         let new = Some(object.as_ref()).filter(|_| !gone);
-        judge(state, by, revision, &place, old.as_deref(), new);
+        check_invariants(state, by, revision, &place, old.as_deref(), new);
         self.0.revisions.send_replace(revision);
         object.as_ref().clone()
     }
 }
 
-fn judge(
+fn check_invariants(
     state: &mut State,
     by: &str,
     revision: u64,
@@ -280,7 +284,7 @@ fn judge(
     if state.broken.is_some() {
         return;
     }
-    let mut judges = std::mem::take(&mut state.judges);
+    let mut checks = std::mem::take(&mut state.checks);
     let objects = &state.objects;
     let write = Write {
         revision,
@@ -290,8 +294,8 @@ fn judge(
         new,
         objects,
     };
-    let broken = judges.iter_mut().find_map(|judge| judge(&write).err());
-    state.judges = judges;
+    let broken = checks.iter_mut().find_map(|check| check(&write).err());
+    state.checks = checks;
     state.broken = broken.map(|broken| {
         let interesting = state
             .log
@@ -299,14 +303,14 @@ fn judge(
             .enumerate()
             .filter(|(_, event)| event.place.plural != "leases");
         let mut last: Vec<String> = interesting
-            .map(|(at, event)| format!("{} {}", at + 1, event.told()))
+            .map(|(at, event)| format!("{} {}", at + 1, event.describe()))
             .collect();
-        last.drain(..last.len().saturating_sub(TOLD));
+        last.drain(..last.len().saturating_sub(PRINTED_WRITES));
         format!("{broken}\n{}", last.join("\n"))
     });
 }
 
-/// Terminating and missing namespaces accept nothing.
+/// Rejects a creation in a namespace that is missing or terminating.
 fn admit(state: &State, kind: &Kind, namespace: &str) -> Result<(), Failure> {
     if !kind.namespaced || !state.has_namespaces || kind.plural == "leases" {
         return Ok(());
@@ -327,12 +331,14 @@ fn existing(state: &State, place: &Place) -> Result<Arc<Value>, Failure> {
     found.ok_or_else(|| Failure::not_found(&place.name))
 }
 
-/// If a write names a uid and version, they must be the object's.
+/// Checks that the UID and the resourceVersion of a write, if it has them, match the object's.
 fn meets(old: &Value, new: &Value) -> Result<(), Failure> {
     for field in ["uid", "resourceVersion"] {
         let wanted = &new["metadata"][field];
         if !wanted.is_null() && *wanted != old["metadata"][field] {
-            return Err(Failure::conflict("another object, or another version of it"));
+            return Err(Failure::conflict(
+                "the UID or resourceVersion doesn't match the object",
+            ));
         }
     }
     Ok(())
@@ -343,7 +349,7 @@ fn written(old: &Value, new: &Value, subresource: Subresource) -> Value {
     match subresource {
         Subresource::Status => {
             let mut next = with(old, "status", &new["status"]);
-            // The only metadata that a status may change.
+            // A status update may change only these metadata fields.
             for field in ["annotations", "finalizers"] {
                 next["metadata"] = with(&next["metadata"], field, &new["metadata"][field]);
             }
@@ -422,7 +428,7 @@ fn marked(old: &Value, deletion: &Deletion, now: &str) -> Value {
     new
 }
 
-/// Whether an object in this state is removed.
+/// Whether the object is deleted and has no grace period or finalizer left.
 fn ends(place: &Place, object: &Value) -> bool {
     let metadata = &object["metadata"];
     let empty = |list: &Value| list.as_array().is_none_or(Vec::is_empty);
@@ -435,13 +441,13 @@ fn ends(place: &Place, object: &Value) -> bool {
 
 fn named(plural: &str, namespace: &str, name: &str) -> Place {
     place(
-        Kind::named(plural).expect("a resource that is known"),
+        Kind::named(plural).expect("the test names a known resource"),
         namespace,
         name,
     )
 }
 
-/// A JSON merge patch; a strategic one merges conditions by their types.
+/// Applies a JSON merge patch. A strategic one merges conditions by their types.
 fn merge(into: &mut Value, from: Value, strategic: bool) {
     match (into, from) {
         (Value::Object(into), Value::Object(from)) => {

@@ -1,5 +1,5 @@
-//! `Warning` headers. Clients limit the headers of an answer, so many long warnings are shortened, and the last ones left
-//! out.
+//! Adds `Warning` headers. Clients limit the size of response headers, so long warnings are truncated and the last ones
+//! dropped if there are too many.
 //!
 //! Follows `pkg/endpoints/filters/warning.go` of `k8s.io/apiserver` 1.36.
 
@@ -7,12 +7,12 @@ use crate::http::Response;
 use http::HeaderValue;
 use http::header::WARNING;
 
-/// Characters of all warnings that are sent whole.
-const MOST: usize = 4 << 10;
-/// Characters of each warning when they are more.
-const SHORTENED: usize = 256;
+/// Warnings are sent in full up to this total number of characters.
+const MAX_TOTAL_CHARS: usize = 4 << 10;
+/// Above that total, each warning is truncated to this number of characters.
+const MAX_SHORTENED_CHARS: usize = 256;
 
-/// Adds each warning once.
+/// Adds the warnings to the response, without duplicates.
 pub(super) fn add_warnings(response: &mut Response, warnings: &[String]) {
     for text in sent(warnings) {
         let quoted = text.replace('\\', "\\\\").replace('"', "\\\"");
@@ -34,13 +34,13 @@ fn sent(warnings: &[String]) -> Vec<String> {
         }
     }
     let length = |text: &String| text.chars().count();
-    if texts.iter().map(length).sum::<usize>() <= MOST {
+    if texts.iter().map(length).sum::<usize>() <= MAX_TOTAL_CHARS {
         return texts;
     }
-    let mut left = MOST;
+    let mut left = MAX_TOTAL_CHARS;
     let shortened = texts
         .into_iter()
-        .map(|text| text.chars().take(SHORTENED).collect());
+        .map(|text| text.chars().take(MAX_SHORTENED_CHARS).collect());
     let fitting = shortened.take_while(|text| {
         let fits = left > 0;
         left = left.saturating_sub(length(text));

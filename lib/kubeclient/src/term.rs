@@ -1,10 +1,9 @@
-//! One term of a leader, as its writes see it.
+//! Fences the writes of a leader's term.
 //!
 //! Each write names the term in a header, and the API server makes the store's transaction depend on it. If a server
-//! doesn't understand that, time is the only protection: the write waits until the leader has announced a long lease, and
-//! is sent only well before the end of that lease.
+//! doesn't support this, only timing protects the write: it waits until the leader has announced a long lease, and is
+//! sent only well before that lease ends.
 
-use super::timing::{Protection, UNFENCED_MARGIN};
 use http::{HeaderMap, HeaderName, HeaderValue, Request};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +11,22 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// In a request: `NAMESPACE/NAME ACQUIRE-TIME HOLDER`. In a response: that the server understands it.
+/// The fencing header. In a request, it is `NAMESPACE/NAME ACQUIRE-TIME HOLDER`. In a response, it signals that the
+/// server supports fencing.
 pub(crate) const FENCE: HeaderName = HeaderName::from_static("trireme-fence");
-/// The lease stays long for this time after a server without fences was used. No request lasts longer.
+/// How long the lease duration stays extended after a server without fencing was used. No request lasts longer.
 const UNFENCED_FOR: Duration = Duration::from_secs(65);
+/// Without fencing, a leader stops writing this long before its lease expires, as upstream.
+pub(crate) const UNFENCED_MARGIN: Duration = Duration::from_secs(5);
+
+/// The mechanism that keeps a former leader from writing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Protection {
+    /// The store rejects the former leader's writes.
+    Fence,
+    /// The leader stops writing well before its lease expires.
+    Margin,
+}
 
 tokio::task_local! {
     static CURRENT: Arc<Term>;
@@ -24,22 +35,22 @@ tokio::task_local! {
 pub(crate) struct Term {
     fence: HeaderValue,
     margin: watch::Sender<Margin>,
-    /// A write waits for a long lease.
-    pub(super) renewal_wanted: Notify,
-    pub(super) lost: CancellationToken,
-    pub(super) stop: CancellationToken,
+    /// Notified when an unfenced write is waiting for a renewal with an extended duration.
+    pub(crate) renewal_wanted: Notify,
+    pub(crate) lost: CancellationToken,
+    pub(crate) stop: CancellationToken,
 }
 
 #[derive(Default)]
 struct Margin {
-    /// When a server without fences was last used.
+    /// When a server without fencing was last used.
     needed_at: Option<Instant>,
-    /// Until when writes may be sent to such a server.
+    /// Until when unfenced writes may be sent.
     valid_until: Option<Instant>,
 }
 
-/// Adds the fence to a write that is made within [`Leadership::fenced`](super::Leadership::fenced). The clients of this
-/// crate do that by themselves. This is for others, whose servers must all understand fences.
+/// Adds the fence to a write that is made within [`Leadership::fenced`](crate::Leadership::fenced). The clients of this
+/// crate do that automatically. This function is for other clients, whose servers must all support fencing.
 pub fn add_fence<B>(request: &mut Request<B>) {
     if let Some(term) = Term::current().filter(|_| !request.method().is_safe()) {
         term.add_fence(request.headers_mut());
@@ -47,7 +58,7 @@ pub fn add_fence<B>(request: &mut Request<B>) {
 }
 
 impl Term {
-    pub(super) fn new(fence: HeaderValue) -> Self {
+    pub(crate) fn new(fence: HeaderValue) -> Self {
         Self {
             fence,
             margin: watch::Sender::default(),
@@ -57,12 +68,12 @@ impl Term {
         }
     }
 
-    /// The term that the running future belongs to.
+    /// Returns the term of the enclosing `Leadership::fenced` call, if any.
     pub(crate) fn current() -> Option<Arc<Self>> {
         CURRENT.try_with(Arc::clone).ok()
     }
 
-    pub(super) fn scope<F: Future>(self: &Arc<Self>, work: F) -> impl Future<Output = F::Output> {
+    pub(crate) fn scope<F: Future>(self: &Arc<Self>, work: F) -> impl Future<Output = F::Output> {
         CURRENT.scope(Arc::clone(self), work)
     }
 
@@ -79,22 +90,22 @@ impl Term {
                 return;
             }
             self.renewal_wanted.notify_one();
-            // The sender is a field of `self`.
+            // `changed` can't fail, because `self` owns the sender.
             let _ = margin.changed().await;
         }
     }
 
-    /// A server doesn't understand fences.
-    pub(super) fn needs_margin(&self) {
+    /// Records that a server without fencing is in use, so that renewals extend the lease duration.
+    pub(crate) fn needs_margin(&self) {
         self.margin.send_if_modified(|margin| {
             margin.needed_at = Some(Instant::now());
             false
         });
     }
 
-    /// Called before a renewal is sent. Returns the duration that it must announce. The renewal may shorten the lease
-    /// even if no answer arrives, so writes are limited first.
-    pub(super) fn announce(
+    /// Returns the duration for the next renewal; call it before sending that. The renewal may shorten the lease even
+    /// if its response is lost, so the deadline for unfenced writes is lowered first.
+    pub(crate) fn announce(
         &self,
         duration_of: impl FnOnce(Protection) -> Duration,
     ) -> (Protection, Duration) {
@@ -111,8 +122,8 @@ impl Term {
         announced
     }
 
-    /// A renewal that was sent at `sent_at` is stored.
-    pub(super) fn renewed(&self, sent_at: Instant, announced: (Protection, Duration)) {
+    /// Records that the renewal sent at `sent_at` has succeeded.
+    pub(crate) fn renewed(&self, sent_at: Instant, announced: (Protection, Duration)) {
         self.margin
             .send_modify(|margin| margin.valid_until = valid_until(sent_at, announced));
     }

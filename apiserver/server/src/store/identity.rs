@@ -1,28 +1,30 @@
-//! Which store is this cluster's own, when the endpoints that an API server was given belong to several.
+//! Decides which store belongs to this cluster, in case the configured endpoints belong to several.
 //!
-//! Every etcd cluster has an id, which each of its answers bears. The id of the store in use is written into that store,
-//! so that a replica that starts later finds it. A restore gives a store a new id and keeps its data: the record then
-//! names the id from before, which tells a restored copy from a stranger.
+//! Every etcd response carries a cluster ID. The API server writes that ID into an identity record in the store, so
+//! that replicas that start later find it. A restore gives the store a new ID but keeps its data. The record then names
+//! the old ID, which distinguishes a restored copy from an unrelated store.
 //!
-//! - An API server that knows its store takes no other, but for a restored copy that has replaced it.
-//! - An empty store is taken for a new cluster's only if more than half of the endpoints answer. Else the one with the
-//!   data may merely be down.
-//! - A recovery writes the record itself ([`store_record`]), and decides whether API servers follow.
+//! - An API server that knows its store uses no other, except a restored copy that has replaced it.
+//! - An empty store counts as a new cluster only if a majority of the endpoints respond. Otherwise the store with the
+//!   data may just be down.
+//! - A recovery writes the record itself ([`store_record`]), and decides whether running API servers switch.
 //!
-//! Pure decisions; the shell is [`super::endpoints`].
+//! This module does no I/O; [`super::endpoints`] does.
 
 use proto::etcdserverpb::PutRequest;
 
-/// Beside the objects, below the prefix to which a store's user may be confined. No resource has this folder.
+/// The key of the identity record. It is below `/registry/`, because the store's user may be confined to that prefix.
+/// No resource uses this path.
 pub(super) const KEY: &str = "/registry/trireme/store";
 const FORMAT: &str = "v1";
-/// Restores that are remembered.
+/// The maximum number of cluster IDs in the record.
 const LINEAGE: usize = 16;
 
-/// The record for a recovered store with the id `cluster`. It must be in place before that store serves: from then on, the
-/// writes of API servers that still use the former store fail their guard.
+/// Builds the identity record for a recovered store with the ID `cluster`. It must be written before that store serves,
+/// so that writes of API servers that still expect the former store fail.
 ///
-/// The API servers of the store `followed_from` switch to the recovered one. All others refuse it until they are restarted.
+/// The API servers of the store `followed_from` switch to the recovered one. All others reject it until they are
+/// restarted.
 pub fn store_record(cluster: u64, followed_from: Option<u64>) -> PutRequest {
     PutRequest {
         key: KEY.into(),
@@ -31,14 +33,14 @@ pub fn store_record(cluster: u64, followed_from: Option<u64>) -> PutRequest {
     }
 }
 
-/// The record's text: the format, the id of the store that it was written for, and the ids before its restores.
+/// Formats the record: the format version, the store's cluster ID, and its IDs before earlier restores.
 pub(super) fn record(cluster: u64, before: &[u64]) -> String {
     let ids = std::iter::once(&cluster).chain(before.iter().filter(|id| **id != cluster));
     ids.take(LINEAGE)
         .fold(FORMAT.to_owned(), |text, id| format!("{text} {id:016x}"))
 }
 
-/// The ids of a record, newest first. Of a later format, as far as it can be read.
+/// Parses the cluster IDs of a record, newest first. A record in a later format is read as far as possible.
 pub(super) fn ids(record: &[u8]) -> Vec<u64> {
     let text = String::from_utf8_lossy(record);
     let words = text.split_whitespace().skip(1);
@@ -47,30 +49,30 @@ pub(super) fn ids(record: &[u8]) -> Vec<u64> {
         .collect()
 }
 
-/// The state of an endpoint's store.
+/// What one endpoint has reported about its store.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct ObservedStore {
     pub endpoint: usize,
     pub cluster: u64,
-    /// The ids of its record; empty without one.
+    /// The cluster IDs in the store's identity record. Empty if it has no record.
     pub lineage: Vec<u64>,
-    /// Whether it contains data of a Kubernetes cluster.
+    /// Whether the store contains data of a Kubernetes cluster.
     pub used: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Undecided {
     Silent,
-    /// Only the store with this id answers, it is empty, and half of the endpoints or more are silent.
+    /// Only an empty store with this ID responds, and at least half of the endpoints don't respond.
     Empty(u64),
-    /// Only a restored copy answers, and half of the endpoints or more are silent.
+    /// Only a restored copy responds, and at least half of the endpoints don't respond.
     Copy(u64),
-    /// Only others than the known store answer.
+    /// Only stores of other clusters respond.
     Foreign(u64),
 }
 
-impl Seen {
-    /// Whether its record was written for this store, and not for the one from which it was restored.
+impl ObservedStore {
+    /// Whether the record was written for this store, and not for the one from which it was restored.
     fn is_settled(&self) -> bool {
         self.lineage.first() == Some(&self.cluster)
     }
@@ -84,26 +86,31 @@ impl Seen {
     }
 }
 
-/// The store to use, of those that `seen` tells of, for a server with `endpoints` endpoints that used `known` so far.
-pub(super) fn decide(seen: &[Seen], endpoints: usize, known: Option<u64>) -> Result<&Seen, Undecided> {
-    let most_answer = seen.len() * 2 > endpoints;
+/// Chooses the store to use among those `seen`. `endpoints` is the number of configured endpoints, and `known` is the
+/// cluster ID in use so far.
+pub(super) fn decide(
+    seen: &[ObservedStore],
+    endpoints: usize,
+    known: Option<u64>,
+) -> Result<&ObservedStore, Undecided> {
+    let majority_responded = seen.len() * 2 > endpoints;
     if let Some(known) = known {
         if let Some(same) = seen.iter().find(|seen| seen.cluster == known) {
             return Ok(same);
         }
         let heir = seen.iter().find(|seen| seen.descends_from(known));
         return match (heir, seen.first()) {
-            (Some(heir), _) if heir.is_settled() || most_answer => Ok(heir),
+            (Some(heir), _) if heir.is_settled() || majority_responded => Ok(heir),
             (Some(heir), _) => Err(Undecided::Copy(heir.cluster)),
             (None, Some(other)) => Err(Undecided::Foreign(other.cluster)),
             (None, None) => Err(Undecided::Silent),
         };
     }
     let members = |cluster: u64| seen.iter().filter(|seen| seen.cluster == cluster).count();
-    // A store whose settled copy is here has been replaced by it.
+    // A store has been replaced if a restored copy of it has written its own record.
     let replaced =
         |cluster: u64| (seen.iter()).any(|other| other.is_settled() && other.descends_from(cluster));
-    let rank = |seen: &Seen| {
+    let rank = |seen: &ObservedStore| {
         let kind = match seen {
             seen if replaced(seen.cluster) => 0,
             seen if seen.is_settled() => 4,
@@ -117,7 +124,7 @@ pub(super) fn decide(seen: &[Seen], endpoints: usize, known: Option<u64>) -> Res
         .iter()
         .max_by_key(|seen| rank(seen))
         .ok_or(Undecided::Silent)?;
-    if best.is_settled() || most_answer || (best.used && !best.is_copy()) {
+    if best.is_settled() || majority_responded || (best.used && !best.is_copy()) {
         Ok(best)
     } else if best.is_copy() {
         Err(Undecided::Copy(best.cluster))
@@ -129,27 +136,30 @@ pub(super) fn decide(seen: &[Seen], endpoints: usize, known: Option<u64>) -> Res
 impl std::fmt::Display for Undecided {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Silent => write!(f, "no endpoint answers"),
+            Self::Silent => write!(f, "no store endpoint responds"),
             Self::Empty(id) => write!(
                 f,
-                "cluster {id:016x} is empty, and too few other endpoints answer to conclude that the cluster is new"
+                "cluster {id:016x} is empty, and too few other endpoints respond to conclude that the cluster is new"
             ),
             Self::Copy(id) => write!(
                 f,
-                "cluster {id:016x} is a restored copy, and too few other endpoints answer to tell that it has replaced \
+                "cluster {id:016x} is a restored copy, and too few other endpoints respond to tell that it has replaced \
                  the original; start the API server without the endpoints that are gone for good"
             ),
-            Self::Foreign(id) => write!(f, "only the store of another cluster answers, {id:016x}"),
+            Self::Foreign(id) => write!(
+                f,
+                "only the store of another cluster responds, with the ID {id:016x}"
+            ),
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Seen, Undecided, decide, ids, record, store_record};
+    use super::{ObservedStore, Undecided, decide, ids, record, store_record};
 
-    fn store(endpoint: usize, cluster: u64, lineage: &[u64], used: bool) -> Seen {
-        Seen {
+    fn store(endpoint: usize, cluster: u64, lineage: &[u64], used: bool) -> ObservedStore {
+        ObservedStore {
             endpoint,
             cluster,
             lineage: lineage.to_vec(),
@@ -157,7 +167,7 @@ mod tests {
         }
     }
 
-    fn chosen(seen: &[Seen], endpoints: usize, known: Option<u64>) -> Result<u64, Undecided> {
+    fn chosen(seen: &[ObservedStore], endpoints: usize, known: Option<u64>) -> Result<u64, Undecided> {
         decide(seen, endpoints, known).map(|seen| seen.cluster)
     }
 
@@ -224,7 +234,7 @@ mod tests {
     fn a_restored_store_replaces_the_original_once_that_is_gone() {
         let (original, copy) = (store(0, 1, &[1], true), store(1, 2, &[1], true));
         for known in [None, Some(1)] {
-            // Restored in place, and beside an original that runs, or may merely be down.
+            // The copy was restored in place, or beside an original that runs or may just be down.
             assert_eq!(chosen(std::slice::from_ref(&copy), 1, known), Ok(2));
             assert_eq!(chosen(&[copy.clone(), original.clone()], 2, known), Ok(1));
             assert_eq!(

@@ -1,8 +1,8 @@
-//! Calls the verb that answers a request.
+//! Dispatches a request to the handler of its verb.
 
 use super::call::Call;
-use super::handler::Front;
-use super::render::refusal;
+use super::handler::HandlerChain;
+use super::render::error_response;
 use super::warnings::add_warnings;
 use crate::http::{Response, negotiate, websocket_upgrade};
 use crate::state::State;
@@ -20,7 +20,7 @@ const ACCEPTABLE: [&str; 5] = [
     "application/vnd.kubernetes.protobuf;stream=watch",
 ];
 
-/// Checks a request against the table of routes. Returns `None` for a path that names no resource.
+/// Finds the resource and the route of a request. Returns `None` for a non-resource request.
 pub(super) async fn find_route(
     state: &State,
     method: &Method,
@@ -36,31 +36,31 @@ pub(super) async fn find_route(
 }
 
 pub(super) async fn dispatch(
-    front: &Front,
+    chain: &HandlerChain,
     resource: Arc<Resource>,
     verb: Verb,
     mut call: Call,
 ) -> Result<Response, ApiError> {
-    let state = &front.state;
+    let state = &chain.state;
     call.resource = Some(Arc::clone(&resource));
     if let Some(text) = resource.deprecation() {
         call.warn(text);
     }
     let pretty = apiserver_core::request_info::query_value(call.query(), "pretty")
         .map(|value| apiserver_core::request_info::truthy(&value));
-    // A watch has one event a line.
+    // A watch is never pretty-printed, because each event must be one line.
     let pretty = if verb == Verb::Watch { Some(false) } else { pretty };
     let views = resource.has_verb("get") && call.info.subresource.is_empty();
     call.accepted =
         negotiate(&call.parts.headers, views, pretty).ok_or_else(|| ApiError::not_acceptable(&ACCEPTABLE))?;
     let response = if call.info.subresource.is_empty() {
-        main_resource(front, &resource, verb, &mut call).await
+        main_resource(chain, &resource, verb, &mut call).await
     } else {
-        crate::subresources::answer(state, &resource, verb, &mut call).await
+        crate::subresources::handle(state, &resource, verb, &mut call).await
     };
     let mut response = match response {
-        // Warnings of policies and webhooks are also sent for refused requests.
-        Err(error) if !call.warnings.is_empty() => refusal(&error, &call.parts.headers),
+        // Warnings of policies and webhooks are also sent when the request is rejected.
+        Err(error) if !call.warnings.is_empty() => error_response(&error, &call.parts.headers),
         other => other?,
     };
     add_warnings(&mut response, &call.warnings);
@@ -68,14 +68,14 @@ pub(super) async fn dispatch(
 }
 
 async fn main_resource(
-    front: &Front,
+    chain: &HandlerChain,
     resource: &Arc<Resource>,
     verb: Verb,
     call: &mut Call,
 ) -> Result<Response, ApiError> {
-    let state = &front.state;
+    let state = &chain.state;
     if !resource.is_stored() {
-        return crate::reviews::answer(state, resource, call).await;
+        return crate::reviews::handle(state, resource, call).await;
     }
     match verb {
         Verb::Get => verbs::get(state, resource, call).await,
