@@ -84,7 +84,14 @@ impl<'a> Workload<'a> {
                 self.connect(pod, &targets("stranger", &strangers))?;
                 for port in [NODE_PORT, HOST_PORT] {
                     let url = format!("http://{}:{port}/", pod.node_address);
-                    shell::quiet_output(self.network.command("curl").args(["-fsS", "-m", "20", &url]))?;
+                    shell::quiet_output(self.network.command("curl").args([
+                        "-fso",
+                        "/dev/null",
+                        "-m",
+                        "20",
+                        &url,
+                    ]))
+                    .with_context(|| format!("failed to get {url}"))?;
                 }
             }
             Ok((web, strangers))

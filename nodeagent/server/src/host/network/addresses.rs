@@ -28,7 +28,8 @@ pub(crate) async fn claim(wanted: &[IpAddr]) -> io::Result<bool> {
             // A label can't be added later.
             (IpNet::V4(_), is_present) if !labelled.contains(address) => {
                 commands.extend(is_present.then(|| format!("address del {address} dev lo")));
-                commands.push(format!("address add {address} dev lo label {LABEL}"));
+                // With a wider scope, it would become the source of packets on devices without an address, such as Calico's.
+                commands.push(format!("address add {address} dev lo scope host label {LABEL}"));
             }
             _ => {}
         }
