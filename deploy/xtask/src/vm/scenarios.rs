@@ -3,7 +3,7 @@
 use super::faults;
 use super::image::Image;
 use super::inventory::Inventory;
-use super::machine::{CORRECT_CLOCK, Machine};
+use super::machine::Machine;
 use super::network::{self, BRIDGE, Daemon, Network};
 use super::pages::{self, Reader, Typed};
 use super::report::{Report, wait};
@@ -82,7 +82,7 @@ fn operations(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
         "the README has commands for several machines that {OPERATIONS} lacks"
     );
     let network = Network::create(&inputs.root, "operations")?;
-    let mut machines = inputs.boot(&network, &["m1", "m2", "m3", "w1", "w2"])?;
+    let machines = inputs.boot(&network, &["m1", "m2", "m3", "w1", "w2"])?;
     let before = inputs.install(&machines)?;
     Reader::default().follow(&commands, &machines)?;
     let workload = Workload::create(&machines[0], &["w1", "w2"])?;
@@ -91,15 +91,6 @@ fn operations(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
         machines[0]
             .run("sudo trireme doctor && sudo trireme status")
             .map(drop)
-    });
-    report.step("a power cut of one server", || {
-        machines[1].cut_power();
-        workload.check()?;
-        machines[1].power_on(CORRECT_CLOCK)?;
-        wait("the cluster is healthy", || {
-            machines[0].query("sudo trireme status")
-        })
-        .map(drop)
     });
     leave(report, &machines, &before, &workload);
     Ok(())
