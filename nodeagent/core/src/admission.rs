@@ -4,7 +4,7 @@
 //! The scheduler decides according to its own view, so two schedulers, or one with outdated data, may bind too many
 //! pods. Follows kubelet `pkg/kubelet/lifecycle/predicate.go`.
 
-use crate::container::{needs_app_armor, requested, together};
+use crate::container::{needs_app_armor, requested, saturating_sum};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use quantity::{milli, whole};
@@ -23,14 +23,14 @@ pub fn rejection<'a>(
     allocatable: &BTreeMap<String, Quantity>,
     has_app_armor: bool,
 ) -> Option<(String, String)> {
-    if let Some(refusal) = foreign_os_label(pod)
-        .or_else(|| foreign_os(pod))
+    if let Some(rejected) = os_label_mismatch(pod)
+        .or_else(|| os_mismatch(pod))
         .or_else(|| unsupported(pod, has_app_armor))
     {
-        return Some(refusal);
+        return Some(rejected);
     }
     let room = |name: &str, unit: Unit| allocatable.get(name).map_or(i64::MAX, |room| unit(&room.0));
-    let refuse = |name: &str, wanted: i64, used: i64, capacity: i64| {
+    let reject = |name: &str, wanted: i64, used: i64, capacity: i64| {
         let message = format!(
             "Pod was rejected: Node didn't have enough resource: {name}, requested: {wanted}, used: {used}, \
              capacity: {capacity}"
@@ -39,7 +39,7 @@ pub fn rejection<'a>(
     };
     let count = i64::try_from(others.clone().count()).unwrap_or(i64::MAX);
     if count >= room("pods", whole) {
-        return refuse("pods", 1, count, room("pods", whole));
+        return reject("pods", 1, count, room("pods", whole));
     }
     if let Some(Shortage {
         name,
@@ -48,7 +48,7 @@ pub fn rejection<'a>(
         capacity,
     }) = shortage(pod, others.clone(), allocatable)
     {
-        return refuse(name, wanted, used, capacity);
+        return reject(name, wanted, used, capacity);
     }
     let mut taken: BTreeMap<(i32, String), BTreeSet<String>> = BTreeMap::new();
     for (port, protocol, ip) in others.flat_map(host_ports) {
@@ -65,12 +65,12 @@ pub fn rejection<'a>(
 }
 
 /// (reason, message) for a pod of another operating system. Pod Security exempts such pods from its checks for Linux.
-pub fn foreign_os(pod: &Pod) -> Option<(String, String)> {
+pub fn os_mismatch(pod: &Pod) -> Option<(String, String)> {
     let message = "Pod was rejected: Failed to admit pod as the OS field doesn't match node OS";
     (pod.spec.as_ref()?.os.as_ref()?.name != OS).then(|| ("PodOSNotSupported".to_owned(), message.to_owned()))
 }
 
-fn foreign_os_label(pod: &Pod) -> Option<(String, String)> {
+fn os_label_mismatch(pod: &Pod) -> Option<(String, String)> {
     let message =
         "Pod was rejected: Failed to admit pod as the `kubernetes.io/os` label doesn't match node label";
     let label = pod.metadata.labels.as_ref()?.get("kubernetes.io/os")?;
@@ -99,7 +99,7 @@ fn shortage<'a>(
     let shortages = units.into_iter().map(|(name, unit)| Shortage {
         name,
         wanted: requests(pod, name, unit),
-        used: together(others.clone().map(|other| requests(other, name, unit))),
+        used: saturating_sum(others.clone().map(|other| requests(other, name, unit))),
         capacity: allocatable.get(name).map_or(i64::MAX, |room| unit(&room.0)),
     });
     let mut shortages = shortages.filter(|s| s.wanted > 0 && s.used.saturating_add(s.wanted) > s.capacity);
@@ -138,7 +138,7 @@ pub fn resize_pending<'a>(
 }
 
 /// Whether two versions of a pod have the same requests for the node.
-pub fn asks_the_same(one: &Pod, other: &Pod) -> bool {
+pub fn has_same_requests(one: &Pod, other: &Pod) -> bool {
     let amounts = |pod: &Pod| (requests(pod, "cpu", milli), requests(pod, "memory", whole));
     amounts(one) == amounts(other)
 }
@@ -198,7 +198,7 @@ fn requests(pod: &Pod, resource: &str, unit: Unit) -> i64 {
             peak = peak.max(of(init).saturating_add(sidecars));
         }
     }
-    let running = together(spec.containers.iter().map(of)).saturating_add(sidecars);
+    let running = saturating_sum(spec.containers.iter().map(of)).saturating_add(sidecars);
     let overhead = spec
         .overhead
         .as_ref()
@@ -282,8 +282,8 @@ mod tests {
             let mut pod = json!({"spec": {"containers": [{"name": "c"}]}});
             pod["spec"]["securityContext"] = spec;
             let pod: Pod = serde_json::from_value(pod).expect("a pod");
-            let refusal = rejection(&pod, std::iter::empty(), &BTreeMap::new(), has_app_armor);
-            refusal.map(|(reason, _)| reason)
+            let rejected = rejection(&pod, std::iter::empty(), &BTreeMap::new(), has_app_armor);
+            rejected.map(|(reason, _)| reason)
         };
         let reason = |spec: Value| reason_with(spec, false);
         let sysctl = |name: &str| json!({"sysctls": [{"name": name, "value": "1"}]});
@@ -321,8 +321,8 @@ mod tests {
             let pod = json!({"metadata": {"labels": {"kubernetes.io/os": label}},
                 "spec": {"os": {"name": field}, "containers": []}});
             let pod: Pod = serde_json::from_value(pod).expect("a pod");
-            let refusal = rejection(&pod, std::iter::empty(), &BTreeMap::new(), false);
-            assert_eq!(refusal.map(|(reason, _)| reason).as_deref(), expected);
+            let rejected = rejection(&pod, std::iter::empty(), &BTreeMap::new(), false);
+            assert_eq!(rejected.map(|(reason, _)| reason).as_deref(), expected);
         }
     }
 }

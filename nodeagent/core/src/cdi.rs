@@ -53,7 +53,7 @@ struct CdiMount {
 }
 
 /// Whether the runtime supports CDI devices.
-pub fn knows_cdi(name: &str, version: &str) -> bool {
+pub fn supports_cdi(name: &str, version: &str) -> bool {
     let mut numbers = version.trim_start_matches('v').split('.').map(str::parse::<u32>);
     match (name, numbers.next(), numbers.next()) {
         ("containerd", Some(Ok(major)), Some(Ok(minor))) => (major, minor) >= (1, 7),
@@ -134,16 +134,16 @@ fn mount(mount: &CdiMount) -> Mount {
 
 #[cfg(test)]
 mod tests {
-    use super::{CdiSpec, add_devices, knows_cdi};
+    use super::{CdiSpec, add_devices, supports_cdi};
     use crate::runtime_spec::{ContainerConfig, Device};
     use serde_json::json;
 
     #[test]
     fn runtimes_are_known_by_their_versions() {
         for (version, knows) in [("1.6.20~ds1", false), ("v1.7.0", true), ("2.1.4", true)] {
-            assert_eq!(knows_cdi("containerd", version), knows, "{version}");
+            assert_eq!(supports_cdi("containerd", version), knows, "{version}");
         }
-        assert!(knows_cdi("cri-o", "1.30.0"));
+        assert!(supports_cdi("cri-o", "1.30.0"));
     }
 
     #[test]

@@ -40,11 +40,11 @@ impl CgroupDriver {
     }
 
     /// The UID of the pod whose cgroup has this folder.
-    pub fn pod_of(self, folder: &str) -> Option<String> {
+    pub fn pod_of(self, dir: &str) -> Option<String> {
         match self {
-            Self::Cgroupfs => folder.strip_prefix("pod").map(str::to_owned),
+            Self::Cgroupfs => dir.strip_prefix("pod").map(str::to_owned),
             Self::Systemd => {
-                let (_, last) = folder.strip_suffix(".slice")?.rsplit_once('-')?;
+                let (_, last) = dir.strip_suffix(".slice")?.rsplit_once('-')?;
                 Some(last.strip_prefix("pod")?.replace('_', "-"))
             }
         }

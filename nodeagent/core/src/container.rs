@@ -11,7 +11,7 @@ mod security;
 mod variables;
 
 pub(crate) use app_armor::needs_app_armor;
-pub use config::{NodeFacts, VolumePaths, container_config, linux_resources, sandbox_config};
+pub use config::{NodeInfo, VolumePaths, container_config, linux_resources, sandbox_config};
 pub use downward::field_value;
 pub(crate) use downward::resource_value;
 pub use environment::{EnvironmentSources, environment, service_environment};
@@ -19,7 +19,7 @@ pub use references::{References, VolumeReferences, environment_files, references
 pub use resources::{
     ClassShares, PodCgroups, QosClass, cgroup_resources, class_shares, cpu_shares, qos_class,
 };
-pub(crate) use resources::{limited, requested, together};
+pub(crate) use resources::{limited, requested, saturating_sum};
 pub use security::{has_se_linux_options, has_strict_groups};
 pub use variables::expand;
 

@@ -128,7 +128,7 @@ impl CsiVolume {
     }
 
     /// Whether the agent changes the group of the files to the pod's. `policy` is the driver's `fsGroupPolicy`.
-    pub fn takes_group(&self, policy: Option<&str>) -> bool {
+    pub fn needs_fs_group(&self, policy: Option<&str>) -> bool {
         if self.is_block {
             return false;
         }
@@ -155,7 +155,7 @@ impl CsiRecord {
     }
 
     /// The folder, below that of all drivers, where the volume is mounted once for all pods of the node.
-    pub fn staging_folder(&self) -> String {
+    pub fn staging_dir(&self) -> String {
         format!("{}/{}/globalmount", self.driver, digest(&[&self.handle]))
     }
 }
@@ -213,9 +213,9 @@ mod tests {
             persistent(&["ReadWriteOnce"], "ext4"),
             persistent(&["ReadWriteMany"], "ext4"),
         );
-        assert!(one.takes_group(None) && !many.takes_group(None));
-        assert!(!persistent(&["ReadWriteOnce"], "").takes_group(None));
-        assert!(many.takes_group(Some("File")) && !one.takes_group(Some("None")));
+        assert!(one.needs_fs_group(None) && !many.needs_fs_group(None));
+        assert!(!persistent(&["ReadWriteOnce"], "").needs_fs_group(None));
+        assert!(many.needs_fs_group(Some("File")) && !one.needs_fs_group(Some("None")));
     }
 
     #[test]

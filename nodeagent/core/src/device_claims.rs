@@ -155,8 +155,8 @@ impl ClaimTable {
         for driver in drivers {
             entry.drivers.entry(driver).or_default();
         }
-        let unanswered = entry.drivers.iter().filter(|(_, devices)| devices.is_none());
-        unanswered.map(|(driver, _)| driver.clone()).collect()
+        let unprepared = entry.drivers.iter().filter(|(_, devices)| devices.is_none());
+        unprepared.map(|(driver, _)| driver.clone()).collect()
     }
 
     /// Notes what a driver answered.

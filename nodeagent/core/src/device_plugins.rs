@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// What a container asks for of one resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DeviceNeed {
+pub struct DeviceRequest {
     pub container: String,
     /// Such as `example.com/gpu`.
     pub resource: String,
@@ -21,13 +21,13 @@ pub struct DeviceNeed {
 
 /// What containers of a pod ask for, in the order in which the containers start. `is_served` tells whether a resource
 /// has a device plugin.
-pub fn device_needs(model: &PodModel, is_served: impl Fn(&str) -> bool) -> Vec<DeviceNeed> {
-    let needs = |container: &PodContainer| -> Vec<DeviceNeed> {
+pub fn device_requests(model: &PodModel, is_served: impl Fn(&str) -> bool) -> Vec<DeviceRequest> {
+    let needs = |container: &PodContainer| -> Vec<DeviceRequest> {
         let limits = container.spec.resources.as_ref().and_then(|r| r.limits.as_ref());
         let limits = limits.into_iter().flatten();
         let amounts = limits.map(|(name, limit)| (name, usize::try_from(whole(&limit.0)).unwrap_or(0)));
         let served = amounts.filter(|(name, amount)| *amount > 0 && is_served(name));
-        let need = |(name, amount): (&String, usize)| DeviceNeed {
+        let need = |(name, amount): (&String, usize)| DeviceRequest {
             container: container.name().to_owned(),
             resource: name.clone(),
             amount,
@@ -71,13 +71,13 @@ pub struct DeviceTable {
     /// Resources that have a plugin, or had one until recently.
     resources: BTreeSet<String>,
     /// By uid of the pod, name of the container, and resource.
-    pods: BTreeMap<String, BTreeMap<String, BTreeMap<String, GivenDevices>>>,
+    pods: BTreeMap<String, BTreeMap<String, BTreeMap<String, AllocatedDevices>>>,
 }
 
 const VERSION: u32 = 1;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GivenDevices {
+pub struct AllocatedDevices {
     pub ids: BTreeSet<String>,
     pub edits: DeviceEdits,
 }
@@ -150,18 +150,18 @@ impl DeviceTable {
         self.resources.remove(resource)
     }
 
-    pub fn given(&self, pod: &str, container: &str, resource: &str) -> Option<&GivenDevices> {
+    pub fn given(&self, pod: &str, container: &str, resource: &str) -> Option<&AllocatedDevices> {
         self.pods.get(pod)?.get(container)?.get(resource)
     }
 
     /// Everything that a container has, by resource.
-    pub fn of_container(&self, pod: &str, container: &str) -> Option<&BTreeMap<String, GivenDevices>> {
+    pub fn of_container(&self, pod: &str, container: &str) -> Option<&BTreeMap<String, AllocatedDevices>> {
         self.pods.get(pod)?.get(container)
     }
 
     /// The pods that have devices of a resource.
     pub fn users(&self, resource: &str) -> BTreeSet<String> {
-        let uses = |given: &BTreeMap<String, GivenDevices>| given.contains_key(resource);
+        let uses = |given: &BTreeMap<String, AllocatedDevices>| given.contains_key(resource);
         let pods = self.pods.iter();
         let users = pods.filter(|(_, containers)| containers.values().any(uses));
         users.map(|(pod, _)| pod.clone()).collect()
@@ -174,10 +174,10 @@ impl DeviceTable {
     pub fn choose(
         &self,
         model: &PodModel,
-        need: &DeviceNeed,
+        need: &DeviceRequest,
         healthy: &BTreeSet<String>,
     ) -> Result<Option<DeviceChoice>, String> {
-        let DeviceNeed {
+        let DeviceRequest {
             container,
             resource,
             amount,
@@ -224,7 +224,7 @@ impl DeviceTable {
     }
 
     /// Devices of init containers that have ended when this container starts, and that no container has that runs then.
-    fn reusable(&self, model: &PodModel, need: &DeviceNeed) -> BTreeSet<String> {
+    fn reusable(&self, model: &PodModel, need: &DeviceRequest) -> BTreeSet<String> {
         let mut reusable = BTreeSet::new();
         let before = model
             .containers
@@ -243,7 +243,7 @@ impl DeviceTable {
         reusable
     }
 
-    pub fn give(&mut self, pod: &str, need: &DeviceNeed, given: GivenDevices) {
+    pub fn give(&mut self, pod: &str, need: &DeviceRequest, given: AllocatedDevices) {
         let containers = self.pods.entry(pod.to_owned()).or_default();
         let resources = containers.entry(need.container.clone()).or_default();
         resources.insert(need.resource.clone(), given);
@@ -265,7 +265,7 @@ impl DeviceTable {
     pub fn add_to(&self, pod: &str, config: &mut ContainerConfig) -> Vec<String> {
         let mut cdi_ids: Vec<String> = Vec::new();
         let given = self.of_container(pod, &config.name).into_iter().flatten();
-        for (_, GivenDevices { edits, .. }) in given {
+        for (_, AllocatedDevices { edits, .. }) in given {
             for (name, value) in &edits.environment {
                 if !config.environment.iter().any(|(known, _)| known == name) {
                     config.environment.push((name.clone(), value.clone()));
@@ -299,7 +299,9 @@ impl DeviceTable {
 
 #[cfg(test)]
 mod tests {
-    use super::{DeviceEdits, DeviceNeed, DeviceTable, GivenDevices, device_needs, is_extended_resource};
+    use super::{
+        AllocatedDevices, DeviceEdits, DeviceRequest, DeviceTable, device_requests, is_extended_resource,
+    };
     use crate::pod_model::PodModel;
     use crate::runtime_spec::{ContainerConfig, Device, Mount};
     use serde_json::{Value, json};
@@ -323,11 +325,11 @@ mod tests {
 
     /// Gives each container what it asks for, without preferences.
     fn give_all(table: &mut DeviceTable, model: &PodModel, healthy: &BTreeSet<String>) -> Result<(), String> {
-        for need in device_needs(model, |name| name == GPU) {
+        for need in device_requests(model, |name| name == GPU) {
             if let Some(choice) = table.choose(model, &need, healthy)? {
-                let given = GivenDevices {
+                let given = AllocatedDevices {
                     ids: choice.finish(&[]),
-                    ..GivenDevices::default()
+                    ..AllocatedDevices::default()
                 };
                 table.give(&model.uid, &need, given);
             }
@@ -386,7 +388,7 @@ mod tests {
     #[test]
     fn a_plugin_has_a_say_in_which_devices_are_taken() {
         let pod = model("p", &json!([]), &json!([asks("c", 2)]));
-        let need = &device_needs(&pod, |name| name == GPU)[0];
+        let need = &device_requests(&pod, |name| name == GPU)[0];
         let healthy = ids(&["0", "1", "2", "3"]);
         let choice = || {
             let choice = DeviceTable::default().choose(&pod, need, &healthy);
@@ -420,12 +422,12 @@ mod tests {
             annotations: [entry("example.com/note", "x")].into(),
             cdi_ids: vec!["example.com/gpu=0".to_owned()],
         };
-        let need = DeviceNeed {
+        let need = DeviceRequest {
             container: "c".to_owned(),
             resource: GPU.to_owned(),
             amount: 1,
         };
-        let given = GivenDevices {
+        let given = AllocatedDevices {
             ids: ids(&["0"]),
             edits,
         };

@@ -3,7 +3,7 @@
 //! Follows kubelet `pkg/kubelet/eviction` of Kubernetes 1.36: first the pods that use more than they requested, then
 //! by priority, then by how far they exceed their requests. Critical pods stay.
 
-use crate::container::{requested, together};
+use crate::container::{requested, saturating_sum};
 use crate::settings::Signal;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use quantity::whole;
@@ -79,7 +79,7 @@ pub fn over_limit(pod: &Pod, used: &PodDiskUse) -> Option<String> {
         let limits = spec.containers.iter();
         limits.filter_map(|c| Some((&c.name, limit(c, "ephemeral-storage")?)))
     };
-    let total = together(limits().map(|(_, limit)| limit));
+    let total = saturating_sum(limits().map(|(_, limit)| limit));
     if total > 0 && used.total > total {
         return Some(format!(
             "Pod ephemeral local storage usage exceeds the total limit of containers {total}. "
@@ -117,7 +117,7 @@ fn request(pod: &Pod, resource: &str) -> i64 {
         return whole(own);
     }
     let containers = pod.spec.iter().flat_map(|s| &s.containers);
-    together(containers.map(|container| {
+    saturating_sum(containers.map(|container| {
         let requests = container.resources.as_ref().and_then(|r| r.requests.as_ref());
         requests
             .and_then(|r| r.get(resource))

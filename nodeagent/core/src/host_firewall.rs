@@ -20,14 +20,14 @@ const MAX_DEPTH: usize = 8;
 
 /// The traffic that must pass. The default is none.
 #[derive(Debug, Clone, Default)]
-pub struct Openings {
+pub struct AllowedTraffic {
     /// The ranges of all pods, unless a network plugin looks after them.
     pub pods: Vec<IpNet>,
     /// The addresses at which this machine answers cluster DNS.
     pub dns: Vec<IpAddr>,
 }
 
-impl Openings {
+impl AllowedTraffic {
     /// The matches of the rules for a chain.
     fn matches(&self, chain: &str, family: Family) -> Vec<String> {
         let fits = |address| family.has(address);
@@ -54,15 +54,15 @@ impl Openings {
 
 /// Input for `iptables-restore --noflush` that brings the table `filter` in line, or `None` if it is. `listing` is the
 /// output of `iptables -S`.
-pub fn firewall_changes(listing: &str, family: Family, openings: &Openings) -> Option<String> {
+pub fn firewall_changes(listing: &str, family: Family, allowed_traffic: &AllowedTraffic) -> Option<String> {
     let mut lines = Vec::new();
     for chain in CHAINS {
         let all: Vec<&str> = rules(listing, chain).collect();
         let (ours, others): (Vec<&str>, Vec<&str>) = all.iter().partition(|rule| rule.contains(COMMENT));
         let end = |rules: &[&str]| rules.iter().position(|rule| ends_all(listing, rule, MAX_DEPTH));
         let drops = listing.lines().any(|line| line == format!("-P {chain} DROP"));
-        let place = end(&others).or(drops.then_some(others.len()));
-        let wanted = place.map_or_else(Vec::new, |_| openings.matches(chain, family));
+        let position = end(&others).or(drops.then_some(others.len()));
+        let wanted = position.map_or_else(Vec::new, |_| allowed_traffic.matches(chain, family));
         let comment = |rule: &String| format!("{COMMENT}{}", hex::encode(&Sha256::digest(rule)[..4]));
         let reached = &all[..end(&all).unwrap_or(all.len())];
         let is_there = |rule| reached.iter().any(|found| found.contains(&comment(rule)));
@@ -70,7 +70,7 @@ pub fn firewall_changes(listing: &str, family: Family, openings: &Openings) -> O
             continue;
         }
         lines.extend(ours.iter().map(|rule| format!("-D {chain} {rule}")));
-        let number = place.unwrap_or_default() + 1;
+        let number = position.unwrap_or_default() + 1;
         let insert = |rule| {
             format!(
                 "-I {chain} {number} {rule} -m comment {} -j ACCEPT",
@@ -185,22 +185,22 @@ pub fn accepts_nothing_new(listing: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Openings, accepts_nothing_new, firewall_changes, host_ports_removal};
+    use super::{AllowedTraffic, accepts_nothing_new, firewall_changes, host_ports_removal};
     use crate::Family;
 
     fn changes(listing: &str) -> Vec<String> {
-        let openings = Openings {
+        let allowed_traffic = AllowedTraffic {
             pods: vec!["10.244.0.0/16".parse().expect("a range")],
             dns: vec!["10.96.0.10".parse().expect("an address")],
         };
-        let text = firewall_changes(listing, Family::V4, &openings).unwrap_or_default();
+        let text = firewall_changes(listing, Family::V4, &allowed_traffic).unwrap_or_default();
         let commands = text.lines().filter(|line| line.starts_with('-'));
         commands.map(str::to_owned).collect()
     }
 
     fn places(listing: &str) -> Vec<String> {
-        let place = |command: String| Vec::from_iter(command.split(' ').take(3)).join(" ");
-        let mut places: Vec<String> = changes(listing).into_iter().map(place).collect();
+        let position = |command: String| Vec::from_iter(command.split(' ').take(3)).join(" ");
+        let mut places: Vec<String> = changes(listing).into_iter().map(position).collect();
         places.dedup();
         places
     }
@@ -229,7 +229,7 @@ mod tests {
         let shadowed = changes(&format!("-P FORWARD DROP\n-A FORWARD -j DROP\n{added}"));
         let verbs: Vec<&str> = shadowed.iter().map(|command| &command[..2]).collect();
         assert_eq!(verbs, ["-D", "-D", "-D", "-I", "-I", "-I"]);
-        let removal = firewall_changes(&listing, Family::V4, &Openings::default());
+        let removal = firewall_changes(&listing, Family::V4, &AllowedTraffic::default());
         assert_eq!(
             removal,
             Some(format!("*filter\n{}\nCOMMIT\n", added.replace("-A ", "-D ")))

@@ -6,7 +6,7 @@
 //! Invariants:
 //! - [`plan`] is a function of (desired pod, observation, memory, now). An agent that restarts with an empty memory
 //!   plans the same actions, except for back-off counters and probe results.
-//! - An action isn't planned again while it is in progress ([`PodMemory`] records this).
+//! - An action isn't planned again while it is in progress ([`PodState`] records this).
 //! - A container that runs as desired is never touched.
 
 mod admission;
@@ -42,11 +42,11 @@ mod settings;
 mod status;
 mod volumes;
 
-pub use admission::{ResizePending, asks_the_same, foreign_os, rejection, resize_pending};
-pub use cdi::{CdiSpec, add_devices, knows_cdi};
+pub use admission::{ResizePending, has_same_requests, os_mismatch, rejection, resize_pending};
+pub use cdi::{CdiSpec, add_devices, supports_cdi};
 pub use cgroup_driver::CgroupDriver;
 pub use container::{
-    ClassShares, ConfigError, EnvironmentSources, NodeFacts, PodCgroups, QosClass, References, VolumePaths,
+    ClassShares, ConfigError, EnvironmentSources, NodeInfo, PodCgroups, QosClass, References, VolumePaths,
     VolumeReferences, cgroup_resources, class_shares, container_config, cpu_shares, environment,
     environment_files, expand, field_value, has_se_linux_options, has_strict_groups, linux_resources,
     qos_class, references, sandbox_config, service_environment, volume_references,
@@ -57,7 +57,8 @@ pub use device_claims::{
     ClaimTable, ClaimedDevice, PodClaim, PreparedClaim, PreparedDevice, drivers_for, pod_claims,
 };
 pub use device_plugins::{
-    DeviceChoice, DeviceEdits, DeviceNeed, DeviceTable, GivenDevices, device_needs, is_extended_resource,
+    AllocatedDevices, DeviceChoice, DeviceEdits, DeviceRequest, DeviceTable, device_requests,
+    is_extended_resource,
 };
 pub use dns::{
     DnsCache, DnsOutcome, DnsZone, Forwarding, ForwardingError, MAX_UDP_MESSAGE, finish_chase, question_name,
@@ -65,20 +66,22 @@ pub use dns::{
 };
 pub use eviction::{Candidate, PodDiskUse, has_disk_limit, is_critical, over_limit, victim};
 pub use family::Family;
-pub use host_firewall::{BaseChain, Openings, accepts_nothing_new, firewall_changes, host_ports_removal};
+pub use host_firewall::{
+    AllowedTraffic, BaseChain, accepts_nothing_new, firewall_changes, host_ports_removal,
+};
 pub use host_ports::{HostPort, SocketTable, host_ports, reserved_ports};
 pub use image_access::{CredentialId, ImageAccess, NamedImage, PullId};
 pub use image_cleanup::{DiskUse, ImageHistory, StoredImage};
 pub use kernel_events::{Watched, changed_tables, may_affect_routes, table_request};
 pub use keyring::{CredentialsError, DockerFormat, Keyring, RegistryAuth, registry_of};
 pub use lifecycle::{
-    Action, ContainerMemory, CrashBackoff, Plan, PodMemory, SHUT_DOWN, StopCause, TerminationCause,
+    Action, CrashBackoff, Plan, PodState, SHUT_DOWN, StopCause, TerminationCause, TrackedContainer,
     WHOLE_POD, Waiting, plan,
 };
 pub use limits::{Budget, MAX_GRACE_SECONDS, TooLarge};
 pub use name_resolution::{DnsSettings, ResolvConf, hostname, hosts_file, resolv_conf};
 pub use network_policy::{
-    BridgePort, LocalPod, PolicyInput, PolicyPlan, PolicyRefusal, PolicyScope, TABLE as POLICY_TABLE,
+    BridgePort, LocalPod, PolicyError, PolicyInput, PolicyPlan, PolicyScope, TABLE as POLICY_TABLE,
     bridge_rules_removal, exemption_rules, plan as plan_policies, policy_rules_probe,
 };
 pub use observation::{ContainerState, ObservedContainer, ObservedSandbox, PodObservation};
@@ -87,14 +90,14 @@ pub use pod_routes::{
     Carrier, KEY_ANNOTATION, Link, Links, NeighbourChanges, OVERLAY, OVERLAY_ID, OVERLAY_PORT, POD_BRIDGE,
     Peer, PodRoute, PodRoutes, PublicKey, ROUTE_PROTOCOL, RouteChanges, RouteOrigin, TUNNEL, TUNNEL_TABLE,
     TunnelState, Uplink, WIREGUARD_PORT, bridge_repairs, device_changes, encrypt, neighbour_changes,
-    plan as plan_pod_routes, refused_ranges, route_changes,
+    plan as plan_pod_routes, route_changes, unreachable_ranges,
 };
 pub use probe::{
     HandlerTarget, ProbeKind, ProbeOutcome, ProbeSettings, ProbeTracker, handler_target, probe_settings,
     resolve_port,
 };
 pub use proxy::{
-    HealthCheck, ProxySettings, Ruleset, RulesetChange, ServiceRefusal, StaleFlow, TABLE as PROXY_TABLE,
+    HealthCheck, ProxySettings, Ruleset, RulesetChange, ServiceLimitError, StaleFlow, TABLE as PROXY_TABLE,
     health_checks, netlink_outcome,
 };
 pub use registries::{Registries, RegistriesError, RegistriesFile, toml_string};

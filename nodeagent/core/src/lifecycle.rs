@@ -4,14 +4,14 @@
 //! `pkg/kubelet/pod_workers.go` of Kubernetes 1.36.
 
 mod backoff;
-mod memory;
 mod restart_all;
 mod starting;
+mod state;
 mod stopping;
 
 pub use backoff::CrashBackoff;
-pub use memory::{ContainerMemory, PodMemory, SHUT_DOWN, TerminationCause, WHOLE_POD, Waiting};
 pub(crate) use restart_all::is_due as restarts_all;
+pub use state::{PodState, SHUT_DOWN, TerminationCause, TrackedContainer, WHOLE_POD, Waiting};
 
 use crate::observation::PodObservation;
 use crate::pod_model::PodModel;
@@ -30,7 +30,7 @@ pub enum StopCause {
     Resized,
     SandboxLost,
     /// Another container ended in a way that makes the whole pod start over.
-    PodStartsOver,
+    PodRestarts,
 }
 
 impl StopCause {
@@ -43,7 +43,7 @@ impl StopCause {
             Self::StartupFailed => format!("Container {container} failed startup probe, will be restarted"),
             Self::SpecChanged => format!("Container {container} definition changed, will be restarted"),
             Self::Resized => format!("Container {container} resize requires restart"),
-            Self::PodStartsOver => {
+            Self::PodRestarts => {
                 format!("Container {container} will be restarted with all others of the pod")
             }
             Self::SandboxLost => "Pod sandbox changed, it will be killed and re-created.".to_owned(),
@@ -111,23 +111,23 @@ pub struct Plan {
 pub fn plan(
     model: &PodModel,
     observed: &PodObservation,
-    memory: &mut PodMemory,
+    state: &mut PodState,
     inputs: &StatusInputs,
     now: Timestamp,
 ) -> Plan {
-    memory.note(model, observed, now);
+    state.note(model, observed, now);
     let mut wake = Wake::default();
     let mut actions = Vec::new();
     let mut finished = false;
-    if memory.is_terminating(model) {
-        finished = stopping::plan(model, observed, memory, now, &mut actions);
+    if state.is_terminating(model) {
+        finished = stopping::plan(model, observed, state, now, &mut actions);
     } else {
-        starting::plan(model, observed, memory, now, &mut actions, &mut wake);
-        if let Some(deadline) = memory.active_deadline(model) {
+        starting::plan(model, observed, state, now, &mut actions, &mut wake);
+        if let Some(deadline) = state.active_deadline(model) {
             wake.at(deadline, now);
         }
     }
-    let status = pod_status(model, observed, memory, inputs, now);
+    let status = pod_status(model, observed, state, inputs, now);
     Plan {
         actions,
         status,

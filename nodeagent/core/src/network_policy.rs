@@ -10,7 +10,7 @@
 //!
 //! Follows the API's description of `NetworkPolicy` (`networking.k8s.io/v1`). Each address family has its own table.
 
-mod allowance;
+mod allow_rules;
 mod bridge;
 mod budget;
 mod peers;
@@ -65,12 +65,12 @@ pub struct PolicyPlan {
     /// The transaction for `nft`. It doesn't depend on what the kernel has.
     pub text: String,
     /// The policies that allow nothing, by `namespace/name`.
-    pub refused: BTreeMap<String, PolicyRefusal>,
+    pub rejected: BTreeMap<String, PolicyError>,
 }
 
 /// Why a policy allows nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum PolicyRefusal {
+pub enum PolicyError {
     #[error("it has an invalid {0}")]
     Invalid(&'static str),
     #[error("its rules need more than the {0} entries that are available to it")]

@@ -11,7 +11,7 @@ mod wireguard;
 
 pub use devices::{NeighbourChanges, bridge_repairs, device_changes, neighbour_changes};
 pub use links::{Link, Links, Uplink};
-pub use table::{ROUTE_PROTOCOL, RouteChanges, TUNNEL_TABLE, refused_ranges, route_changes};
+pub use table::{ROUTE_PROTOCOL, RouteChanges, TUNNEL_TABLE, route_changes, unreachable_ranges};
 pub use wireguard::{KEY_ANNOTATION, Peer, PublicKey, TunnelState, WIREGUARD_PORT, encrypt};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};

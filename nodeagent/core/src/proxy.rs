@@ -25,7 +25,7 @@ mod tests;
 pub use flows::StaleFlow;
 pub use frame::TABLE;
 pub use health::{HealthCheck, health_checks};
-pub use limits::ServiceRefusal;
+pub use limits::ServiceLimitError;
 pub use messages::netlink_outcome;
 pub use ruleset::{Ruleset, RulesetChange};
 pub use settings::ProxySettings;

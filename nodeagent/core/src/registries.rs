@@ -14,13 +14,13 @@ use std::fmt::Write as _;
 /// Stands for all registries without an entry of their own.
 const ANY: &str = "*";
 /// containerd's name for the same.
-const ANY_FOLDER: &str = "_default";
+const DEFAULT_DIR: &str = "_default";
 const DOCKER_HUB_HOST: &str = "registry-1.docker.io";
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{place}: {problem}")]
+#[error("{field}: {problem}")]
 pub struct RegistriesError {
-    place: String,
+    field: String,
     problem: String,
 }
 
@@ -165,8 +165,8 @@ impl Registries {
         });
         let names: BTreeSet<&str> = self.mirrors.keys().map(String::as_str).chain(hosts).collect();
         let file = |name: &str| {
-            let folder = if name == ANY { ANY_FOLDER } else { name };
-            (folder.to_owned(), self.hosts_file(name))
+            let dir = if name == ANY { DEFAULT_DIR } else { name };
+            (dir.to_owned(), self.hosts_file(name))
         };
         names.into_iter().map(file).collect()
     }
@@ -226,7 +226,7 @@ impl Registries {
         mut endpoints: Vec<Endpoint>,
         are_final: bool,
     ) -> Result<(), String> {
-        let name = if name == ANY_FOLDER { ANY } else { name };
+        let name = if name == DEFAULT_DIR { ANY } else { name };
         check_name(name)?;
         // TOML refuses a table that is there twice.
         let mut seen = BTreeSet::new();
@@ -329,9 +329,9 @@ pub fn toml_string(text: &str) -> String {
     json.replace('\u{7f}', "\\u007f")
 }
 
-fn at(place: &str) -> impl Fn(String) -> RegistriesError {
+fn at(field: &str) -> impl Fn(String) -> RegistriesError {
     move |problem| RegistriesError {
-        place: place.to_owned(),
+        field: field.to_owned(),
         problem,
     }
 }

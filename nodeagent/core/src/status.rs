@@ -10,7 +10,7 @@ mod phase;
 pub use conditions::is_own_condition;
 
 use crate::container::qos_class;
-use crate::lifecycle::{PodMemory, SHUT_DOWN, WHOLE_POD, restarts_all};
+use crate::lifecycle::{PodState, SHUT_DOWN, WHOLE_POD, restarts_all};
 use crate::observation::PodObservation;
 use crate::pod_model::{ContainerKind, PodModel};
 use jiff::Timestamp;
@@ -29,12 +29,12 @@ pub struct StatusInputs {
 pub(crate) fn pod_status(
     model: &PodModel,
     observed: &PodObservation,
-    memory: &PodMemory,
+    state: &PodState,
     inputs: &StatusInputs,
     now: Timestamp,
 ) -> PodStatus {
     let api = model.pod.status.clone().unwrap_or_default();
-    if memory.removed || (model.api_phase_is_terminal() && observed.containers.is_empty()) {
+    if state.removed || (model.api_phase_is_terminal() && observed.containers.is_empty()) {
         // There is nothing to observe any more, so the last reported status stays valid.
         return PodStatus {
             observed_generation: model.pod.metadata.generation,
@@ -44,26 +44,27 @@ pub(crate) fn pod_status(
     let statuses = containers::Builder {
         model,
         observed,
-        memory,
+        state,
         inputs,
         now,
     };
     let init = statuses.build(|k| matches!(k, ContainerKind::Init | ContainerKind::Sidecar));
     let regular = statuses.build(|k| k == ContainerKind::Regular);
     let ephemeral = statuses.build(|k| k == ContainerKind::Ephemeral);
-    let terminating = memory.is_terminating(model);
-    let still = observed.containers.iter().any(|c| c.is_running()) || !memory.starting.is_empty();
-    let starts_over = !terminating && restarts_all(model, observed);
+    let terminating = state.is_terminating(model);
+    let still = observed.containers.iter().any(|c| c.is_running()) || !state.starting.is_empty();
+    let restarting = !terminating && restarts_all(model, observed);
     let phase = if model.api_phase_is_terminal() {
         // A pod never leaves a final phase.
         model.api_phase()
-    } else if starts_over {
+    } else if restarting {
         model.api_phase()
-    } else if memory.cause.as_ref().is_some_and(|c| c.reason != SHUT_DOWN) {
+    } else if state.cause.as_ref().is_some_and(|c| c.reason != SHUT_DOWN) {
         "Failed"
     } else {
         // Without a cause, a pod that stopped with the machine starts again with it.
-        let ended = terminating && !still && (memory.resting.is_none() || memory.cause.is_some());
+        let ended =
+            terminating && !still && (state.shutdown_grace_seconds.is_none() || state.cause.is_some());
         phase::phase(model, &init, &regular, ended)
     };
     let ips = pod_ips(model, observed, inputs, &api);
@@ -73,10 +74,10 @@ pub(crate) fn pod_status(
             init: &init,
             regular: &regular,
             phase,
-            resizing: resizing(model, observed, memory).filter(|_| memory.resize_pending.is_none()),
-            starts_over,
-            resize_pending: memory.resize_pending.as_ref(),
-            disruption: memory
+            resizing: resizing(model, observed, state).filter(|_| state.resize_pending.is_none()),
+            restarting,
+            resize_pending: state.resize_pending.as_ref(),
+            disruption: state
                 .cause
                 .as_ref()
                 .filter(|cause| cause.is_disruption)
@@ -86,11 +87,11 @@ pub(crate) fn pod_status(
         api.conditions.as_deref().unwrap_or_default(),
         now,
     );
-    let cause = memory.cause.as_ref();
+    let cause = state.cause.as_ref();
     // A pod that was rejected has no statuses of containers, as upstream. kubectl would show those instead of the reason.
     let was_admitted = cause.is_none() || api.container_statuses.is_some() || !observed.containers.is_empty();
     // The actual resources of a pod that has requests as a whole.
-    let actual = memory.pod_resources.clone();
+    let actual = state.pod_resources.clone();
     let actual = actual.unwrap_or_else(|| model.own_resources().cloned());
     PodStatus {
         phase: Some(phase.to_owned()),
@@ -114,10 +115,10 @@ pub(crate) fn pod_status(
             api.qos_class
                 .unwrap_or_else(|| qos_class(&model.pod).as_str().to_owned()),
         ),
-        start_time: memory.start_time.map(Time),
+        start_time: state.start_time.map(Time),
         observed_generation: model.pod.metadata.generation,
         resources: actual.clone(),
-        allocated_resources: if memory.resize_pending.is_some() {
+        allocated_resources: if state.resize_pending.is_some() {
             actual.and_then(|actual| actual.requests)
         } else {
             model.own_resources().and_then(|own| own.requests.clone())
@@ -128,16 +129,16 @@ pub(crate) fn pod_status(
 
 /// Whether a container, or the pod as a whole, doesn't have the resources of its spec yet, with the reason if this
 /// failed.
-fn resizing(model: &PodModel, observed: &PodObservation, memory: &PodMemory) -> Option<Option<String>> {
+fn resizing(model: &PodModel, observed: &PodObservation, state: &PodState) -> Option<Option<String>> {
     let running = observed.containers.iter().filter(|c| c.is_running());
     let mut behind = running.filter(|c| {
         let wanted = model.container(&c.name).map(|spec| &spec.spec.resources);
-        let has = memory.resources.get(&c.id);
+        let has = state.resources.get(&c.id);
         wanted.is_some() && has.is_some() && wanted != has
     });
-    let problem = |id: &String| memory.resize_waiting.get(id).map(|w| w.message.clone());
+    let problem = |id: &String| state.resize_waiting.get(id).map(|w| w.message.clone());
     let whole_pod = || {
-        let has = memory.pod_resources.as_ref()?;
+        let has = state.pod_resources.as_ref()?;
         (has.as_ref() != model.own_resources()).then(|| problem(&WHOLE_POD.to_owned()))
     };
     behind

@@ -3,7 +3,7 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodStatus, ResourceRequirements};
 use nodeagent_core::{
-    Action, ContainerState, ObservedContainer, ObservedSandbox, Plan, PodMemory, PodModel, PodObservation,
+    Action, ContainerState, ObservedContainer, ObservedSandbox, Plan, PodModel, PodObservation, PodState,
     ResizePending, StatusInputs, StopCause, TerminationCause, WHOLE_POD, Waiting, plan,
 };
 use serde_json::{Value, json};
@@ -13,7 +13,7 @@ use std::sync::Arc;
 struct Story {
     pod: Value,
     observed: PodObservation,
-    memory: PodMemory,
+    state: PodState,
     now: Timestamp,
     status: PodStatus,
 }
@@ -26,7 +26,7 @@ impl Story {
                 "spec": spec,
             }),
             observed: PodObservation::default(),
-            memory: PodMemory::default(),
+            state: PodState::default(),
             now: "2026-01-01T00:00:00Z".parse().expect("a time"),
             status: PodStatus::default(),
         }
@@ -47,7 +47,7 @@ impl Story {
             host_ips: vec!["10.200.0.11".to_owned()],
             runtime_name: "containerd".to_owned(),
         };
-        let plan = plan(&self.model(), &self.observed, &mut self.memory, &inputs, self.now);
+        let plan = plan(&self.model(), &self.observed, &mut self.state, &inputs, self.now);
         self.status = plan.status.clone();
         plan
     }
@@ -70,7 +70,7 @@ impl Story {
     fn perform(&mut self, action: Action) -> String {
         match action {
             Action::CreateSandbox { attempt } => {
-                self.memory.busy.remove("sandbox");
+                self.state.busy.remove("sandbox");
                 self.observed.sandboxes.push(ObservedSandbox {
                     id: format!("s{attempt}"),
                     attempt,
@@ -85,7 +85,7 @@ impl Story {
                 attempt,
                 sandbox_id,
             } => {
-                self.memory.starting.remove(&name);
+                self.state.starting.remove(&name);
                 let hash = self
                     .model()
                     .container(&name)
@@ -117,16 +117,16 @@ impl Story {
             }
             Action::PreStop { id, .. } => {
                 let said = format!("hook {id}");
-                self.memory.hooks.insert(id, true);
+                self.state.hooks.insert(id, true);
                 said
             }
             Action::ResizePod => {
-                self.memory.resizing.remove(WHOLE_POD);
-                self.memory.pod_resources = Some(self.model().own_resources().cloned());
+                self.state.resizing.remove(WHOLE_POD);
+                self.state.pod_resources = Some(self.model().own_resources().cloned());
                 "resize pod".to_owned()
             }
             Action::Resize { id, name } => {
-                self.memory.resizing.remove(&id);
+                self.state.resizing.remove(&id);
                 let resources = self
                     .model()
                     .container(&name)
@@ -134,23 +134,23 @@ impl Story {
                     .spec
                     .resources
                     .clone();
-                self.memory.resources.insert(id.clone(), resources);
+                self.state.resources.insert(id.clone(), resources);
                 format!("resize {id}")
             }
             Action::StopSandbox { id } => {
-                self.memory.busy.remove(&id);
+                self.state.busy.remove(&id);
                 for sandbox in self.observed.sandboxes.iter_mut().filter(|s| s.id == id) {
                     sandbox.ready = false;
                 }
                 format!("stop sandbox {id}")
             }
             Action::RemoveContainer { id } => {
-                self.memory.busy.remove(&id);
+                self.state.busy.remove(&id);
                 self.observed.containers.retain(|c| c.id != id);
                 format!("remove {id}")
             }
             Action::RemoveSandbox { id } => {
-                self.memory.busy.remove(&id);
+                self.state.busy.remove(&id);
                 self.observed.sandboxes.retain(|s| s.id != id);
                 format!("remove sandbox {id}")
             }
@@ -199,7 +199,7 @@ fn one(extra: Value) -> Value {
 fn a_pod_gets_a_sandbox_and_then_its_containers_and_is_ready() {
     let mut story = Story::new(one(json!({})));
     assert_eq!(story.step().status.phase.as_deref(), Some("Pending"));
-    story.memory = PodMemory::default();
+    story.state = PodState::default();
     assert_eq!(story.settle(), ["sandbox 0", "start c 0"]);
     assert_eq!(story.phase(), "Running");
     for condition in [
@@ -220,7 +220,7 @@ fn an_agent_that_lost_its_memory_touches_nothing_that_runs() {
     let mut story = Story::new(one(json!({})));
     story.settle();
     let before = story.status.clone();
-    story.memory = PodMemory::default();
+    story.state = PodState::default();
     story.pass(100);
     assert!(story.settle().is_empty());
     assert_eq!(story.status, before);
@@ -276,7 +276,7 @@ fn init_containers_run_one_after_the_other_and_sidecars_stay() {
     assert_eq!(story.waiting_reason(0).as_deref(), Some("PodInitializing"));
     story.exit("i1-0", 0);
     assert_eq!(story.settle(), ["start side 0"]);
-    story.memory.container("side").startup = Some(true);
+    story.state.container("side").startup = Some(true);
     assert_eq!(story.settle(), ["start i2 0"]);
     story.exit("i2-0", 0);
     assert_eq!(story.settle(), ["start c 0"]);
@@ -352,10 +352,10 @@ fn a_failed_liveness_probe_restarts_and_readiness_only_reports() {
     }]}));
     story.settle();
     assert_eq!(story.condition("Ready"), "False");
-    story.memory.container("c").ready = Some(true);
+    story.state.container("c").ready = Some(true);
     assert!(story.settle().is_empty());
     assert_eq!(story.condition("Ready"), "True");
-    story.memory.container("c").live = Some(false);
+    story.state.container("c").live = Some(false);
     let actions = story.step().actions;
     assert_eq!(
         actions,
@@ -409,9 +409,9 @@ fn a_start_that_failed_is_shown_and_tried_again_later() {
     assert_eq!(plan.actions, [Action::CreateSandbox { attempt: 0 }]);
     story.perform(plan.actions[0].clone());
     assert_eq!(story.step().actions.len(), 1);
-    story.memory.starting.clear();
+    story.state.starting.clear();
     let retry_at = story.now + SignedDuration::from_secs(10);
-    story.memory.container("c").waiting = Some(Waiting {
+    story.state.container("c").waiting = Some(Waiting {
         reason: "ImagePullBackOff".to_owned(),
         message: "Back-off pulling image \"busybox:1\"".to_owned(),
         retry_at,
@@ -443,9 +443,9 @@ fn a_pod_past_its_deadline_fails() {
 fn a_pod_without_an_object_is_taken_away_whole() {
     let mut story = Story::new(one(json!({})));
     story.settle();
-    story.memory = PodMemory {
+    story.state = PodState {
         removed: true,
-        ..PodMemory::default()
+        ..PodState::default()
     };
     let said = story.settle();
     assert_eq!(said.last().map(String::as_str), Some("finalize"));
@@ -488,7 +488,7 @@ fn a_container_that_was_never_started_is_followed_by_the_next_attempt() {
     let mut story = Story::new(one(json!({})));
     story.settle();
     story.observed.containers[0].state = ContainerState::Created;
-    story.memory = PodMemory::default();
+    story.state = PodState::default();
     assert_eq!(story.settle(), ["start c 1", "remove c-0"]);
 }
 
@@ -498,11 +498,11 @@ fn an_agent_that_starts_again_believes_what_was_said_of_a_container_that_still_r
     let mut story = Story::new(json!({"containers": [{"name": "c", "image": "b",
         "startupProbe": probe, "readinessProbe": probe}]}));
     story.settle();
-    let memory = story.memory.container("c");
-    (memory.startup, memory.ready) = (Some(true), Some(true));
+    let state = story.state.container("c");
+    (state.startup, state.ready) = (Some(true), Some(true));
     story.settle();
     assert_eq!(story.condition("Ready"), "True");
-    story.memory = PodMemory::default();
+    story.state = PodState::default();
     story.settle();
     assert_eq!(story.condition("Ready"), "True");
     // Another container has to prove itself anew.
@@ -541,14 +541,14 @@ fn a_resize_is_told_as_under_way_until_it_is_done() {
         "not before it has them"
     );
     // The kernel refused: it is tried again later.
-    story.memory.resizing.clear();
+    story.state.resizing.clear();
     let retry_at = story.now + SignedDuration::from_secs(15);
     let waiting = Waiting {
         reason: "Error".to_owned(),
         message: "the memory limit is below what is used".to_owned(),
         retry_at,
     };
-    story.memory.resize_waiting.insert("c-0".to_owned(), waiting);
+    story.state.resize_waiting.insert("c-0".to_owned(), waiting);
     assert!(story.step().actions.is_empty());
     story.pass(15);
     assert_eq!(story.settle(), ["resize c-0"]);
@@ -558,7 +558,7 @@ fn a_resize_is_told_as_under_way_until_it_is_done() {
 
 #[test]
 fn a_pod_is_resized_as_a_whole_after_the_containers_that_follow_it() {
-    let resources = |memory: &str| json!({"requests": {"memory": memory}, "limits": {"memory": memory}});
+    let resources = |state: &str| json!({"requests": {"memory": state}, "limits": {"memory": state}});
     let mut story = Story::new(json!({"resources": resources("200Mi"), "containers": [
         {"name": "free", "image": "b"}, {"name": "own", "image": "b", "resources": resources("50Mi")}]}));
     story.settle();
@@ -568,7 +568,7 @@ fn a_pod_is_resized_as_a_whole_after_the_containers_that_follow_it() {
     let has =
         |story: &Story| json!(story.status.resources.clone().expect("resources"))["limits"]["memory"].clone();
     assert_eq!(has(&story), "200Mi");
-    story.memory.resizing.clear();
+    story.state.resizing.clear();
     assert_eq!(story.settle(), ["resize free-0", "resize pod"]);
     assert_eq!(story.condition("PodResizeInProgress"), "absent");
     assert_eq!(has(&story), "300Mi");
@@ -579,14 +579,14 @@ fn a_resize_without_room_waits() {
     let mut story = Story::new(one(json!({})));
     story.settle();
     story.pod["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "8"}});
-    story.memory.resize_pending = Some(ResizePending {
+    story.state.resize_pending = Some(ResizePending {
         infeasible: false,
         message: "Node didn't have enough resource: cpu".to_owned(),
     });
     assert!(story.settle().is_empty());
     assert_eq!(story.condition("PodResizePending"), "True");
     assert_eq!(story.condition("PodResizeInProgress"), "absent");
-    story.memory.resize_pending = None;
+    story.state.resize_pending = None;
     assert_eq!(story.settle(), ["resize c-0"]);
     assert_eq!(story.condition("PodResizePending"), "absent");
 }
@@ -607,11 +607,11 @@ fn an_init_container_that_may_not_restart_fails_the_pod() {
 fn a_pod_rests_while_its_machine_is_down_and_goes_on_after() {
     let mut story = Story::new(one(json!({"terminationGracePeriodSeconds": 60})));
     story.settle();
-    story.memory.shut_down(&story.model(), 35);
+    story.state.shut_down(&story.model(), 35);
     assert_eq!(story.settle(), ["stop c-0 35", "stop sandbox s0"]);
     assert_eq!((story.phase(), story.condition("Ready")), ("Running", "False"));
     // The agent that starts with the machine remembers nothing.
-    story.memory = PodMemory::default();
+    story.state = PodState::default();
     let actions = story.settle();
     assert!(actions.contains(&"start c 1".to_owned()), "{actions:?}");
     assert_eq!(story.phase(), "Running");
@@ -623,7 +623,7 @@ fn a_pod_that_runs_to_completion_ends_with_its_machine_as_disrupted() {
     for (code, phase) in [(143, "Failed"), (0, "Succeeded")] {
         let mut story = Story::new(one(json!({"restartPolicy": "OnFailure"})));
         story.settle();
-        story.memory.shut_down(&story.model(), 35);
+        story.state.shut_down(&story.model(), 35);
         story.step();
         assert_eq!(
             (story.phase(), story.condition("DisruptionTarget")),
@@ -645,7 +645,7 @@ fn a_clock_that_is_set_back_prolongs_no_wait() {
     story.exit("c-0", 1);
     story.settle();
     story.exit("c-1", 1);
-    story.memory.container("c").waiting = Some(Waiting {
+    story.state.container("c").waiting = Some(Waiting {
         reason: "ErrImagePull".to_owned(),
         message: String::new(),
         retry_at: story.now + SignedDuration::from_secs(10),
@@ -679,7 +679,7 @@ fn a_container_can_make_the_whole_pod_start_over() {
     let said: Vec<String> = first.actions.into_iter().map(|a| story.perform(a)).collect();
     assert_eq!(said, ["remove i-0", "stop other-0 0"]);
     // Also for an agent that remembers nothing.
-    story.memory = PodMemory::default();
+    story.state = PodState::default();
     assert_eq!(story.settle(), ["remove other-0", "remove main-0", "start i 1"]);
     assert_eq!(story.condition("AllContainersRestarting"), "False");
     assert_eq!(
@@ -715,7 +715,7 @@ fn a_pod_whose_only_container_restarts_by_a_rule_has_not_failed() {
     story.settle();
     story.exit("main-0", 42);
     assert_eq!(story.step().status.phase.as_deref(), Some("Running"));
-    story.memory.starting.clear();
+    story.state.starting.clear();
     assert_eq!(story.settle(), ["start main 1"]);
     story.exit("main-1", 1);
     story.settle();
@@ -731,7 +731,7 @@ fn last_words_follow_what_the_runtime_says_and_share_the_room_for_them() {
     story.settle();
     story.exit("c0-0", 1);
     story.observed.containers[0].message = "oops".to_owned();
-    let words = story.memory.containers.entry("c0".to_owned()).or_default();
+    let words = story.state.containers.entry("c0".to_owned()).or_default();
     words
         .termination_messages
         .insert("c0-0".to_owned(), "é".repeat(2000));
@@ -753,7 +753,7 @@ fn a_pod_that_the_node_stops_for_its_own_sake_says_so() {
     for (is_disruption, condition) in [(true, "True"), (false, "absent")] {
         let mut story = Story::new(one(json!({})));
         story.settle();
-        story.memory.cause = Some(TerminationCause {
+        story.state.cause = Some(TerminationCause {
             reason: "Evicted".to_owned(),
             message: "The node was low on resource: memory.".to_owned(),
             is_disruption,

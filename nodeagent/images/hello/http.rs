@@ -9,7 +9,7 @@ use std::time::Duration;
 static CLOSING: AtomicBool = AtomicBool::new(false);
 static REQUESTS: AtomicU64 = AtomicU64::new(0);
 /// An idle or stuck client holds its thread no longer than this.
-const PATIENCE: Duration = Duration::from_secs(75);
+const READ_TIMEOUT: Duration = Duration::from_secs(75);
 /// Longest header line that is read.
 const LINE_LIMIT: u64 = 16 << 10;
 
@@ -36,7 +36,7 @@ pub fn requests() -> u64 {
 }
 
 fn serve(stream: TcpStream) -> io::Result<()> {
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(READ_TIMEOUT))?;
     stream.set_nodelay(true)?;
     let mut writer = stream.try_clone()?;
     let mut reader = BufReader::new(stream);

@@ -62,9 +62,9 @@ fn tool(words: &[&str]) -> io::Result<u8> {
             }
         }
         ["ls"] => return tool(&["ls", "."]),
-        ["ls", folders @ ..] => {
-            for folder in folders {
-                let mut names = std::fs::read_dir(folder)?
+        ["ls", dirs @ ..] => {
+            for dir in dirs {
+                let mut names = std::fs::read_dir(dir)?
                     .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
                     .collect::<io::Result<Vec<_>>>()?;
                 names.sort();

@@ -108,13 +108,13 @@ fn archive(images: &[Image<'_>]) -> anyhow::Result<Vec<u8>> {
 /// The root file system: the program, under the names that users try.
 fn layer() -> anyhow::Result<Vec<u8>> {
     let mut tar = tar::Builder::new(Vec::new());
-    for folder in ["bin/", "etc/", "tmp/"] {
+    for dir in ["bin/", "etc/", "tmp/"] {
         let mut header = header(
             tar::EntryType::Directory,
             0,
-            if folder == "tmp/" { 0o1777 } else { 0o755 },
+            if dir == "tmp/" { 0o1777 } else { 0o755 },
         );
-        tar.append_data(&mut header, folder, std::io::empty())?;
+        tar.append_data(&mut header, dir, std::io::empty())?;
     }
     append(&mut tar, PROGRAM_PATH, HELLO_PROGRAM, 0o755)?;
     for name in ["bin/hello", "bin/sh"] {

@@ -207,7 +207,7 @@ impl NodeAgent {
             env: env.clone(),
         });
         let root = &context.config.cgroup_root;
-        if let Err(error) = context.host.limit_pods(root, context.room_for_pods()).await {
+        if let Err(error) = context.host.limit_pods(root, context.pod_limits()).await {
             tracing::warn!(%error, "pods can use what is reserved for the machine");
         }
         let mut tasks: JoinSet<anyhow::Result<()>> = JoinSet::new();
@@ -233,11 +233,14 @@ impl NodeAgent {
             tasks.spawn(forever(proxy));
         }
         if let Some(nft) = machine_network {
-            tasks.spawn(forever(node::keep_machine_network(Arc::clone(&context), nft)));
+            tasks.spawn(forever(node::reconcile_machine_network(
+                Arc::clone(&context),
+                nft,
+            )));
             tasks.spawn(supervised(
                 "name server update",
                 Arc::clone(&context),
-                node::follow_name_servers,
+                node::watch_name_servers,
             ));
             let (context, slices, cancel) = (Arc::clone(&context), slices.store().clone(), cancel.clone());
             tasks.spawn(panics::supervise("DNS server", move || {
@@ -247,7 +250,7 @@ impl NodeAgent {
         // Also keeps the informer for the others.
         let input = (Arc::clone(&context), servers, Arc::new(slices));
         tasks.spawn(supervised("server list", input, |(context, servers, slices)| {
-            follow_servers(context, servers, slices)
+            watch_api_servers(context, servers, slices)
         }));
         // Before pods start: they may wait for the devices.
         tasks.spawn(supervised(
@@ -279,7 +282,7 @@ impl NodeAgent {
         tasks.spawn(supervised(
             "manifest reader",
             (running(), statics.clone()),
-            |((context, pods), statics)| pod::follow_manifests(context, pods, statics),
+            |((context, pods), statics)| pod::watch_manifests(context, pods, statics),
         ));
         let (pods, services, stop) = (Arc::new(pods), Arc::new(services), cancel.clone());
         tasks.spawn(supervised(
@@ -309,7 +312,7 @@ impl NodeAgent {
         tasks.spawn(supervised(
             "plugin registry",
             Arc::clone(&context),
-            csi::follow_plugins,
+            csi::watch_plugins,
         ));
         tasks.spawn(supervised(
             "pod resources server",
@@ -318,10 +321,10 @@ impl NodeAgent {
         ));
         let input = (Arc::clone(&context), Arc::new(nodes));
         tasks.spawn(supervised("route update", input, |(context, nodes)| {
-            node::follow_nodes(context, nodes)
+            node::sync_pod_routes(context, nodes)
         }));
         tasks.spawn(supervised("housekeeping", running(), |(context, pods)| {
-            node::keep_house(context, pods)
+            node::run_housekeeping(context, pods)
         }));
         tasks.spawn(supervised("log rotation", running(), |(context, pods)| {
             pod::rotate_logs(context, pods)
@@ -333,7 +336,7 @@ impl NodeAgent {
         tasks.spawn(supervised(
             "mirror pod update",
             running(),
-            move |(context, pods)| pod::keep_mirrors(context, pods, statics.clone(), mirrors.clone()),
+            move |(context, pods)| pod::sync_mirror_pods(context, pods, statics.clone(), mirrors.clone()),
         ));
         match tasks.join_next().await {
             Some(Ok(result)) => result,
@@ -344,7 +347,7 @@ impl NodeAgent {
 }
 
 /// Asks whichever API servers the cluster has, and writes them down for the next start.
-async fn follow_servers(context: Arc<Context>, servers: Servers, slices: Arc<Informer<EndpointSlice>>) {
+async fn watch_api_servers(context: Arc<Context>, servers: Servers, slices: Arc<Informer<EndpointSlice>>) {
     let (learned, mut list) = watch::channel(Vec::new());
     let keep = async {
         let path = context.config.data_dir.join("servers");

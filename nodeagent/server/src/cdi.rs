@@ -1,7 +1,7 @@
 //! Adds devices to containers by the Container Device Interface.
 
 use crate::context::Context;
-use nodeagent_core::{CdiSpec, ContainerConfig, add_devices, knows_cdi};
+use nodeagent_core::{CdiSpec, ContainerConfig, add_devices, supports_cdi};
 use std::path::Path;
 
 /// Where drivers put their CDI specifications; the first that has a device counts.
@@ -21,7 +21,7 @@ pub(crate) async fn add(
     }
     let health = context.runtime.health().await;
     let health = health.map_err(|error| error.to_string())?;
-    if knows_cdi(&health.name, &health.version) {
+    if supports_cdi(&health.name, &health.version) {
         config.cdi_devices = ids;
         return Ok(());
     }
@@ -30,9 +30,9 @@ pub(crate) async fn add(
 
 async fn specifications(context: &Context) -> Vec<CdiSpec> {
     let mut found = Vec::new();
-    for folder in SPECIFICATIONS.map(Path::new) {
-        let files = context.host.list_directory(folder).await.unwrap_or_default();
-        for path in files.iter().map(|name| folder.join(name)) {
+    for dir in SPECIFICATIONS.map(Path::new) {
+        let files = context.host.list_directory(dir).await.unwrap_or_default();
+        for path in files.iter().map(|name| dir.join(name)) {
             found.extend(specification(context, &path).await);
         }
     }

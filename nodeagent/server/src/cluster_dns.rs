@@ -44,19 +44,19 @@ pub(crate) async fn serve(
         .context("claiming the address of cluster DNS")?;
     let server = DnsServer::over(config, context.services.clone(), slices, context.env.clone());
     let forwarder = server.forwarder();
-    let follow_machine = async {
+    let watch_machine = async {
         while settings.changed().await.is_ok() {
             forwarder.set_defaults(configure(&settings.borrow_and_update()).upstreams);
         }
     };
     tokio::select! {
-        () = follow_machine => Ok(()),
+        () = watch_machine => Ok(()),
         result = server.run(cancel) => result.context("serving cluster DNS"),
-        () = follow_config_map(&context, &forwarder) => Ok(()),
+        () = watch_config_map(&context, &forwarder) => Ok(()),
     }
 }
 
-async fn follow_config_map(context: &Context, forwarder: &Forwarder) {
+async fn watch_config_map(context: &Context, forwarder: &Forwarder) {
     let maps: Api<ConfigMap> = Api::namespaced(context.client.clone(), NAMESPACE);
     let selection = watcher::Config::default().fields(&format!("metadata.name={CONFIG_MAP}"));
     let informer = Informer::new(maps, selection, &context.env);

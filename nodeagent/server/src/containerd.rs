@@ -148,10 +148,13 @@ impl Containerd {
                 return Ok(child);
             }
             if let Some(status) = child.try_wait()? {
-                let said = tokio::time::timeout(STOP_TIMEOUT, log).await;
-                let said = said.ok().and_then(|ended| ended.ok()?.ok()).unwrap_or_default();
+                let last_line = tokio::time::timeout(STOP_TIMEOUT, log).await;
+                let last_line = last_line
+                    .ok()
+                    .and_then(|ended| ended.ok()?.ok())
+                    .unwrap_or_default();
                 return Err(io::Error::other(format!(
-                    "containerd ended at start ({status}): {said}"
+                    "containerd ended at start ({status}): {last_line}"
                 )));
             }
             if Instant::now() > deadline {

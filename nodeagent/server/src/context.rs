@@ -17,7 +17,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::{Client, Resource as _};
 use kubeclient::{EventKind, EventRecorder, Store};
 use nodeagent_core::{
-    ContainerKind, DnsSettings, NodeFacts, NodeResources, PodModel, Registries, StatusInputs,
+    ContainerKind, DnsSettings, NodeInfo, NodeResources, PodModel, Registries, StatusInputs,
 };
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -97,8 +97,8 @@ impl Context {
         }
     }
 
-    pub fn node_facts(&self) -> NodeFacts {
-        NodeFacts {
+    pub fn node_info(&self) -> NodeInfo {
+        NodeInfo {
             memory_bytes: self.host_facts.memory_bytes,
             cgroup_root: self.config.cgroup_root.clone(),
             cgroup_driver: self.config.cgroup_driver,
@@ -108,7 +108,7 @@ impl Context {
     }
 
     /// The limits of all pods together.
-    pub fn room_for_pods(&self) -> NodeResources {
+    pub fn pod_limits(&self) -> NodeResources {
         let mut reserved = self.config.reserved;
         reserved.memory_bytes = reserved.memory_bytes.max(MIN_RESERVED_MEMORY_BYTES);
         self.host_facts.capacity().minus(reserved)

@@ -4,7 +4,7 @@ mod driver;
 mod registration;
 
 pub(crate) use driver::Driver;
-pub(crate) use registration::follow_plugins;
+pub(crate) use registration::watch_plugins;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 #[derive(Default)]
 pub(crate) struct Drivers {
     by_name: Mutex<BTreeMap<String, Driver>>,
-    turns: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
+    locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
 }
 
 impl Drivers {
@@ -34,10 +34,10 @@ impl Drivers {
     }
 
     /// Held while a volume is mounted or unmounted, because all pods of the node share the staged volume.
-    pub fn turn(&self, volume: &str) -> Arc<tokio::sync::Mutex<()>> {
-        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
-        turns.retain(|_, turn| Arc::strong_count(turn) > 1);
-        Arc::clone(turns.entry(volume.to_owned()).or_default())
+    pub fn lock_for(&self, volume: &str) -> Arc<tokio::sync::Mutex<()>> {
+        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        locks.retain(|_, lock| Arc::strong_count(lock) > 1);
+        Arc::clone(locks.entry(volume.to_owned()).or_default())
     }
 
     fn locked(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Driver>> {

@@ -6,7 +6,7 @@ mod driver;
 mod slices;
 
 pub(crate) use driver::DeviceDriver;
-pub(crate) use slices::Absent;
+pub(crate) use slices::SliceCleanup;
 
 use crate::context::Context;
 use k8s_openapi::api::resource::v1::ResourceClaim;
@@ -22,7 +22,7 @@ pub(crate) struct DeviceClaims {
     drivers: Mutex<BTreeMap<String, DeviceDriver>>,
     /// `None` until it has been read.
     table: tokio::sync::Mutex<Option<ClaimTable>>,
-    turns: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
+    locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
 }
 
 impl DeviceClaims {
@@ -48,10 +48,10 @@ impl DeviceClaims {
     }
 
     /// Must be held while a claim is prepared or released.
-    fn turn(&self, claim: &str) -> Arc<tokio::sync::Mutex<()>> {
-        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
-        turns.retain(|_, turn| Arc::strong_count(turn) > 1);
-        Arc::clone(turns.entry(claim.to_owned()).or_default())
+    fn lock_for(&self, claim: &str) -> Arc<tokio::sync::Mutex<()>> {
+        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        locks.retain(|_, lock| Arc::strong_count(lock) > 1);
+        Arc::clone(locks.entry(claim.to_owned()).or_default())
     }
 
     /// Reads or changes the table. Changes are written to disk first.
@@ -100,8 +100,8 @@ impl DeviceClaims {
     ) -> Result<(), String> {
         let drivers = drivers_for(found, claim, &model.pod)?;
         let uid = found.metadata.uid.as_deref().unwrap_or_default();
-        let turn = self.turn(uid);
-        let _turn = turn.lock().await;
+        let lock = self.lock_for(uid);
+        let _guard = lock.lock().await;
         let begin = |table: &mut ClaimTable| table.begin(found, drivers, &model.uid);
         for name in self.with_table(context, begin).await? {
             let devices = self
@@ -120,8 +120,8 @@ impl DeviceClaims {
     /// When a driver doesn't take one back now.
     pub async fn release(&self, context: &Context, pod: &str) -> Result<(), String> {
         for uid in self.with_table(context, |table| table.leave(pod)).await? {
-            let turn = self.turn(&uid);
-            let _turn = turn.lock().await;
+            let lock = self.lock_for(&uid);
+            let _guard = lock.lock().await;
             // Another pod may have started to use the claim in the meantime.
             let unused = self.with_table(context, |table| {
                 let is_unused = table.leave(pod).contains(&uid);

@@ -19,7 +19,7 @@ use crate::context::Context;
 use crate::host::NodeHost;
 use k8s_openapi::api::core::v1::ResourceStatus;
 use nodeagent_core::{
-    ContainerConfig, DeviceNeed, DeviceTable, GivenDevices, PodContainer, PodModel, device_needs,
+    AllocatedDevices, ContainerConfig, DeviceRequest, DeviceTable, PodContainer, PodModel, device_requests,
 };
 use offers::State;
 use plugin::Plugin;
@@ -35,9 +35,9 @@ const BACKLOG: usize = 16;
 
 /// Why a pod has no devices.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub(crate) enum AllocationError {
     /// It may get them later.
-    Later(String),
+    Retryable(String),
     /// It can't run here.
     Final(String),
 }
@@ -47,7 +47,7 @@ pub(crate) struct DevicePlugins {
     /// To be held by whoever writes the file.
     writing: tokio::sync::Mutex<()>,
     /// To be held by whoever has devices of a resource prepared.
-    turns: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
+    locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
     registrations: mpsc::Sender<Registered>,
     /// Held by [`run`].
     registered: tokio::sync::Mutex<mpsc::Receiver<Registered>>,
@@ -67,7 +67,7 @@ impl DevicePlugins {
         Self {
             state: Mutex::new(State::new(table.unwrap_or_default())),
             writing: tokio::sync::Mutex::default(),
-            turns: Mutex::default(),
+            locks: Mutex::default(),
             registrations,
             registered: tokio::sync::Mutex::new(registered),
         }
@@ -77,9 +77,9 @@ impl DevicePlugins {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn turn(&self, resource: &str) -> Arc<tokio::sync::Mutex<()>> {
-        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
-        Arc::clone(turns.entry(resource.to_owned()).or_default())
+    fn lock_for(&self, resource: &str) -> Arc<tokio::sync::Mutex<()>> {
+        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(locks.entry(resource.to_owned()).or_default())
     }
 
     async fn write(&self, context: &Context) -> Result<(), String> {
@@ -99,14 +99,14 @@ impl DevicePlugins {
     ///
     /// # Errors
     /// When there are none, or the plugin refuses.
-    pub async fn allocate(&self, context: &Context, model: &PodModel) -> Result<(), Refusal> {
+    pub async fn allocate(&self, context: &Context, model: &PodModel) -> Result<(), AllocationError> {
         let needs = {
             let state = self.locked();
-            device_needs(model, |resource| state.offers.has(resource))
+            device_requests(model, |resource| state.offers.has(resource))
         };
         for need in needs {
-            let turn = self.turn(&need.resource);
-            let _turn = turn.lock().await;
+            let lock = self.lock_for(&need.resource);
+            let _guard = lock.lock().await;
             self.allocate_one(context, model, &need).await?;
         }
         Ok(())
@@ -116,15 +116,15 @@ impl DevicePlugins {
         &self,
         context: &Context,
         model: &PodModel,
-        need: &DeviceNeed,
-    ) -> Result<(), Refusal> {
+        need: &DeviceRequest,
+    ) -> Result<(), AllocationError> {
         let (plugin, choice) = {
             let state = self.locked();
             let (plugin, healthy) = state.offers.plugin(&need.resource)?;
             let choice = state
                 .table
                 .choose(model, need, &healthy)
-                .map_err(Refusal::Final)?;
+                .map_err(AllocationError::Final)?;
             (plugin, choice)
         };
         let Some(choice) = choice else {
@@ -133,9 +133,9 @@ impl DevicePlugins {
         let preferred = plugin.preferred(&choice, need.amount).await?;
         let ids = choice.finish(&preferred);
         let edits = plugin.allocate(&ids).await?;
-        let given = GivenDevices { ids, edits };
+        let given = AllocatedDevices { ids, edits };
         self.locked().table.give(&model.uid, need, given);
-        self.write(context).await.map_err(Refusal::Later)
+        self.write(context).await.map_err(AllocationError::Retryable)
     }
 
     /// Adds the devices of a container to its configuration, and gives those that the runtime adds by their CDI ids.
@@ -151,7 +151,7 @@ impl DevicePlugins {
         let plugins: Vec<(Plugin, BTreeSet<String>)> = {
             let state = self.locked();
             let given = state.table.of_container(&model.uid, container.name());
-            let plugin = |(resource, given): (&String, &GivenDevices)| {
+            let plugin = |(resource, given): (&String, &AllocatedDevices)| {
                 let plugin = state.offers.any_plugin(resource)?;
                 Some((plugin, given.ids.clone()))
             };

@@ -19,7 +19,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Api;
 use kubeclient::{Informer, Store};
 use nodeagent_core::{DnsOutcome, DnsZone, Forwarding, finish_chase, respond, server_failure};
-use records::follow;
+use records::sync_zone;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, PoisonError, RwLock};
 use support::Env;
@@ -139,7 +139,7 @@ impl DnsServer {
                 tcp::serve(listener, Arc::clone(&self.shared)),
             ));
         }
-        let records = follow(
+        let records = sync_zone(
             Arc::clone(&self.shared),
             self.shared.services.subscribe(),
             self.shared.slices.subscribe(),
@@ -153,7 +153,7 @@ impl DnsServer {
 
 impl Shared {
     /// The response to a query. `None` if there is none.
-    async fn answer(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+    async fn handle(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let over_udp = transport == Transport::Udp;
         let outcome = {
             let zone = self.zone.read().unwrap_or_else(PoisonError::into_inner);
@@ -162,14 +162,14 @@ impl Shared {
         let known = self.services.is_synced() && self.slices.is_synced();
         match outcome {
             DnsOutcome::Ignore => None,
-            DnsOutcome::Forward => match self.upstream.ask(query, transport).await {
-                Some(answer) => Some(answer),
+            DnsOutcome::Forward => match self.upstream.forward(query, transport).await {
+                Some(response) => Some(response),
                 None => server_failure(query),
             },
             _ if !known => server_failure(query),
             DnsOutcome::Reply(reply) => Some(reply),
-            DnsOutcome::Chase { query: next, reply } => match self.upstream.ask(&next, transport).await {
-                Some(answer) => Some(finish_chase(&reply, Some(&answer))),
+            DnsOutcome::Chase { query: next, reply } => match self.upstream.forward(&next, transport).await {
+                Some(response) => Some(finish_chase(&reply, Some(&response))),
                 None => server_failure(query),
             },
         }

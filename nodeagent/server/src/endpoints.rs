@@ -3,7 +3,6 @@
 //! `access.rs` checks permissions.
 
 mod access;
-mod dialect;
 mod images;
 mod log_reader;
 mod logs;
@@ -12,6 +11,7 @@ mod remote_command;
 mod response;
 mod router;
 mod statistics;
+mod subprotocol;
 mod upgrade;
 
 use crate::context::Context;
@@ -112,12 +112,12 @@ async fn connection(endpoints: Arc<Endpoints>, stream: support::Incoming) {
     let service = service_fn(move |request| {
         let (endpoints, identity) = (Arc::clone(&endpoints), info.identity.clone());
         async move {
-            let answer =
-                panics::contained("request", router::answer(endpoints, request, identity.as_deref()));
+            let response =
+                panics::contained("request", router::handle(endpoints, request, identity.as_deref()));
             let failed = |panic: panics::Panicked| {
                 response::text(StatusCode::INTERNAL_SERVER_ERROR, panic.to_string())
             };
-            Ok::<_, Infallible>(answer.await.unwrap_or_else(failed))
+            Ok::<_, Infallible>(response.await.unwrap_or_else(failed))
         }
     });
     let server = auto::Builder::new(EXECUTOR);

@@ -47,11 +47,11 @@ pub(crate) async fn check(stream: BoxedIo, service: &str) -> Result<(), String> 
     });
     let path = PathAndQuery::from_static("/grpc.health.v1.Health/Check");
     let codec: ProstCodec<HealthCheckRequest, HealthCheckResponse> = ProstCodec::default();
-    let answer = client
+    let response = client
         .unary(request, path, codec)
         .await
         .map_err(|status| format!("service unhealthy: {}", status.message()))?;
-    match answer.into_inner().status {
+    match response.into_inner().status {
         1 => Ok(()),
         status => Err(format!("service unhealthy (responded with status {status})")),
     }

@@ -204,11 +204,11 @@ pub trait NodeHost: Send + Sync + 'static {
     /// Fine when it is there: then nothing about it changes.
     async fn empty_directory(&self, path: &Path, options: EmptyDirOptions) -> io::Result<()>;
     /// Whether a volume that was set up still exists. Volumes in memory don't survive a reboot.
-    async fn is_volume_there(&self, path: &Path, in_memory: bool) -> bool;
+    async fn volume_exists(&self, path: &Path, in_memory: bool) -> bool;
     /// A folder that any user may write to. Fine when it is there.
-    async fn make_volume_folder(&self, path: &Path) -> io::Result<()>;
+    async fn create_volume_dir(&self, path: &Path) -> io::Result<()>;
     /// Lets a group read and write everything below `path`, and what will be made there.
-    async fn give_to_group(&self, path: &Path, ownership: Ownership) -> io::Result<()>;
+    async fn apply_fs_group(&self, path: &Path, ownership: Ownership) -> io::Result<()>;
     /// What all files below take, or nothing if there is no such directory.
     async fn directory_usage(&self, path: &Path) -> DiskUsage;
     /// The names in a directory. Empty if there is no such directory.
@@ -228,7 +228,7 @@ pub trait NodeHost: Send + Sync + 'static {
 
     async fn create_pod_cgroup(&self, cgroups: &PodCgroups, resources: &LinuxResources) -> io::Result<()>;
     /// Divides processor time among the classes of pods.
-    async fn share_cpu(&self, cgroup_root: &str, shares: ClassShares) -> io::Result<()>;
+    async fn set_cpu_shares(&self, cgroup_root: &str, shares: ClassShares) -> io::Result<()>;
 
     /// Limits all pods together. An amount of 0 is no limit.
     async fn limit_pods(&self, cgroup_root: &str, room: NodeResources) -> io::Result<()>;

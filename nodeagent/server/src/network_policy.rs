@@ -14,7 +14,7 @@ mod watches;
 pub(crate) use gate::{Gate, isolate};
 
 use crate::context::Context;
-use crate::network_rules::{Belief, RECHECK, Refusals, Rules};
+use crate::network_rules::{RECHECK, RejectionEvents, Rules, TableState};
 use crate::service_proxy::RulesetSink;
 use gate::Request;
 use k8s_openapi::api::core::v1::Pod;
@@ -33,10 +33,10 @@ use tokio::time::{Instant, sleep};
 use watches::Watches;
 
 /// Changes that arrive within this time are applied together. Requests don't wait for it.
-const GATHER: Duration = Duration::from_millis(200);
+const DEBOUNCE: Duration = Duration::from_millis(200);
 const RETRY_FIRST: Duration = Duration::from_millis(200);
 /// If the cluster's pods can't be listed for this long, the node isn't ready.
-const PATIENCE: Duration = Duration::from_secs(60);
+const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The pods that this node runs.
 #[derive(Clone)]
@@ -62,9 +62,9 @@ pub(crate) fn enforce(
             watches: Watches::new(policies.clone(), own.clone()),
             sandboxes: Sandboxes::default(),
             scopes: Scopes::default(),
-            refusals: Refusals::default(),
+            rejections: RejectionEvents::default(),
             written: String::new(),
-            belief: Belief::Lost,
+            table_state: TableState::Lost,
         };
         let requests = Arc::clone(&requests);
         async move { writer.run(&mut *requests.lock().await).await }
@@ -77,10 +77,10 @@ struct Writer {
     watches: Watches,
     sandboxes: Sandboxes,
     scopes: Scopes,
-    refusals: Refusals,
+    rejections: RejectionEvents,
     /// The last transaction.
     written: String,
-    belief: Belief,
+    table_state: TableState,
 }
 
 impl Writer {
@@ -102,19 +102,19 @@ impl Writer {
                     backoff.delay()
                 }
             } else {
-                if known_at.elapsed() > PATIENCE {
+                if known_at.elapsed() > LIST_TIMEOUT {
                     Rules::NetworkPolicies.set_pending(&self.context);
                 }
                 waiting = self.admit_static_pods(waiting).await;
-                GATHER
+                DEBOUNCE
             };
             tokio::select! {
                 biased;
                 seen = self.sink.interference(Watched::NetworkPolicies) => {
-                    self.belief = self.belief.min(Rules::NetworkPolicies.after(&self.context, seen));
+                    self.table_state = self.table_state.min(Rules::NetworkPolicies.after(&self.context, seen));
                 }
                 _ = requests.recv_many(&mut waiting, gate::BACKLOG) => {}
-                () = async { self.watches.changed().await; sleep(GATHER).await; } => {}
+                () = async { self.watches.changed().await; sleep(DEBOUNCE).await; } => {}
                 () = sleep(pause) => {}
             }
         }
@@ -142,11 +142,11 @@ impl Writer {
         Rules::NetworkPolicies.report(&self.context, &written);
         let result = written.and(listed);
         for request in requests {
-            let answer = match result {
+            let response = match result {
                 Ok(()) if has_policies => self.sandboxes.admit(&request, self.sink.as_ref()).await,
                 _ => result.clone(),
             };
-            let _gone = request.reply.send(answer);
+            let _gone = request.reply.send(response);
         }
         result.is_ok()
     }
@@ -167,19 +167,21 @@ impl Writer {
             .await
             .map_err(|error| error.to_string())?
             .map_err(|error| error.to_string())?;
-        self.refusals
-            .report(&self.context, &self.watches.policies, plan.refused);
+        self.rejections
+            .report(&self.context, &self.watches.policies, plan.rejected);
         if self.written != plan.text {
-            (self.written, self.belief) = (plan.text, Belief::Lost);
+            (self.written, self.table_state) = (plan.text, TableState::Lost);
         } else if has_policies {
-            self.belief.check(self.sink.as_ref(), &policy_rules_probe()).await;
+            self.table_state
+                .check(self.sink.as_ref(), &policy_rules_probe())
+                .await;
         }
-        if self.belief == Belief::Lost {
+        if self.table_state == TableState::Lost {
             self.sink.apply(&self.written).await?;
             if !has_policies && let Err(error) = self.sink.apply(&bridge_rules_removal()).await {
                 tracing::debug!(error, "failed to remove the bridge's rules");
             }
-            self.belief = Belief::Present(Instant::now());
+            self.table_state = TableState::Present(Instant::now());
         }
         if is_bridged {
             self.sink.filter_bridges(&config.families())?;
@@ -191,11 +193,11 @@ impl Writer {
     async fn admit_static_pods(&mut self, requests: Vec<Request>) -> Vec<Request> {
         let mut waiting = Vec::new();
         for request in requests {
-            let answer = match &request.static_pod {
+            let response = match &request.static_pod {
                 // Its rules were written before its first container.
                 Some(_) if !request.is_first => Ok(()),
                 Some(pod) if !self.scopes.may_select(pod) => {
-                    self.belief = Belief::Lost;
+                    self.table_state = TableState::Lost;
                     self.sink
                         .apply(&exemption_rules(&sandboxes::addresses(&request.sandbox)))
                         .await
@@ -205,7 +207,7 @@ impl Writer {
                     continue;
                 }
             };
-            let _gone = request.reply.send(answer);
+            let _gone = request.reply.send(response);
         }
         waiting
     }

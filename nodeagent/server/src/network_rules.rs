@@ -30,7 +30,7 @@ pub(crate) enum Rules {
 
 /// What a writer knows about its table in the kernel. Less knowledge sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Belief {
+pub(crate) enum TableState {
     /// It must be written in full.
     Lost,
     Doubtful,
@@ -38,7 +38,7 @@ pub(crate) enum Belief {
     Present(Instant),
 }
 
-impl Belief {
+impl TableState {
     /// Tries a transaction that fails without the table, if it is time for that.
     pub async fn check(&mut self, sink: &dyn RulesetSink, probe: &str) {
         let is_due = match self {
@@ -107,14 +107,14 @@ impl Rules {
     }
 
     /// What is known about these rules after an interference. A certain one is reported.
-    pub fn after(self, context: &Context, interference: Interference) -> Belief {
+    pub fn after(self, context: &Context, interference: Interference) -> TableState {
         if interference == Interference::Possible {
-            return Belief::Doubtful;
+            return TableState::Doubtful;
         }
         let message = format!("another program has changed the rules for {self:?}; writing them again");
         tracing::warn!("{message}");
         context.node_event(EventKind::Warning, "NetworkRulesChanged", message);
-        Belief::Lost
+        TableState::Lost
     }
 
     /// Returns whether the state has changed.
@@ -131,18 +131,18 @@ impl Rules {
 
 /// Sends one event for each version of an object that gets no rules.
 #[derive(Default)]
-pub(crate) struct Refusals(BTreeSet<(String, Option<String>)>);
+pub(crate) struct RejectionEvents(BTreeSet<(String, Option<String>)>);
 
-impl Refusals {
-    /// `refused` has all refused objects by `namespace/name`, each with the reason.
+impl RejectionEvents {
+    /// `rejected` has all refused objects by `namespace/name`, each with the reason.
     pub fn report<K: Resource<DynamicType = ()>>(
         &mut self,
         context: &Context,
         store: &Store<K>,
-        refused: impl IntoIterator<Item = (impl AsRef<str>, impl Display)>,
+        rejected: impl IntoIterator<Item = (impl AsRef<str>, impl Display)>,
     ) {
         let reported = std::mem::take(&mut self.0);
-        for (key, reason) in refused {
+        for (key, reason) in rejected {
             let Some(object) = store.get(key.as_ref()) else {
                 continue;
             };

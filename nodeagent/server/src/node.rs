@@ -13,10 +13,10 @@ mod status;
 
 pub(crate) use certificates::{Certificates, Purpose, client_identity};
 pub(crate) use host_ports::report_host_ports;
-pub(crate) use housekeeping::keep_house;
+pub(crate) use housekeeping::run_housekeeping;
 pub(crate) use lease::renew_lease;
-pub(crate) use machine_network::keep_machine_network;
-pub(crate) use name_servers::{follow_name_servers, name_servers};
+pub(crate) use machine_network::reconcile_machine_network;
+pub(crate) use name_servers::{name_servers, watch_name_servers};
 pub(crate) use registration::register;
-pub(crate) use routes::follow_nodes;
+pub(crate) use routes::sync_pod_routes;
 pub(crate) use status::report_status;

@@ -23,7 +23,7 @@ use tower::Service as _;
 
 /// Until dropped.
 pub(crate) async fn serve(context: Arc<Context>, pods: Arc<PodManager>) {
-    let folder = context.config.kubelet_dir.join("pod-resources");
+    let dir = context.config.kubelet_dir.join("pod-resources");
     let lister = PodResourcesListerServer::new(Lister {
         context: Arc::clone(&context),
         pods,
@@ -35,7 +35,7 @@ pub(crate) async fn serve(context: Arc<Context>, pods: Arc<PodManager>) {
         }
         lister.clone().call(request)
     });
-    unix_server::serve(&context, &folder, service).await;
+    unix_server::serve(&context, &dir, service).await;
 }
 
 struct Lister {

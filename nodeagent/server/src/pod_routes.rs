@@ -2,10 +2,10 @@
 //!
 //! An agent on the same machine sets the same routes; the two don't disturb each other.
 
-mod keeper;
+mod reconciler;
 mod server_keys;
 
-pub(crate) use keeper::{Keeper, Pass, RouteSettings};
+pub(crate) use reconciler::{Pass, RouteReconciler, RouteSettings};
 
 use crate::host::network::KernelRoutes;
 use crate::service_proxy::{Nft, RulesetSink as _};
@@ -46,7 +46,7 @@ pub async fn keep_pod_routes(client: Client, env: Env, config: PodRoutesConfig, 
     tokio::select! {
         biased;
         () = cancel.cancelled() => {}
-        () = panics::supervise("fence writer", || keep_fence(&nft, config.service_cidr)) => {}
+        () = panics::supervise("fence writer", || reconcile_fence(&nft, config.service_cidr)) => {}
         () = panics::supervise("route writer", || follow(&client, &env, &config)) => {}
     }
     let gone = format!("add table ip {FENCE_TABLE}\ndelete table ip {FENCE_TABLE}\n");
@@ -60,7 +60,7 @@ pub async fn keep_pod_routes(client: Client, env: Env, config: PodRoutesConfig, 
 
 async fn follow(client: &Client, env: &Env, config: &PodRoutesConfig) {
     // Nothing leaves while the first list is on its way.
-    KernelRoutes::refuse_unknown(&config.pod_ranges).await;
+    KernelRoutes::reject_unknown(&config.pod_ranges).await;
     let settings = RouteSettings {
         node_name: None,
         address: config.address,
@@ -69,15 +69,17 @@ async fn follow(client: &Client, env: &Env, config: &PodRoutesConfig) {
     };
     let nodes: Informer<Node> = Informer::all(Api::all(client.clone()), env);
     let table = KernelRoutes::default();
-    let mut keeper = Keeper::new(settings, &table, nodes.store(), client, env).await;
+    let mut reconciler = RouteReconciler::new(settings, &table, nodes.store(), client, env).await;
     let mut failure = None;
     loop {
-        match keeper.next().await {
+        match reconciler.next().await {
             Ok(pass) => {
                 failure = None;
-                if let Some(key) = pass.key.filter(|key| Some(*key) != keeper.server_key()) {
+                if let Some(key) = pass.key.filter(|key| Some(*key) != reconciler.server_key()) {
                     let publish = server_keys::publish(client, config.address, key);
-                    keeper.retry_unless("publish the WireGuard key", publish).await;
+                    reconciler
+                        .retry_unless("publish the WireGuard key", publish)
+                        .await;
                 }
             }
             Err(error) if failure == Some(error.to_string()) => sleep(AFTER_FAILURE).await,
@@ -89,7 +91,7 @@ async fn follow(client: &Client, env: &Env, config: &PodRoutesConfig) {
     }
 }
 
-async fn keep_fence(nft: &Nft, services: Ipv4Net) {
+async fn reconcile_fence(nft: &Nft, services: Ipv4Net) {
     let mut written = nft.apply(&fence(services)).await;
     if let Err(error) = &written {
         tracing::warn!(error, "failed to refuse packets to Services that don't exist");

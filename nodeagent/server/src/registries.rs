@@ -73,12 +73,12 @@ impl RegistrySources {
 
 /// Keeps `current` as the file has it, until dropped. While the file is invalid, the last valid settings stay.
 pub(crate) async fn follow(config: &NodeAgentConfig, current: &watch::Sender<Registries>) {
-    let mut told = None;
+    let mut reported = None;
     loop {
         sleep(CHECK).await;
         match config.registries.load(config.external_runtime.is_some()) {
             Ok(next) => {
-                told = None;
+                reported = None;
                 if *current.borrow() != next {
                     tracing::info!("the settings for registries have changed");
                     current.send_replace(next);
@@ -86,10 +86,10 @@ pub(crate) async fn follow(config: &NodeAgentConfig, current: &watch::Sender<Reg
             }
             Err(error) => {
                 let error = format!("{:#}", anyhow::Error::new(error));
-                if told.as_ref() != Some(&error) {
+                if reported.as_ref() != Some(&error) {
                     tracing::error!(error, "failed to reload the settings for registries");
                 }
-                told = Some(error);
+                reported = Some(error);
             }
         }
     }

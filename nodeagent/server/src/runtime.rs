@@ -151,7 +151,7 @@ pub trait Runtime: Send + Sync + 'static {
     async fn list_images(&self) -> Result<Vec<ImageInfo>>;
     async fn remove_image(&self, id: &str) -> Result<()>;
     /// Shows the files of an image in a folder, read-only. Fine when they are there. The image has to be kept as long.
-    async fn mount_image(&self, id: &str, folder: &Path) -> Result<()>;
+    async fn mount_image(&self, id: &str, dir: &Path) -> Result<()>;
 
     async fn usage(&self) -> Result<Vec<ContainerUsage>>;
 }

@@ -16,7 +16,7 @@ pub use interference::Interference;
 pub use nft::Nft;
 
 use crate::context::Context;
-use crate::network_rules::{Belief, RECHECK, Refusals, Rules};
+use crate::network_rules::{RECHECK, RejectionEvents, Rules, TableState};
 use async_trait::async_trait;
 use health::HealthServers;
 use ipnet::IpNet;
@@ -31,7 +31,7 @@ use support::Backoff;
 use tokio::time::Instant;
 
 /// Time between two transactions: what changes in between is applied together.
-const GATHER: Duration = Duration::from_millis(20);
+const DEBOUNCE: Duration = Duration::from_millis(20);
 const RETRY_FIRST: Duration = Duration::from_millis(200);
 
 /// Takes a transaction in the syntax of `nft -f`, all or nothing.
@@ -131,7 +131,7 @@ impl ServiceProxy {
         tokio::join!(context.services.synced(), self.slices.synced());
         let mut backoff = Backoff::new(RETRY_FIRST, RECHECK, context.env.random.clone());
         let mut health = HealthServers::new(&context.env);
-        let mut refusals = Refusals::default();
+        let mut rejections = RejectionEvents::default();
         loop {
             while let Some(change) = service_changes.try_recv() {
                 self.take_service(&change);
@@ -146,10 +146,10 @@ impl ServiceProxy {
                 result = result.and(table.sync(self.sink.as_ref()).await);
             }
             Rules::Services.report(&context, &result);
-            refusals.report(
+            rejections.report(
                 &context,
                 &context.services,
-                self.tables.iter().flat_map(|table| table.rules.refused()),
+                self.tables.iter().flat_map(|table| table.rules.rejected()),
             );
             let pause = if result.is_ok() {
                 backoff.reset();
@@ -157,7 +157,7 @@ impl ServiceProxy {
             } else {
                 backoff.delay()
             };
-            let rested = Instant::now() + GATHER;
+            let rested = Instant::now() + DEBOUNCE;
             health.set(health_checks(
                 &context.services.list(),
                 &self.slices.list(),
@@ -166,9 +166,9 @@ impl ServiceProxy {
             tokio::select! {
                 biased;
                 seen = self.sink.interference(Watched::Services) => {
-                    let belief = Rules::Services.after(&context, seen);
+                    let table_state = Rules::Services.after(&context, seen);
                     for table in &mut self.tables {
-                        table.belief = table.belief.min(belief);
+                        table.table_state = table.table_state.min(table_state);
                     }
                 }
                 () = tokio::time::sleep(pause) => {}
@@ -197,21 +197,21 @@ impl ServiceProxy {
 /// The rules of one family.
 struct Table {
     rules: Ruleset,
-    belief: Belief,
+    table_state: TableState,
 }
 
 impl Table {
     fn new(settings: ProxySettings) -> Self {
         Self {
             rules: Ruleset::new(settings),
-            belief: Belief::Lost,
+            table_state: TableState::Lost,
         }
     }
 
     async fn sync(&mut self, sink: &dyn RulesetSink) -> Result<(), String> {
         let mut changes_udp_endpoints = false;
-        self.belief.check(sink, &self.rules.probe()).await;
-        if self.belief != Belief::Lost
+        self.table_state.check(sink, &self.rules.probe()).await;
+        if self.table_state != TableState::Lost
             && let Some(change) = self.rules.change()
         {
             changes_udp_endpoints = change.changes_udp_endpoints;
@@ -223,12 +223,12 @@ impl Table {
                     error,
                     "failed to change the rules for Services; writing all of them"
                 );
-                self.belief = Belief::Lost;
+                self.table_state = TableState::Lost;
             }
         }
-        if self.belief == Belief::Lost {
+        if self.table_state == TableState::Lost {
             sink.apply(&self.rules.full()).await?;
-            self.belief = Belief::Present(Instant::now());
+            self.table_state = TableState::Present(Instant::now());
             changes_udp_endpoints = true;
         }
         if changes_udp_endpoints && let Err(error) = sink.end_stale_flows(&self.rules).await {

@@ -36,7 +36,7 @@ pub(crate) async fn end_pods(context: &Context, pods: &Arc<PodManager>) {
         };
         let seconds = i64::try_from(grace.as_secs()).unwrap_or(i64::MAX);
         for view in group() {
-            pods.rest(&view.model.uid, seconds).await;
+            pods.stop_for_shutdown(&view.model.uid, seconds).await;
         }
         let deadline = Instant::now() + grace + MARGIN;
         while group().any(|view| is_running(&view)) && Instant::now() < deadline {

@@ -25,20 +25,20 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// Serves `kubelet.sock` in a folder until dropped. Other sockets there are removed first: their programs take that for
 /// the sign of a new agent.
-pub(crate) async fn serve<S>(context: &Context, folder: &Path, service: S)
+pub(crate) async fn serve<S>(context: &Context, dir: &Path, service: S)
 where
     S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible>,
     S: Clone + Send + 'static,
     S::Future: Send,
 {
     loop {
-        let served = match context.host.clear_sockets(folder).await {
-            Ok(true) => listen(context, &folder.join("kubelet.sock"), service.clone()).await,
+        let served = match context.host.clear_sockets(dir).await {
+            Ok(true) => listen(context, &dir.join("kubelet.sock"), service.clone()).await,
             Ok(false) => return std::future::pending().await,
             Err(error) => Err(error),
         };
         if let Err(error) = served {
-            tracing::warn!(%error, "nobody can connect to kubelet.sock in {}", folder.display());
+            tracing::warn!(%error, "nobody can connect to kubelet.sock in {}", dir.display());
         }
         sleep(RETRY).await;
     }

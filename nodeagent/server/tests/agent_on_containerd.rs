@@ -99,16 +99,16 @@ fn end_leftovers(name: &str) {
     if !ids.is_empty() {
         let _ = Command::new("kill").arg("-9").args(ids).status();
     }
-    let folder = folder(name);
+    let dir = dir(name);
     let mounts = std::fs::read_to_string("/proc/mounts").unwrap_or_default();
     let points = mounts.lines().rev().filter_map(|line| line.split(' ').nth(1));
-    for point in points.filter(|p| p.starts_with(&folder)) {
+    for point in points.filter(|p| p.starts_with(&dir)) {
         let _ = Command::new("umount").args(["-l", point]).status();
     }
-    let _ = std::fs::remove_dir_all(folder);
+    let _ = std::fs::remove_dir_all(dir);
 }
 
-fn folder(name: &str) -> String {
+fn dir(name: &str) -> String {
     format!("/run/{name}")
 }
 
@@ -123,15 +123,15 @@ impl World {
         support::telemetry::init(support::telemetry::Format::Text);
         let (api, address) = FakeApi::start().await;
         let name = std::env::var(INSIDE).expect("the namespace's name");
-        let folder = std::path::PathBuf::from(folder(&name));
+        let dir = std::path::PathBuf::from(dir(&name));
         let mut config = NodeAgentConfig::new(
             &name,
             "127.0.0.1".parse().expect("an address"),
-            folder.join("data"),
-            folder.join("run"),
+            dir.join("data"),
+            dir.join("run"),
         );
         config.api_servers = vec![address];
-        config.kubelet_dir = folder.join("kubelet");
+        config.kubelet_dir = dir.join("kubelet");
         config.listen = "127.0.0.1:10250".to_owned();
         config.cgroup_root = format!("/{name}");
         config.observe_interval = Duration::from_millis(200);
@@ -173,9 +173,9 @@ impl World {
 
     /// Without a registry: an archive in the agent's folder, before the agent starts.
     fn images(&self) {
-        let folder = self.config.images_dir();
-        std::fs::create_dir_all(&folder).expect("a folder");
-        image::write_busybox(&folder.join("busybox.tar"));
+        let dir = self.config.images_dir();
+        std::fs::create_dir_all(&dir).expect("a folder");
+        image::write_busybox(&dir.join("busybox.tar"));
     }
 
     fn pod(&self, mut spec: Value) {
@@ -195,8 +195,8 @@ impl World {
 
     fn log(&self, container: &str, attempt: u32) -> String {
         let uid = self.api.get(POD).expect("a pod")["metadata"]["uid"].clone();
-        let folder = format!("logs/pods/default_p_{}", uid.as_str().expect("a uid"));
-        let file = format!("{folder}/{container}/{attempt}.log");
+        let dir = format!("logs/pods/default_p_{}", uid.as_str().expect("a uid"));
+        let file = format!("{dir}/{container}/{attempt}.log");
         std::fs::read_to_string(self.config.data_dir.join(file)).unwrap_or_default()
     }
 }
@@ -463,9 +463,9 @@ fn provisioned_claim(world: &World) {
         "status": {"phase": "Bound"}});
     let path = "/api/v1/namespaces/default/persistentvolumeclaims/data";
     world.api.put(path, claim);
-    let folder = world.config.volumes_dir().join("pv-1");
+    let dir = world.config.volumes_dir().join("pv-1");
     let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "pv-1"},
-        "spec": {"local": {"path": folder}, "accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"},
+        "spec": {"local": {"path": dir}, "accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"},
             "claimRef": {"uid": "claim"}}});
     world.api.put("/api/v1/persistentvolumes/pv-1", volume);
 }

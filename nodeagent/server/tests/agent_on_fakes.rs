@@ -32,7 +32,7 @@ struct World {
     runtime: Arc<FakeRuntime>,
     host: Arc<FakeHost>,
     cancel: CancellationToken,
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
 }
 
 const POD: &str = "/api/v1/namespaces/default/pods/p";
@@ -40,12 +40,12 @@ const POD: &str = "/api/v1/namespaces/default/pods/p";
 impl World {
     async fn new() -> Self {
         let (api, address) = FakeApi::start().await;
-        let folder = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a folder");
         let mut config = NodeAgentConfig::new(
             "n1",
             "127.0.0.1".parse().expect("an address"),
-            folder.path().join("data"),
-            folder.path().join("run"),
+            dir.path().join("data"),
+            dir.path().join("run"),
         );
         config.api_servers = vec![address];
         config.listen = "127.0.0.1:0".to_owned();
@@ -59,7 +59,7 @@ impl World {
             runtime: Arc::new(FakeRuntime::new(Arc::new(SystemClock), "10.244.1")),
             host: Arc::new(FakeHost::new(4, 8 << 30)),
             cancel: CancellationToken::new(),
-            _folder: folder,
+            _dir: dir,
         }
     }
 

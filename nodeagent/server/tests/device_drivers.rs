@@ -51,10 +51,10 @@ fn reserve(api: &FakeApi, users: &[&str]) {
 #[tokio::test]
 async fn a_claim_is_prepared_for_its_pods_and_given_back_after_the_last() {
     let (api, address) = FakeApi::start().await;
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a folder");
     let host = Arc::new(FakeHost::new(4, 8 << 30));
     let runtime = Arc::new(FakeRuntime::new(Arc::new(SystemClock), "10.244.1"));
-    let node = Node::start(&address, folder.path(), host, runtime);
+    let node = Node::start(&address, dir.path(), host, runtime);
     let runs = |name: &str| api.get(&path(name)).unwrap_or_default()["status"]["phase"] == "Running";
     let told = |text: &str| {
         let events = api.list("/api/v1/namespaces/default/events/");
@@ -72,7 +72,7 @@ async fn a_claim_is_prepared_for_its_pods_and_given_back_after_the_last() {
         told("DRA driver gpu.example.com is not registered")
     })
     .await;
-    let registry = folder.path().join("plugins_registry");
+    let registry = dir.path().join("plugins_registry");
     std::fs::create_dir(&registry).expect("a folder");
     let socket = registry.join("gpu-reg.sock");
     let driver = DeviceDriver::new("gpu.example.com");
@@ -92,7 +92,7 @@ async fn a_claim_is_prepared_for_its_pods_and_given_back_after_the_last() {
 
     // A new agent knows what is prepared.
     let (host, runtime) = node.stop().await;
-    let node = Node::start(&address, folder.path(), host, runtime);
+    let node = Node::start(&address, dir.path(), host, runtime);
     // Not reserved for it yet.
     start_pod(&api, "b");
     eventually("it to be told that it may not use the claim", || {

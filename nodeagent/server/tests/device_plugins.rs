@@ -54,8 +54,8 @@ fn amounts(api: &FakeApi) -> (Value, Value) {
 }
 
 /// `pod/container: ids` of all containers.
-async fn listed(folder: &Path) -> Vec<String> {
-    let socket = folder.join("pod-resources/kubelet.sock");
+async fn listed(dir: &Path) -> Vec<String> {
+    let socket = dir.join("pod-resources/kubelet.sock");
     let connector = tower::service_fn(move |_: Uri| {
         let socket = socket.clone();
         async move { tokio::net::UnixStream::connect(socket).await.map(TokioIo::new) }
@@ -85,11 +85,11 @@ async fn listed(folder: &Path) -> Vec<String> {
 #[tokio::test]
 async fn containers_get_devices_of_a_plugin_and_keep_them_over_restarts() {
     let (api, address) = FakeApi::start().await;
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a folder");
     let host = Arc::new(FakeHost::new(4, 8 << 30).with_sockets());
     let runtime = Arc::new(FakeRuntime::new(Arc::new(SystemClock), "10.244.1"));
-    let node = Node::start(&address, folder.path(), host, runtime);
-    let sockets = folder.path().join("device-plugins");
+    let node = Node::start(&address, dir.path(), host, runtime);
+    let sockets = dir.path().join("device-plugins");
     let is_served = || sockets.join("kubelet.sock").exists();
     let runs = |name: &str| status(&api, &path(name))["phase"] == "Running";
 
@@ -135,7 +135,7 @@ async fn containers_get_devices_of_a_plugin_and_keep_them_over_restarts() {
     // A new agent knows who has what. It has no devices until the plugin registers again.
     let (host, runtime) = node.stop().await;
     assert!(!is_served());
-    let node = Node::start(&address, folder.path(), host, runtime);
+    let node = Node::start(&address, dir.path(), host, runtime);
     eventually("the new agent's socket", is_served).await;
     eventually("the devices to be gone", || {
         amounts(&api) == (json!("0"), json!("0"))
@@ -152,7 +152,7 @@ async fn containers_get_devices_of_a_plugin_and_keep_them_over_restarts() {
     drop(running);
     let running = plugin.start(&sockets).await.expect("registered again");
     eventually("the second pod", || runs("b")).await;
-    let mut containers = listed(folder.path()).await;
+    let mut containers = listed(dir.path()).await;
     containers.sort();
     assert_eq!(containers, ["a/a: g1", "b/b: g0"]);
 

@@ -44,7 +44,7 @@ const MACHINES: [(&str, &str, Option<&str>); 4] = [
 struct World {
     tag: String,
     processes: Vec<Child>,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl World {
@@ -52,7 +52,7 @@ impl World {
         let world = Self {
             tag: format!("{}{tag}", std::process::id()),
             processes: Vec::new(),
-            folder: tempfile::tempdir().expect("a folder"),
+            dir: tempfile::tempdir().expect("a folder"),
         };
         let router = world.namespace("router");
         run(&format!("ip netns add {router}"));
@@ -109,7 +109,7 @@ impl World {
             .arg(program)
             .args(arguments)
             .env(INSIDE, address)
-            .env(FOLDER, self.folder.path())
+            .env(FOLDER, self.dir.path())
             .stdin(Stdio::null())
             .spawn()
             .expect("nsenter is installed");
@@ -135,15 +135,15 @@ impl World {
         let program = std::env::current_exe().expect("this test");
         let program = program.to_str().expect("a path in UTF-8");
         let test = std::thread::current().name().expect("the test's name").to_owned();
-        let folder = self.folder.path().to_str().expect("a path in UTF-8").to_owned();
+        let dir = self.dir.path().to_str().expect("a path in UTF-8").to_owned();
         // Several packets long, so that a wrong MTU shows.
-        std::fs::write(format!("{folder}/index.html"), PAGE.repeat(500)).expect("a page");
+        std::fs::write(format!("{dir}/index.html"), PAGE.repeat(500)).expect("a page");
         for (name, address, _) in MACHINES {
             self.start(name, program, &["--exact", &test, "--nocapture"], address);
             self.start(
                 name,
                 "busybox",
-                &["httpd", "-f", "-p", "8080", "-h", &folder],
+                &["httpd", "-f", "-p", "8080", "-h", &dir],
                 address,
             );
         }
@@ -268,13 +268,13 @@ async fn keep(address: &str, encrypts_pods: bool) {
     };
     tokio::spawn(keep_pod_routes(client, env, config, CancellationToken::new()));
     if encrypts_pods {
-        let folder = std::path::PathBuf::from(std::env::var(FOLDER).expect("a folder"));
+        let dir = std::path::PathBuf::from(std::env::var(FOLDER).expect("a folder"));
         let own = || api.get(KEYS)?["data"][address].as_str().map(str::to_owned);
         eventually("the key to be published", || own().is_some()).await;
-        std::os::unix::fs::symlink(own().expect("a key"), folder.join(address)).expect("a new link");
+        std::os::unix::fs::symlink(own().expect("a key"), dir.join(address)).expect("a new link");
         for (name, address, pods) in MACHINES {
-            eventually(name, || folder.join(address).is_symlink()).await;
-            let key = std::fs::read_link(folder.join(address)).expect("a key");
+            eventually(name, || dir.join(address).is_symlink()).await;
+            let key = std::fs::read_link(dir.join(address)).expect("a key");
             let key = key.to_str().expect("base64");
             if let Some(pods) = pods {
                 node(name, address, &format!("{pods}.0/24"), key);

@@ -100,17 +100,17 @@ impl World {
     }
 
     fn serve(&mut self, pod: usize, answer: &str) {
-        let folder = tempfile::tempdir().expect("a folder");
-        std::fs::write(folder.path().join("index.html"), answer).expect("a page");
+        let dir = tempfile::tempdir().expect("a folder");
+        std::fs::write(dir.path().join("index.html"), answer).expect("a page");
         let child = Command::new("nsenter")
             .arg(format!("--net=/run/netns/{}", self.names[pod]))
             .args(["busybox", "httpd", "-f", "-p", "8080", "-h"])
-            .arg(folder.path())
+            .arg(dir.path())
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .spawn()
             .expect("busybox-static and nsenter are installed");
-        self.servers.push((child, folder));
+        self.servers.push((child, dir));
     }
 
     fn apply(&self, transaction: &str) {

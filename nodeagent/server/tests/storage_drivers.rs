@@ -22,13 +22,13 @@ const ATTACHMENT: &str = "/apis/storage.k8s.io/v1/volumeattachments/csi-7eff68ab
 #[tokio::test]
 async fn a_volume_is_staged_once_and_mounted_for_each_pod() {
     let (api, address) = FakeApi::start().await;
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a folder");
     let node_ip = "127.0.0.1".parse().expect("an address");
-    let (data, run) = (folder.path().join("data"), folder.path().join("run"));
+    let (data, run) = (dir.path().join("data"), dir.path().join("run"));
     let mut config = NodeAgentConfig::new("n1", node_ip, data, run);
     config.api_servers = vec![address];
     config.listen = "127.0.0.1:0".to_owned();
-    config.kubelet_dir = folder.path().to_owned();
+    config.kubelet_dir = dir.path().to_owned();
     config.observe_interval = Duration::from_millis(50);
     config.status_interval = Duration::from_millis(100);
     config.volume_refresh = Duration::from_millis(200);
@@ -38,7 +38,7 @@ async fn a_volume_is_staged_once_and_mounted_for_each_pod() {
     let agent = NodeAgent::new(config, Env::production(), runtime, Arc::clone(&host) as _);
     let agent = tokio::spawn(agent.run(cancel.clone()));
 
-    let registry = folder.path().join("plugins_registry");
+    let registry = dir.path().join("plugins_registry");
     std::fs::create_dir(&registry).expect("a folder");
     let socket = registry.join("example-reg.sock");
     let driver = StorageDriver::default();

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 
 /// Properties of the node that are part of configurations.
 #[derive(Debug, Clone, Default)]
-pub struct NodeFacts {
+pub struct NodeInfo {
     pub memory_bytes: i64,
     /// Absolute, e.g. `/node1`; see `PodCgroups`.
     pub cgroup_root: String,
@@ -57,7 +57,7 @@ pub fn sandbox_config(
     resolv: &ResolvConf,
     log_directory: &str,
     node_name: &str,
-    facts: &NodeFacts,
+    facts: &NodeInfo,
 ) -> SandboxConfig {
     let spec = model.pod.spec.clone().unwrap_or_default();
     let security = spec.security_context.unwrap_or_default();
@@ -135,7 +135,7 @@ pub fn container_config(
     attempt: u32,
     sources: &EnvironmentSources,
     paths: &VolumePaths,
-    facts: &NodeFacts,
+    facts: &NodeInfo,
 ) -> Result<ContainerConfig, ConfigError> {
     let spec = &container.spec;
     let environment = environment(model, container, sources)?;
@@ -181,7 +181,7 @@ pub fn container_config(
 }
 
 /// The resources that the container may use.
-pub fn linux_resources(model: &PodModel, container: &PodContainer, facts: &NodeFacts) -> LinuxResources {
+pub fn linux_resources(model: &PodModel, container: &PodContainer, facts: &NodeInfo) -> LinuxResources {
     let class = effective_class(container, qos_class(&model.pod));
     let critical = is_critical(&model.pod);
     LinuxResources {
@@ -365,7 +365,7 @@ fn mounts(
 
 #[cfg(test)]
 mod tests {
-    use super::{NodeFacts, VolumePaths, container_config};
+    use super::{NodeInfo, VolumePaths, container_config};
     use crate::container::EnvironmentSources;
     use crate::pod_model::PodModel;
     use serde_json::{Value, json};
@@ -380,7 +380,7 @@ mod tests {
             recursive_read_only: can_recurse,
             ..VolumePaths::default()
         };
-        let (sources, facts) = (EnvironmentSources::default(), NodeFacts::default());
+        let (sources, facts) = (EnvironmentSources::default(), NodeInfo::default());
         container_config(&model, &model.containers[0], 0, &sources, &paths, &facts)
     }
 

@@ -139,14 +139,14 @@ fn from_file(
     searched: &mut Budget,
 ) -> Result<Option<String>, ConfigError> {
     let FileKeySelector { key, path, .. } = reference;
-    let place = (reference.volume_name.clone(), path.clone());
-    let file = sources.files.get(&place);
+    let location = (reference.volume_name.clone(), path.clone());
+    let file = sources.files.get(&location);
     searched.spend(file.map_or(0, String::len))?;
     let value = match file {
         Some(file) => value_of(file, key).map_err(|error| {
             let text = format!(
                 "couldn't parse env file {path:?} in volume {:?}: {error}",
-                place.0
+                location.0
             );
             ConfigError::Invalid(text)
         })?,
@@ -155,7 +155,7 @@ fn from_file(
     if value.is_none() && reference.optional != Some(true) {
         let text = format!(
             "environment variable key {key:?} not found in file {path:?} of volume {:?}",
-            place.0
+            location.0
         );
         return Err(ConfigError::Invalid(text));
     }
@@ -255,11 +255,11 @@ mod tests {
             let pod =
                 json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "env": variables}]}});
             let model = PodModel::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
-            let place = ("data".to_owned(), "config.env".to_owned());
+            let location = ("data".to_owned(), "config.env".to_owned());
             let sources = EnvironmentSources {
                 files: files
                     .iter()
-                    .map(|text| (place.clone(), (*text).to_owned()))
+                    .map(|text| (location.clone(), (*text).to_owned()))
                     .collect(),
                 ..EnvironmentSources::default()
             };

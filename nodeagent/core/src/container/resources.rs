@@ -134,10 +134,10 @@ pub fn cgroup_resources(pod: &Pod) -> LinuxResources {
     let Some(spec) = &pod.spec else {
         return LinuxResources::default();
     };
-    let sum = |value: &dyn Fn(&Container) -> i64| together(spec.containers.iter().map(value));
+    let sum = |value: &dyn Fn(&Container) -> i64| saturating_sum(spec.containers.iter().map(value));
     let sidecars = |value: &dyn Fn(&Container) -> i64| {
         let all = spec.init_containers.iter().flatten();
-        together(
+        saturating_sum(
             all.filter(|c| c.restart_policy.as_deref() == Some("Always"))
                 .map(value),
         )
@@ -199,13 +199,13 @@ pub fn class_shares<'a>(pods: impl Iterator<Item = &'a Pod>) -> ClassShares {
     let burstable = pods.filter(|pod| qos_class(pod) == QosClass::Burstable);
     let requested = burstable.map(|pod| cgroup_resources(pod).cpu_shares);
     ClassShares {
-        burstable: together(requested).clamp(MIN_SHARES, MAX_SHARES),
+        burstable: saturating_sum(requested).clamp(MIN_SHARES, MAX_SHARES),
         best_effort: MIN_SHARES,
     }
 }
 
 /// The sum of amounts; what is too much for one counts as the most there is.
-pub(crate) fn together(amounts: impl Iterator<Item = i64>) -> i64 {
+pub(crate) fn saturating_sum(amounts: impl Iterator<Item = i64>) -> i64 {
     amounts.fold(0, i64::saturating_add)
 }
 

@@ -9,7 +9,7 @@ const SPECIFICATION: &str = "1.1.0";
 
 /// The meaning of a name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Found {
+pub(super) enum Lookup {
     Addresses(Vec<IpAddr>),
     Alias(String),
     /// Targets by full name (without the last dot), each with its addresses.
@@ -17,11 +17,11 @@ pub(super) enum Found {
     Names(Vec<String>),
     Text(String),
     /// The name exists, but has no records of this type.
-    Nothing,
+    NoData,
     /// There is no such name in the cluster.
-    Unknown,
+    NxDomain,
     /// Not the cluster's.
-    Foreign,
+    OutOfZone,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,30 +33,30 @@ pub(super) struct Location {
 
 impl DnsZone {
     /// `labels` in lower case, innermost first, without the root.
-    pub(super) fn find(&self, labels: &[&str]) -> Found {
+    pub(super) fn find(&self, labels: &[&str]) -> Lookup {
         if let Some(address) = reversed_address(labels) {
             return self.find_pointer(address);
         }
         let Some(split) = labels.len().checked_sub(self.domain.len()) else {
-            return Found::Foreign;
+            return Lookup::OutOfZone;
         };
         let (inner, domain) = labels.split_at(split);
         if domain != self.domain.as_slice() {
-            return Found::Foreign;
+            return Lookup::OutOfZone;
         }
         match inner {
-            [] | ["svc" | "pod"] => Found::Nothing,
-            ["dns-version"] => Found::Text(SPECIFICATION.to_owned()),
+            [] | ["svc" | "pod"] => Lookup::NoData,
+            ["dns-version"] => Lookup::Text(SPECIFICATION.to_owned()),
             [namespace, "svc" | "pod"] => match self.services.contains_key(*namespace) {
-                true => Found::Nothing,
-                false => Found::Unknown,
+                true => Lookup::NoData,
+                false => Lookup::NxDomain,
             },
-            [address, _, "pod"] => undashed(address).map_or(Found::Unknown, |a| Found::Addresses(vec![a])),
+            [address, _, "pod"] => undashed(address).map_or(Lookup::NxDomain, |a| Lookup::Addresses(vec![a])),
             [rest @ .., service, namespace, "svc"] => match self.service(namespace, service) {
                 Some(records) => self.find_in_service(rest, service, namespace, records),
-                None => Found::Unknown,
+                None => Lookup::NxDomain,
             },
-            _ => Found::Unknown,
+            _ => Lookup::NxDomain,
         }
     }
 
@@ -66,23 +66,23 @@ impl DnsZone {
         service: &str,
         namespace: &str,
         records: &ServiceRecords,
-    ) -> Found {
+    ) -> Lookup {
         if let Some(target) = &records.external_name {
             return match rest {
-                [] => Found::Alias(target.clone()),
-                _ => Found::Unknown,
+                [] => Lookup::Alias(target.clone()),
+                _ => Lookup::NxDomain,
             };
         }
         let headless = records.addresses.is_empty();
         match rest {
-            [] if !headless => Found::Addresses(records.addresses.clone()),
+            [] if !headless => Lookup::Addresses(records.addresses.clone()),
             [] => {
                 let endpoints = self.endpoints(namespace, service);
                 some_addresses(endpoints.iter().map(|endpoint| endpoint.address).collect())
             }
             [protocol] if protocol.starts_with('_') => {
                 let any = records.ports.iter().any(|port| is(protocol, &port.protocol));
-                if any { Found::Nothing } else { Found::Unknown }
+                if any { Lookup::NoData } else { Lookup::NxDomain }
             }
             [port, protocol] if port.starts_with('_') && protocol.starts_with('_') => {
                 let wanted = (&port[1..], &protocol[1..]);
@@ -94,12 +94,12 @@ impl DnsZone {
                 let matching = endpoints.iter().filter(|endpoint| endpoint.label == *label);
                 let addresses: Vec<IpAddr> = matching.map(|endpoint| endpoint.address).collect();
                 if addresses.is_empty() {
-                    Found::Unknown
+                    Lookup::NxDomain
                 } else {
-                    Found::Addresses(addresses)
+                    Lookup::Addresses(addresses)
                 }
             }
-            _ => Found::Unknown,
+            _ => Lookup::NxDomain,
         }
     }
 
@@ -109,7 +109,7 @@ impl DnsZone {
         namespace: &str,
         records: &ServiceRecords,
         order: impl Fn(&PortRecord) -> Ordering,
-    ) -> Found {
+    ) -> Lookup {
         let name = format!("{service}.{namespace}.svc.{}", self.domain.join("."));
         let locations: Vec<Location> = if records.addresses.is_empty() {
             self.endpoints(namespace, service)
@@ -133,18 +133,18 @@ impl DnsZone {
                 .collect()
         };
         if locations.is_empty() {
-            return Found::Unknown;
+            return Lookup::NxDomain;
         }
-        Found::Locations(locations)
+        Lookup::Locations(locations)
     }
 
     /// Pointers are rare: a walk over the Services costs less than keeping an index of every address.
-    fn find_pointer(&self, address: IpAddr) -> Found {
+    fn find_pointer(&self, address: IpAddr) -> Lookup {
         let domain = self.domain.join(".");
         for (namespace, services) in &self.services {
             for (service, records) in services {
                 if records.addresses.contains(&address) {
-                    return Found::Names(vec![format!("{service}.{namespace}.svc.{domain}")]);
+                    return Lookup::Names(vec![format!("{service}.{namespace}.svc.{domain}")]);
                 }
             }
         }
@@ -162,19 +162,19 @@ impl DnsZone {
             }
         }
         if names.is_empty() {
-            Found::Foreign
+            Lookup::OutOfZone
         } else {
-            Found::Names(names)
+            Lookup::Names(names)
         }
     }
 }
 
-fn some_addresses(addresses: Vec<IpAddr>) -> Found {
+fn some_addresses(addresses: Vec<IpAddr>) -> Lookup {
     if addresses.is_empty() {
         // A headless Service without ready endpoints: CoreDNS says that there is no such name.
-        return Found::Unknown;
+        return Lookup::NxDomain;
     }
-    Found::Addresses(addresses)
+    Lookup::Addresses(addresses)
 }
 
 fn is(label: &str, name: &str) -> bool {

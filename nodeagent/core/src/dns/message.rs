@@ -1,6 +1,6 @@
 //! Parses a query and builds its response.
 
-use super::lookup::Found;
+use super::lookup::Lookup;
 use super::zone::DnsZone;
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, PTR, SOA, SRV, TXT};
@@ -51,11 +51,11 @@ pub fn respond(zone: &DnsZone, query: &[u8], over_udp: bool) -> DnsOutcome {
         .filter(|label| !label.is_empty())
         .collect();
     let found = zone.find(&labels);
-    if found == Found::Foreign {
+    if found == Lookup::OutOfZone {
         return DnsOutcome::Forward;
     }
     reply.metadata.authoritative = true;
-    if let Found::Alias(target) = &found {
+    if let Lookup::Alias(target) = &found {
         return alias(zone, reply, &request, question, target, over_udp);
     }
     let code = answer(&mut reply, question, &found, request.metadata.id);
@@ -137,31 +137,31 @@ fn finish(mut reply: Message, code: ResponseCode, request: &Message, over_udp: b
     DnsOutcome::Reply(bytes)
 }
 
-fn answer(reply: &mut Message, question: &Query, found: &Found, id: u16) -> ResponseCode {
+fn answer(reply: &mut Message, question: &Query, found: &Lookup, id: u16) -> ResponseCode {
     let (name, kind) = (question.name(), question.query_type());
     let mut answers: Vec<Record> = Vec::new();
     let mut extra: Vec<Record> = Vec::new();
     match found {
-        Found::Addresses(addresses) => {
+        Lookup::Addresses(addresses) => {
             answers.extend(
                 addresses
                     .iter()
                     .filter_map(|address| address_record(name, *address, kind)),
             );
         }
-        Found::Text(text) if matches!(kind, RecordType::TXT | RecordType::ANY) => {
+        Lookup::Text(text) if matches!(kind, RecordType::TXT | RecordType::ANY) => {
             answers.push(Record::from_rdata(
                 name.clone(),
                 TTL,
                 RData::TXT(TXT::new(vec![text.clone()])),
             ));
         }
-        Found::Names(names) if matches!(kind, RecordType::PTR | RecordType::ANY) => {
+        Lookup::Names(names) if matches!(kind, RecordType::PTR | RecordType::ANY) => {
             let targets = names.iter().filter_map(|target| full_name(target));
             answers
                 .extend(targets.map(|target| Record::from_rdata(name.clone(), TTL, RData::PTR(PTR(target)))));
         }
-        Found::Locations(locations) if matches!(kind, RecordType::SRV | RecordType::ANY) => {
+        Lookup::Locations(locations) if matches!(kind, RecordType::SRV | RecordType::ANY) => {
             // As CoreDNS does: equal shares of a hundred.
             let weight = u16::try_from(100 / locations.len().max(1)).unwrap_or(1).max(1);
             for location in locations {
@@ -175,7 +175,7 @@ fn answer(reply: &mut Message, question: &Query, found: &Found, id: u16) -> Resp
                 answers.push(Record::from_rdata(name.clone(), TTL, data));
             }
         }
-        Found::Unknown => return ResponseCode::NXDomain,
+        Lookup::NxDomain => return ResponseCode::NXDomain,
         _ => {}
     }
     // Another first answer for each query: most clients take the first.
@@ -207,7 +207,7 @@ fn alias(
     let text = target.trim_end_matches('.').to_ascii_lowercase();
     let labels: Vec<&str> = text.split('.').collect();
     match zone.find(&labels) {
-        Found::Foreign => {}
+        Lookup::OutOfZone => {}
         // An alias of an alias is given as it is: following further could go round in circles.
         found => {
             let next = Query::query(target_name, question.query_type());

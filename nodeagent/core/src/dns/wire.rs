@@ -9,12 +9,12 @@ const OPT: u16 = 41;
 
 /// A record's place in a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct RecordPlace {
+pub(super) struct RecordTtl {
     /// Offset of the 32 bits of its time to live.
     pub(super) ttl_at: usize,
     pub(super) ttl: u32,
     /// How long a negative answer may be cached, if the record contains this.
-    pub(super) denial_ttl: Option<u32>,
+    pub(super) negative_ttl: Option<u32>,
 }
 
 /// The labels of the first question, in lower case, innermost first.
@@ -46,7 +46,7 @@ pub(super) fn number(message: &[u8], at: usize) -> Option<u16> {
 }
 
 /// All records but those of EDNS, which have no time to live. `None` when the message is broken.
-pub(super) fn records(message: &[u8]) -> Option<Vec<RecordPlace>> {
+pub(super) fn records(message: &[u8]) -> Option<Vec<RecordTtl>> {
     let (questions, count) = (
         number(message, 4)?,
         u32::from(number(message, 6)?) + u32::from(number(message, 8)?) + u32::from(number(message, 10)?),
@@ -55,7 +55,7 @@ pub(super) fn records(message: &[u8]) -> Option<Vec<RecordPlace>> {
     for _ in 0..questions {
         at = skip_name(message, at)? + 4;
     }
-    let mut places = Vec::new();
+    let mut ttls = Vec::new();
     for _ in 0..count {
         let fixed = skip_name(message, at)?;
         let kind = number(message, fixed)?;
@@ -66,18 +66,18 @@ pub(super) fn records(message: &[u8]) -> Option<Vec<RecordPlace>> {
             return None;
         }
         if kind != OPT {
-            places.push(RecordPlace {
+            ttls.push(RecordTtl {
                 ttl_at: fixed + 4,
                 ttl,
                 // The last field of a start of authority. Source: RFC 2308, section 5.
-                denial_ttl: (kind == SOA && length >= 20)
+                negative_ttl: (kind == SOA && length >= 20)
                     .then(|| long(message, at - 4))
                     .flatten()
                     .map(|minimum| minimum.min(ttl)),
             });
         }
     }
-    Some(places)
+    Some(ttls)
 }
 
 fn long(message: &[u8], at: usize) -> Option<u32> {

@@ -6,67 +6,68 @@
 //! happens.
 
 use super::starting::stop_within;
-use super::{Action, PodMemory, StopCause};
+use super::{Action, PodState, StopCause};
 use crate::observation::{ContainerState, ObservedContainer, PodObservation};
 use crate::pod_model::{ContainerKind, PodModel};
 use jiff::Timestamp;
 
 /// Whether containers must be removed now.
 pub(crate) fn is_due(model: &PodModel, observed: &PodObservation) -> bool {
-    asking(model, observed).next().is_some()
+    triggers(model, observed).next().is_some()
 }
 
 /// True while containers are taken away; nothing may start then.
 pub(super) fn plan(
     model: &PodModel,
     observed: &PodObservation,
-    memory: &mut PodMemory,
+    state: &mut PodState,
     now: Timestamp,
     actions: &mut Vec<Action>,
 ) -> bool {
     if !is_due(model, observed) {
         return false;
     }
-    let asking: Vec<&ObservedContainer> = asking(model, observed).collect();
+    let triggers: Vec<&ObservedContainer> = triggers(model, observed).collect();
     let is_ephemeral = |c: &ObservedContainer| {
         let spec = model.container(&c.name);
         spec.is_none_or(|spec| spec.kind == ContainerKind::Ephemeral)
     };
     let others = observed.containers.iter().filter(|c| !is_ephemeral(c));
     let others: Vec<_> = others
-        .filter(|c| !asking.iter().any(|asks| asks.id == c.id))
+        .filter(|c| !triggers.iter().any(|trigger| trigger.id == c.id))
         .collect();
     for container in &others {
         if container.is_running() {
-            stop_within(memory, container, StopCause::PodStartsOver, 0, now, actions);
+            stop_within(state, container, StopCause::PodRestarts, 0, now, actions);
         } else {
-            remove(memory, container, actions);
+            remove(state, container, actions);
         }
     }
     // A container that is being started will be visible soon, and must be removed too.
-    if others.is_empty() && memory.starting.is_empty() {
-        for container in asking {
-            remove(memory, container, actions);
+    if others.is_empty() && state.starting.is_empty() {
+        for container in triggers {
+            remove(state, container, actions);
         }
     }
     true
 }
 
 /// Containers whose newest attempt ended in a way that makes the pod start over.
-fn asking<'a>(
+fn triggers<'a>(
     model: &'a PodModel,
     observed: &'a PodObservation,
 ) -> impl Iterator<Item = &'a ObservedContainer> {
     model.containers.iter().filter_map(|container| {
         let latest = observed.latest(container.name())?;
-        let asks = latest.state == ContainerState::Exited && container.restarts_all_after(latest.exit_code);
-        asks.then_some(latest)
+        let trigger =
+            latest.state == ContainerState::Exited && container.restarts_all_after(latest.exit_code);
+        trigger.then_some(latest)
     })
 }
 
-fn remove(memory: &mut PodMemory, container: &ObservedContainer, actions: &mut Vec<Action>) {
-    if memory.busy.insert(container.id.clone()) {
-        memory.container(&container.name).crash.start_over(container);
+fn remove(state: &mut PodState, container: &ObservedContainer, actions: &mut Vec<Action>) {
+    if state.busy.insert(container.id.clone()) {
+        state.container(&container.name).crash.start_over(container);
         actions.push(Action::RemoveContainer {
             id: container.id.clone(),
         });

@@ -1,6 +1,6 @@
 //! A pod that should run: sandbox, init containers in order, sidecars, then all the others.
 
-use super::{Action, PodMemory, StopCause, WHOLE_POD, Wake, restart_all};
+use super::{Action, PodState, StopCause, WHOLE_POD, Wake, restart_all};
 use crate::container::{limited, requested};
 use crate::limits::MAX_GRACE_SECONDS;
 use crate::observation::{ContainerState, ObservedContainer, ObservedSandbox, PodObservation};
@@ -14,28 +14,28 @@ const DEAD_ATTEMPTS_KEPT: usize = 1;
 pub(super) fn plan(
     model: &PodModel,
     observed: &PodObservation,
-    memory: &mut PodMemory,
+    state: &mut PodState,
     now: Timestamp,
     actions: &mut Vec<Action>,
     wake: &mut Wake,
 ) {
     let Some(sandbox) = observed.ready_sandbox() else {
-        replace_sandbox(model, observed, memory, now, actions, wake);
+        replace_sandbox(model, observed, state, now, actions, wake);
         return;
     };
-    if restart_all::plan(model, observed, memory, now, actions) {
+    if restart_all::plan(model, observed, state, now, actions) {
         return;
     }
     let mut step = Step {
         model,
         observed,
-        memory,
+        state,
         sandbox,
         now,
         actions,
         wake,
     };
-    step.stop_unfit();
+    step.stop_unhealthy_or_outdated();
     let initialized = step.initialize();
     step.start_others(initialized);
     step.resize();
@@ -46,7 +46,7 @@ pub(super) fn plan(
 fn replace_sandbox(
     model: &PodModel,
     observed: &PodObservation,
-    memory: &mut PodMemory,
+    state: &mut PodState,
     now: Timestamp,
     actions: &mut Vec<Action>,
     wake: &mut Wake,
@@ -54,26 +54,26 @@ fn replace_sandbox(
     let mut running = false;
     for container in observed.containers.iter().filter(|c| c.is_running()) {
         running = true;
-        stop(model, memory, container, StopCause::SandboxLost, now, actions);
+        stop(model, state, container, StopCause::SandboxLost, now, actions);
     }
-    if running || memory.busy.contains("sandbox") || !memory.starting.is_empty() {
+    if running || state.busy.contains("sandbox") || !state.starting.is_empty() {
         return;
     }
-    if let Some(waiting) = &memory.sandbox_waiting
+    if let Some(waiting) = &state.sandbox_waiting
         && waiting.retry_at > now
     {
         wake.at(waiting.retry_at, now);
         return;
     }
     let attempt = observed.latest_sandbox().map_or(0, |s| s.attempt + 1);
-    memory.busy.insert("sandbox".to_owned());
+    state.busy.insert("sandbox".to_owned());
     actions.push(Action::CreateSandbox { attempt });
 }
 
 struct Step<'a> {
     model: &'a PodModel,
     observed: &'a PodObservation,
-    memory: &'a mut PodMemory,
+    state: &'a mut PodState,
     sandbox: &'a ObservedSandbox,
     now: Timestamp,
     actions: &'a mut Vec<Action>,
@@ -82,12 +82,12 @@ struct Step<'a> {
 
 impl Step<'_> {
     /// Stops running containers that failed a probe, whose spec changed or whose sandbox is an old one.
-    fn stop_unfit(&mut self) {
+    fn stop_unhealthy_or_outdated(&mut self) {
         for container in self.observed.containers.iter().filter(|c| c.is_running()) {
             let Some(spec) = self.model.container(&container.name) else {
                 continue;
             };
-            let (startup, _, live) = self.memory.probes(&container.name, &container.id);
+            let (startup, _, live) = self.state.probes(&container.name, &container.id);
             let cause = if container.sandbox_id != self.sandbox.id {
                 StopCause::SandboxLost
             } else if container.state == ContainerState::Unknown
@@ -101,7 +101,7 @@ impl Step<'_> {
             } else {
                 continue;
             };
-            stop(self.model, self.memory, container, cause, self.now, self.actions);
+            stop(self.model, self.state, container, cause, self.now, self.actions);
         }
     }
 
@@ -142,10 +142,10 @@ impl Step<'_> {
     /// that is listed first is there for the others. Ephemeral ones at any time.
     fn start_others(&mut self, initialized: bool) {
         let model = self.model;
-        let mut is_turn = initialized;
+        let mut may_start = initialized;
         for container in &model.containers {
             match container.kind {
-                ContainerKind::Regular if is_turn => {}
+                ContainerKind::Regular if may_start => {}
                 ContainerKind::Ephemeral => {}
                 _ => continue,
             }
@@ -153,15 +153,15 @@ impl Step<'_> {
             if !latest.is_some_and(ObservedContainer::is_running) {
                 self.start(container, latest);
             }
-            if container.kind == ContainerKind::Regular && self.memory.starting.contains(container.name()) {
-                is_turn = false;
+            if container.kind == ContainerKind::Regular && self.state.starting.contains(container.name()) {
+                may_start = false;
             }
         }
     }
 
     fn start(&mut self, container: &PodContainer, latest: Option<&ObservedContainer>) {
         let name = container.name();
-        if self.memory.starting.contains(name) {
+        if self.state.starting.contains(name) {
             return;
         }
         if let Some(ended) = latest.filter(|c| c.state == ContainerState::Exited) {
@@ -169,7 +169,7 @@ impl Step<'_> {
                 return;
             }
             let until = self
-                .memory
+                .state
                 .containers
                 .get(name)
                 .map_or(self.now, |m| m.crash.until(ended, self.now));
@@ -178,7 +178,7 @@ impl Step<'_> {
                 return;
             }
         }
-        if let Some(waiting) = self.memory.containers.get(name).and_then(|m| m.waiting.as_ref())
+        if let Some(waiting) = self.state.containers.get(name).and_then(|m| m.waiting.as_ref())
             && waiting.retry_at > self.now
         {
             self.wake.at(waiting.retry_at, self.now);
@@ -186,9 +186,9 @@ impl Step<'_> {
         }
         // Also after one that was created and never started: the runtime keeps its name and number.
         let last = self.observed.latest(name).map(|c| c.attempt);
-        let last = last.or_else(|| self.memory.last_attempt(self.model, name));
+        let last = last.or_else(|| self.state.last_attempt(self.model, name));
         let attempt = last.map_or(0, |last| last + 1);
-        self.memory.starting.insert(name.to_owned());
+        self.state.starting.insert(name.to_owned());
         self.actions.push(Action::StartContainer {
             name: name.to_owned(),
             attempt,
@@ -198,42 +198,42 @@ impl Step<'_> {
 
     /// A sidecar lets the next container start when its startup probe passed (or it has none).
     fn is_started(&self, container: &PodContainer, running: &ObservedContainer) -> bool {
-        if self.memory.starting.contains(container.name()) {
+        if self.state.starting.contains(container.name()) {
             return false;
         }
         container.spec.startup_probe.is_none()
-            || self.memory.probes(container.name(), &running.id).0 == Some(true)
+            || self.state.probes(container.name(), &running.id).0 == Some(true)
     }
 
     /// Applies changed resources in place, or restarts a container that requires it.
     fn resize(&mut self) {
-        if self.memory.resize_pending.is_some() {
+        if self.state.resize_pending.is_some() {
             return;
         }
         for container in &self.model.containers {
             let name = container.name();
             let running = self.observed.latest(name).filter(|c| c.is_running());
             let Some(running) = running else { continue };
-            let Some(has) = self.memory.resources.get(&running.id) else {
+            let Some(has) = self.state.resources.get(&running.id) else {
                 continue;
             };
             let is_busy =
-                self.memory.stopping.contains_key(&running.id) || self.memory.resizing.contains(&running.id);
+                self.state.stopping.contains_key(&running.id) || self.state.resizing.contains(&running.id);
             if *has == container.spec.resources || is_busy {
                 continue;
             }
             if wants_restart(container, has.as_ref()) {
                 let cause = StopCause::Resized;
-                stop(self.model, self.memory, running, cause, self.now, self.actions);
+                stop(self.model, self.state, running, cause, self.now, self.actions);
                 continue;
             }
-            if let Some(waiting) = self.memory.resize_waiting.get(&running.id)
+            if let Some(waiting) = self.state.resize_waiting.get(&running.id)
                 && waiting.retry_at > self.now
             {
                 self.wake.at(waiting.retry_at, self.now);
                 continue;
             }
-            self.memory.resizing.insert(running.id.clone());
+            self.state.resizing.insert(running.id.clone());
             self.actions.push(Action::Resize {
                 id: running.id.clone(),
                 name: name.to_owned(),
@@ -245,17 +245,17 @@ impl Step<'_> {
     /// After its containers, each of which makes room for itself.
     fn resize_pod(&mut self) {
         let wanted = self.model.own_resources();
-        let has = self.memory.pod_resources.as_ref();
-        if has.is_none_or(|has| has.as_ref() == wanted) || !self.memory.resizing.is_empty() {
+        let has = self.state.pod_resources.as_ref();
+        if has.is_none_or(|has| has.as_ref() == wanted) || !self.state.resizing.is_empty() {
             return;
         }
-        if let Some(waiting) = self.memory.resize_waiting.get(WHOLE_POD)
+        if let Some(waiting) = self.state.resize_waiting.get(WHOLE_POD)
             && waiting.retry_at > self.now
         {
             self.wake.at(waiting.retry_at, self.now);
             return;
         }
-        self.memory.resizing.insert(WHOLE_POD.to_owned());
+        self.state.resizing.insert(WHOLE_POD.to_owned());
         self.actions.push(Action::ResizePod);
     }
 
@@ -267,7 +267,7 @@ impl Step<'_> {
             for old in
                 created.filter(|c| c.state == ContainerState::Created && Some(&c.id) != latest.as_ref())
             {
-                if self.memory.busy.insert(old.id.clone()) {
+                if self.state.busy.insert(old.id.clone()) {
                     self.actions.push(Action::RemoveContainer { id: old.id.clone() });
                 }
             }
@@ -285,7 +285,7 @@ impl Step<'_> {
                 .into_iter()
                 .skip(DEAD_ATTEMPTS_KEPT + usize::from(latest_is_dead))
             {
-                if self.memory.busy.insert(old.id.clone()) {
+                if self.state.busy.insert(old.id.clone()) {
                     self.actions.push(Action::RemoveContainer { id: old.id.clone() });
                 }
             }
@@ -293,7 +293,7 @@ impl Step<'_> {
         for old in self.observed.sandboxes.iter().filter(|s| s.id != self.sandbox.id) {
             // Removing a sandbox removes its containers; those that are still shown stay.
             let in_use = self.observed.containers.iter().any(|c| c.sandbox_id == old.id);
-            if !in_use && self.memory.busy.insert(old.id.clone()) {
+            if !in_use && self.state.busy.insert(old.id.clone()) {
                 self.actions.push(Action::RemoveSandbox { id: old.id.clone() });
             }
         }
@@ -303,7 +303,7 @@ impl Step<'_> {
 /// Asks for a stop unless one with the same or an earlier kill time is in flight.
 pub(super) fn stop(
     model: &PodModel,
-    memory: &mut PodMemory,
+    state: &mut PodState,
     container: &ObservedContainer,
     cause: StopCause,
     now: Timestamp,
@@ -315,11 +315,11 @@ pub(super) fn stop(
         _ => None,
     }
     .unwrap_or_else(|| model.grace_period_seconds());
-    stop_within(memory, container, cause, grace_seconds, now, actions);
+    stop_within(state, container, cause, grace_seconds, now, actions);
 }
 
 pub(super) fn stop_within(
-    memory: &mut PodMemory,
+    state: &mut PodState,
     container: &ObservedContainer,
     cause: StopCause,
     grace_seconds: i64,
@@ -332,10 +332,10 @@ pub(super) fn stop_within(
         .unwrap_or(Timestamp::MAX);
     // Sooner by whole seconds only: the remaining grace of a sidecar is counted in seconds.
     let sooner = |at: &Timestamp| at.duration_since(kill_at) > SignedDuration::from_secs(1);
-    if memory.stopping.get(&container.id).is_some_and(|at| !sooner(at)) {
+    if state.stopping.get(&container.id).is_some_and(|at| !sooner(at)) {
         return;
     }
-    memory.stopping.insert(container.id.clone(), kill_at);
+    state.stopping.insert(container.id.clone(), kill_at);
     actions.push(Action::StopContainer {
         id: container.id.clone(),
         name: container.name.clone(),

@@ -2,7 +2,7 @@
 //! that is left of it when it was deleted.
 
 use super::starting::stop_within;
-use super::{Action, PodMemory, StopCause};
+use super::{Action, PodState, StopCause};
 use crate::observation::{ObservedContainer, PodObservation};
 use crate::pod_model::{ContainerKind, PodModel};
 use jiff::Timestamp;
@@ -11,32 +11,32 @@ use jiff::Timestamp;
 pub(super) fn plan(
     model: &PodModel,
     observed: &PodObservation,
-    memory: &mut PodMemory,
+    state: &mut PodState,
     now: Timestamp,
     actions: &mut Vec<Action>,
 ) -> bool {
     let running: Vec<&ObservedContainer> = observed.containers.iter().filter(|c| c.is_running()).collect();
     if !running.is_empty() {
-        stop_some(model, &running, memory, now, actions);
+        stop_some(model, &running, state, now, actions);
         return false;
     }
     // A container that is being started will soon be running or have failed.
-    if !memory.starting.is_empty() || memory.busy.contains("sandbox") {
+    if !state.starting.is_empty() || state.busy.contains("sandbox") {
         return false;
     }
     let mut stopped = true;
     for sandbox in observed.sandboxes.iter().filter(|s| s.ready) {
         stopped = false;
-        if memory.busy.insert(sandbox.id.clone()) {
+        if state.busy.insert(sandbox.id.clone()) {
             actions.push(Action::StopSandbox {
                 id: sandbox.id.clone(),
             });
         }
     }
-    if stopped && (model.is_deleted() || memory.removed) {
-        remove_all(observed, memory, actions);
-    } else if stopped && memory.resting.is_none() && !memory.released {
-        memory.released = true;
+    if stopped && (model.is_deleted() || state.removed) {
+        remove_all(observed, state, actions);
+    } else if stopped && state.shutdown_grace_seconds.is_none() && !state.released {
+        state.released = true;
         actions.push(Action::ReleaseVolumes);
     }
     stopped
@@ -45,16 +45,16 @@ pub(super) fn plan(
 fn stop_some(
     model: &PodModel,
     running: &[&ObservedContainer],
-    memory: &mut PodMemory,
+    state: &mut PodState,
     now: Timestamp,
     actions: &mut Vec<Action>,
 ) {
-    let grace = memory
+    let grace = state
         .cause
         .as_ref()
         .and_then(|c| c.grace_seconds)
         .unwrap_or_else(|| model.grace_period_seconds())
-        .min(memory.resting.unwrap_or(i64::MAX));
+        .min(state.shutdown_grace_seconds.unwrap_or(i64::MAX));
     let is_sidecar = |c: &ObservedContainer| {
         model
             .container(&c.name)
@@ -62,8 +62,8 @@ fn stop_some(
     };
     // Their hooks run concurrently with those of the others, as upstream.
     for sidecar in running.iter().filter(|c| is_sidecar(c) && has_hook(model, c)) {
-        if grace > 0 && !memory.hooks.contains_key(&sidecar.id) {
-            memory.hooks.insert(sidecar.id.clone(), false);
+        if grace > 0 && !state.hooks.contains_key(&sidecar.id) {
+            state.hooks.insert(sidecar.id.clone(), false);
             actions.push(Action::PreStop {
                 id: sidecar.id.clone(),
                 name: sidecar.name.clone(),
@@ -75,18 +75,18 @@ fn stop_some(
     if mains.peek().is_some() {
         for container in mains {
             // A deletion with a shorter grace than the stop in flight stops it sooner.
-            stop_within(memory, container, StopCause::PodStops, grace, now, actions);
+            stop_within(state, container, StopCause::PodStops, grace, now, actions);
         }
         return;
     }
     // The grace period is one for the whole pod: sidecars get what the others left.
-    let since = memory.terminating_since.unwrap_or(now);
+    let since = state.terminating_since.unwrap_or(now);
     let left = (grace - now.duration_since(since).as_secs()).max(0);
     let order = |name: &str| model.containers.iter().position(|c| c.name() == name);
     if let Some(last) = running.iter().max_by_key(|c| order(&c.name))
-        && (left == 0 || memory.hooks.get(&last.id) != Some(&false))
+        && (left == 0 || state.hooks.get(&last.id) != Some(&false))
     {
-        stop_within(memory, last, StopCause::PodStops, left, now, actions);
+        stop_within(state, last, StopCause::PodStops, left, now, actions);
     }
 }
 
@@ -96,9 +96,9 @@ fn has_hook(model: &PodModel, container: &ObservedContainer) -> bool {
         .is_some()
 }
 
-fn remove_all(observed: &PodObservation, memory: &mut PodMemory, actions: &mut Vec<Action>) {
+fn remove_all(observed: &PodObservation, state: &mut PodState, actions: &mut Vec<Action>) {
     for container in &observed.containers {
-        if memory.busy.insert(container.id.clone()) {
+        if state.busy.insert(container.id.clone()) {
             actions.push(Action::RemoveContainer {
                 id: container.id.clone(),
             });
@@ -108,14 +108,14 @@ fn remove_all(observed: &PodObservation, memory: &mut PodMemory, actions: &mut V
         return;
     }
     for sandbox in &observed.sandboxes {
-        if memory.busy.insert(sandbox.id.clone()) {
+        if state.busy.insert(sandbox.id.clone()) {
             actions.push(Action::RemoveSandbox {
                 id: sandbox.id.clone(),
             });
         }
     }
-    if observed.sandboxes.is_empty() && !memory.finalizing {
-        memory.finalizing = true;
+    if observed.sandboxes.is_empty() && !state.finalizing {
+        state.finalizing = true;
         actions.push(Action::Finalize);
     }
 }

@@ -1,6 +1,6 @@
 use crate::{
-    ConfigError, ContainerConfig, DnsCache, DnsOutcome, DnsZone, EnvironmentSources, HandlerTarget,
-    NodeFacts, PodModel, VolumeError, VolumePaths, container_config, respond, volume_plan,
+    ConfigError, ContainerConfig, DnsCache, DnsOutcome, DnsZone, EnvironmentSources, HandlerTarget, NodeInfo,
+    PodModel, VolumeError, VolumePaths, container_config, respond, volume_plan,
 };
 use serde_json::{Value, from_value, json};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ fn config(container: Value) -> Result<ContainerConfig, ConfigError> {
         0,
         &sources(),
         &paths,
-        &NodeFacts::default(),
+        &NodeInfo::default(),
     )
 }
 

@@ -2,7 +2,7 @@
 //!
 //! An entry is one range of addresses or ports. Rules and sets count for more, by the time that `nft` needs for them.
 
-use super::PolicyRefusal;
+use super::PolicyError;
 
 pub(super) const JUMP: usize = 2;
 pub(super) const RULE: usize = 20;
@@ -53,8 +53,8 @@ impl Budget {
     /// Expands one policy. A refused policy uses no entries, but the comparisons that it made still count.
     pub fn spend<T>(
         &mut self,
-        expand: impl FnOnce(&mut Meter) -> Result<T, PolicyRefusal>,
-    ) -> Result<T, PolicyRefusal> {
+        expand: impl FnOnce(&mut Meter) -> Result<T, PolicyError>,
+    ) -> Result<T, PolicyError> {
         let entries = ENTRIES.min(RESERVED_ENTRIES + self.shared);
         let mut meter = Meter {
             entries: 0,
@@ -69,22 +69,22 @@ impl Budget {
 }
 
 impl Meter {
-    pub fn has_room(&self, entries: usize) -> Result<(), PolicyRefusal> {
+    pub fn has_room(&self, entries: usize) -> Result<(), PolicyError> {
         if self.entries.saturating_add(entries) > self.max_entries {
-            return Err(PolicyRefusal::TooLarge(self.max_entries));
+            return Err(PolicyError::TooLarge(self.max_entries));
         }
         Ok(())
     }
 
-    pub fn add_entries(&mut self, count: usize) -> Result<(), PolicyRefusal> {
+    pub fn add_entries(&mut self, count: usize) -> Result<(), PolicyError> {
         self.has_room(count).map(|()| self.entries += count)
     }
 
     /// Must be called before the comparisons are made.
-    pub fn add_comparisons(&mut self, count: usize) -> Result<(), PolicyRefusal> {
+    pub fn add_comparisons(&mut self, count: usize) -> Result<(), PolicyError> {
         let total = self.comparisons.saturating_add(count);
         if total > self.max_comparisons {
-            return Err(PolicyRefusal::TooSlow(self.max_comparisons));
+            return Err(PolicyError::TooSlow(self.max_comparisons));
         }
         self.comparisons = total;
         Ok(())

@@ -2,7 +2,7 @@
 
 use super::budget::Meter;
 use super::selection::{matches, namespace};
-use super::{LocalPod, PolicyInput, PolicyRefusal};
+use super::{LocalPod, PolicyError, PolicyInput};
 use crate::family::Family;
 use crate::ranges::{Range, Ranges, range_of};
 use ipnet::IpNet;
@@ -45,21 +45,21 @@ impl<'a> Peers<'a> {
         }
     }
 
-    /// The addresses that `peers` select in a policy of the namespace `home`.
+    /// The addresses that `peers` select in a policy of the namespace `policy_namespace`.
     pub fn addresses(
         &self,
-        home: &str,
+        policy_namespace: &str,
         peers: &[NetworkPolicyPeer],
         meter: &mut Meter,
-    ) -> Result<Ranges, PolicyRefusal> {
+    ) -> Result<Ranges, PolicyError> {
         let mut ranges = BTreeSet::new();
         for peer in peers {
             if let Some(block) = &peer.ip_block {
-                ranges.extend(self.block(block).ok_or(PolicyRefusal::Invalid("ipBlock"))?);
+                ranges.extend(self.block(block).ok_or(PolicyError::Invalid("ipBlock"))?);
             }
             let names: Vec<&str> = match (&peer.namespace_selector, &peer.pod_selector) {
                 (None, None) => continue,
-                (None, Some(_)) => vec![home],
+                (None, Some(_)) => vec![policy_namespace],
                 (Some(selector), _) => {
                     meter.add_comparisons(self.namespaces.len().saturating_mul(terms(selector)))?;
                     let chosen = self.namespaces.iter().filter(|n| matches(selector, &n.metadata));
@@ -79,11 +79,7 @@ impl<'a> Peers<'a> {
     }
 
     /// The pods at `addresses`, or all pods.
-    pub fn at(
-        &self,
-        addresses: Option<&Ranges>,
-        meter: &mut Meter,
-    ) -> Result<Vec<Member<'a>>, PolicyRefusal> {
+    pub fn at(&self, addresses: Option<&Ranges>, meter: &mut Meter) -> Result<Vec<Member<'a>>, PolicyError> {
         meter.add_comparisons(self.by_namespace.values().map(Vec::len).sum())?;
         let all = self.by_namespace.values().flatten().copied();
         Ok(all

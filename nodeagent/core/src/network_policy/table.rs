@@ -1,6 +1,6 @@
 //! The table of one address family. A hook leads to the chain of a pod, and that to one chain for each of its policies.
 
-use super::allowance::Allowance;
+use super::allow_rules::AllowRules;
 use super::budget::{Budget, JUMP};
 use super::peers::{Peers, member};
 use super::selection::{Direction, Selection};
@@ -112,7 +112,7 @@ fn policy_chains(
             let expanded = budget.spend(|meter| {
                 let mut expanded = Vec::new();
                 for direction in Direction::of(policy) {
-                    let rules = Allowance {
+                    let rules = AllowRules {
                         policy,
                         direction,
                         selected,
@@ -126,9 +126,9 @@ fn policy_chains(
                 }
                 Ok(expanded)
             });
-            if let Err(refusal) = expanded {
+            if let Err(error) = expanded {
                 let name = policy.metadata.name.as_deref().unwrap_or_default();
-                plan.refused.insert(format!("{namespace}/{name}"), refusal);
+                plan.rejected.insert(format!("{namespace}/{name}"), error);
             }
             for (direction, rules) in expanded.unwrap_or_default() {
                 let chain = chains.name(rules);

@@ -1,6 +1,6 @@
 //! The text of the rules. The agent's tests send real packets through them.
 
-use super::{BridgePort, LocalPod, PolicyInput, PolicyRefusal, plan};
+use super::{BridgePort, LocalPod, PolicyError, PolicyInput, plan};
 use crate::Family;
 use k8s_openapi::api::core::v1::Pod;
 use serde::de::DeserializeOwned;
@@ -144,12 +144,12 @@ fn a_sandbox_of_an_unknown_pod_is_allowed_nothing_where_there_are_policies() {
 
 #[test]
 fn an_invalid_or_oversized_policy_isolates_and_leaves_other_policies_alone() {
-    use PolicyRefusal::{Invalid, TooLarge, TooSlow};
+    use PolicyError::{Invalid, TooLarge, TooSlow};
     let port = |port: Value| json!({"ingress": [{}, {"ports": [port]}]});
     let peer = |peer: Value| json!({"ingress": [{}, {"from": [peer]}]});
     let except = |text: &str| peer(json!({"ipBlock": {"cidr": "10.0.0.0/8", "except": [text]}}));
     let slow = json!({"matchExpressions": [{"key": "app", "operator": "In", "values": vec!["x"; 10_000]}]});
-    for (spec, refusal) in [
+    for (spec, error) in [
         (port(json!({"port": 0})), Invalid("port")),
         (port(json!({"port": i32::MIN})), Invalid("port")),
         (port(json!({"port": 1, "endPort": 65536})), Invalid("port")),
@@ -164,7 +164,7 @@ fn an_invalid_or_oversized_policy_isolates_and_leaves_other_policies_alone() {
         let mut input = input(&[("shop", spec), ("shop", from_web())]);
         input.pods = vec![Arc::clone(&input.pods[0]); 500];
         let both = plan(&input);
-        assert_eq!(Vec::from_iter(both.refused), [("shop/p0".to_owned(), refusal)]);
+        assert_eq!(Vec::from_iter(both.rejected), [("shop/p0".to_owned(), error)]);
         assert_eq!(rules(&both.text, "ingress", "10.244.1.3"), ONLY_WEB);
         input.policies.pop();
         assert_eq!(rules(&plan(&input).text, "ingress", "10.244.1.3"), ["drop"]);
@@ -184,7 +184,10 @@ fn namespaces_that_use_all_entries_leave_room_for_others() {
             &Ipv4Addr::new(10, 244, 1, last).to_string(),
         ));
     }
-    assert_eq!(Vec::from_iter(plan(&input).refused.into_keys()), ["a/p2", "c/p5"]);
+    assert_eq!(
+        Vec::from_iter(plan(&input).rejected.into_keys()),
+        ["a/p2", "c/p5"]
+    );
 }
 
 #[test]

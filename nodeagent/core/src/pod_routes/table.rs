@@ -25,7 +25,7 @@ enum Table {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Target {
-    Refusal,
+    Unreachable,
     Gateway(IpAddr),
     Overlay(IpAddr),
     Tunnel,
@@ -44,8 +44,8 @@ struct Route {
 pub fn route_changes(origin: &RouteOrigin, plan: &PodRoutes, routes: &str, rules: &str) -> RouteChanges {
     let present: BTreeSet<Route> = routes.lines().filter_map(Route::parse).collect();
     let wanted = wanted(origin, plan);
-    let places: BTreeSet<_> = wanted.keys().map(Route::place).collect();
-    let stale = present.iter().filter(|route| !places.contains(&route.place()));
+    let keys: BTreeSet<_> = wanted.keys().map(Route::key).collect();
+    let stale = present.iter().filter(|route| !keys.contains(&route.key()));
     let missing = wanted.iter().filter(|(route, _)| !present.contains(route));
     let mut changes = RouteChanges::new();
     changes.extend(missing.map(|(route, node)| (route.command("replace"), node.map(str::to_owned))));
@@ -65,10 +65,10 @@ pub fn route_changes(origin: &RouteOrigin, plan: &PodRoutes, routes: &str, rules
 }
 
 /// The ranges of all pods, according to the same `routes`.
-pub fn refused_ranges(routes: &str) -> Vec<IpNet> {
-    let refusals = routes.lines().filter_map(Route::parse);
-    let refusals = refusals.filter(|route| route.target == Target::Refusal);
-    refusals.map(|route| route.range).collect()
+pub fn unreachable_ranges(routes: &str) -> Vec<IpNet> {
+    let unreachable = routes.lines().filter_map(Route::parse);
+    let unreachable = unreachable.filter(|route| route.target == Target::Unreachable);
+    unreachable.map(|route| route.range).collect()
 }
 
 fn wanted<'a>(origin: &RouteOrigin, plan: &'a PodRoutes) -> BTreeMap<Route, Option<&'a str>> {
@@ -109,22 +109,22 @@ fn wanted<'a>(origin: &RouteOrigin, plan: &'a PodRoutes) -> BTreeMap<Route, Opti
         .map(|route| route.range)
         .chain(plan.own_ranges())
         .collect();
-    let refused = origin.cluster.iter().map(IpNet::trunc);
-    let refused = refused.filter(|range| !taken.contains(range));
-    wanted.extend(refused.map(|range| (main(range, Target::Refusal), None)));
+    let unreachable = origin.cluster.iter().map(IpNet::trunc);
+    let unreachable = unreachable.filter(|range| !taken.contains(range));
+    wanted.extend(unreachable.map(|range| (main(range, Target::Unreachable), None)));
     wanted
 }
 
 impl Route {
     /// The kernel has one of our routes for each of these.
-    fn place(&self) -> (Table, IpNet) {
+    fn key(&self) -> (Table, IpNet) {
         (self.table, self.range)
     }
 
     fn command(&self, verb: &str) -> String {
         let range = self.range;
         let mut command = match self.target {
-            Target::Refusal => format!("route {verb} unreachable {range}"),
+            Target::Unreachable => format!("route {verb} unreachable {range}"),
             Target::Gateway(gateway) => format!("route {verb} {range} via {gateway}"),
             Target::Overlay(IpAddr::V4(gateway)) => {
                 format!("route {verb} {range} via {gateway} dev {OVERLAY} onlink")
@@ -140,10 +140,10 @@ impl Route {
     }
 
     fn parse(line: &str) -> Option<Self> {
-        let refused = line.strip_prefix("unreachable ");
+        let unreachable = line.strip_prefix("unreachable ");
         let gateway = after(line, "via").and_then(|gateway| gateway.parse().ok());
         let target = match (gateway, after(line, "dev")) {
-            _ if refused.is_some() => Target::Refusal,
+            _ if unreachable.is_some() => Target::Unreachable,
             (Some(gateway), Some(OVERLAY)) => Target::Overlay(gateway),
             (Some(gateway), _) => Target::Gateway(gateway),
             (None, Some(TUNNEL)) => Target::Tunnel,
@@ -151,7 +151,7 @@ impl Route {
         };
         Some(Self {
             table: after(line, "table").map_or(Table::Main, |_| Table::Tunnel),
-            range: range(refused.unwrap_or(line).split_whitespace().next()?)?,
+            range: range(unreachable.unwrap_or(line).split_whitespace().next()?)?,
             target,
             source: after(line, "src").and_then(|source| source.parse().ok()),
         })
@@ -172,7 +172,7 @@ pub(super) fn after<'a>(line: &'a str, word: &str) -> Option<&'a str> {
 mod tests {
     use super::super::tests::{node, origin};
     use super::super::{PodRoutes, plan};
-    use super::{refused_ranges, route_changes};
+    use super::{route_changes, unreachable_ranges};
 
     fn three_nodes() -> PodRoutes {
         let nodes = [
@@ -194,7 +194,7 @@ mod tests {
             10.244.3.0/24 via 10.9.0.3 dev trireme-pods onlink \n";
         assert!(commands(&three_nodes(), shown, "").is_empty());
         assert_eq!(commands(&three_nodes(), "", "").len(), 3);
-        assert_eq!(refused_ranges(shown), origin(None).cluster);
+        assert_eq!(unreachable_ranges(shown), origin(None).cluster);
 
         let changed = shown.replace("10.0.0.2", "10.0.0.7")
             + "10.0.0.2 dev trireme-wg table 177 scope link \n\

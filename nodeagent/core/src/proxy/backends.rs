@@ -20,9 +20,9 @@ pub(super) struct Backends {
     ready: BTreeSet<Backend>,
     /// The ready endpoints that are intended for this node, or else for its zone. If it is empty, any endpoint can be
     /// used.
-    near: BTreeSet<Backend>,
+    hinted: BTreeSet<Backend>,
     /// Still serve, though they are ending.
-    ending: BTreeSet<Backend>,
+    terminating: BTreeSet<Backend>,
     /// On this node, or on one that isn't known.
     may_be_here: BTreeSet<IpAddr>,
 }
@@ -35,7 +35,7 @@ impl Backends {
     ) -> Self {
         let wanted = port.name.as_deref().unwrap_or_default();
         let mut found = Self::default();
-        let (mut for_node, mut for_zone) = (Near::new(), Near::new());
+        let (mut for_node, mut for_zone) = (HintedBackends::new(), HintedBackends::new());
         for slice in slices {
             let number = slice
                 .ports
@@ -67,16 +67,16 @@ impl Backends {
                         let zones = hints.into_iter().flat_map(|h| h.for_zones.iter().flatten());
                         for_zone.note(backend, zones.map(|z| z.name.as_str()), settings.zone.as_deref());
                     }
-                    State::Ending => {
-                        found.ending.insert(backend);
+                    State::Terminating => {
+                        found.terminating.insert(backend);
                     }
                     State::Unusable => {}
                 }
             }
         }
-        found.near = for_node.chosen();
-        if found.near.is_empty() {
-            found.near = for_zone.chosen();
+        found.hinted = for_node.chosen();
+        if found.hinted.is_empty() {
+            found.hinted = for_zone.chosen();
         }
         found
     }
@@ -87,20 +87,24 @@ impl Backends {
         let of = |list: &BTreeSet<Backend>| -> Vec<Backend> {
             list.iter().filter(|b| !local_only || b.local).copied().collect()
         };
-        if !local_only && !self.near.is_empty() {
-            return of(&self.near);
+        if !local_only && !self.hinted.is_empty() {
+            return of(&self.hinted);
         }
         let ready = of(&self.ready);
-        if ready.is_empty() { of(&self.ending) } else { ready }
+        if ready.is_empty() {
+            of(&self.terminating)
+        } else {
+            ready
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.ready.is_empty() && self.ending.is_empty()
+        self.ready.is_empty() && self.terminating.is_empty()
     }
 
     /// All that answer, whether new clients are sent to them or not.
     pub(super) fn serving(&self) -> BTreeSet<(IpAddr, u16)> {
-        let all = self.ready.union(&self.ending);
+        let all = self.ready.union(&self.terminating);
         all.map(|backend| (backend.address, backend.port)).collect()
     }
 
@@ -111,12 +115,12 @@ impl Backends {
 
 /// Endpoints whose hints name this place. Hints count only when every ready endpoint has some. Source:
 /// `pkg/proxy/topology.go` (1.36).
-struct Near {
+struct HintedBackends {
     all_have_hints: bool,
     here: BTreeSet<Backend>,
 }
 
-impl Near {
+impl HintedBackends {
     fn new() -> Self {
         Self {
             all_have_hints: true,
@@ -124,10 +128,10 @@ impl Near {
         }
     }
 
-    fn note<'a>(&mut self, backend: Backend, hints: impl Iterator<Item = &'a str>, place: Option<&str>) {
+    fn note<'a>(&mut self, backend: Backend, hints: impl Iterator<Item = &'a str>, location: Option<&str>) {
         let mut hints = hints.peekable();
         self.all_have_hints &= hints.peek().is_some();
-        if hints.any(|hint| Some(hint) == place) {
+        if hints.any(|hint| Some(hint) == location) {
             self.here.insert(backend);
         }
     }
@@ -143,7 +147,7 @@ impl Near {
 
 enum State {
     Ready,
-    Ending,
+    Terminating,
     Unusable,
 }
 
@@ -154,7 +158,7 @@ fn state(endpoint: &Endpoint) -> State {
     if conditions.ready.unwrap_or(true) {
         State::Ready
     } else if conditions.serving.unwrap_or(false) && conditions.terminating.unwrap_or(false) {
-        State::Ending
+        State::Terminating
     } else {
         State::Unusable
     }

@@ -17,7 +17,7 @@ pub(super) fn frame(settings: &ProxySettings) -> String {
     let masquerade_outside = settings.cluster_cidr.map_or_else(String::new, |pods| {
         format!("{ip} saddr {pods} {ip} daddr != {pods} fib daddr type != local masquerade fully-random")
     });
-    let refuse_unknown = settings.service_cidr.map_or_else(String::new, |services| {
+    let reject_unknown = settings.service_cidr.map_or_else(String::new, |services| {
         format!("{ip} daddr {services} fib daddr type != local reject")
     });
     let from_pods = settings
@@ -72,7 +72,7 @@ pub(super) fn frame(settings: &ProxySettings) -> String {
          {frontend} @{REJECTED} reject\n\
          {local} @{DROPPED_PORTS} drop\n\
          {local} @{REJECTED_PORTS} reject\n\
-         {refuse_unknown}\n\
+         {reject_unknown}\n\
          }}\n\
          chain forward {{\ntype filter hook forward priority 0; policy accept;\nct state new jump refuse\n}}\n\
          chain input {{\ntype filter hook input priority 0; policy accept;\nct state new jump refuse\n}}\n\

@@ -28,7 +28,7 @@ pub(super) fn part<'a>(
     slices: impl Iterator<Item = &'a Arc<EndpointSlice>> + Clone,
 ) -> Part {
     let mut part = Part::default();
-    let Some(spec) = service.spec.as_ref().filter(|_| is_carried(service)) else {
+    let Some(spec) = service.spec.as_ref().filter(|_| is_proxied(service)) else {
         return part;
     };
     let has_family = |families: &Vec<String>| families.iter().any(|name| name == settings.family.name());
@@ -52,7 +52,7 @@ fn protocol(port: &ServicePort) -> &'static str {
 }
 
 /// Whether the Service is served by this proxy and not by another one.
-pub(super) fn is_carried(service: &Service) -> bool {
+pub(super) fn is_proxied(service: &Service) -> bool {
     let labels = service.metadata.labels.as_ref();
     labels.is_none_or(|labels| !labels.contains_key(OTHER_PROXY))
 }
@@ -75,7 +75,7 @@ fn add_port(
         let seconds = config
             .and_then(|c| c.timeout_seconds)
             .unwrap_or(DEFAULT_AFFINITY_SECONDS);
-        Choice::Remembered(seconds.clamp(1, MAX_AFFINITY_SECONDS).unsigned_abs())
+        Choice::ClientAffinity(seconds.clamp(1, MAX_AFFINITY_SECONDS).unsigned_abs())
     };
     let choice = if stays { remembered() } else { Choice::Random };
     // Only a client on this node can be sent to itself here.
@@ -91,7 +91,7 @@ fn add_port(
 
     for address in cluster_addresses(spec).into_iter().filter(usable) {
         let chosen = backends.for_policy(internal_local);
-        let refusal = if backends.is_empty() { REJECTED } else { DROPPED };
+        let fallback_set = if backends.is_empty() { REJECTED } else { DROPPED };
         let structure = Structure {
             by: Match::Address,
             protocol,
@@ -99,7 +99,14 @@ fn add_port(
             choice,
             masquerade: false,
         };
-        add_frontend(part, SERVICES, refusal, &frontend(address), structure, &chosen);
+        add_frontend(
+            part,
+            SERVICES,
+            fallback_set,
+            &frontend(address),
+            structure,
+            &chosen,
+        );
     }
     let chosen = backends.for_policy(external_local);
     let external = |by| Structure {
@@ -133,18 +140,18 @@ fn add_port(
                 &all,
             );
         }
-        let refusal = if backends.is_empty() { REJECTED } else { DROPPED };
+        let fallback_set = if backends.is_empty() { REJECTED } else { DROPPED };
         add_frontend(
             part,
             SERVICES,
-            refusal,
+            fallback_set,
             &frontend(address),
             external(Match::Address),
             &chosen,
         );
     }
     if let Some(node_port) = port.node_port.and_then(port_number) {
-        let refusal = if backends.is_empty() {
+        let fallback_set = if backends.is_empty() {
             REJECTED_PORTS
         } else {
             DROPPED_PORTS
@@ -156,7 +163,7 @@ fn add_port(
         add_frontend(
             part,
             NODE_PORTS,
-            refusal,
+            fallback_set,
             &key,
             external(Match::NodePort),
             &chosen,
@@ -167,13 +174,13 @@ fn add_port(
 fn add_frontend(
     part: &mut Part,
     dispatch: &str,
-    refusal: &str,
+    fallback_set: &str,
     frontend: &str,
     structure: Structure,
     chosen: &[Backend],
 ) {
     if chosen.is_empty() {
-        part.insert(refusal, frontend.to_owned(), String::new());
+        part.insert(fallback_set, frontend.to_owned(), String::new());
         return;
     }
     add_endpoints(part, dispatch, frontend, structure, chosen);
@@ -288,7 +295,7 @@ pub(super) fn udp_endpoints<'a>(
     slices: impl Iterator<Item = &'a Arc<EndpointSlice>> + Clone,
 ) -> UdpEndpoints {
     let mut found = UdpEndpoints::default();
-    let Some(spec) = service.spec.as_ref().filter(|_| is_carried(service)) else {
+    let Some(spec) = service.spec.as_ref().filter(|_| is_proxied(service)) else {
         return found;
     };
     let ports = spec.ports.iter().flatten();

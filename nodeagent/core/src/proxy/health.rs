@@ -1,7 +1,7 @@
 //! Health checks for external load balancers: how many endpoints of a Service are on this node. Source:
 //! `pkg/proxy/healthcheck/service_health.go` (1.36).
 
-use super::frontends::is_carried;
+use super::frontends::is_proxied;
 use super::ruleset::SERVICE_NAME;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -23,7 +23,7 @@ pub fn health_checks(
     slices: &[Arc<EndpointSlice>],
     node: &str,
 ) -> BTreeMap<u16, HealthCheck> {
-    let with_port = services.iter().filter(|service| is_carried(service));
+    let with_port = services.iter().filter(|service| is_proxied(service));
     let with_port = with_port.filter_map(|service| {
         let port = service.spec.as_ref()?.health_check_node_port?;
         Some((u16::try_from(port).ok().filter(|port| *port != 0)?, service))

@@ -20,7 +20,7 @@ const PORTS_PER_ENTRY: usize = 1_000;
 
 /// Why a Service has no rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum ServiceRefusal {
+pub enum ServiceLimitError {
     #[error("its addresses, ports and endpoints need more than {SERVICE_ENTRIES} entries")]
     TooLarge,
     #[error("a port with session affinity has more than {AFFINITY_ENDPOINTS} endpoints")]
@@ -33,7 +33,7 @@ pub enum ServiceRefusal {
 
 /// The sizes of the Services that aren't small, by `namespace/name`.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Sizes(BTreeMap<Arc<str>, Result<usize, ServiceRefusal>>);
+pub(super) struct Sizes(BTreeMap<Arc<str>, Result<usize, ServiceLimitError>>);
 
 impl Sizes {
     pub fn update<'a>(
@@ -49,25 +49,25 @@ impl Sizes {
     }
 
     /// The largest Services are refused first.
-    pub fn refused(&self) -> BTreeMap<Arc<str>, ServiceRefusal> {
+    pub fn rejected(&self) -> BTreeMap<Arc<str>, ServiceLimitError> {
         let mut sizes = Vec::from_iter(&self.0);
         sizes.sort_by_key(|(_, size)| size.ok());
         let (mut cluster, mut namespaces) = (0, BTreeMap::new());
-        let refusals = sizes.into_iter().filter_map(|(key, size)| {
+        let rejections = sizes.into_iter().filter_map(|(key, size)| {
             let namespace = namespaces.entry(key.split('/').next()).or_insert(0);
-            let refusal = match *size {
-                Err(refusal) => refusal,
-                Ok(size) if *namespace + size > NAMESPACE_ENTRIES => ServiceRefusal::NamespaceFull,
-                Ok(size) if cluster + size > CLUSTER_ENTRIES => ServiceRefusal::ClusterFull,
+            let error = match *size {
+                Err(error) => error,
+                Ok(size) if *namespace + size > NAMESPACE_ENTRIES => ServiceLimitError::NamespaceFull,
+                Ok(size) if cluster + size > CLUSTER_ENTRIES => ServiceLimitError::ClusterFull,
                 Ok(size) => {
                     *namespace += size;
                     cluster += size;
                     return None;
                 }
             };
-            Some((Arc::clone(key), refusal))
+            Some((Arc::clone(key), error))
         });
-        refusals.collect()
+        rejections.collect()
     }
 }
 
@@ -75,7 +75,7 @@ impl Sizes {
 fn entries<'a>(
     service: &Service,
     slices: impl Iterator<Item = &'a Arc<EndpointSlice>>,
-) -> Result<usize, ServiceRefusal> {
+) -> Result<usize, ServiceLimitError> {
     let Some(spec) = &service.spec else { return Ok(0) };
     let mut endpoints: BTreeMap<&str, usize> = BTreeMap::new();
     let mut slice_ports = 0_usize;
@@ -106,7 +106,7 @@ fn entries<'a>(
             .copied()
             .unwrap_or(0);
         if has_affinity && count > AFFINITY_ENDPOINTS {
-            return Err(ServiceRefusal::TooManyEndpoints);
+            return Err(ServiceLimitError::TooManyEndpoints);
         }
         let frontends = external.saturating_add(1 + usize::from(port.node_port.is_some()));
         let each_frontend = count
@@ -117,7 +117,7 @@ fn entries<'a>(
             .saturating_add(each_port);
     }
     if total > SERVICE_ENTRIES {
-        return Err(ServiceRefusal::TooLarge);
+        return Err(ServiceLimitError::TooLarge);
     }
     Ok(total)
 }
@@ -128,17 +128,17 @@ fn length<T>(list: &Option<Vec<T>>) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::{ServiceRefusal, Sizes};
+    use super::{ServiceLimitError, Sizes};
 
     #[test]
     fn the_largest_services_of_a_full_namespace_or_cluster_are_refused() {
         let large = ["a/1", "a/2", "a/3", "b/1", "b/2", "c/1"].map(|key| (key.into(), Ok(240_000)));
         let mut sizes = Sizes(large.into());
         sizes.0.insert("z/modest".into(), Ok(30_000));
-        let refused = [
-            ("a/3".into(), ServiceRefusal::NamespaceFull),
-            ("c/1".into(), ServiceRefusal::ClusterFull),
+        let rejected = [
+            ("a/3".into(), ServiceLimitError::NamespaceFull),
+            ("c/1".into(), ServiceLimitError::ClusterFull),
         ];
-        assert_eq!(sizes.refused(), refused.into());
+        assert_eq!(sizes.rejected(), rejected.into());
     }
 }

@@ -67,8 +67,8 @@ impl Messages {
     /// All of it is carried out, or none.
     pub(super) fn finish(mut self) -> Vec<u8> {
         let (flags, sequence) = (self.last + 6, self.last + 8);
-        let said = u16::from_ne_bytes([self.bytes[flags], self.bytes[flags + 1]]);
-        self.bytes[flags..sequence].copy_from_slice(&(said | ACKNOWLEDGE).to_ne_bytes());
+        let current = u16::from_ne_bytes([self.bytes[flags], self.bytes[flags + 1]]);
+        self.bytes[flags..sequence].copy_from_slice(&(current | ACKNOWLEDGE).to_ne_bytes());
         self.bytes[sequence..sequence + 4].copy_from_slice(&LAST.to_ne_bytes());
         self.message(BATCH_END, REQUEST, 0, |_| ());
         self.bytes

@@ -7,7 +7,7 @@
 use super::flows::UdpEndpoints;
 use super::frame::{TABLE, frame};
 use super::frontends::{part, udp_endpoints};
-use super::limits::{ServiceRefusal, Sizes};
+use super::limits::{ServiceLimitError, Sizes};
 use super::messages::Messages;
 use super::part::{Part, kernel_elements};
 use super::settings::ProxySettings;
@@ -36,7 +36,7 @@ struct Inputs {
 }
 
 #[derive(Debug, Clone, Default)]
-struct Followed {
+struct TrackedService {
     now: Inputs,
     /// The objects from which its elements were generated.
     merged: Inputs,
@@ -53,7 +53,7 @@ type Touched = BTreeMap<String, BTreeMap<String, Option<String>>>;
 #[derive(Debug, Clone, Default)]
 pub struct Ruleset {
     settings: ProxySettings,
-    services: BTreeMap<ServiceKey, Followed>,
+    services: BTreeMap<ServiceKey, TrackedService>,
     /// Services whose objects changed since the last merge.
     changed: BTreeSet<ServiceKey>,
     /// The zone of the last merge.
@@ -61,7 +61,7 @@ pub struct Ruleset {
     /// The structures in the kernel, each with the number of Services that use it.
     structures: BTreeMap<Structure, usize>,
     sizes: Sizes,
-    refused: BTreeMap<ServiceKey, ServiceRefusal>,
+    rejected: BTreeMap<ServiceKey, ServiceLimitError>,
     /// UDP frontends that went with the last merge.
     left: UdpEndpoints,
     elements: BTreeMap<String, BTreeMap<String, Claims>>,
@@ -88,16 +88,16 @@ impl Ruleset {
 
     /// Updates a Service. `None` removes it. `key` is its `namespace/name`.
     pub fn set_service(&mut self, key: &str, service: Option<Arc<Service>>) {
-        self.followed(key).now.service = service;
+        self.tracked(key).now.service = service;
     }
 
     /// Takes in one EndpointSlice as it was and as it is. `key` is its `namespace/name`.
     pub fn set_slice(&mut self, key: &str, old: Option<&EndpointSlice>, new: Option<Arc<EndpointSlice>>) {
         if let Some(service) = old.and_then(|old| self.service_of(old)) {
-            self.followed(&service).now.slices.remove(key);
+            self.tracked(&service).now.slices.remove(key);
         }
         if let Some((service, new)) = new.and_then(|new| Some((self.service_of(&new)?, new))) {
-            self.followed(&service).now.slices.insert(key.to_owned(), new);
+            self.tracked(&service).now.slices.insert(key.to_owned(), new);
         }
     }
 
@@ -177,15 +177,15 @@ impl Ruleset {
     }
 
     /// The Services that the last transaction left without rules, by `namespace/name`.
-    pub fn refused(&self) -> impl Iterator<Item = (&str, ServiceRefusal)> {
-        self.refused.iter().map(|(key, refusal)| (key.as_ref(), *refusal))
+    pub fn rejected(&self) -> impl Iterator<Item = (&str, ServiceLimitError)> {
+        self.rejected.iter().map(|(key, error)| (key.as_ref(), *error))
     }
 
     /// The endpoints of all UDP frontends, and of those that were just removed.
     pub(super) fn udp_endpoints(&self) -> UdpEndpoints {
         let mut all = self.left.clone();
-        for followed in self.services.values() {
-            all.extend(followed.merged.udp_endpoints(&self.settings));
+        for tracked in self.services.values() {
+            all.extend(tracked.merged.udp_endpoints(&self.settings));
         }
         all
     }
@@ -201,7 +201,7 @@ impl Ruleset {
         self.settings.family
     }
 
-    fn followed(&mut self, key: &str) -> &mut Followed {
+    fn tracked(&mut self, key: &str) -> &mut TrackedService {
         let key = match self.services.get_key_value(key) {
             Some((known, _)) => Arc::clone(known),
             None => Arc::from(key),
@@ -231,14 +231,14 @@ impl Ruleset {
     /// A change of one Service can make room for another, or take it away. That one counts as changed too.
     fn apply_limits(&mut self) {
         for key in &self.changed {
-            if let Some(Followed { now, .. }) = self.services.get(key) {
+            if let Some(TrackedService { now, .. }) = self.services.get(key) {
                 self.sizes
                     .update(key, now.service.as_deref(), now.slices.values());
             }
         }
-        let before = std::mem::replace(&mut self.refused, self.sizes.refused());
-        let either = before.keys().chain(self.refused.keys());
-        let flipped = either.filter(|key| before.contains_key(*key) != self.refused.contains_key(*key));
+        let before = std::mem::replace(&mut self.rejected, self.sizes.rejected());
+        let either = before.keys().chain(self.rejected.keys());
+        let flipped = either.filter(|key| before.contains_key(*key) != self.rejected.contains_key(*key));
         self.changed.extend(flipped.cloned());
     }
 
@@ -253,15 +253,15 @@ impl Ruleset {
             ..self.settings.clone()
         };
         for service in std::mem::take(&mut self.changed) {
-            let Some(followed) = self.services.get_mut(&service) else {
+            let Some(tracked) = self.services.get_mut(&service) else {
                 continue;
             };
-            let mut now = followed.now.clone();
+            let mut now = tracked.now.clone();
             let is_gone = now.service.is_none() && now.slices.is_empty();
-            if self.refused.contains_key(&service) {
+            if self.rejected.contains_key(&service) {
                 now = Inputs::default();
             }
-            let merged = std::mem::replace(&mut followed.merged, now.clone());
+            let merged = std::mem::replace(&mut tracked.merged, now.clone());
             let old = merged.part(&before);
             let served = merged.udp_endpoints(&before);
             if served != now.udp_endpoints(&self.settings) {
@@ -290,8 +290,8 @@ impl Ruleset {
             for (map, elements) in new.elements {
                 for (key, value) in elements {
                     self.touch(&mut touched, &map, &key, |claims| {
-                        let place = claims.partition_point(|(claimant, _)| *claimant < service);
-                        claims.insert(place, (Arc::clone(&service), value));
+                        let position = claims.partition_point(|(claimant, _)| *claimant < service);
+                        claims.insert(position, (Arc::clone(&service), value));
                     });
                 }
             }

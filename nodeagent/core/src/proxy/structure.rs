@@ -26,7 +26,7 @@ pub(super) enum Choice {
     /// One for each connection.
     Random,
     /// The client keeps its endpoint for this number of seconds.
-    Remembered(u32),
+    ClientAffinity(u32),
 }
 
 /// How one endpoint is chosen among `endpoints`.
@@ -48,7 +48,7 @@ impl Structure {
         };
         let affinity = match self.choice {
             Choice::Random => String::new(),
-            Choice::Remembered(seconds) => format!("_a{seconds}"),
+            Choice::ClientAffinity(seconds) => format!("_a{seconds}"),
         };
         let masquerade = if self.masquerade { "_m" } else { "" };
         format!("{}_{by}{}{affinity}{masquerade}", self.protocol, self.endpoints)
@@ -64,7 +64,7 @@ impl Structure {
         match self.choice {
             Choice::Random => format!("{protocol}_{by}{endpoints}"),
             // Keyed by the endpoint's mark, which doesn't depend on the number of endpoints.
-            Choice::Remembered(_) => format!("{protocol}_{by}mark"),
+            Choice::ClientAffinity(_) => format!("{protocol}_{by}mark"),
         }
     }
 
@@ -74,7 +74,7 @@ impl Structure {
             Match::Address => "choose",
             Match::NodePort => "npchoose",
         };
-        let remembers = matches!(self.choice, Choice::Remembered(_));
+        let remembers = matches!(self.choice, Choice::ClientAffinity(_));
         remembers.then(|| format!("{}_{by}{}", self.protocol, self.endpoints))
     }
 
@@ -104,7 +104,7 @@ impl Structure {
         // The key of an endpoint in addition to the frontend.
         let index = match self.choice {
             Choice::Random => format!("numgen random mod {count}"),
-            Choice::Remembered(_) => "meta mark".to_owned(),
+            Choice::ClientAffinity(_) => "meta mark".to_owned(),
         };
         let _ = writeln!(
             out,
@@ -123,7 +123,7 @@ impl Structure {
         if self.masquerade {
             rule(format!("ct mark set {MASQUERADE_MARK:#x}"));
         }
-        let (Choice::Remembered(seconds), Some(choices)) = (self.choice, choices) else {
+        let (Choice::ClientAffinity(seconds), Some(choices)) = (self.choice, choices) else {
             rule(format!("{to} {destination} . {index} map @{map}"));
             return out;
         };

@@ -1,6 +1,6 @@
 //! The rules of whole Services, and how they follow changes.
 
-use super::ServiceRefusal;
+use super::ServiceLimitError;
 use super::ruleset::{Ruleset, SERVICE_NAME};
 use super::settings::ProxySettings;
 use crate::family::Family;
@@ -385,19 +385,19 @@ fn a_service_beyond_a_limit_has_no_rules_until_it_shrinks() {
     wide["externalIPs"] = (1..=250).map(|last| format!("192.0.2.{last}")).collect();
     sticky["sessionAffinity"] = json!("ClientIP");
     for (spec, endpoints, refusal) in [
-        (wide, 1000, ServiceRefusal::TooLarge),
-        (sticky, 16_384, ServiceRefusal::TooManyEndpoints),
+        (wide, 1000, ServiceLimitError::TooLarge),
+        (sticky, 16_384, ServiceLimitError::TooManyEndpoints),
     ] {
         let (few, many) = (many_endpoints(1), many_endpoints(endpoints));
         let mut rules = ruleset(&service(spec), &few);
         let before = rules.full();
         rules.set_slice("ns/web-0", Some(&few), Some(Arc::clone(&many)));
         rules.change().expect("a change");
-        assert_eq!(Vec::from_iter(rules.refused()), [("ns/web", refusal)]);
+        assert_eq!(Vec::from_iter(rules.rejected()), [("ns/web", refusal)]);
         assert!(!rules.full().contains("add element"));
         rules.set_slice("ns/web-0", Some(&many), Some(few));
         assert_eq!(rules.full(), before);
-        assert_eq!(rules.refused().count(), 0);
+        assert_eq!(rules.rejected().count(), 0);
     }
 }
 

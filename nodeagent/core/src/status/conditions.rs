@@ -14,14 +14,14 @@ pub(super) struct Inputs<'a> {
     /// A resize is under way, with what went wrong.
     pub resizing: Option<Option<String>>,
     /// All containers are taken away, to start again.
-    pub starts_over: bool,
+    pub restarting: bool,
     pub resize_pending: Option<&'a ResizePending>,
     pub sandbox_ready: bool,
     /// Why the node stops the pod for its own sake.
     pub disruption: Option<&'a str>,
 }
 
-struct Verdict {
+struct ConditionValue {
     status: bool,
     reason: Option<&'static str>,
     message: Option<String>,
@@ -39,21 +39,21 @@ const ALWAYS: [&str; 4] = [
 const RESIZING: &str = "PodResizeInProgress";
 const PENDING: &str = "PodResizePending";
 /// The condition of pods that can be restarted as a whole.
-const STARTS_OVER: &str = "AllContainersRestarting";
+const RESTARTING_ALL: &str = "AllContainersRestarting";
 
 /// Written by the component that disrupts the pod, which isn't always the agent.
 const DISRUPTED: &str = "DisruptionTarget";
 
 /// Whether the condition belongs to the agent. If the agent no longer reports it, it is removed.
 pub fn is_own_condition(type_: &str) -> bool {
-    ALWAYS.contains(&type_) || [RESIZING, PENDING, STARTS_OVER].contains(&type_)
+    ALWAYS.contains(&type_) || [RESIZING, PENDING, RESTARTING_ALL].contains(&type_)
 }
 
 pub(super) fn conditions(inputs: &Inputs<'_>, api: &[PodCondition], now: Timestamp) -> Vec<PodCondition> {
     let initialized = initialized(inputs);
     let containers_ready = containers_ready(inputs);
     let ready = ready(inputs, &containers_ready, api);
-    let sandbox = Verdict {
+    let sandbox = ConditionValue {
         status: inputs.sandbox_ready,
         reason: None,
         message: None,
@@ -61,18 +61,18 @@ pub(super) fn conditions(inputs: &Inputs<'_>, api: &[PodCondition], now: Timesta
     let mut result: Vec<PodCondition> = [sandbox, initialized, ready, containers_ready]
         .into_iter()
         .zip(ALWAYS)
-        .map(|(verdict, type_)| condition(type_, verdict, inputs, api, now))
+        .map(|(value, type_)| condition(type_, value, inputs, api, now))
         .collect();
     if let Some(problem) = &inputs.resizing {
-        let verdict = Verdict {
+        let value = ConditionValue {
             status: true,
             reason: problem.as_ref().map(|_| "Error"),
             message: problem.clone(),
         };
-        result.push(condition(RESIZING, verdict, inputs, api, now));
+        result.push(condition(RESIZING, value, inputs, api, now));
     }
     if let Some(pending) = inputs.resize_pending {
-        let verdict = Verdict {
+        let value = ConditionValue {
             status: true,
             reason: Some(if pending.infeasible {
                 "Infeasible"
@@ -81,18 +81,18 @@ pub(super) fn conditions(inputs: &Inputs<'_>, api: &[PodCondition], now: Timesta
             }),
             message: Some(pending.message.clone()),
         };
-        result.push(condition(PENDING, verdict, inputs, api, now));
+        result.push(condition(PENDING, value, inputs, api, now));
     }
     if let Some(message) = inputs.disruption {
-        let verdict = Verdict {
+        let value = ConditionValue {
             status: true,
             reason: Some("TerminationByKubelet"),
             message: Some(message.to_owned()),
         };
-        result.push(condition(DISRUPTED, verdict, inputs, api, now));
+        result.push(condition(DISRUPTED, value, inputs, api, now));
     }
     if inputs.model.can_restart_all() {
-        result.push(condition(STARTS_OVER, starts_over(inputs), inputs, api, now));
+        result.push(condition(RESTARTING_ALL, restarting(inputs), inputs, api, now));
     }
     for condition in api.iter().filter(|c| !is_own_condition(&c.type_)) {
         if !result.iter().any(|own| own.type_ == condition.type_) {
@@ -100,7 +100,7 @@ pub(super) fn conditions(inputs: &Inputs<'_>, api: &[PodCondition], now: Timesta
         }
     }
     if !result.iter().any(|c| c.type_ == "PodScheduled") {
-        let scheduled = Verdict {
+        let scheduled = ConditionValue {
             status: true,
             reason: None,
             message: None,
@@ -112,18 +112,18 @@ pub(super) fn conditions(inputs: &Inputs<'_>, api: &[PodCondition], now: Timesta
 
 fn condition(
     type_: &str,
-    verdict: Verdict,
+    value: ConditionValue,
     inputs: &Inputs<'_>,
     api: &[PodCondition],
     now: Timestamp,
 ) -> PodCondition {
-    let status = if verdict.status { "True" } else { "False" };
+    let status = if value.status { "True" } else { "False" };
     let old = api.iter().find(|c| c.type_ == type_ && c.status == status);
     PodCondition {
         type_: type_.to_owned(),
         status: status.to_owned(),
-        reason: verdict.reason.map(str::to_owned),
-        message: verdict.message,
+        reason: value.reason.map(str::to_owned),
+        message: value.message,
         last_transition_time: Some(
             old.and_then(|c| c.last_transition_time.clone())
                 .unwrap_or(Time(now)),
@@ -133,34 +133,34 @@ fn condition(
     }
 }
 
-fn starts_over(inputs: &Inputs<'_>) -> Verdict {
+fn restarting(inputs: &Inputs<'_>) -> ConditionValue {
     let (reason, message) = match inputs.phase {
         "Succeeded" => (Some("PodCompleted"), None),
         "Failed" => (Some("PodFailed"), None),
-        _ if inputs.starts_over => (
+        _ if inputs.restarting => (
             Some("RestartAllContainersStarted"),
             Some("container exited with restart policy rule".to_owned()),
         ),
         _ => (None, None),
     };
-    Verdict {
+    ConditionValue {
         status: message.is_some(),
         reason,
         message,
     }
 }
 
-fn completed() -> Verdict {
-    Verdict {
+fn completed() -> ConditionValue {
+    ConditionValue {
         status: false,
         reason: Some("PodCompleted"),
         message: None,
     }
 }
 
-fn initialized(inputs: &Inputs<'_>) -> Verdict {
+fn initialized(inputs: &Inputs<'_>) -> ConditionValue {
     if inputs.phase == "Succeeded" {
-        return Verdict {
+        return ConditionValue {
             status: true,
             reason: Some("PodCompleted"),
             message: None,
@@ -185,13 +185,13 @@ fn initialized(inputs: &Inputs<'_>) -> Verdict {
         .map(|(container, _)| container.name())
         .collect();
     if past || incomplete.is_empty() {
-        return Verdict {
+        return ConditionValue {
             status: true,
             reason: None,
             message: None,
         };
     }
-    Verdict {
+    ConditionValue {
         status: false,
         reason: Some("ContainersNotInitialized"),
         message: Some(format!(
@@ -201,11 +201,11 @@ fn initialized(inputs: &Inputs<'_>) -> Verdict {
     }
 }
 
-fn containers_ready(inputs: &Inputs<'_>) -> Verdict {
+fn containers_ready(inputs: &Inputs<'_>) -> ConditionValue {
     match inputs.phase {
         "Succeeded" => return completed(),
         "Failed" => {
-            return Verdict {
+            return ConditionValue {
                 status: false,
                 reason: Some("PodFailed"),
                 message: None,
@@ -225,22 +225,22 @@ fn containers_ready(inputs: &Inputs<'_>) -> Verdict {
         .map(|s| s.name.as_str())
         .collect();
     if unready.is_empty() {
-        return Verdict {
+        return ConditionValue {
             status: true,
             reason: None,
             message: None,
         };
     }
-    Verdict {
+    ConditionValue {
         status: false,
         reason: Some("ContainersNotReady"),
         message: Some(format!("containers with unready status: [{}]", unready.join(" "))),
     }
 }
 
-fn ready(inputs: &Inputs<'_>, containers: &Verdict, api: &[PodCondition]) -> Verdict {
+fn ready(inputs: &Inputs<'_>, containers: &ConditionValue, api: &[PodCondition]) -> ConditionValue {
     if !containers.status {
-        return Verdict {
+        return ConditionValue {
             status: false,
             reason: containers.reason,
             message: containers.message.clone(),
@@ -267,13 +267,13 @@ fn ready(inputs: &Inputs<'_>, containers: &Verdict, api: &[PodCondition]) -> Ver
         }
     }
     if problems.is_empty() {
-        return Verdict {
+        return ConditionValue {
             status: true,
             reason: None,
             message: None,
         };
     }
-    Verdict {
+    ConditionValue {
         status: false,
         reason: Some("ReadinessGatesNotReady"),
         message: Some(problems.join(", ")),

@@ -1,7 +1,7 @@
 //! One `ContainerStatus` for each container of the pod.
 
 use super::StatusInputs;
-use crate::lifecycle::PodMemory;
+use crate::lifecycle::PodState;
 use crate::observation::{ContainerState as Observed, ObservedContainer, PodObservation};
 use crate::pod_model::{ContainerKind, PodContainer, PodModel};
 use jiff::Timestamp;
@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 /// The end of a container that was taken away because its pod starts over, and why it waits after that.
-pub(super) const STARTS_OVER: &str = "RestartingAllContainers";
+pub(super) const RESTARTING_ALL: &str = "RestartingAllContainers";
 
 /// Bytes that the termination messages of one pod may have together.
 const MAX_MESSAGES: usize = 12 << 10;
@@ -20,7 +20,7 @@ const MAX_MESSAGES: usize = 12 << 10;
 pub(super) struct Builder<'a> {
     pub model: &'a PodModel,
     pub observed: &'a PodObservation,
-    pub memory: &'a PodMemory,
+    pub state: &'a PodState,
     pub inputs: &'a StatusInputs,
     pub now: Timestamp,
 }
@@ -49,7 +49,7 @@ impl Builder<'_> {
             Observed::Created => waiting(self.waiting_reason(), None),
         };
         if !latest.is_running()
-            && let Some((reason, message)) = self.held_back(container, latest)
+            && let Some((reason, message)) = self.restart_delay_reason(container, latest)
         {
             state = waiting(&reason, Some(message));
             last = ended.or(last);
@@ -77,7 +77,7 @@ impl Builder<'_> {
             // The actual resources, which may differ from the desired ones. Clients read this field without checking
             // whether it exists.
             resources: self
-                .memory
+                .state
                 .resources
                 .get(&latest.id)
                 .filter(|_| latest.is_running())
@@ -86,7 +86,7 @@ impl Builder<'_> {
                 .allocated(container, latest)
                 .and_then(|resources| resources.requests.clone())
                 .filter(|_| latest.is_running()),
-            allocated_resources_status: self.memory.devices.get(name).cloned(),
+            allocated_resources_status: self.state.devices.get(name).cloned(),
             ..ContainerStatus::default()
         }
     }
@@ -97,14 +97,14 @@ impl Builder<'_> {
         container: &'a PodContainer,
         latest: &ObservedContainer,
     ) -> Option<&'a ResourceRequirements> {
-        if self.memory.resize_pending.is_none() {
+        if self.state.resize_pending.is_none() {
             return container.spec.resources.as_ref();
         }
-        self.memory.resources.get(&latest.id)?.as_ref()
+        self.state.resources.get(&latest.id)?.as_ref()
     }
 
     fn never_observed(&self, container: &PodContainer, old: Option<ContainerStatus>) -> ContainerStatus {
-        if let Some(gone) = self.taken_away(container) {
+        if let Some(gone) = self.removed_for_restart(container) {
             return gone;
         }
         if let Some(old) = &old
@@ -117,12 +117,12 @@ impl Builder<'_> {
             };
         }
         let state = match self
-            .memory
+            .state
             .containers
             .get(container.name())
             .and_then(|m| m.waiting.as_ref())
         {
-            Some(w) if !self.memory.is_terminating(self.model) => waiting(&w.reason, Some(w.message.clone())),
+            Some(w) if !self.state.is_terminating(self.model) => waiting(&w.reason, Some(w.message.clone())),
             _ => waiting(self.waiting_reason(), None),
         };
         ContainerStatus {
@@ -139,15 +139,15 @@ impl Builder<'_> {
     }
 
     /// The status of a container that was removed because the pod restarts, until it is created again.
-    fn taken_away(&self, container: &PodContainer) -> Option<ContainerStatus> {
-        if !self.model.can_restart_all() || self.memory.is_terminating(self.model) {
+    fn removed_for_restart(&self, container: &PodContainer) -> Option<ContainerStatus> {
+        if !self.model.can_restart_all() || self.state.is_terminating(self.model) {
             return None;
         }
-        let last = self.memory.last_attempt(self.model, container.name())?;
+        let last = self.state.last_attempt(self.model, container.name())?;
         let text = "The container was removed because all containers of the pod restart".to_owned();
         let ended = ContainerStateTerminated {
             exit_code: 137,
-            reason: Some(STARTS_OVER.to_owned()),
+            reason: Some(RESTARTING_ALL.to_owned()),
             message: Some(text.clone()),
             ..ContainerStateTerminated::default()
         };
@@ -156,7 +156,7 @@ impl Builder<'_> {
             image: container.spec.image.clone().unwrap_or_default(),
             started: Some(false),
             restart_count: to_i32(last + 1),
-            state: Some(waiting(STARTS_OVER, Some(text))),
+            state: Some(waiting(RESTARTING_ALL, Some(text))),
             last_state: Some(ContainerState {
                 terminated: Some(ended),
                 ..ContainerState::default()
@@ -166,23 +166,27 @@ impl Builder<'_> {
     }
 
     /// Why a container that ended does not run again yet.
-    fn held_back(&self, container: &PodContainer, latest: &ObservedContainer) -> Option<(String, String)> {
-        if self.memory.is_terminating(self.model) {
+    fn restart_delay_reason(
+        &self,
+        container: &PodContainer,
+        latest: &ObservedContainer,
+    ) -> Option<(String, String)> {
+        if self.state.is_terminating(self.model) {
             return None;
         }
         let restarts = latest.state != Observed::Exited
             || container.restarts_after(latest.exit_code, self.model.restart_policy);
-        let memory = self.memory.containers.get(container.name())?;
+        let state = self.state.containers.get(container.name())?;
         if !restarts {
             return None;
         }
-        if let Some(w) = &memory.waiting {
+        if let Some(w) = &state.waiting {
             return Some((w.reason.clone(), w.message.clone()));
         }
-        (latest.state == Observed::Exited && memory.crash.until(latest, self.now) > self.now).then(|| {
+        (latest.state == Observed::Exited && state.crash.until(latest, self.now) > self.now).then(|| {
             let message = format!(
                 "back-off {} restarting failed container={} pod={}_{}({})",
-                short_duration(memory.crash.delay().as_secs()),
+                short_duration(state.crash.delay().as_secs()),
                 container.name(),
                 self.model.name,
                 self.model.namespace,
@@ -197,10 +201,10 @@ impl Builder<'_> {
             let done = latest.state == Observed::Exited && latest.exit_code == 0;
             return (latest.is_running(), done);
         }
-        if !latest.is_running() || self.memory.starting.contains(container.name()) {
+        if !latest.is_running() || self.state.starting.contains(container.name()) {
             return (false, false);
         }
-        let (startup, readiness, _) = self.memory.probes(container.name(), &latest.id);
+        let (startup, readiness, _) = self.state.probes(container.name(), &latest.id);
         let started = container.spec.startup_probe.is_none() || startup == Some(true);
         let ready = container.kind != ContainerKind::Ephemeral
             && started
@@ -209,9 +213,9 @@ impl Builder<'_> {
     }
 
     fn terminated(&self, container: &ObservedContainer) -> ContainerStateTerminated {
-        let memory = self.memory.containers.get(&container.name);
-        let last_words = memory.and_then(|m| m.termination_messages.get(&container.id));
-        let parts = [&container.message].into_iter().chain(last_words);
+        let state = self.state.containers.get(&container.name);
+        let termination_message = state.and_then(|m| m.termination_messages.get(&container.id));
+        let parts = [&container.message].into_iter().chain(termination_message);
         let parts: Vec<&str> = parts
             .map(String::as_str)
             .filter(|part| !part.is_empty())

@@ -1,6 +1,6 @@
 //! The pod's phase.
 
-use super::containers::STARTS_OVER;
+use super::containers::RESTARTING_ALL;
 use crate::pod_model::{ContainerKind, PodContainer, PodModel};
 use k8s_openapi::api::core::v1::{ContainerState, ContainerStateTerminated, ContainerStatus};
 
@@ -95,7 +95,7 @@ pub(super) fn phase(
 
 /// Whether a container is restarted after it ended like this.
 fn restarts(model: &PodModel, container: &PodContainer, end: &ContainerStateTerminated) -> bool {
-    end.reason.as_deref() == Some(STARTS_OVER)
+    end.reason.as_deref() == Some(RESTARTING_ALL)
         || container.restarts_after(end.exit_code, model.restart_policy)
 }
 

@@ -22,8 +22,8 @@ pub(super) async fn restore(runtime: &CriRuntime) -> io::Result<bool> {
 }
 
 /// Removes them if a power loss has damaged their unpacked files, which containerd doesn't sync. Sandboxes and their
-/// containers go too: they keep those files in use, and none of them can be running. `folder` is a free mount point.
-pub(super) async fn discard_damaged(runtime: &CriRuntime, folder: &Path) -> io::Result<()> {
+/// containers go too: they keep those files in use, and none of them can be running. `dir` is a free mount point.
+pub(super) async fn discard_damaged(runtime: &CriRuntime, dir: &Path) -> io::Result<()> {
     if runtime.image(PAUSE).await.map_err(io::Error::other)?.is_none() {
         return Ok(());
     }
@@ -34,10 +34,10 @@ pub(super) async fn discard_damaged(runtime: &CriRuntime, folder: &Path) -> io::
     {
         return Ok(());
     }
-    std::fs::create_dir_all(folder)?;
-    let mounted = mount_image(runtime.socket(), PAUSE, folder).await;
-    let program = std::fs::read(folder.join(PROGRAM_PATH));
-    let unmount = ["images", "unmount", "--rm", &folder.to_string_lossy()];
+    std::fs::create_dir_all(dir)?;
+    let mounted = mount_image(runtime.socket(), PAUSE, dir).await;
+    let program = std::fs::read(dir.join(PROGRAM_PATH));
+    let unmount = ["images", "unmount", "--rm", &dir.to_string_lossy()];
     let unmounted = ctr(runtime.socket(), &unmount, Vec::new()).await;
     mounted.and(unmounted)?;
     if program.is_ok_and(|program| is_whole(&program)) {

@@ -111,16 +111,16 @@ pub(super) fn hosts_dir(config: &NodeAgentConfig) -> PathBuf {
 }
 
 /// Makes the folder hold exactly these registries. containerd reads it at each pull.
-pub(super) fn write_hosts(folder: &Path, registries: &Registries) -> io::Result<()> {
+pub(super) fn write_hosts(dir: &Path, registries: &Registries) -> io::Result<()> {
     let files = registries.hosts_files();
-    fs::create_dir_all(folder)?;
+    fs::create_dir_all(dir)?;
     for (host, text) in &files {
-        let directory = folder.join(host);
+        let directory = dir.join(host);
         fs::create_dir_all(&directory)?;
         fs::write(directory.join("hosts.next"), text)?;
         fs::rename(directory.join("hosts.next"), directory.join("hosts.toml"))?;
     }
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(dir)? {
         let entry = entry?;
         if !files.contains_key(&*entry.file_name().to_string_lossy()) {
             fs::remove_dir_all(entry.path())?;

@@ -64,9 +64,9 @@ impl RuntimeHandler {
             let found = path.metadata();
             found.is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
         };
-        let folders = std::env::var_os("PATH").unwrap_or_default();
+        let dirs = std::env::var_os("PATH").unwrap_or_default();
         // An absolute path replaces the folder.
-        let mut paths = std::env::split_paths(&folders).map(|folder| folder.join(&self.program));
+        let mut paths = std::env::split_paths(&dirs).map(|dir| dir.join(&self.program));
         if paths.any(is_executable) {
             return Ok(());
         }

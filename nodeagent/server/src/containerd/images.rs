@@ -81,16 +81,16 @@ pub(crate) async fn preload(
 
 /// Makes imported images survive a power loss. containerd records an image without syncing its unpacked files.
 pub(crate) async fn sync_images(config: &NodeAgentConfig) -> io::Result<()> {
-    let folder = config.runtime_dir();
-    crate::tasks::blocking(move || Ok(rustix::fs::syncfs(std::fs::File::open(folder)?)?)).await
+    let dir = config.runtime_dir();
+    crate::tasks::blocking(move || Ok(rustix::fs::syncfs(std::fs::File::open(dir)?)?)).await
 }
 
-fn archives(folder: &Path) -> Vec<PathBuf> {
-    let entries = match std::fs::read_dir(folder) {
+fn archives(dir: &Path) -> Vec<PathBuf> {
+    let entries = match std::fs::read_dir(dir) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Vec::new(),
         Err(error) => {
-            tracing::error!(folder = %folder.display(), %error, "images can't be imported");
+            tracing::error!(dir = %dir.display(), %error, "images can't be imported");
             return Vec::new();
         }
     };
@@ -121,11 +121,11 @@ pub(crate) async fn import_archive(socket: &Path, archive: &Path) -> io::Result<
     // containerd 1.6 only accepts uncompressed archives, but users have the output of `docker save | gzip`.
     let unpacked = crate::tasks::blocking(move || unpack(&source)).await?;
     let path = unpacked.as_deref().unwrap_or(archive).to_string_lossy();
-    let said = import(socket, &path, Vec::new()).await;
+    let output = import(socket, &path, Vec::new()).await;
     if let Some(unpacked) = &unpacked {
         std::fs::remove_file(unpacked)?;
     }
-    Ok(imported(&said?))
+    Ok(imported(&output?))
 }
 
 /// Imports from a file, or from `input` if `source` is `-`. Returns the output of `ctr`.
@@ -149,8 +149,8 @@ fn is_before_2(version: &str) -> bool {
 }
 
 /// Shows the files of an image, read-only. They stay as long as the image does and the folder is mounted.
-pub(crate) async fn mount_image(socket: &Path, image: &str, folder: &Path) -> io::Result<()> {
-    let words = ["images", "mount", image, &folder.to_string_lossy()];
+pub(crate) async fn mount_image(socket: &Path, image: &str, dir: &Path) -> io::Result<()> {
+    let words = ["images", "mount", image, &dir.to_string_lossy()];
     ctr(socket, &words, Vec::new()).await.map(drop)
 }
 
@@ -174,8 +174,8 @@ fn unpack(archive: &Path) -> io::Result<Option<PathBuf>> {
 }
 
 /// `unpacking docker.io/x:1 (sha256:…)...done`
-fn imported(said: &str) -> Vec<String> {
-    let names = said.lines().filter_map(|line| line.strip_prefix("unpacking "));
+fn imported(output: &str) -> Vec<String> {
+    let names = output.lines().filter_map(|line| line.strip_prefix("unpacking "));
     names
         .filter_map(|rest| rest.split_once(" ("))
         .map(|(name, _)| name.to_owned())
@@ -221,8 +221,8 @@ mod tests {
 
     #[test]
     fn compressed_archives_are_unpacked_and_others_taken_as_they_are() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (plain, packed) = (folder.path().join("a.tar"), folder.path().join("b.tgz"));
+        let dir = tempfile::tempdir().expect("a folder");
+        let (plain, packed) = (dir.path().join("a.tar"), dir.path().join("b.tgz"));
         std::fs::write(&plain, "an archive").expect("a file");
         let file = std::fs::File::create(&packed).expect("a file");
         let mut gzip = flate2::write::GzEncoder::new(file, flate2::Compression::fast());
@@ -246,20 +246,20 @@ mod tests {
 
     #[test]
     fn imported_images_are_known_by_their_names() {
-        let said =
+        let output =
             "unpacking docker.io/a/b:1 (sha256:00)...done\nunpacking localhost:5000/c:2 (sha256:01)...done\n";
-        assert_eq!(imported(said), ["docker.io/a/b:1", "localhost:5000/c:2"]);
+        assert_eq!(imported(output), ["docker.io/a/b:1", "localhost:5000/c:2"]);
     }
 
     #[test]
     fn archives_are_taken_in_the_order_of_their_names_and_half_ones_are_not() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a folder");
         for name in ["b.tar", "a.tar.gz", ".upload-1"] {
-            std::fs::write(folder.path().join(name), "").expect("a file");
+            std::fs::write(dir.path().join(name), "").expect("a file");
         }
-        let found = archives(folder.path());
+        let found = archives(dir.path());
         let names: Vec<_> = found.iter().filter_map(|path| path.file_name()).collect();
         assert_eq!(names, ["a.tar.gz", "b.tar"]);
-        assert!(archives(&folder.path().join("absent")).is_empty());
+        assert!(archives(&dir.path().join("absent")).is_empty());
     }
 }

@@ -17,7 +17,7 @@ use std::time::Duration;
 use tonic::transport::Channel;
 
 /// For one request (kubelet: `csiTimeout`). Formatting a large disk takes its time; the next try finds it done.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Clone)]
 pub(crate) struct Driver {
@@ -26,7 +26,7 @@ pub(crate) struct Driver {
     pub listed: CSINodeDriver,
     /// The node's location in the driver's topology.
     pub topology: BTreeMap<String, String>,
-    abilities: BTreeSet<i32>,
+    capabilities: BTreeSet<i32>,
 }
 
 impl Driver {
@@ -34,16 +34,16 @@ impl Driver {
     ///
     /// # Errors
     /// What the driver said, or why it didn't answer.
-    pub async fn introduce(name: &str, socket: &Path) -> Result<Self, String> {
+    pub async fn connect(name: &str, socket: &Path) -> Result<Self, String> {
         let mut node = NodeClient::new(unix_channel(socket));
-        let info = node.node_get_info(ask(NodeGetInfoRequest {})).await;
-        let info = info.map_err(said)?.into_inner();
+        let info = node.node_get_info(with_timeout(NodeGetInfoRequest {})).await;
+        let info = info.map_err(rpc_error)?.into_inner();
         let able = node
-            .node_get_capabilities(ask(NodeGetCapabilitiesRequest {}))
+            .node_get_capabilities(with_timeout(NodeGetCapabilitiesRequest {}))
             .await;
-        let able = able.map_err(said)?.into_inner().capabilities;
-        let abilities = able.into_iter().filter_map(|ability| {
-            let Type::Rpc(rpc) = ability.r#type?;
+        let able = able.map_err(rpc_error)?.into_inner().capabilities;
+        let capabilities = able.into_iter().filter_map(|capability| {
+            let Type::Rpc(rpc) = capability.r#type?;
             Some(rpc.r#type)
         });
         let topology: BTreeMap<String, String> = info
@@ -63,7 +63,7 @@ impl Driver {
                 allocatable: (most > 0).then_some(VolumeNodeResources { count: Some(most) }),
             },
             topology,
-            abilities: abilities.collect(),
+            capabilities: capabilities.collect(),
         })
     }
 
@@ -73,18 +73,19 @@ impl Driver {
 
     /// Whether a volume is mounted once for the node before it is mounted for pods.
     pub fn stages(&self) -> bool {
-        self.abilities.contains(&(rpc::Type::StageUnstageVolume as i32))
+        self.capabilities
+            .contains(&(rpc::Type::StageUnstageVolume as i32))
     }
 
     /// Whether the driver changes the group of files to the pod's.
-    pub fn gives_to_group(&self) -> bool {
-        self.abilities.contains(&(rpc::Type::VolumeMountGroup as i32))
+    pub fn applies_fs_group(&self) -> bool {
+        self.capabilities.contains(&(rpc::Type::VolumeMountGroup as i32))
     }
 
     /// How the volume is to be used.
     pub fn capability(&self, volume: &CsiVolume, group: Option<i64>) -> VolumeCapability {
         let tells_pods_apart = self
-            .abilities
+            .capabilities
             .contains(&(rpc::Type::SingleNodeMultiWriter as i32));
         let mode = match volume.access_modes.first().map(String::as_str) {
             Some("ReadWriteMany") => Mode::MultiNodeMultiWriter,
@@ -93,7 +94,7 @@ impl Driver {
             _ if tells_pods_apart => Mode::SingleNodeMultiWriter,
             _ => Mode::SingleNodeWriter,
         };
-        let group = group.filter(|_| self.gives_to_group());
+        let group = group.filter(|_| self.applies_fs_group());
         let access = if volume.is_block {
             AccessType::Block(BlockVolume {})
         } else {
@@ -110,23 +111,23 @@ impl Driver {
     }
 
     pub async fn stage(&self, request: NodeStageVolumeRequest) -> Result<(), String> {
-        let done = self.node.clone().node_stage_volume(ask(request)).await;
-        done.map(drop).map_err(said)
+        let done = self.node.clone().node_stage_volume(with_timeout(request)).await;
+        done.map(drop).map_err(rpc_error)
     }
 
     pub async fn publish(&self, request: NodePublishVolumeRequest) -> Result<(), String> {
-        let done = self.node.clone().node_publish_volume(ask(request)).await;
-        done.map(drop).map_err(said)
+        let done = self.node.clone().node_publish_volume(with_timeout(request)).await;
+        done.map(drop).map_err(rpc_error)
     }
 
     /// Whether a volume that has grown needs an operation on the node.
     pub fn expands(&self) -> bool {
-        self.abilities.contains(&(rpc::Type::ExpandVolume as i32))
+        self.capabilities.contains(&(rpc::Type::ExpandVolume as i32))
     }
 
     pub async fn expand(&self, request: NodeExpandVolumeRequest) -> Result<(), String> {
-        let done = self.node.clone().node_expand_volume(ask(request)).await;
-        done.map(drop).map_err(said)
+        let done = self.node.clone().node_expand_volume(with_timeout(request)).await;
+        done.map(drop).map_err(rpc_error)
     }
 
     pub async fn unpublish(&self, handle: &str, target: &Path) -> Result<(), String> {
@@ -134,8 +135,12 @@ impl Driver {
             volume_id: handle.to_owned(),
             target_path: target.to_string_lossy().into_owned(),
         };
-        let done = self.node.clone().node_unpublish_volume(ask(request)).await;
-        taken_back(done.map(drop))
+        let done = self
+            .node
+            .clone()
+            .node_unpublish_volume(with_timeout(request))
+            .await;
+        ignore_not_found(done.map(drop))
     }
 
     pub async fn unstage(&self, handle: &str, staging: &Path) -> Result<(), String> {
@@ -143,27 +148,27 @@ impl Driver {
             volume_id: handle.to_owned(),
             staging_target_path: staging.to_string_lossy().into_owned(),
         };
-        let done = self.node.clone().node_unstage_volume(ask(request)).await;
-        taken_back(done.map(drop))
+        let done = self.node.clone().node_unstage_volume(with_timeout(request)).await;
+        ignore_not_found(done.map(drop))
     }
 }
 
 /// A driver that doesn't know the volume has nothing to take back: it did so before, and we, or it, died over the answer.
-fn taken_back(done: Result<(), tonic::Status>) -> Result<(), String> {
+fn ignore_not_found(done: Result<(), tonic::Status>) -> Result<(), String> {
     match done {
         Err(status) if status.code() == tonic::Code::NotFound => Ok(()),
-        done => done.map_err(said),
+        done => done.map_err(rpc_error),
     }
 }
 
-fn ask<T>(message: T) -> tonic::Request<T> {
+fn with_timeout<T>(message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
-    request.set_timeout(PATIENCE);
+    request.set_timeout(TIMEOUT);
     request
 }
 
 #[allow(clippy::needless_pass_by_value)]
-fn said(status: tonic::Status) -> String {
+fn rpc_error(status: tonic::Status) -> String {
     format!(
         "rpc error: code = {:?} desc = {}",
         status.code(),

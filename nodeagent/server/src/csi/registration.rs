@@ -6,7 +6,7 @@
 
 use super::Driver;
 use crate::context::Context;
-use crate::device_claims::{Absent, DeviceDriver};
+use crate::device_claims::{DeviceDriver, SliceCleanup};
 use crate::unix_channel::unix_channel;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::{CSINode, CSINodeDriver, CSINodeSpec};
@@ -27,14 +27,14 @@ const CHECK: Duration = Duration::from_secs(1);
 /// Delay before a plugin that was refused or didn't answer is asked again.
 const RETRY: Duration = Duration::from_secs(10);
 /// A plugin that doesn't answer within this time no longer delays the others.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the cluster's own list is compared: a node that was deleted and came back has none.
 const COMPARE: Duration = Duration::from_secs(60);
 
 /// The state of a socket.
 enum Plugin {
-    Registered { made: u64, driver: Name },
-    Refused { made: u64, until: Instant },
+    Registered { socket_id: u64, driver: Name },
+    Rejected { socket_id: u64, until: Instant },
 }
 
 /// A driver by its kind and name.
@@ -45,7 +45,7 @@ enum Name {
     Resource(String),
 }
 
-enum Introduced {
+enum Accepted {
     Storage(Driver),
     Devices(DeviceDriver),
     Resource,
@@ -54,26 +54,26 @@ enum Introduced {
 impl Plugin {
     fn is_settled(&self, socket: u64) -> bool {
         match self {
-            Self::Registered { made, .. } => *made == socket,
-            Self::Refused { made, until } => *made == socket && Instant::now() < *until,
+            Self::Registered { socket_id, .. } => *socket_id == socket,
+            Self::Rejected { socket_id, until } => *socket_id == socket && Instant::now() < *until,
         }
     }
 }
 
 /// Follows plugins until dropped.
-pub(crate) async fn follow_plugins(context: Arc<Context>) {
-    let folder = context.config.kubelet_dir.join("plugins_registry");
+pub(crate) async fn watch_plugins(context: Arc<Context>) {
+    let dir = context.config.kubelet_dir.join("plugins_registry");
     let mut plugins: BTreeMap<String, Plugin> = BTreeMap::new();
-    let mut told_at: Option<Instant> = None;
-    let mut absent = Absent::default();
+    let mut reported_at: Option<Instant> = None;
+    let mut cleanup = SliceCleanup::default();
     let mut ticks = interval(CHECK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let sockets = match context.host.sockets(&folder).await {
+        let sockets = match context.host.sockets(&dir).await {
             Ok(sockets) => sockets,
             Err(error) => {
-                tracing::warn!(%error, "plugins in {} can't be listed", folder.display());
+                tracing::warn!(%error, "plugins in {} can't be listed", dir.display());
                 continue;
             }
         };
@@ -90,7 +90,7 @@ pub(crate) async fn follow_plugins(context: Arc<Context>) {
                 }) => {
                     tracing::info!(driver, "a storage driver is gone");
                     context.drivers.remove(&driver);
-                    told_at = None;
+                    reported_at = None;
                 }
                 Some(Plugin::Registered {
                     driver: Name::Devices(driver),
@@ -98,43 +98,46 @@ pub(crate) async fn follow_plugins(context: Arc<Context>) {
                 }) => {
                     tracing::info!(driver, "a device driver is gone");
                     context.device_claims.remove(&driver);
-                    absent.left(&driver);
+                    cleanup.driver_removed(&driver);
                 }
                 _ => {}
             }
         }
-        for (name, made) in sockets {
-            if plugins.get(&name).is_some_and(|plugin| plugin.is_settled(made)) {
+        for (name, socket_id) in sockets {
+            if plugins
+                .get(&name)
+                .is_some_and(|plugin| plugin.is_settled(socket_id))
+            {
                 continue;
             }
-            let plugin = match register(&context, &folder.join(&name)).await {
+            let plugin = match register(&context, &dir.join(&name)).await {
                 Ok(driver) => {
                     match &driver {
                         Name::Storage(driver) => {
                             tracing::info!(driver, "a storage driver is ready");
-                            told_at = None;
+                            reported_at = None;
                         }
                         Name::Devices(driver) => {
                             tracing::info!(driver, "a device driver is ready");
-                            absent.came(driver);
+                            cleanup.driver_registered(driver);
                         }
                         Name::Resource(resource) => tracing::info!(resource, "a device plugin is ready"),
                     }
-                    Plugin::Registered { made, driver }
+                    Plugin::Registered { socket_id, driver }
                 }
                 Err(error) => {
                     tracing::warn!(socket = name, error, "a plugin isn't registered");
                     let until = Instant::now() + RETRY;
-                    Plugin::Refused { made, until }
+                    Plugin::Rejected { socket_id, until }
                 }
             };
             plugins.insert(name, plugin);
         }
-        let is_there = |driver: &str| context.device_claims.has(driver);
-        absent.take_back(&context, is_there).await;
-        if told_at.is_none_or(|at| at.elapsed() >= COMPARE) {
-            match tell(&context).await {
-                Ok(()) => told_at = Some(Instant::now()),
+        let is_registered = |driver: &str| context.device_claims.has(driver);
+        cleanup.remove_due(&context, is_registered).await;
+        if reported_at.is_none_or(|at| at.elapsed() >= COMPARE) {
+            match update_csi_node(&context).await {
+                Ok(()) => reported_at = Some(Instant::now()),
                 Err(error) => tracing::warn!(%error, "storage drivers can't be reported to the cluster"),
             }
         }
@@ -144,7 +147,7 @@ pub(crate) async fn follow_plugins(context: Arc<Context>) {
 /// The name of the driver behind a socket, which is ready then.
 async fn register(context: &Context, socket: &Path) -> Result<Name, String> {
     let mut plugin = RegistrationClient::new(unix_channel(socket));
-    let info = timeout(PATIENCE, plugin.get_info(InfoRequest {})).await;
+    let info = timeout(TIMEOUT, plugin.get_info(InfoRequest {})).await;
     let info = info.map_err(|_| "it doesn't answer".to_owned())?;
     let info = info.map_err(|status| status.message().to_owned())?.into_inner();
     let accepted = accept(context, &info, socket).await;
@@ -153,21 +156,21 @@ async fn register(context: &Context, socket: &Path) -> Result<Name, String> {
         error: accepted.as_ref().err().cloned().unwrap_or_default(),
     };
     // The result doesn't matter, because a restarted plugin is asked again.
-    let _ = timeout(PATIENCE, plugin.notify_registration_status(status)).await;
+    let _ = timeout(TIMEOUT, plugin.notify_registration_status(status)).await;
     match accepted? {
-        Introduced::Storage(driver) => {
+        Accepted::Storage(driver) => {
             context.drivers.insert(driver);
             Ok(Name::Storage(info.name))
         }
-        Introduced::Devices(driver) => {
+        Accepted::Devices(driver) => {
             context.device_claims.insert(driver);
             Ok(Name::Devices(info.name))
         }
-        Introduced::Resource => Ok(Name::Resource(info.name)),
+        Accepted::Resource => Ok(Name::Resource(info.name)),
     }
 }
 
-async fn accept(context: &Context, info: &PluginInfo, socket: &Path) -> Result<Introduced, String> {
+async fn accept(context: &Context, info: &PluginInfo, socket: &Path) -> Result<Accepted, String> {
     let endpoint = match info.endpoint.as_str() {
         "" => socket,
         endpoint => Path::new(endpoint),
@@ -177,13 +180,13 @@ async fn accept(context: &Context, info: &PluginInfo, socket: &Path) -> Result<I
         if !versions.iter().any(|version| version == DRA) {
             return Err(format!("{DRA} is needed, not {:?}", versions.join(", ")));
         }
-        return Ok(Introduced::Devices(DeviceDriver::new(&info.name, endpoint)));
+        return Ok(Accepted::Devices(DeviceDriver::new(&info.name, endpoint)));
     }
     if info.r#type == "DevicePlugin" {
         let plugins = &context.device_plugins;
         let registered = plugins.register(&info.supported_versions, &info.name, endpoint);
         registered.await.map_err(|status| status.message().to_owned())?;
-        return Ok(Introduced::Resource);
+        return Ok(Accepted::Resource);
     }
     if info.r#type != "CSIPlugin" {
         return Err(format!(
@@ -196,25 +199,25 @@ async fn accept(context: &Context, info: &PluginInfo, socket: &Path) -> Result<I
         let versions = info.supported_versions.join(", ");
         return Err(format!("CSI 1.x is needed, not {versions:?}"));
     }
-    let driver = Driver::introduce(&info.name, endpoint).await?;
-    Ok(Introduced::Storage(driver))
+    let driver = Driver::connect(&info.name, endpoint).await?;
+    Ok(Accepted::Storage(driver))
 }
 
 /// Writes the node's drivers to its CSINode and labels.
-async fn tell(context: &Context) -> kube::Result<()> {
+async fn update_csi_node(context: &Context) -> kube::Result<()> {
     let drivers = context.drivers.list();
     let listed: Vec<CSINodeDriver> = drivers.iter().map(|driver| driver.listed.clone()).collect();
     let name = &context.config.node_name;
     let all: Api<CSINode> = Api::all(context.client.clone());
     let found = all.get_opt(name).await?;
-    let said = found.as_ref().map(|node| node.spec.drivers.as_slice());
-    if said.unwrap_or_default() == listed {
+    let current = found.as_ref().map(|node| node.spec.drivers.as_slice());
+    if current.unwrap_or_default() == listed {
         return Ok(());
     }
     let nodes: Api<Node> = Api::all(context.client.clone());
-    let places: BTreeMap<&String, &String> = drivers.iter().flat_map(|driver| &driver.topology).collect();
+    let topology: BTreeMap<&String, &String> = drivers.iter().flat_map(|driver| &driver.topology).collect();
     // The labels must exist before the drivers are listed, because readers of the driver's topology look them up.
-    let labels = json!({"metadata": {"labels": places}});
+    let labels = json!({"metadata": {"labels": topology}});
     let node = nodes
         .patch(name, &PatchParams::default(), &Patch::Merge(labels))
         .await?;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tonic::transport::Channel;
 
 /// For one request (kubelet: `PluginClientTimeout`).
-const PATIENCE: Duration = Duration::from_secs(45);
+const TIMEOUT: Duration = Duration::from_secs(45);
 
 #[derive(Clone)]
 pub(crate) struct DeviceDriver {
@@ -39,9 +39,13 @@ impl DeviceDriver {
         let request = NodePrepareResourcesRequest {
             claims: vec![claim(namespace, name, uid)],
         };
-        let answer = self.client.clone().node_prepare_resources(ask(request)).await;
-        let answer = answer.map_err(|status| format!("NodePrepareResources: {}", status.message()))?;
-        let mut claims = answer.into_inner().claims;
+        let response = self
+            .client
+            .clone()
+            .node_prepare_resources(with_timeout(request))
+            .await;
+        let response = response.map_err(|status| format!("NodePrepareResources: {}", status.message()))?;
+        let mut claims = response.into_inner().claims;
         let prepared = claims
             .remove(uid)
             .ok_or("NodePrepareResources skipped 1 ResourceClaims")?;
@@ -65,9 +69,13 @@ impl DeviceDriver {
         let request = NodeUnprepareResourcesRequest {
             claims: vec![claim(namespace, name, uid)],
         };
-        let answer = self.client.clone().node_unprepare_resources(ask(request)).await;
-        let answer = answer.map_err(|status| format!("NodeUnprepareResources: {}", status.message()))?;
-        match answer.into_inner().claims.remove(uid) {
+        let response = self
+            .client
+            .clone()
+            .node_unprepare_resources(with_timeout(request))
+            .await;
+        let response = response.map_err(|status| format!("NodeUnprepareResources: {}", status.message()))?;
+        match response.into_inner().claims.remove(uid) {
             Some(done) if done.error.is_empty() => Ok(()),
             Some(failed) => Err(format!(
                 "NodeUnprepareResources failed for ResourceClaim {name}: {}",
@@ -86,8 +94,8 @@ fn claim(namespace: &str, name: &str, uid: &str) -> Claim {
     }
 }
 
-fn ask<T>(message: T) -> tonic::Request<T> {
+fn with_timeout<T>(message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
-    request.set_timeout(PATIENCE);
+    request.set_timeout(TIMEOUT);
     request
 }

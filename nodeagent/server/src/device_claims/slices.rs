@@ -10,30 +10,31 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A driver that is replaced by another version is back within this time (kubelet: `wipingDelay`).
-const PATIENCE: Duration = Duration::from_secs(30);
+const WIPING_DELAY: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_secs(10);
 
 /// Drivers that have published devices and aren't there.
 #[derive(Default)]
-pub(crate) struct Absent {
+pub(crate) struct SliceCleanup {
     /// When their devices are taken back.
     until: BTreeMap<String, Instant>,
     knows_published: bool,
-    next_look: Option<Instant>,
+    retry_at: Option<Instant>,
 }
 
-impl Absent {
-    pub fn left(&mut self, driver: &str) {
-        self.until.insert(driver.to_owned(), Instant::now() + PATIENCE);
+impl SliceCleanup {
+    pub fn driver_removed(&mut self, driver: &str) {
+        self.until
+            .insert(driver.to_owned(), Instant::now() + WIPING_DELAY);
     }
 
-    pub fn came(&mut self, driver: &str) {
+    pub fn driver_registered(&mut self, driver: &str) {
         self.until.remove(driver);
     }
 
-    /// Withdraws devices that are due. `is_there` returns whether a driver is registered.
-    pub async fn take_back(&mut self, context: &Context, is_there: impl Fn(&str) -> bool) {
-        if self.next_look.is_some_and(|at| Instant::now() < at) {
+    /// Withdraws devices that are due. `is_registered` returns whether a driver is registered.
+    pub async fn remove_due(&mut self, context: &Context, is_registered: impl Fn(&str) -> bool) {
+        if self.retry_at.is_some_and(|at| Instant::now() < at) {
             return;
         }
         if !self.knows_published {
@@ -41,13 +42,13 @@ impl Absent {
             match published(context).await {
                 Ok(drivers) => {
                     self.knows_published = true;
-                    for driver in drivers.iter().filter(|driver| !is_there(driver)) {
-                        self.left(driver);
+                    for driver in drivers.iter().filter(|driver| !is_registered(driver)) {
+                        self.driver_removed(driver);
                     }
                 }
                 Err(error) => {
                     tracing::debug!(%error, "the devices of this node can't be listed");
-                    self.next_look = Some(Instant::now() + RETRY);
+                    self.retry_at = Some(Instant::now() + RETRY);
                     return;
                 }
             }

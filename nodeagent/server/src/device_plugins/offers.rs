@@ -1,6 +1,6 @@
 //! What plugins offer now, and what containers have of it.
 
-use super::Refusal;
+use super::AllocationError;
 use super::plugin::Plugin;
 use super::registration::Registered;
 use k8s_openapi::api::core::v1::{ResourceHealth, ResourceStatus};
@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A plugin that is replaced by another version is back within this time (`endpointStopGracePeriod`).
-const PATIENCE: Duration = Duration::from_secs(300);
+const STOP_GRACE_PERIOD: Duration = Duration::from_secs(300);
 const HEALTHY: &str = "Healthy";
 const UNKNOWN: &str = "Unknown";
 
@@ -61,8 +61,8 @@ impl Offer {
         }
     }
 
-    fn is_given_up(&self) -> bool {
-        matches!(self.source, Source::Gone { at } if at.elapsed() > PATIENCE)
+    fn has_expired(&self) -> bool {
+        matches!(self.source, Source::Gone { at } if at.elapsed() > STOP_GRACE_PERIOD)
     }
 
     fn healthy(&self) -> BTreeSet<String> {
@@ -85,13 +85,14 @@ impl Offers {
     }
 
     /// A plugin that is there, with its devices that work.
-    pub fn plugin(&self, resource: &str) -> Result<(Plugin, BTreeSet<String>), Refusal> {
-        let offer = self.0.get(resource).filter(|offer| !offer.is_given_up());
-        let offer =
-            offer.ok_or_else(|| Refusal::Final(format!("cannot allocate unregistered device {resource}")))?;
+    pub fn plugin(&self, resource: &str) -> Result<(Plugin, BTreeSet<String>), AllocationError> {
+        let offer = self.0.get(resource).filter(|offer| !offer.has_expired());
+        let offer = offer.ok_or_else(|| {
+            AllocationError::Final(format!("cannot allocate unregistered device {resource}"))
+        })?;
         match &offer.source {
             Source::Plugin(plugin) => Ok((plugin.clone(), offer.healthy())),
-            Source::Gone { .. } => Err(Refusal::Later(format!(
+            Source::Gone { .. } => Err(AllocationError::Retryable(format!(
                 "the device plugin for {resource} is not registered"
             ))),
         }
@@ -106,7 +107,7 @@ impl Offers {
 
     pub fn amounts(&self) -> BTreeMap<String, (usize, usize)> {
         let amounts = self.0.iter().map(|(resource, offer)| {
-            let all = if offer.is_given_up() {
+            let all = if offer.has_expired() {
                 0
             } else {
                 offer.devices.len()
@@ -195,8 +196,8 @@ impl State {
     pub fn tidy(&mut self, is_here: impl Fn(&str) -> bool) -> bool {
         let mut is_new = self.table.retain(is_here);
         // They stay among the offers, for the node to say that there are none.
-        let given_up = self.offers.0.iter().filter(|(_, offer)| offer.is_given_up());
-        for (resource, _) in given_up {
+        let expired = self.offers.0.iter().filter(|(_, offer)| offer.has_expired());
+        for (resource, _) in expired {
             is_new |= self.table.forget(resource);
         }
         is_new

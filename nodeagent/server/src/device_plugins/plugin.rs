@@ -1,6 +1,6 @@
 //! One plugin, and what it is asked for.
 
-use super::Refusal;
+use super::AllocationError;
 use crate::unix_channel::unix_channel;
 use nodeagent_core::{Device, DeviceChoice, DeviceEdits, Mount};
 use proto::device_plugin::device_plugin_client::DevicePluginClient;
@@ -16,9 +16,9 @@ use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
 /// For what a plugin should know at once.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// For getting devices ready, which may mean a reset (kubelet: 30 s for PreStartContainer, no limit for Allocate).
-const PREPARATION: Duration = Duration::from_secs(60);
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
 pub(super) struct Plugin {
@@ -30,7 +30,9 @@ impl Plugin {
     /// Asks the plugin behind a socket how it wants to be used.
     pub async fn connect(socket: &Path) -> Result<Self, Status> {
         let mut client = DevicePluginClient::new(unix_channel(socket));
-        let options = client.get_device_plugin_options(ask(Empty {}, PATIENCE)).await?;
+        let options = client
+            .get_device_plugin_options(with_timeout(Empty {}, TIMEOUT))
+            .await?;
         Ok(Self {
             client,
             options: options.into_inner(),
@@ -44,7 +46,11 @@ impl Plugin {
     }
 
     /// The devices that the plugin would take; none when it doesn't care.
-    pub async fn preferred(&self, choice: &DeviceChoice, amount: usize) -> Result<Vec<String>, Refusal> {
+    pub async fn preferred(
+        &self,
+        choice: &DeviceChoice,
+        amount: usize,
+    ) -> Result<Vec<String>, AllocationError> {
         if !self.options.get_preferred_allocation_available || choice.missing == 0 {
             return Ok(Vec::new());
         }
@@ -55,18 +61,18 @@ impl Plugin {
                 allocation_size: i32::try_from(amount).unwrap_or(i32::MAX),
             }],
         };
-        let answer = self
+        let response = self
             .client
             .clone()
-            .get_preferred_allocation(ask(request, PATIENCE))
+            .get_preferred_allocation(with_timeout(request, TIMEOUT))
             .await;
-        let answer = answer.map_err(|status| {
-            refusal(
+        let response = response.map_err(|status| {
+            allocation_error(
                 "device plugin GetPreferredAllocation rpc failed with err: ",
                 &status,
             )
         })?;
-        let mut containers = answer.into_inner().container_responses.into_iter();
+        let mut containers = response.into_inner().container_responses.into_iter();
         Ok(containers
             .next()
             .map(|container| container.device_i_ds)
@@ -74,17 +80,22 @@ impl Plugin {
     }
 
     /// Has devices prepared for a container.
-    pub async fn allocate(&self, ids: &BTreeSet<String>) -> Result<DeviceEdits, Refusal> {
+    pub async fn allocate(&self, ids: &BTreeSet<String>) -> Result<DeviceEdits, AllocationError> {
         let request = AllocateRequest {
             container_requests: vec![ContainerAllocateRequest {
                 devices_ids: ids.iter().cloned().collect(),
             }],
         };
-        let answer = self.client.clone().allocate(ask(request, PREPARATION)).await;
-        let answer = answer.map_err(|status| refusal("", &status))?;
-        let container = answer.into_inner().container_responses.into_iter().next();
-        let container = container
-            .ok_or_else(|| Refusal::Final("no containers return in allocation response".to_owned()))?;
+        let response = self
+            .client
+            .clone()
+            .allocate(with_timeout(request, PREPARE_TIMEOUT))
+            .await;
+        let response = response.map_err(|status| allocation_error("", &status))?;
+        let container = response.into_inner().container_responses.into_iter().next();
+        let container = container.ok_or_else(|| {
+            AllocationError::Final("no containers return in allocation response".to_owned())
+        })?;
         Ok(edits(container))
     }
 
@@ -99,7 +110,7 @@ impl Plugin {
         let done = self
             .client
             .clone()
-            .pre_start_container(ask(request, PREPARATION))
+            .pre_start_container(with_timeout(request, PREPARE_TIMEOUT))
             .await;
         done.map(drop).map_err(|status| {
             format!(
@@ -136,11 +147,11 @@ fn edits(container: ContainerAllocateResponse) -> DeviceEdits {
 }
 
 /// A plugin that isn't there may come back. What it says itself is final.
-fn refusal(what: &str, status: &Status) -> Refusal {
+fn allocation_error(what: &str, status: &Status) -> AllocationError {
     let text = format!("{what}{}", text(status));
     match status.code() {
-        Code::Unavailable => Refusal::Later(text),
-        _ => Refusal::Final(text),
+        Code::Unavailable => AllocationError::Retryable(text),
+        _ => AllocationError::Final(text),
     }
 }
 
@@ -153,8 +164,8 @@ fn text(status: &Status) -> String {
     )
 }
 
-fn ask<T>(message: T, patience: Duration) -> tonic::Request<T> {
+fn with_timeout<T>(message: T, timeout: Duration) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
-    request.set_timeout(patience);
+    request.set_timeout(timeout);
     request
 }

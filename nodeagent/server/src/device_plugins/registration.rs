@@ -27,33 +27,33 @@ pub(super) struct Registered {
 /// Serves the socket on which plugins register, and follows their devices. Until dropped.
 pub(crate) async fn run(context: Arc<Context>) {
     let mut registered = context.device_plugins.registered.lock().await;
-    let follow_all = async {
-        let mut followed = JoinSet::new();
+    let watch_all = async {
+        let mut watches = JoinSet::new();
         loop {
             tokio::select! {
                 Some(registered) = registered.recv() => {
                     let context = Arc::clone(&context);
-                    followed.spawn(async move {
-                        panics::supervise("device plugin", || follow(&context, &registered)).await;
+                    watches.spawn(async move {
+                        panics::supervise("device plugin", || watch_devices(&context, &registered)).await;
                     });
                 }
-                Some(_) = followed.join_next(), if !followed.is_empty() => {}
+                Some(_) = watches.join_next(), if !watches.is_empty() => {}
             }
         }
     };
-    let ((), ()) = tokio::join!(serve(&context), follow_all);
+    let ((), ()) = tokio::join!(serve(&context), watch_all);
 }
 
 async fn serve(context: &Arc<Context>) {
-    let folder = context.config.kubelet_dir.join("device-plugins");
+    let dir = context.config.kubelet_dir.join("device-plugins");
     let service = RegistrationServer::new(Service {
         context: Arc::clone(context),
-        folder: folder.clone(),
+        dir: dir.clone(),
     });
-    unix_server::serve(context, &folder, service).await;
+    unix_server::serve(context, &dir, service).await;
 }
 
-async fn follow(context: &Context, from: &Registered) {
+async fn watch_devices(context: &Context, from: &Registered) {
     let plugins = &context.device_plugins;
     match from.plugin.devices().await {
         Ok(mut lists) => {
@@ -99,14 +99,14 @@ impl DevicePlugins {
 #[derive(Clone)]
 struct Service {
     context: Arc<Context>,
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 #[tonic::async_trait]
 impl Registration for Service {
     async fn register(&self, request: Request<RegisterRequest>) -> Result<Response<Empty>, Status> {
         let request = request.into_inner();
-        let socket = self.folder.join(&request.endpoint);
+        let socket = self.dir.join(&request.endpoint);
         let plugins = &self.context.device_plugins;
         let registered = plugins
             .register(&[request.version], &request.resource_name, &socket)

@@ -8,7 +8,7 @@ use nodeagent_core::DnsZone;
 use std::sync::{Arc, PoisonError};
 use support::panics;
 
-pub(super) async fn follow(
+pub(super) async fn sync_zone(
     shared: Arc<Shared>,
     mut services: Changes<Service>,
     mut slices: Changes<EndpointSlice>,

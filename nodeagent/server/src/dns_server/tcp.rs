@@ -25,7 +25,7 @@ pub(super) async fn serve(listener: Box<dyn Listener>, shared: Arc<Shared>) {
             Ok((stream, client)) => {
                 let shared = Arc::clone(&shared);
                 support::panics::spawn("DNS query", async move {
-                    if let Err(error) = converse(stream, &shared).await {
+                    if let Err(error) = serve_connection(stream, &shared).await {
                         tracing::debug!(%client, %error, "DNS connection ended");
                     }
                     drop(permit);
@@ -39,7 +39,7 @@ pub(super) async fn serve(listener: Box<dyn Listener>, shared: Arc<Shared>) {
     }
 }
 
-async fn converse(mut stream: BoxedIo, shared: &Shared) -> io::Result<()> {
+async fn serve_connection(mut stream: BoxedIo, shared: &Shared) -> io::Result<()> {
     loop {
         let query = match timeout(IDLE, read_message(&mut stream)).await {
             Ok(Ok(query)) => query,
@@ -47,10 +47,10 @@ async fn converse(mut stream: BoxedIo, shared: &Shared) -> io::Result<()> {
             Ok(Err(error)) => return Err(error),
             Err(_) => return Ok(()),
         };
-        let Some(answer) = shared.answer(&query, Transport::Tcp).await else {
+        let Some(response) = shared.handle(&query, Transport::Tcp).await else {
             return Ok(());
         };
-        timeout(IDLE, write_message(&mut stream, &answer)).await??;
+        timeout(IDLE, write_message(&mut stream, &response)).await??;
     }
 }
 

@@ -142,7 +142,7 @@ async fn other_names_are_asked_of_the_resolver_that_answers_and_fail_clearly_wit
     );
     // The silent one isn't waited for again.
     let question = query("example.com");
-    let again = first.shared.upstream.ask(&question, Transport::Udp);
+    let again = first.shared.upstream.forward(&question, Transport::Udp);
     assert!(timeout(DEADLINE, again).await.expect("in time").is_some());
     echo.abort();
     let alone = world(Vec::new()).await;
@@ -229,6 +229,6 @@ async fn a_name_that_times_out_does_not_pause_a_working_resolver() {
         }
     });
     let udp = super::Transport::Udp;
-    assert_eq!(upstream.ask(&query("slow.test"), udp).await, None);
-    assert!(upstream.ask(&query("fast.test"), udp).await.is_some());
+    assert_eq!(upstream.forward(&query("slow.test"), udp).await, None);
+    assert!(upstream.forward(&query("fast.test"), udp).await.is_some());
 }

@@ -9,7 +9,7 @@ use tokio::sync::Semaphore;
 
 /// Number of concurrent queries. Only forwarded ones take time. If this many wait for silent resolvers, further ones
 /// are dropped, and clients repeat them.
-const MAX_QUESTIONS: usize = 512;
+const MAX_QUERIES: usize = 512;
 /// Larger than any question.
 const BUFFER: usize = 4096;
 
@@ -20,7 +20,7 @@ pub(super) async fn bind(address: SocketAddr) -> std::io::Result<UdpSocket> {
 
 pub(super) async fn serve(socket: UdpSocket, shared: Arc<Shared>) {
     let socket = Arc::new(socket);
-    let permits = Arc::new(Semaphore::new(MAX_QUESTIONS));
+    let permits = Arc::new(Semaphore::new(MAX_QUERIES));
     let mut buffer = vec![0; BUFFER];
     loop {
         let (length, client) = match socket.recv_from(&mut buffer).await {
@@ -38,9 +38,9 @@ pub(super) async fn serve(socket: UdpSocket, shared: Arc<Shared>) {
         let query = buffer[..length].to_vec();
         let (socket, shared) = (Arc::clone(&socket), Arc::clone(&shared));
         support::panics::spawn("DNS query", async move {
-            if let Some(answer) = shared.answer(&query, Transport::Udp).await {
+            if let Some(response) = shared.handle(&query, Transport::Udp).await {
                 // The client asks again if this is lost.
-                let _ = socket.send_to(&answer, client).await;
+                let _ = socket.send_to(&response, client).await;
             }
             drop(permit);
         });

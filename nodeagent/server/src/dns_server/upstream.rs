@@ -60,44 +60,44 @@ impl Upstream {
     /// Replaces the resolvers. Cached answers of the previous ones are discarded.
     pub(super) fn set_forwarding(&self, forwarding: Forwarding) {
         *self.forwarding.write().unwrap_or_else(PoisonError::into_inner) = forwarding;
-        self.forget_answers();
+        self.clear_caches();
     }
 
     /// The same for the node's own resolvers.
     pub(super) fn set_defaults(&self, resolvers: Vec<SocketAddr>) {
         *self.defaults.write().unwrap_or_else(PoisonError::into_inner) = resolvers;
-        self.forget_answers();
+        self.clear_caches();
     }
 
-    fn forget_answers(&self) {
+    fn clear_caches(&self) {
         for cache in [&self.udp_cache, &self.tcp_cache] {
             *cache.lock().unwrap_or_else(PoisonError::into_inner) = DnsCache::default();
         }
     }
 
     /// The first answer of the resolvers that answer; `None` when none does.
-    pub(super) async fn ask(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+    pub(super) async fn forward(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let cache = match transport {
             Transport::Udp => &self.udp_cache,
             Transport::Tcp => &self.tcp_cache,
         };
         let now = || self.started.elapsed();
-        let kept = cache
+        let cached = cache
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .get(query, now());
-        if kept.is_some() {
-            return kept;
+        if cached.is_some() {
+            return cached;
         }
-        let answer = self.ask_resolvers(query, transport).await?;
+        let response = self.query_resolvers(query, transport).await?;
         cache
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .put(query, &answer, now());
-        Some(answer)
+            .put(query, &response, now());
+        Some(response)
     }
 
-    async fn ask_resolvers(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+    async fn query_resolvers(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         for server in self.resolvers(query) {
             if self.is_silent(server) {
                 continue;
@@ -109,7 +109,7 @@ impl Upstream {
                 }
             };
             let failure = match timeout(TIMEOUT, exchange).await {
-                Ok(Ok(answer)) => return Some(answer),
+                Ok(Ok(response)) => return Some(response),
                 Ok(Err(error)) => error,
                 Err(_) => io::ErrorKind::TimedOut.into(),
             };

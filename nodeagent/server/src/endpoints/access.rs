@@ -18,49 +18,49 @@ use support::tls::PeerIdentity;
 use tokio::time::Instant;
 
 /// How long answers hold (kubelet: 2 min, 5 min and 30 s).
-const TOKEN_HOLDS: Duration = Duration::from_secs(120);
-const YES_HOLDS: Duration = Duration::from_secs(300);
-const NO_HOLDS: Duration = Duration::from_secs(30);
+const TOKEN_TTL: Duration = Duration::from_secs(120);
+const ALLOW_TTL: Duration = Duration::from_secs(300);
+const DENY_TTL: Duration = Duration::from_secs(30);
 /// Kept answers; beyond it those that ended are dropped, then all.
-const MAX_ANSWERS: usize = 1024;
+const MAX_ENTRIES: usize = 1024;
 
 /// Answers with the end of their time.
-struct Answers<K, V>(Mutex<BTreeMap<K, (V, Instant)>>);
+struct TtlCache<K, V>(Mutex<BTreeMap<K, (V, Instant)>>);
 
-impl<K, V> Default for Answers<K, V> {
+impl<K, V> Default for TtlCache<K, V> {
     fn default() -> Self {
         Self(Mutex::new(BTreeMap::new()))
     }
 }
 
-impl<K: Ord, V: Clone> Answers<K, V> {
+impl<K: Ord, V: Clone> TtlCache<K, V> {
     fn get(&self, key: &K) -> Option<V> {
-        let answers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let (answer, until) = answers.get(key)?;
-        (*until > Instant::now()).then(|| answer.clone())
+        let entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (response, until) = entries.get(key)?;
+        (*until > Instant::now()).then(|| response.clone())
     }
 
-    fn keep(&self, key: K, answer: V, holds: Duration) {
+    fn insert(&self, key: K, response: V, ttl: Duration) {
         let now = Instant::now();
-        let mut answers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if answers.len() >= MAX_ANSWERS {
-            answers.retain(|_, (_, until)| *until > now);
+        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if entries.len() >= MAX_ENTRIES {
+            entries.retain(|_, (_, until)| *until > now);
         }
-        if answers.len() >= MAX_ANSWERS {
-            answers.clear();
+        if entries.len() >= MAX_ENTRIES {
+            entries.clear();
         }
-        answers.insert(key, (answer, now + holds));
+        entries.insert(key, (response, now + ttl));
     }
 }
 
 /// Name and groups, verb, part of the node.
-type Wish = (String, Vec<String>, &'static str, &'static str);
+type AccessKey = (String, Vec<String>, &'static str, &'static str);
 
 #[derive(Default)]
 pub(super) struct Access {
     /// The result for each token, by the token's digest. `None` if the token is invalid.
-    tokens: Answers<Vec<u8>, Option<UserInfo>>,
-    wishes: Answers<Wish, bool>,
+    tokens: TtlCache<Vec<u8>, Option<UserInfo>>,
+    decisions: TtlCache<AccessKey, bool>,
 }
 
 impl Access {
@@ -89,27 +89,30 @@ impl Access {
                 groups: Some(identity.organizations.to_vec()),
                 ..UserInfo::default()
             },
-            (None, Some(token)) => self.owner(context, token).await?.ok_or_else(unauthorized)?,
+            (None, Some(token)) => self
+                .authenticated_user(context, token)
+                .await?
+                .ok_or_else(unauthorized)?,
             (None, None) => return Err(unauthorized()),
         };
         let verb = verb(request.method());
-        for part in parts(request.uri().path()) {
-            if self.may(context, &user, verb, part).await? {
+        for subresource in subresources(request.uri().path()) {
+            if self.is_allowed(context, &user, verb, subresource).await? {
                 return Ok(());
             }
         }
         let name = user.username.unwrap_or_default();
         let text = format!(
             "Forbidden (user={name}, verb={verb}, resource=nodes, subresource(s)={:?})",
-            parts(request.uri().path())
+            subresources(request.uri().path())
         );
         Err(response::text(StatusCode::FORBIDDEN, text))
     }
 
-    async fn owner(&self, context: &Context, token: &str) -> Result<Option<UserInfo>, Response> {
+    async fn authenticated_user(&self, context: &Context, token: &str) -> Result<Option<UserInfo>, Response> {
         let key = Sha256::digest(token.as_bytes()).to_vec();
-        if let Some(known) = self.tokens.get(&key) {
-            return Ok(known);
+        if let Some(cached) = self.tokens.get(&key) {
+            return Ok(cached);
         }
         let review = TokenReview {
             spec: TokenReviewSpec {
@@ -119,27 +122,32 @@ impl Access {
             ..TokenReview::default()
         };
         let reviews: Api<TokenReview> = Api::all(context.client.clone());
-        let answer = reviews.create(&PostParams::default(), &review).await;
-        let status = answer
-            .map_err(|error| unknown(&error))?
+        let response = reviews.create(&PostParams::default(), &review).await;
+        let status = response
+            .map_err(|error| review_failed(&error))?
             .status
             .unwrap_or_default();
-        let owner = status.user.filter(|_| status.authenticated == Some(true));
-        self.tokens.keep(key, owner.clone(), TOKEN_HOLDS);
-        Ok(owner)
+        let authenticated_user = status.user.filter(|_| status.authenticated == Some(true));
+        self.tokens.insert(key, authenticated_user.clone(), TOKEN_TTL);
+        Ok(authenticated_user)
     }
 
-    async fn may(
+    async fn is_allowed(
         &self,
         context: &Context,
         user: &UserInfo,
         verb: &'static str,
-        part: &'static str,
+        subresource: &'static str,
     ) -> Result<bool, Response> {
         let groups = user.groups.clone().unwrap_or_default();
-        let key = (user.username.clone().unwrap_or_default(), groups, verb, part);
-        if let Some(known) = self.wishes.get(&key) {
-            return Ok(known);
+        let key = (
+            user.username.clone().unwrap_or_default(),
+            groups,
+            verb,
+            subresource,
+        );
+        if let Some(cached) = self.decisions.get(&key) {
+            return Ok(cached);
         }
         let review = SubjectAccessReview {
             spec: SubjectAccessReviewSpec {
@@ -151,7 +159,7 @@ impl Access {
                     verb: Some(verb.to_owned()),
                     version: Some("v1".to_owned()),
                     resource: Some("nodes".to_owned()),
-                    subresource: Some(part.to_owned()),
+                    subresource: Some(subresource.to_owned()),
                     name: Some(context.config.node_name.clone()),
                     ..ResourceAttributes::default()
                 }),
@@ -160,11 +168,11 @@ impl Access {
             ..SubjectAccessReview::default()
         };
         let reviews: Api<SubjectAccessReview> = Api::all(context.client.clone());
-        let answer = reviews.create(&PostParams::default(), &review).await;
-        let status = answer.map_err(|error| unknown(&error))?.status;
+        let response = reviews.create(&PostParams::default(), &review).await;
+        let status = response.map_err(|error| review_failed(&error))?.status;
         let allowed = status.is_some_and(|status| status.allowed);
-        self.wishes
-            .keep(key, allowed, if allowed { YES_HOLDS } else { NO_HOLDS });
+        self.decisions
+            .insert(key, allowed, if allowed { ALLOW_TTL } else { DENY_TTL });
         Ok(allowed)
     }
 }
@@ -173,7 +181,7 @@ fn unauthorized() -> Response {
     response::text(StatusCode::UNAUTHORIZED, "Unauthorized")
 }
 
-fn unknown(error: &kube::Error) -> Response {
+fn review_failed(error: &kube::Error) -> Response {
     tracing::warn!(%error, "the API server can't be asked for permission to use this node");
     let text = "the API server can't be asked for permission to use this node";
     response::text(StatusCode::INTERNAL_SERVER_ERROR, text)
@@ -197,7 +205,7 @@ fn verb(method: &Method) -> &'static str {
 }
 
 /// The parts of the node of which one is enough.
-fn parts(path: &str) -> &'static [&'static str] {
+fn subresources(path: &str) -> &'static [&'static str] {
     let first = path.trim_matches('/').split('/').next().unwrap_or_default();
     match first {
         "stats" => &["stats"],
@@ -212,14 +220,14 @@ fn parts(path: &str) -> &'static [&'static str] {
 
 #[cfg(test)]
 mod tests {
-    use super::{bearer, parts, verb};
+    use super::{bearer, subresources, verb};
     use http::{Method, Request};
 
     #[test]
     fn a_request_is_judged_as_a_verb_on_a_part_of_the_node() {
-        assert_eq!(parts("/metrics/resource"), ["metrics"]);
-        assert_eq!(parts("/stats/summary"), ["stats"]);
-        assert_eq!(parts("/pods/"), ["pods", "proxy"]);
+        assert_eq!(subresources("/metrics/resource"), ["metrics"]);
+        assert_eq!(subresources("/stats/summary"), ["stats"]);
+        assert_eq!(subresources("/pods/"), ["pods", "proxy"]);
         for path in [
             "/exec/ns/p/c",
             "/containerLogs/ns/p/c",
@@ -227,7 +235,7 @@ mod tests {
             "/",
             "/metricsx",
         ] {
-            assert_eq!(parts(path), ["proxy"], "{path}");
+            assert_eq!(subresources(path), ["proxy"], "{path}");
         }
         assert_eq!((verb(&Method::GET), verb(&Method::POST)), ("get", "create"));
         assert_eq!(verb(&Method::DELETE), "delete");

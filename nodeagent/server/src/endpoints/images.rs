@@ -77,9 +77,9 @@ pub(super) async fn archives(endpoints: &Endpoints) -> Response {
 }
 
 /// Under its digest: the same archive is kept once.
-async fn receive(folder: &Path, upload: u64, mut body: Incoming) -> io::Result<PathBuf> {
-    fs::create_dir_all(folder).await?;
-    let fresh = folder.join(format!(".upload-{upload}"));
+async fn receive(dir: &Path, upload: u64, mut body: Incoming) -> io::Result<PathBuf> {
+    fs::create_dir_all(dir).await?;
+    let fresh = dir.join(format!(".upload-{upload}"));
     let received = async {
         let (mut file, mut digest) = (File::create(&fresh).await?, Sha256::new());
         while let Some(frame) = body.frame().await {
@@ -89,7 +89,7 @@ async fn receive(folder: &Path, upload: u64, mut body: Incoming) -> io::Result<P
             }
         }
         file.sync_all().await?;
-        let archive = folder.join(format!("{}.tar", hex::encode(digest.finalize())));
+        let archive = dir.join(format!("{}.tar", hex::encode(digest.finalize())));
         fs::rename(&fresh, &archive).await?;
         Ok(archive)
     };

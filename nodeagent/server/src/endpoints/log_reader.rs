@@ -125,11 +125,11 @@ mod tests {
 
     #[tokio::test]
     async fn nothing_is_lost_or_repeated_when_a_log_is_rotated() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a folder");
         let ip = "127.0.0.1".parse().expect("an address");
-        let config = NodeAgentConfig::new("n1", ip, folder.path().join("data"), folder.path().join("run"));
+        let config = NodeAgentConfig::new("n1", ip, dir.path().join("data"), dir.path().join("run"));
         let host: Arc<dyn NodeHost> = Arc::new(LinuxHost::new(&config, &Env::production()));
-        let path = folder.path().join("0.log");
+        let path = dir.path().join("0.log");
         let open = || {
             let mut options = std::fs::OpenOptions::new();
             options.create(true).append(true).open(&path).expect("a log")

@@ -22,7 +22,7 @@ const POLL: Duration = Duration::from_millis(200);
 /// Pieces that wait for a slow reader.
 const BACKLOG: usize = 1;
 
-pub(super) async fn answer(
+pub(super) async fn handle(
     endpoints: &Arc<Endpoints>,
     namespace: &str,
     pod: &str,

@@ -5,7 +5,7 @@
 
 use super::Endpoints;
 use super::response::{self, Response};
-use super::upgrade::{self, Wanted};
+use super::upgrade::{self, UpgradeRequest};
 use crate::context::Context;
 use crate::host::PodNetwork;
 use crate::pod::pod_network;
@@ -25,7 +25,7 @@ const BUFFER: usize = 32 << 10;
 /// Halves of pairs that wait for the other half; a client opens both at once.
 const MAX_WAITING: usize = 256;
 
-pub(super) async fn answer(
+pub(super) async fn handle(
     endpoints: Arc<Endpoints>,
     mut request: Request<Incoming>,
     namespace: &str,
@@ -39,20 +39,20 @@ pub(super) async fn answer(
         Ok(network) => network,
         Err(error) => return response::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     };
-    match upgrade::wanted(&request) {
-        Wanted::WebSocket { key, protocols } => match upgrade::choose(&[TUNNELLED], &protocols) {
+    match upgrade::requested(&request) {
+        UpgradeRequest::WebSocket { key, protocols } => match upgrade::choose(&[TUNNELLED], &protocols) {
             Some(protocol) => upgrade::web_socket(&mut request, &key, protocol, |socket| async move {
                 forward(context, network, upgrade::tunnel(socket)).await;
             }),
             None => upgrade::no_common_protocol(),
         },
-        Wanted::Spdy { protocols } => match upgrade::choose(&[RAW], &protocols) {
+        UpgradeRequest::Spdy { protocols } => match upgrade::choose(&[RAW], &protocols) {
             Some(protocol) => upgrade::spdy(&mut request, protocol, |io| async move {
                 forward(context, network, io).await;
             }),
             None => upgrade::no_common_protocol(),
         },
-        Wanted::Nothing => upgrade::must_upgrade(),
+        UpgradeRequest::Nothing => upgrade::must_upgrade(),
     }
 }
 

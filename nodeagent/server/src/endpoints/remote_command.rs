@@ -1,14 +1,14 @@
 //! `/exec` and `/attach`.
 //!
-//! Clients speak WebSocket, in one of several forms ([`Dialect`]), or SPDY (`v4.channel.k8s.io`). The container runtime is always spoken to in SPDY: containerd
+//! Clients speak WebSocket, in one of several forms ([`Subprotocol`]), or SPDY (`v4.channel.k8s.io`). The container runtime is always spoken to in SPDY: containerd
 //! 1.6 knows no version 5, and version 4 over WebSocket cannot say that standard input has ended, which
 //! closing one SPDY stream can. A SPDY client is connected through.
 
 use super::Endpoints;
-use super::dialect::{self, Dialect};
 use super::response::{self, Response};
 use super::router::Query;
-use super::upgrade::{self, Wanted, WebSocket};
+use super::subprotocol::{self, Subprotocol};
+use super::upgrade::{self, UpgradeRequest, WebSocket};
 use crate::context::Context;
 use crate::runtime::StreamOptions;
 use crate::spdy::{Headers, Role, Session, Stream};
@@ -55,7 +55,7 @@ impl Target {
     }
 }
 
-pub(super) async fn answer(
+pub(super) async fn handle(
     endpoints: Arc<Endpoints>,
     mut request: Request<Incoming>,
     query: &Query,
@@ -86,14 +86,18 @@ pub(super) async fn answer(
         Ok(url) => url,
         Err(error) => return response::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     };
-    match upgrade::wanted(&request) {
-        Wanted::WebSocket { key, protocols } => match upgrade::choose(&dialect::NAMES, &protocols) {
-            Some(protocol) => upgrade::web_socket(&mut request, &key, protocol, move |socket| async move {
-                translate(&context, socket, Dialect::of(protocol), &url, &options).await;
-            }),
-            None => upgrade::no_common_protocol(),
-        },
-        Wanted::Spdy { protocols } => match upgrade::choose(&[V4], &protocols) {
+    match upgrade::requested(&request) {
+        UpgradeRequest::WebSocket { key, protocols } => {
+            match upgrade::choose(&subprotocol::NAMES, &protocols) {
+                Some(protocol) => {
+                    upgrade::web_socket(&mut request, &key, protocol, move |socket| async move {
+                        translate(&context, socket, Subprotocol::of(protocol), &url, &options).await;
+                    })
+                }
+                None => upgrade::no_common_protocol(),
+            }
+        }
+        UpgradeRequest::Spdy { protocols } => match upgrade::choose(&[V4], &protocols) {
             Some(protocol) => upgrade::spdy(&mut request, protocol, |mut client| async move {
                 let result = async {
                     let mut runtime = dial(&context, &url).await?;
@@ -105,7 +109,7 @@ pub(super) async fn answer(
             }),
             None => upgrade::no_common_protocol(),
         },
-        Wanted::Nothing => upgrade::must_upgrade(),
+        UpgradeRequest::Nothing => upgrade::must_upgrade(),
     }
 }
 
@@ -120,16 +124,16 @@ async fn dial(context: &Context, url: &str) -> io::Result<BoxedIo> {
          X-Stream-Protocol-Version: {V4}\r\nContent-Length: 0\r\n\r\n"
     );
     io.write_all(head.as_bytes()).await?;
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     // Byte by byte: what follows the head belongs to the session.
-    while !answer.ends_with(b"\r\n\r\n") {
-        answer.push(io.read_u8().await?);
-        if answer.len() > MAX_HEAD {
+    while !response.ends_with(b"\r\n\r\n") {
+        response.push(io.read_u8().await?);
+        if response.len() > MAX_HEAD {
             return Err(io::Error::other("the runtime's answer is too long"));
         }
     }
-    if !answer.starts_with(b"HTTP/1.1 101") {
-        let text = String::from_utf8_lossy(&answer);
+    if !response.starts_with(b"HTTP/1.1 101") {
+        let text = String::from_utf8_lossy(&response);
         let first = text.lines().next().unwrap_or_default();
         return Err(io::Error::other(format!("the runtime does not stream: {first}")));
     }
@@ -175,7 +179,7 @@ async fn open(context: &Context, url: &str, options: &StreamOptions) -> io::Resu
 async fn translate(
     context: &Context,
     socket: WebSocket,
-    dialect: Dialect,
+    subprotocol: Subprotocol,
     url: &str,
     options: &StreamOptions,
 ) {
@@ -186,10 +190,10 @@ async fn translate(
             let status = json!({"metadata": {}, "status": "Failure", "reason": "InternalError", "code": 500,
                 "message": error.to_string()});
             // A client that is gone needs no answer.
-            if let Some(outcome) = dialect.outcome(status.to_string().into_bytes()) {
-                let _ = sink.send(dialect.message(ERROR, &outcome)).await;
+            if let Some(outcome) = subprotocol.outcome(status.to_string().into_bytes()) {
+                let _ = sink.send(subprotocol.message(ERROR, &outcome)).await;
             }
-            let _ = sink.send(upgrade::goodbye()).await;
+            let _ = sink.send(upgrade::close_message()).await;
             return;
         }
     };
@@ -207,19 +211,21 @@ async fn translate(
         if let Some(stream) = stream {
             outputs.spawn(panics::contained(
                 "stream",
-                output(dialect, channel, stream, sender.clone()),
+                output(subprotocol, channel, stream, sender.clone()),
             ));
         }
     }
-    outputs.spawn(panics::contained("stream", status(dialect, error, sender)));
+    outputs.spawn(panics::contained("stream", status(subprotocol, error, sender)));
     let out = async {
         // Ends when every output has: the senders are theirs.
         while let Some(message) = messages.recv().await {
             sink.send(message).await.map_err(io::Error::other)?;
         }
-        sink.send(upgrade::goodbye()).await.map_err(io::Error::other)
+        sink.send(upgrade::close_message())
+            .await
+            .map_err(io::Error::other)
     };
-    let into = input(dialect, source, stdin, resize);
+    let into = input(subprotocol, source, stdin, resize);
     tokio::select! {
         biased;
         result = out => {
@@ -233,28 +239,28 @@ async fn translate(
     drop(session);
 }
 
-async fn output(dialect: Dialect, channel: u8, mut stream: Stream, sender: mpsc::Sender<Message>) {
+async fn output(subprotocol: Subprotocol, channel: u8, mut stream: Stream, sender: mpsc::Sender<Message>) {
     while let Some(data) = stream.recv().await {
-        if sender.send(dialect.message(channel, &data)).await.is_err() {
+        if sender.send(subprotocol.message(channel, &data)).await.is_err() {
             return;
         }
     }
 }
 
 /// The runtime's last word: a `Status`, whole, in one message.
-async fn status(dialect: Dialect, mut stream: Stream, sender: mpsc::Sender<Message>) {
+async fn status(subprotocol: Subprotocol, mut stream: Stream, sender: mpsc::Sender<Message>) {
     let mut whole = Vec::new();
     while let Some(data) = stream.recv().await {
         whole.extend_from_slice(&data);
     }
-    if let Some(outcome) = dialect.outcome(whole) {
+    if let Some(outcome) = subprotocol.outcome(whole) {
         // The client is gone.
-        let _ = sender.send(dialect.message(ERROR, &outcome)).await;
+        let _ = sender.send(subprotocol.message(ERROR, &outcome)).await;
     }
 }
 
 async fn input(
-    dialect: Dialect,
+    subprotocol: Subprotocol,
     mut source: futures::stream::SplitStream<WebSocket>,
     stdin: Option<Stream>,
     resize: Option<Stream>,
@@ -265,7 +271,7 @@ async fn input(
         if received.is_close() {
             break;
         }
-        let Some((channel, rest)) = dialect.read(received) else {
+        let Some((channel, rest)) = subprotocol.read(received) else {
             continue;
         };
         let writer = match channel {

@@ -37,17 +37,17 @@ impl Query {
     }
 }
 
-pub(super) async fn answer(
+pub(super) async fn handle(
     endpoints: Arc<Endpoints>,
     request: Request<Incoming>,
     identity: Option<&PeerIdentity>,
 ) -> Response {
-    if let Err(refusal) = endpoints
+    if let Err(rejection) = endpoints
         .access
         .check(&endpoints.context, &request, identity)
         .await
     {
-        return refusal;
+        return rejection;
     }
     let path = request.uri().path().to_owned();
     let query = Query::parse(request.uri().query());
@@ -60,17 +60,17 @@ pub(super) async fn answer(
         ["pods"] => pods(&endpoints, false),
         ["runningpods"] => pods(&endpoints, true),
         ["containerLogs", namespace, pod, container] => {
-            logs::answer(&endpoints, namespace, pod, container, &query).await
+            logs::handle(&endpoints, namespace, pod, container, &query).await
         }
         ["exec", namespace, pod, .., container] => {
             let target = remote_command::Target::new(namespace, pod, container, false);
-            remote_command::answer(endpoints, request, &query, target).await
+            remote_command::handle(endpoints, request, &query, target).await
         }
         ["attach", namespace, pod, .., container] => {
             let target = remote_command::Target::new(namespace, pod, container, true);
-            remote_command::answer(endpoints, request, &query, target).await
+            remote_command::handle(endpoints, request, &query, target).await
         }
-        ["portForward", namespace, pod, ..] => port_forward::answer(endpoints, request, namespace, pod).await,
+        ["portForward", namespace, pod, ..] => port_forward::handle(endpoints, request, namespace, pod).await,
         ["images", "import"] if request.method() == Method::POST => {
             images::import(&endpoints, request.into_body()).await
         }

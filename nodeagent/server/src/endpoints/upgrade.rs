@@ -26,7 +26,7 @@ const MAX_MESSAGE_BYTES: usize = 32 << 20;
 const MAX_UNSENT_BYTES: usize = 1 << 20;
 
 /// The protocol to which the client wants to switch.
-pub(super) enum Wanted {
+pub(super) enum UpgradeRequest {
     WebSocket {
         key: String,
         /// In the client's order of preference.
@@ -38,7 +38,7 @@ pub(super) enum Wanted {
     Nothing,
 }
 
-pub(super) fn wanted(request: &Request<Incoming>) -> Wanted {
+pub(super) fn requested(request: &Request<Incoming>) -> UpgradeRequest {
     let lists = |name: &str| -> Vec<String> {
         let values = request.headers().get_all(name).iter();
         let values = values.filter_map(|v| v.to_str().ok());
@@ -53,14 +53,14 @@ pub(super) fn wanted(request: &Request<Incoming>) -> Wanted {
         .to_ascii_lowercase();
     let key = request.headers().get(header::SEC_WEBSOCKET_KEY);
     match (upgrade.as_str(), key.and_then(|k| k.to_str().ok())) {
-        ("websocket", Some(key)) => Wanted::WebSocket {
+        ("websocket", Some(key)) => UpgradeRequest::WebSocket {
             key: key.to_owned(),
             protocols: lists("sec-websocket-protocol"),
         },
-        ("spdy/3.1", _) => Wanted::Spdy {
+        ("spdy/3.1", _) => UpgradeRequest::Spdy {
             protocols: lists("x-stream-protocol-version"),
         },
-        _ => Wanted::Nothing,
+        _ => UpgradeRequest::Nothing,
     }
 }
 
@@ -91,7 +91,7 @@ pub(super) fn web_socket<F>(
 where
     F: Future<Output = ()> + Send,
 {
-    let mut answer = response::switching("websocket");
+    let mut response = response::switching("websocket");
     let accept = derive_accept_key(key.as_bytes());
     let pairs = [
         (header::SEC_WEBSOCKET_ACCEPT, accept.as_str()),
@@ -99,7 +99,7 @@ where
     ];
     for (name, value) in pairs.into_iter().filter(|(_, value)| !value.is_empty()) {
         if let Ok(value) = HeaderValue::from_str(value) {
-            answer.headers_mut().insert(name, value);
+            response.headers_mut().insert(name, value);
         }
     }
     let upgrade = hyper::upgrade::on(request);
@@ -115,7 +115,7 @@ where
             Err(error) => tracing::debug!(%error, "the client did not upgrade"),
         }
     });
-    answer
+    response
 }
 
 /// Answers a SPDY upgrade; `serve` gets the raw connection once the answer is out.
@@ -127,9 +127,9 @@ pub(super) fn spdy<F>(
 where
     F: Future<Output = ()> + Send,
 {
-    let mut answer = response::switching("SPDY/3.1");
+    let mut response = response::switching("SPDY/3.1");
     if let Ok(value) = HeaderValue::from_str(protocol) {
-        answer.headers_mut().insert("x-stream-protocol-version", value);
+        response.headers_mut().insert("x-stream-protocol-version", value);
     }
     let upgrade = hyper::upgrade::on(request);
     panics::spawn("stream", async move {
@@ -138,11 +138,11 @@ where
             Err(error) => tracing::debug!(%error, "the client did not upgrade"),
         }
     });
-    answer
+    response
 }
 
 /// A close message with the code for success. Without it, kubectl reports an error.
-pub(super) fn goodbye() -> Message {
+pub(super) fn close_message() -> Message {
     Message::Close(Some(CloseFrame {
         code: CloseCode::Normal,
         reason: "".into(),
@@ -178,7 +178,7 @@ async fn pump(socket: WebSocket, io: tokio::io::DuplexStream) -> io::Result<()> 
         loop {
             let length = read.read(&mut buffer).await?;
             if length == 0 {
-                return sink.send(goodbye()).await.map_err(io::Error::other);
+                return sink.send(close_message()).await.map_err(io::Error::other);
             }
             let data = Bytes::copy_from_slice(&buffer[..length]);
             sink.send(Message::Binary(data)).await.map_err(io::Error::other)?;

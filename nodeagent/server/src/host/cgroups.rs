@@ -42,7 +42,7 @@ impl Cgroups {
     }
 
     /// Creates the groups of burstable and best-effort pods and sets their shares.
-    pub fn share_cpu(self, cgroup_root: &str, shares: ClassShares) -> io::Result<()> {
+    pub fn set_cpu_shares(self, cgroup_root: &str, shares: ClassShares) -> io::Result<()> {
         self.set(
             &class_group(cgroup_root, QosClass::Burstable),
             &weighing(shares.burstable),
@@ -69,19 +69,19 @@ impl Cgroups {
 
     /// Removes a group with all below it from every hierarchy. The runtime leaves those of pods behind.
     pub fn remove(self, group: &str) -> io::Result<()> {
-        let folders = hierarchies(Path::new(ROOT)).into_iter();
-        let folders = folders.map(|hierarchy| hierarchy.join(self.relative(group)));
-        let folders: Vec<PathBuf> = folders.filter(|folder| folder.exists()).collect();
-        if self.0 == CgroupDriver::Systemd && !folders.is_empty() {
+        let dirs = hierarchies(Path::new(ROOT)).into_iter();
+        let dirs = dirs.map(|hierarchy| hierarchy.join(self.relative(group)));
+        let dirs: Vec<PathBuf> = dirs.filter(|dir| dir.exists()).collect();
+        if self.0 == CgroupDriver::Systemd && !dirs.is_empty() {
             slices::stop(group)?;
         }
-        let results: Vec<_> = folders.iter().map(|folder| remove_tree(folder)).collect();
+        let results: Vec<_> = dirs.iter().map(|dir| remove_tree(dir)).collect();
         results.into_iter().collect()
     }
 
     /// The UIDs of the pods that have a group.
     pub fn pods(self, cgroup_root: &str) -> BTreeSet<String> {
-        let groups = QosClass::ALL.map(|class| self.folder("memory", &class_group(cgroup_root, class)));
+        let groups = QosClass::ALL.map(|class| self.dir("memory", &class_group(cgroup_root, class)));
         let entries = groups.iter().filter_map(|group| fs::read_dir(group).ok());
         let names = entries.flatten().flatten().map(|entry| entry.file_name());
         names.filter_map(|name| self.0.pod_of(name.to_str()?)).collect()
@@ -90,7 +90,7 @@ impl Cgroups {
     /// The working set is the memory that the kernel can't simply drop, as cAdvisor defines it.
     pub fn usage(self, group: &str) -> GroupUsage {
         let read = |controller: &str, file: &str| {
-            fs::read_to_string(self.folder(controller, group).join(file)).unwrap_or_default()
+            fs::read_to_string(self.dir(controller, group).join(file)).unwrap_or_default()
         };
         let number = |text: &str| text.trim().parse::<i64>().unwrap_or(0);
         let (current, inactive) = if has_v2() {
@@ -126,15 +126,15 @@ impl Cgroups {
         ];
         for (controller, file, value) in files {
             if Path::new(ROOT).join(controller).is_dir() {
-                let folder = self.folder(controller, group);
-                fs::create_dir_all(&folder)?;
-                write(&folder, file, value)?;
+                let dir = self.dir(controller, group);
+                fs::create_dir_all(&dir)?;
+                write(&dir, file, value)?;
             }
         }
         Ok(())
     }
 
-    fn folder(self, controller: &str, group: &str) -> PathBuf {
+    fn dir(self, controller: &str, group: &str) -> PathBuf {
         let hierarchy = if has_v2() { "" } else { controller };
         Path::new(ROOT).join(hierarchy).join(self.relative(group))
     }
@@ -164,17 +164,17 @@ fn weight(shares: i64) -> i64 {
     1 + ((shares - 2).max(0) * 9999) / 262_142
 }
 
-fn set_v2(folder: &Path, limits: &Limits) -> io::Result<()> {
-    write(folder, "memory.max", limits.memory_bytes)?;
-    write(folder, "cpu.weight", limits.cpu_shares.map(weight))?;
+fn set_v2(dir: &Path, limits: &Limits) -> io::Result<()> {
+    write(dir, "memory.max", limits.memory_bytes)?;
+    write(dir, "cpu.weight", limits.cpu_shares.map(weight))?;
     if let Some((quota, period)) = limits.cpu_quota {
-        fs::write(folder.join("cpu.max"), format!("{quota} {period}"))?;
+        fs::write(dir.join("cpu.max"), format!("{quota} {period}"))?;
     }
     // A kernel without swap has no such file.
-    if limits.no_swap && folder.join("memory.swap.max").exists() {
-        write(folder, "memory.swap.max", Some(0))?;
+    if limits.no_swap && dir.join("memory.swap.max").exists() {
+        write(dir, "memory.swap.max", Some(0))?;
     }
-    write(folder, "pids.max", limits.pids)
+    write(dir, "pids.max", limits.pids)
 }
 
 /// A group with all controllers that the kernel has.

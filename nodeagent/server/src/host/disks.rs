@@ -5,9 +5,9 @@ use nodeagent_core::Headroom;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-/// The state of the file system that has `folder`, or will have it. All zero if that is unknown.
-pub(super) fn load(folder: &Path) -> DiskLoad {
-    let found = folder.ancestors().find_map(|path| {
+/// The state of the file system that has `dir`, or will have it. All zero if that is unknown.
+pub(super) fn load(dir: &Path) -> DiskLoad {
+    let found = dir.ancestors().find_map(|path| {
         let device = path.metadata().ok()?.dev();
         Some((device, rustix::fs::statvfs(path).ok()?))
     });

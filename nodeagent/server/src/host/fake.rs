@@ -82,8 +82,8 @@ impl FakeHost {
     }
 
     /// A pod writes into a folder. The disk has 100 GiB and a million inodes.
-    pub fn fill(&self, folder: &Path, usage: DiskUsage) {
-        self.locked().filled.insert(folder.to_owned(), usage);
+    pub fn fill(&self, dir: &Path, usage: DiskUsage) {
+        self.locked().filled.insert(dir.to_owned(), usage);
     }
 
     /// Sets what the processes in a cgroup use.
@@ -112,7 +112,7 @@ impl FakeHost {
 }
 
 /// The server side of a probe: reads a request, answers with success and disconnects.
-async fn answer(mut stream: tokio::io::DuplexStream) -> io::Result<()> {
+async fn serve_probe(mut stream: tokio::io::DuplexStream) -> io::Result<()> {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let mut request = [0; 1024];
     let _ = stream.read(&mut request).await?;
@@ -255,22 +255,22 @@ impl NodeHost for FakeHost {
         Ok(true)
     }
 
-    async fn is_volume_there(&self, _path: &Path, _in_memory: bool) -> bool {
+    async fn volume_exists(&self, _path: &Path, _in_memory: bool) -> bool {
         true
     }
 
-    async fn make_volume_folder(&self, path: &Path) -> io::Result<()> {
+    async fn create_volume_dir(&self, path: &Path) -> io::Result<()> {
         self.locked().files.entry(path.join(".")).or_default();
         Ok(())
     }
 
-    async fn give_to_group(&self, _path: &Path, _ownership: Ownership) -> io::Result<()> {
+    async fn apply_fs_group(&self, _path: &Path, _ownership: Ownership) -> io::Result<()> {
         Ok(())
     }
 
     async fn directory_usage(&self, path: &Path) -> DiskUsage {
         let state = self.locked();
-        let below = state.filled.iter().filter(|(folder, _)| folder.starts_with(path));
+        let below = state.filled.iter().filter(|(dir, _)| dir.starts_with(path));
         below.map(|(_, usage)| *usage).sum()
     }
 
@@ -315,7 +315,7 @@ impl NodeHost for FakeHost {
     async fn remove_tree(&self, path: &Path) -> io::Result<()> {
         let mut state = self.locked();
         state.files.retain(|file, _| !file.starts_with(path));
-        state.filled.retain(|folder, _| !folder.starts_with(path));
+        state.filled.retain(|dir, _| !dir.starts_with(path));
         Ok(())
     }
 
@@ -324,7 +324,7 @@ impl NodeHost for FakeHost {
         Ok(())
     }
 
-    async fn share_cpu(&self, _cgroup_root: &str, _shares: ClassShares) -> io::Result<()> {
+    async fn set_cpu_shares(&self, _cgroup_root: &str, _shares: ClassShares) -> io::Result<()> {
         Ok(())
     }
 
@@ -367,7 +367,7 @@ impl NodeHost for FakeHost {
             ));
         }
         let (near, far) = tokio::io::duplex(4096);
-        tokio::spawn(answer(far));
+        tokio::spawn(serve_probe(far));
         Ok(Box::new(near))
     }
 }

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use support::{BoxedIo, Env};
 
 /// Folders that a kubelet creates at its start (`setupDataDirs` in `pkg/kubelet/kubelet.go`).
-const KUBELET_FOLDERS: [&str; 4] = ["pods", "plugins", "plugins_registry", "pod-resources"];
+const KUBELET_DIRS: [&str; 4] = ["pods", "plugins", "plugins_registry", "pod-resources"];
 
 /// Linux, in the network namespace that this process runs in.
 pub struct LinuxHost {
@@ -136,15 +136,15 @@ impl NodeHost for LinuxHost {
             .kill_on_drop(true)
             .output()
             .await;
-        asked.is_ok_and(|answer| answer.stdout.trim_ascii() == b"stopping")
+        asked.is_ok_and(|response| response.stdout.trim_ascii() == b"stopping")
     }
 
     async fn prepare(&self) -> io::Result<()> {
         mounts::share(&self.pods_dir)?;
         // Storage drivers mount below it, and expect its folders to be there.
         mounts::share(&self.kubelet_dir)?;
-        for folder in KUBELET_FOLDERS {
-            fs::create_dir_all(self.kubelet_dir.join(folder))?;
+        for dir in KUBELET_DIRS {
+            fs::create_dir_all(self.kubelet_dir.join(dir))?;
         }
         network::sysctls::load_bridge_module().await;
         Ok(())
@@ -173,9 +173,9 @@ impl NodeHost for LinuxHost {
 
     async fn replace_file(&self, path: &Path, data: &[u8]) -> io::Result<()> {
         let (path, data) = (path.to_owned(), data.to_owned());
-        let turn = Arc::clone(&self.replacing).lock_owned().await;
+        let guard = Arc::clone(&self.replacing).lock_owned().await;
         blocking(move || {
-            let _turn = turn;
+            let _guard = guard;
             let next = path.with_extension("next");
             if let Some(parent) = path.parent() {
                 fs::create_dir_all(parent)?;
@@ -258,7 +258,7 @@ impl NodeHost for LinuxHost {
 
     async fn empty_directory(&self, path: &Path, options: EmptyDirOptions) -> io::Result<()> {
         // The pod may have changed the mode: a database wants its folder to be private.
-        if self.is_volume_there(path, options.memory).await {
+        if self.volume_exists(path, options.memory).await {
             return Ok(());
         }
         let path = path.to_owned();
@@ -289,14 +289,14 @@ impl NodeHost for LinuxHost {
         .await
     }
 
-    async fn is_volume_there(&self, path: &Path, in_memory: bool) -> bool {
+    async fn volume_exists(&self, path: &Path, in_memory: bool) -> bool {
         // The volume may be on an NFS server that doesn't respond.
         let path = path.to_owned();
         let found = blocking(move || Ok(path.exists() && (!in_memory || mounts::is_mount_point(&path)?)));
         found.await.unwrap_or(false)
     }
 
-    async fn make_volume_folder(&self, path: &Path) -> io::Result<()> {
+    async fn create_volume_dir(&self, path: &Path) -> io::Result<()> {
         if let Some(parent) = path.parent() {
             fs::create_dir_all(parent)?;
         }
@@ -308,9 +308,9 @@ impl NodeHost for LinuxHost {
         }
     }
 
-    async fn give_to_group(&self, path: &Path, ownership: Ownership) -> io::Result<()> {
+    async fn apply_fs_group(&self, path: &Path, ownership: Ownership) -> io::Result<()> {
         let path = path.to_owned();
-        blocking(move || ownership::give(&path, ownership)).await
+        blocking(move || ownership::apply(&path, ownership)).await
     }
 
     async fn directory_usage(&self, path: &Path) -> DiskUsage {
@@ -398,9 +398,9 @@ impl NodeHost for LinuxHost {
         blocking(move || all.create(&cgroups, &resources)).await
     }
 
-    async fn share_cpu(&self, cgroup_root: &str, shares: ClassShares) -> io::Result<()> {
+    async fn set_cpu_shares(&self, cgroup_root: &str, shares: ClassShares) -> io::Result<()> {
         let (all, root) = (self.cgroups, cgroup_root.to_owned());
-        blocking(move || all.share_cpu(&root, shares)).await
+        blocking(move || all.set_cpu_shares(&root, shares)).await
     }
 
     async fn limit_pods(&self, cgroup_root: &str, room: NodeResources) -> io::Result<()> {

@@ -35,7 +35,7 @@ pub trait RouteTable: Send + Sync {
 #[derive(Debug, Default)]
 pub struct RoutesSet {
     /// The nodes whose routes the kernel refused, with its message.
-    pub refused: BTreeMap<String, String>,
+    pub rejected: BTreeMap<String, String>,
     /// The machine's WireGuard key.
     pub key: Option<PublicKey>,
     /// The key was made just now. The agent and an API server share the device, so the other may have replaced it.

@@ -9,7 +9,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 /// `mount.nfs` itself tries for minutes. A pod's volume is tried again anyway.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) async fn mount(share: &NfsShare, path: &Path) -> io::Result<()> {
     let mut command = Command::new("mount");
@@ -19,7 +19,7 @@ pub(super) async fn mount(share: &NfsShare, path: &Path) -> io::Result<()> {
     }
     command.arg("--").arg(&share.source).arg(path);
     command.stdin(Stdio::null()).kill_on_drop(true);
-    let output = timeout(PATIENCE, command.output()).await.map_err(|_| {
+    let output = timeout(TIMEOUT, command.output()).await.map_err(|_| {
         io::Error::new(
             io::ErrorKind::TimedOut,
             format!("{} doesn't answer", share.source),
@@ -28,11 +28,11 @@ pub(super) async fn mount(share: &NfsShare, path: &Path) -> io::Result<()> {
     if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&output.stderr);
-    let text = if said.contains("helper program") {
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let text = if stderr.contains("helper program") {
         "mount.nfs is missing on this node: install nfs-common (Debian) or nfs-utils".to_owned()
     } else {
-        said.split_whitespace().collect::<Vec<_>>().join(" ")
+        stderr.split_whitespace().collect::<Vec<_>>().join(" ")
     };
     Err(io::Error::other(text))
 }

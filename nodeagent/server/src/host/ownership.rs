@@ -11,23 +11,25 @@ use std::path::Path;
 /// Read and write for the group.
 const FILE_BITS: u32 = 0o660;
 /// The same, and to enter it; new files belong to the group too.
-const FOLDER_BITS: u32 = 0o2770;
+const DIR_BITS: u32 = 0o2770;
 
-pub(super) fn give(path: &Path, ownership: Ownership) -> io::Result<()> {
+pub(super) fn apply(path: &Path, ownership: Ownership) -> io::Result<()> {
     let group = u32::try_from(ownership.group)
         .ok()
         .filter(|group| *group != u32::MAX);
     let group = group.ok_or_else(|| io::Error::other("fsGroup is not a valid group id"))?;
     let root = fs::symlink_metadata(path)?;
-    let fits = root.gid() == group && root.mode() & FOLDER_BITS == FOLDER_BITS;
+    let fits = root.gid() == group && root.mode() & DIR_BITS == DIR_BITS;
     if ownership.only_if_root_differs && fits {
         return Ok(());
     }
     // The root comes last, because it shows that everything below is complete.
     if root.is_dir() {
-        tree::walk(path, |directory, name| give_one(&pin(directory, name)?, group))?;
+        tree::walk(path, |directory, name| {
+            apply_to_file(&pin(directory, name)?, group)
+        })?;
     }
-    give_one(&pin(CWD, path)?, group)
+    apply_to_file(&pin(CWD, path)?, group)
 }
 
 /// Holds on to a file, because another pod on the same volume can put a link in its place at any time.
@@ -36,7 +38,7 @@ fn pin(directory: impl AsFd, name: impl rustix::path::Arg) -> io::Result<File> {
     Ok(openat(directory, name, flags, Mode::empty())?.into())
 }
 
-fn give_one(file: &File, group: u32) -> io::Result<()> {
+fn apply_to_file(file: &File, group: u32) -> io::Result<()> {
     let found = file.metadata()?;
     if found.gid() != group {
         chownat(file, c"", None, Some(Gid::from_raw(group)), AtFlags::EMPTY_PATH)?;
@@ -44,7 +46,7 @@ fn give_one(file: &File, group: u32) -> io::Result<()> {
     if found.is_symlink() {
         return Ok(());
     }
-    let bits = if found.is_dir() { FOLDER_BITS } else { FILE_BITS };
+    let bits = if found.is_dir() { DIR_BITS } else { FILE_BITS };
     let mode = found.mode() & 0o7777 | bits;
     if mode != found.mode() & 0o7777 || found.gid() != group {
         // `fchmod` refuses descriptors that were opened with `O_PATH`.
@@ -56,7 +58,7 @@ fn give_one(file: &File, group: u32) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::{CWD, Ownership, give, give_one, pin};
+    use super::{CWD, Ownership, apply, apply_to_file, pin};
     use std::fs;
     use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 
@@ -75,7 +77,7 @@ mod tests {
             group: own.into(),
             only_if_root_differs: false,
         };
-        give(&volume, ownership).expect("given");
+        apply(&volume, ownership).expect("given");
         let mode = |path: &str| fs::metadata(volume.join(path)).expect("metadata").mode() & 0o7777;
         assert_eq!(mode("a") & 0o2770, 0o2770);
         assert_eq!(mode("a/file") & 0o660, 0o660);
@@ -94,7 +96,7 @@ mod tests {
         let file = pin(CWD, path("file")).expect("opened");
         fs::rename(path("file"), path("moved")).expect("moved");
         std::os::unix::fs::symlink(path("outside"), path("file")).expect("a link");
-        give_one(&file, metadata("moved").gid()).expect("given");
+        apply_to_file(&file, metadata("moved").gid()).expect("given");
         assert_eq!(metadata("moved").mode() & 0o777, 0o660);
         assert_eq!(metadata("outside").mode() & 0o777, 0o600);
     }

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn dial(network: &PodNetwork, port: u16) -> io::Result<BoxedIo> {
-    let (answer, result) = oneshot::channel();
+    let (sender, result) = oneshot::channel();
     let network = network.clone();
     // A separate thread, because a namespace belongs to a thread. It never runs anything else. A socket stays in the
     // namespace in which it was created.
@@ -21,7 +21,7 @@ pub(super) async fn dial(network: &PodNetwork, port: u16) -> io::Result<BoxedIo>
         .name("pod-dial".to_owned())
         .spawn(move || {
             // The receiver is gone when the caller was cancelled.
-            let _ = panics::contain("stream", || answer.send(enter_and_connect(&network, port)));
+            let _ = panics::contain("stream", || sender.send(enter_and_connect(&network, port)));
         })?;
     let stream = result
         .await

@@ -100,10 +100,10 @@ mod tests {
 
     #[test]
     fn a_file_outside_of_the_volume_is_never_read() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let volume = folder.path().join("volume");
+        let dir = tempfile::tempdir().expect("a folder");
+        let volume = dir.path().join("volume");
         std::fs::create_dir(&volume).expect("a volume");
-        std::fs::write(folder.path().join("secret"), "x").expect("a file");
+        std::fs::write(dir.path().join("secret"), "x").expect("a file");
         std::fs::write(volume.join("own"), "own").expect("a file");
         symlink("../secret", volume.join("up")).expect("a link");
         symlink("/own", volume.join("root")).expect("a link");

@@ -20,11 +20,11 @@ use tokio_util::sync::CancellationToken;
 /// Requests in the writer's queue. Further containers wait for room.
 pub(super) const BACKLOG: usize = 256;
 /// After this time, the pod gets an event and its worker asks again.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long pods that can run without an API server wait for one.
-const API_PATIENCE: Duration = Duration::from_secs(2);
+const API_TIMEOUT: Duration = Duration::from_secs(2);
 /// A watch that is this far behind is started again.
-const WATCH_PATIENCE: Duration = Duration::from_secs(1);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Gate {
     policies: Informer<NetworkPolicy>,
@@ -63,7 +63,7 @@ pub(crate) async fn isolate(
     let Some(gate) = context.network_rules.gate.get().filter(|_| !model.host_network()) else {
         return Ok(());
     };
-    let passed = ending.run_until_cancelled(timeout(PATIENCE, gate.pass(context, model, observed)));
+    let passed = ending.run_until_cancelled(timeout(TIMEOUT, gate.pass(context, model, observed)));
     let passed = passed.await.ok_or(NotIsolated::Pending)?;
     passed.unwrap_or(Err(NotIsolated::Pending)).inspect_err(|error| {
         let message = format!("network is not ready: {error}");
@@ -102,9 +102,9 @@ impl Gate {
                 .await
                 .map_err(|error| NotIsolated::Policies(Box::new(error)))?;
         } else if is_first {
-            let _unreachable = timeout(API_PATIENCE, caught_up).await;
+            let _unreachable = timeout(API_TIMEOUT, caught_up).await;
         }
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let static_pod = is_static.then(|| Arc::clone(&model.pod));
         let request = Request {
             sandbox,
@@ -116,7 +116,7 @@ impl Gate {
             .send(request)
             .await
             .map_err(|_| NotIsolated::Pending)?;
-        answer
+        response
             .await
             .map_err(|_| NotIsolated::Pending)?
             .map_err(NotIsolated::Rules)
@@ -147,7 +147,7 @@ impl Gate {
                     while changes.try_recv().is_some() {}
                 }
             };
-            if timeout(WATCH_PATIENCE, caught_up).await.is_ok() {
+            if timeout(WATCH_TIMEOUT, caught_up).await.is_ok() {
                 return Ok(());
             }
             self.policies.refreshed().await;

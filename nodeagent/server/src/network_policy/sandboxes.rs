@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 /// A runtime that hangs must not hold back changes of policies for longer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct Sandboxes {
@@ -52,7 +52,7 @@ impl Sandboxes {
         sink: &dyn RulesetSink,
         own: &OwnPods,
     ) -> Result<(), String> {
-        let listed = tokio::time::timeout(PATIENCE, self.list(context, sink)).await;
+        let listed = tokio::time::timeout(TIMEOUT, self.list(context, sink)).await;
         let pods = [own.bound.list(), own.statics.list()].concat();
         for sandbox in self.by_id.values_mut() {
             if let Some(pod) = pods

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// A directory of manifests that can't be read must not block other pods.
-const MANIFEST_PATIENCE: Duration = Duration::from_secs(5);
+const MANIFEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Watches {
     pub policies: Store<NetworkPolicy>,
@@ -41,7 +41,7 @@ impl Watches {
 
     /// Until then, running static pods would be taken for unknown ones.
     pub async fn manifests_read(&self) {
-        let _unreadable = tokio::time::timeout(MANIFEST_PATIENCE, self.own.statics.synced()).await;
+        let _unreadable = tokio::time::timeout(MANIFEST_TIMEOUT, self.own.statics.synced()).await;
     }
 
     /// The current objects, or `None` while some are not listed yet. Marks all changes so far as seen.

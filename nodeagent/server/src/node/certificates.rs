@@ -26,7 +26,7 @@ use x509_parser::extensions::GeneralName;
 
 const POLL: Duration = Duration::from_millis(250);
 /// An unanswered request is repeated after this time; upstream waits 15 minutes.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(900);
+const APPROVAL_TIMEOUT: Duration = Duration::from_secs(900);
 const RETRY_INITIAL: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(10);
 /// While the previous authority still issues, the next request follows after twice this time, then after four times, and so on.
@@ -71,7 +71,7 @@ pub(crate) struct Certificates {
     node_name: String,
     node_ip: IpAddr,
     /// Subject of the authority that should issue certificates: the first of those that are trusted.
-    authority: Option<Vec<u8>>,
+    ca_subject: Option<Vec<u8>>,
     env: Env,
 }
 
@@ -88,7 +88,7 @@ impl Certificates {
             path: config.pki_dir().join(purpose.file()),
             node_name: config.node_name.clone(),
             node_ip: config.node_ip,
-            authority: config
+            ca_subject: config
                 .ca_pem
                 .as_deref()
                 .and_then(|pem| name_in(pem, Name::Subject)),
@@ -115,7 +115,7 @@ impl Certificates {
     }
 
     /// Why [`Self::load`] found no client certificate.
-    fn absence(&self) -> String {
+    fn missing_reason(&self) -> String {
         match self.read() {
             Some((_, valid)) => format!(
                 "its certificate expired at {}, and the clock says {}",
@@ -149,7 +149,7 @@ impl Certificates {
         };
         let created = requests.create(&PostParams::default(), &object).await?;
         let name = created.metadata.name.context("a request without a name")?;
-        let cert_pem = wait_for_answer(&requests, &name).await?;
+        let cert_pem = wait_for_certificate(&requests, &name).await?;
         let identity = Identity {
             cert_pem,
             key_pem: key.serialize_pem(),
@@ -221,7 +221,7 @@ impl Certificates {
     ) {
         let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, self.env.random.fork());
         let mut again = REISSUE;
-        if let Some(current) = current.filter(|current| self.is_of_authority(current)) {
+        if let Some(current) = current.filter(|current| self.is_from_current_ca(current)) {
             self.until_due(&current).await;
         }
         loop {
@@ -230,7 +230,7 @@ impl Certificates {
                     tracing::info!(purpose = ?self.purpose, "new certificate");
                     use_it(&identity);
                     let started = Instant::now();
-                    if self.is_of_authority(&identity) {
+                    if self.is_from_current_ca(&identity) {
                         self.until_due(&identity).await;
                     } else {
                         // Some servers still use the previous authority, or an external signer issues certificates.
@@ -251,8 +251,8 @@ impl Certificates {
         }
     }
 
-    fn is_of_authority(&self, identity: &Identity) -> bool {
-        self.authority.is_none() || name_in(&identity.cert_pem, Name::Issuer) == self.authority
+    fn is_from_current_ca(&self, identity: &Identity) -> bool {
+        self.ca_subject.is_none() || name_in(&identity.cert_pem, Name::Issuer) == self.ca_subject
     }
 
     /// Waits for the time of renewal.
@@ -287,7 +287,7 @@ pub(crate) async fn client_identity(config: &NodeAgentConfig, env: &Env) -> anyh
         bail!(
             "node {} has no token to join with: {}",
             config.node_name,
-            certificates.absence()
+            certificates.missing_reason()
         );
     };
     let client = kubeclient::client(
@@ -304,7 +304,7 @@ pub(crate) async fn client_identity(config: &NodeAgentConfig, env: &Env) -> anyh
         match certificates.request(&client).await {
             Ok(identity) => return Ok(identity),
             Err(error) => {
-                let why = certificates.absence();
+                let why = certificates.missing_reason();
                 tracing::warn!(error = %format!("{error:#}"), "the node cannot join yet; {why}");
                 sleep(backoff.delay()).await;
             }
@@ -316,8 +316,11 @@ pub(crate) async fn client_identity(config: &NodeAgentConfig, env: &Env) -> anyh
     }
 }
 
-async fn wait_for_answer(requests: &Api<CertificateSigningRequest>, name: &str) -> anyhow::Result<String> {
-    let deadline = Instant::now() + ANSWER_TIMEOUT;
+async fn wait_for_certificate(
+    requests: &Api<CertificateSigningRequest>,
+    name: &str,
+) -> anyhow::Result<String> {
+    let deadline = Instant::now() + APPROVAL_TIMEOUT;
     loop {
         let request = requests.get(name).await?;
         let status = request.status.unwrap_or_default();

@@ -22,9 +22,9 @@ const THOROUGH_CHECKS: u32 = 6;
 const RESPITE_CHECKS: u32 = 3;
 
 /// Runs until dropped.
-pub(crate) async fn keep_house(context: Arc<Context>, pods: Arc<PodManager>) {
+pub(crate) async fn run_housekeeping(context: Arc<Context>, pods: Arc<PodManager>) {
     let period = context.config.eviction_interval;
-    let mut house = House {
+    let mut housekeeper = Housekeeper {
         context,
         pods,
         images: ImageHistory::default(),
@@ -35,34 +35,34 @@ pub(crate) async fn keep_house(context: Arc<Context>, pods: Arc<PodManager>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let pressure = Pressure::measure(&house.context).await;
+        let pressure = Pressure::measure(&housekeeper.context).await;
         let is_disk_short = pressure.is_on_disk();
         let is_thorough = Instant::now() >= thorough_at;
         if is_thorough {
             thorough_at = Instant::now() + period * THOROUGH_CHECKS;
-            house.enforce_limits().await;
+            housekeeper.enforce_limits().await;
         }
         if is_disk_short {
-            house.remove_ended_containers().await;
+            housekeeper.remove_ended_containers().await;
         }
         if is_thorough || is_disk_short {
-            house.clean_images(pressure.is_on_image_disk()).await;
+            housekeeper.clean_images(pressure.is_on_image_disk()).await;
         }
-        let pressure = Pressure::measure(&house.context).await;
+        let pressure = Pressure::measure(&housekeeper.context).await;
         for signal in pressure.short {
-            house.evict(signal, &pressure.load).await;
+            housekeeper.evict(signal, &pressure.load).await;
         }
     }
 }
 
-struct House {
+struct Housekeeper {
     context: Arc<Context>,
     pods: Arc<PodManager>,
     images: ImageHistory,
     evicted_at: Option<Instant>,
 }
 
-impl House {
+impl Housekeeper {
     /// Frees the root file systems and logs of pods that have ended. Those of an evicted pod are often the cause.
     async fn remove_ended_containers(&self) {
         let context = &self.context;

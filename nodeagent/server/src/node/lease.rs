@@ -50,7 +50,7 @@ async fn renew(context: &Context, held: Option<Lease>) -> kube::Result<Lease> {
         lease.spec = Some(spec(context));
         match leases.replace(name, &params, &lease).await {
             Ok(lease) => return Ok(lease),
-            Err(kube::Error::Api(answer)) if answer.is_conflict() || answer.is_not_found() => {}
+            Err(kube::Error::Api(response)) if response.is_conflict() || response.is_not_found() => {}
             Err(error) => return Err(error),
         }
     }

@@ -6,7 +6,7 @@ use crate::host::network::{addresses, firewall, sysctls};
 use crate::network_rules::Rules;
 use crate::service_proxy::{Nft, RulesetSink as _};
 use kubeclient::EventKind;
-use nodeagent_core::{Openings, Watched};
+use nodeagent_core::{AllowedTraffic, Watched};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,19 +18,21 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// How often all checks run, whatever the kernel has reported.
 const THOROUGH: Duration = Duration::from_secs(60);
 /// Firewalls are loaded in many steps.
-const GATHER: Duration = Duration::from_millis(200);
+const DEBOUNCE: Duration = Duration::from_millis(200);
 /// A check that races with a reload of the firewall fails. That alone doesn't make a working node unready.
-const PATIENCE: Duration = Duration::from_secs(5);
+const FAILURE_GRACE: Duration = Duration::from_secs(5);
 
 /// Runs until dropped. The node isn't ready before the first check.
-pub(crate) fn keep_machine_network(context: Arc<Context>, nft: Nft) -> impl Future<Output = ()> {
+pub(crate) fn reconcile_machine_network(context: Arc<Context>, nft: Nft) -> impl Future<Output = ()> {
     Rules::Forwarding.set_pending(&context);
-    panics::supervise("network upkeep", move || keep(Arc::clone(&context), nft.clone()))
+    panics::supervise("network upkeep", move || {
+        reconcile(Arc::clone(&context), nft.clone())
+    })
 }
 
-async fn keep(context: Arc<Context>, nft: Nft) {
+async fn reconcile(context: Arc<Context>, nft: Nft) {
     let config = &context.config;
-    let openings = Openings {
+    let allowed_traffic = AllowedTraffic {
         pods: match config.network_plugin {
             Some(_) => Vec::new(),
             None => config.pod_ranges(),
@@ -45,7 +47,7 @@ async fn keep(context: Arc<Context>, nft: Nft) {
     let mut good_at: Option<Instant> = None;
     loop {
         let is_thorough = thorough_at.is_none_or(|at| at.elapsed() >= THOROUGH);
-        match repair(&context, &openings, is_thorough).await {
+        match repair(&context, &allowed_traffic, is_thorough).await {
             Ok(repaired) => {
                 if good_at.is_some() && !repaired.is_empty() {
                     let message = format!("changed the machine's settings for pods: {}", repaired.join(", "));
@@ -58,7 +60,7 @@ async fn keep(context: Arc<Context>, nft: Nft) {
             }
             Err(error) => {
                 thorough_at = None;
-                if good_at.is_none_or(|at| at.elapsed() >= PATIENCE) {
+                if good_at.is_none_or(|at| at.elapsed() >= FAILURE_GRACE) {
                     Rules::Forwarding.report(&context, &Err(error.to_string()));
                 }
             }
@@ -67,7 +69,7 @@ async fn keep(context: Arc<Context>, nft: Nft) {
             biased;
             _ = nft.interference(Watched::Firewall) => {
                 thorough_at = None;
-                sleep(GATHER).await;
+                sleep(DEBOUNCE).await;
             }
             () = sleep(INTERVAL) => {}
         }
@@ -75,17 +77,21 @@ async fn keep(context: Arc<Context>, nft: Nft) {
 }
 
 /// Returns what had to be changed.
-async fn repair(context: &Context, openings: &Openings, is_thorough: bool) -> io::Result<Vec<&'static str>> {
+async fn repair(
+    context: &Context,
+    allowed_traffic: &AllowedTraffic,
+    is_thorough: bool,
+) -> io::Result<Vec<&'static str>> {
     let mut repaired = sysctls::enable_forwarding(&context.config.families())?;
-    let is_lost = openings.dns.iter().copied().any(addresses::is_lost);
-    if (is_thorough || is_lost) && addresses::claim(&openings.dns).await? {
+    let is_lost = allowed_traffic.dns.iter().copied().any(addresses::is_lost);
+    if (is_thorough || is_lost) && addresses::claim(&allowed_traffic.dns).await? {
         repaired.push("the address of cluster DNS");
     }
-    if firewall::open_legacy(openings).await? {
+    if firewall::open_legacy(allowed_traffic).await? {
         repaired.push("iptables");
     }
     if is_thorough {
-        repaired.extend(firewall::open_nftables(openings).await?);
+        repaired.extend(firewall::open_nftables(allowed_traffic).await?);
     }
     Ok(repaired)
 }

@@ -29,7 +29,7 @@ pub(crate) async fn name_servers(host: &dyn NodeHost) -> Option<ResolvConf> {
 }
 
 /// Runs until dropped.
-pub(crate) async fn follow_name_servers(context: Arc<Context>) {
+pub(crate) async fn watch_name_servers(context: Arc<Context>) {
     loop {
         tokio::time::sleep(INTERVAL).await;
         if let Some(conf) = name_servers(context.host.as_ref()).await

@@ -16,7 +16,7 @@ const RETRY_INITIAL: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(7);
 
 /// The folder in which provisioners of local volumes create them; see `pod/volumes/provisioned.rs`.
-const VOLUMES_FOLDER: &str = "trireme.io/volumes-folder";
+const VOLUMES_DIR_ANNOTATION: &str = "trireme.io/volumes-folder";
 /// Tells a cloud controller manager which of the machine's addresses the node uses.
 const PROVIDED_ADDRESS: &str = "alpha.kubernetes.io/provided-node-ip";
 /// Keeps pods away until the cloud controller manager has initialised the node.
@@ -79,7 +79,7 @@ async fn try_register(context: &Context) -> kube::Result<()> {
             tracing::info!(node = %name, "node registered");
             Ok(())
         }
-        Err(kube::Error::Api(answer)) if answer.is_already_exists() => Ok(()),
+        Err(kube::Error::Api(response)) if response.is_already_exists() => Ok(()),
         Err(error) => Err(error),
     }
 }
@@ -91,7 +91,7 @@ async fn annotations(context: &Context) -> BTreeMap<String, String> {
             "true".to_owned(),
         ),
         (
-            VOLUMES_FOLDER.to_owned(),
+            VOLUMES_DIR_ANNOTATION.to_owned(),
             context.config.volumes_dir().to_string_lossy().into_owned(),
         ),
         (HOST_PORTS.to_owned(), used_ports(context).await),

@@ -2,7 +2,7 @@
 
 use crate::context::Context;
 use crate::network_rules::Rules;
-use crate::pod_routes::{Keeper, Pass, RouteSettings};
+use crate::pod_routes::{Pass, RouteReconciler, RouteSettings};
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, Patch, PatchParams};
 use kubeclient::{EventKind, Informer, Store};
@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 /// Follows the nodes until dropped.
-pub(crate) async fn follow_nodes(context: Arc<Context>, nodes: Arc<Informer<Node>>) {
+pub(crate) async fn sync_pod_routes(context: Arc<Context>, nodes: Arc<Informer<Node>>) {
     let config = &context.config;
     let (None, IpAddr::V4(address)) = (&config.network_plugin, config.node_ip) else {
         if config.network_plugin.is_none() {
@@ -28,12 +28,13 @@ pub(crate) async fn follow_nodes(context: Arc<Context>, nodes: Arc<Informer<Node
         encrypts: config.encrypts_pods,
     };
     let table = context.host.route_table();
-    let mut keeper = Keeper::new(settings, table, nodes.store(), &context.client, &context.env).await;
+    let mut reconciler =
+        RouteReconciler::new(settings, table, nodes.store(), &context.client, &context.env).await;
     loop {
-        let result = match keeper.next().await {
+        let result = match reconciler.next().await {
             Ok(pass) => {
                 if let Some(key) = pass.key {
-                    keeper
+                    reconciler
                         .retry_unless("publish the WireGuard key", publish(&context, nodes.store(), key))
                         .await;
                 }
@@ -42,7 +43,7 @@ pub(crate) async fn follow_nodes(context: Arc<Context>, nodes: Arc<Informer<Node
             Err(error) => Err(error),
         };
         if result.is_err() {
-            keeper.retry();
+            reconciler.retry();
         }
         Rules::PodRoutes.report(&context, &result.map_err(|error| error.to_string()));
     }

@@ -56,10 +56,11 @@ pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
             .as_ref()
             .is_none_or(|(_, at)| at.elapsed() >= REPORT_AT_LEAST);
         let status = compute(&context, last.as_ref().map(|(s, _)| s)).await;
-        let said = nodes.get(&context.config.node_name);
-        note_zone(&context, said.as_deref());
+        let stored = nodes.get(&context.config.node_name);
+        note_zone(&context, stored.as_deref());
         let changed = last.as_ref().is_none_or(|(old, _)| differs(old, &status))
-            || said.is_some_and(|node| is_contradicted(&node, &status) || has_new_resources(&node, &status));
+            || stored
+                .is_some_and(|node| is_contradicted(&node, &status) || has_new_resources(&node, &status));
         let now_ready = is_ready(&status);
         if now_ready && !(due || changed) {
             wait = context.config.status_interval;
@@ -109,7 +110,7 @@ async fn write(context: &Context, status: &NodeStatus) -> kube::Result<()> {
         attempts += 1;
         match try_write(context, status).await {
             // Controllers write to nodes too: read again.
-            Err(kube::Error::Api(answer)) if answer.is_conflict() && attempts < MAX_ATTEMPTS => {}
+            Err(kube::Error::Api(response)) if response.is_conflict() && attempts < MAX_ATTEMPTS => {}
             result => return result,
         }
     }
@@ -188,9 +189,10 @@ fn has_new_resources(node: &Node, own: &NodeStatus) -> bool {
 
 /// Whether the node object differs in one of our conditions.
 fn is_contradicted(node: &Node, status: &NodeStatus) -> bool {
-    let said = node.status.iter().flat_map(|s| s.conditions.iter().flatten());
+    let stored = node.status.iter().flat_map(|s| s.conditions.iter().flatten());
     let own = |kind: &str| status.conditions.iter().flatten().find(|c| c.type_ == kind);
-    said.filter(|c| OWNED.contains(&c.type_.as_str()))
+    stored
+        .filter(|c| OWNED.contains(&c.type_.as_str()))
         .any(|c| own(&c.type_).is_some_and(|own| own.status != c.status))
 }
 

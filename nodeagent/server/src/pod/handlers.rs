@@ -32,7 +32,7 @@ pub(super) async fn probe(
         HandlerTarget::TooLarge(error) => ProbeOutcome::Unknown(error.to_string()),
         HandlerTarget::NoPort(port) => ProbeOutcome::Unknown(format!("the container has no port \"{port}\"")),
         _ => {
-            let asked = timeout(limit, ask(context, pod_ips, target)).await;
+            let asked = timeout(limit, network_probe(context, pod_ips, target)).await;
             match asked {
                 Ok(Ok(None)) => ProbeOutcome::Success,
                 Ok(Ok(Some(warning))) => ProbeOutcome::Warning(warning),
@@ -59,8 +59,8 @@ pub(super) async fn run_hook(
         return Ok(());
     }
     if let HandlerTarget::Http { .. } = target {
-        let answer = timeout(limit, call(context, pod_ips, target)).await;
-        return answer.unwrap_or_else(|_| Err(format!("{} timed out", describe(target))));
+        let response = timeout(limit, http_hook(context, pod_ips, target)).await;
+        return response.unwrap_or_else(|_| Err(format!("{} timed out", describe(target))));
     }
     match probe(context, id, pod_ips, target, limit).await {
         ProbeOutcome::Success | ProbeOutcome::Warning(_) => Ok(()),
@@ -95,7 +95,7 @@ fn describe(target: &HandlerTarget) -> String {
 }
 
 /// The text is a warning that doesn't make the probe fail.
-async fn ask(
+async fn network_probe(
     context: &Context,
     pod_ips: &[String],
     target: &HandlerTarget,
@@ -113,13 +113,13 @@ async fn ask(
             path,
             headers,
         } => {
-            let place = Place {
+            let endpoint = HttpTarget {
                 https: *https,
                 host: host.clone().unwrap_or(own),
                 port: *port,
                 path: path.clone(),
             };
-            follow(context, place, headers).await
+            get_with_redirects(context, endpoint, headers).await
         }
         HandlerTarget::Grpc { port, service } => {
             let stream = dial(context, &own, *port).await?;
@@ -136,7 +136,7 @@ async fn ask(
 /// The request of a hook. Any response counts as success, because the container has received the request. If the
 /// server doesn't speak TLS, the request is repeated without it. Follows kubelet `pkg/kubelet/lifecycle/handlers.go`,
 /// `runHTTPHandler`.
-async fn call(context: &Context, pod_ips: &[String], target: &HandlerTarget) -> Result<(), String> {
+async fn http_hook(context: &Context, pod_ips: &[String], target: &HandlerTarget) -> Result<(), String> {
     let HandlerTarget::Http {
         https,
         host,
@@ -147,7 +147,7 @@ async fn call(context: &Context, pod_ips: &[String], target: &HandlerTarget) -> 
     else {
         return Ok(());
     };
-    let mut place = Place {
+    let mut endpoint = HttpTarget {
         https: *https,
         host: host
             .clone()
@@ -155,25 +155,25 @@ async fn call(context: &Context, pod_ips: &[String], target: &HandlerTarget) -> 
         port: *port,
         path: path.clone(),
     };
-    let mut answer = place.get(context, headers).await;
-    if answer.is_err() && place.https {
-        place.https = false;
-        answer = place.get(context, headers).await;
+    let mut response = endpoint.get(context, headers).await;
+    if response.is_err() && endpoint.https {
+        endpoint.https = false;
+        response = endpoint.get(context, headers).await;
     }
-    answer.map(drop)
+    response.map(drop)
 }
 
 /// Follows redirects within the same host, as `pkg/probe/http` does; another host's answer isn't the container's.
-async fn follow(
+async fn get_with_redirects(
     context: &Context,
-    mut place: Place,
+    mut endpoint: HttpTarget,
     headers: &[(String, String)],
 ) -> Result<Option<String>, String> {
     for _ in 0..MAX_REDIRECTS {
-        let answer = place.get(context, headers).await?;
-        match (answer.status, answer.location) {
-            (301 | 302 | 303 | 307 | 308, Some(location)) => match place.redirected(&location) {
-                Some(next) => place = next,
+        let response = endpoint.get(context, headers).await?;
+        match (response.status, response.location) {
+            (301 | 302 | 303 | 307 | 308, Some(location)) => match endpoint.redirected(&location) {
+                Some(next) => endpoint = next,
                 None => return Ok(Some(format!("Probe terminated redirects, Location: {location}"))),
             },
             (200..=399, _) => return Ok(None),
@@ -195,19 +195,19 @@ async fn dial(context: &Context, host: &str, port: u16) -> Result<BoxedIo, Strin
 
 /// The target of an HTTP request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Place {
+struct HttpTarget {
     https: bool,
     host: String,
     port: u16,
     path: String,
 }
 
-struct Answer {
+struct HttpResponse {
     status: u16,
     location: Option<String>,
 }
 
-impl Place {
+impl HttpTarget {
     /// `None`: to another host.
     fn redirected(&self, location: &str) -> Option<Self> {
         if let Some(rest) = location.strip_prefix("//") {
@@ -226,9 +226,9 @@ impl Place {
             Some("http") => false,
             Some(_) => return None,
             None => {
-                let folder = self.path.rsplit_once('/').map_or("", |(folder, _)| folder);
+                let dir = self.path.rsplit_once('/').map_or("", |(dir, _)| dir);
                 return Some(Self {
-                    path: format!("{folder}/{location}"),
+                    path: format!("{dir}/{location}"),
                     ..self.clone()
                 });
             }
@@ -243,7 +243,7 @@ impl Place {
     }
 
     /// Sends a request on a new connection.
-    async fn get(&self, context: &Context, headers: &[(String, String)]) -> Result<Answer, String> {
+    async fn get(&self, context: &Context, headers: &[(String, String)]) -> Result<HttpResponse, String> {
         let stream = dial(context, &self.host, self.port).await?;
         let stream = if self.https {
             let secured = crate::tls::connect_unverified(&self.host, stream).await;
@@ -253,16 +253,16 @@ impl Place {
         };
         let scheme = if self.https { "https" } else { "http" };
         let url = format!("{scheme}://{}:{}{}", self.host, self.port, self.path);
-        let answer = exchange(stream, self, headers).await;
-        answer.map_err(|error| format!("Get \"{url}\": {error}"))
+        let response = exchange(stream, self, headers).await;
+        response.map_err(|error| format!("Get \"{url}\": {error}"))
     }
 }
 
 async fn exchange(
     mut stream: BoxedIo,
-    place: &Place,
+    endpoint: &HttpTarget,
     headers: &[(String, String)],
-) -> std::io::Result<Answer> {
+) -> std::io::Result<HttpResponse> {
     // The request comes from the node, so a pod must not be able to add lines of its own.
     if let Some((name, _)) = headers
         .iter()
@@ -272,11 +272,11 @@ async fn exchange(
             "invalid header field value for {name:?}"
         )));
     }
-    let path = utf8_percent_encode(&place.path, NOT_IN_PATH);
+    let path = utf8_percent_encode(&endpoint.path, NOT_IN_PATH);
     let mut text = format!("GET {path} HTTP/1.1\r\nConnection: close\r\n");
     let given = |name: &str| headers.iter().any(|(n, _)| n.eq_ignore_ascii_case(name));
     if !given("host") {
-        text.push_str(&format!("Host: {}:{}\r\n", place.host, place.port));
+        text.push_str(&format!("Host: {}:{}\r\n", endpoint.host, endpoint.port));
     }
     if !given("user-agent") {
         text.push_str("User-Agent: kube-probe/1.36\r\n");
@@ -310,12 +310,12 @@ async fn exchange(
         .ok_or_else(|| std::io::Error::other("malformed HTTP response"))
 }
 
-fn parse_head(head: &str) -> Option<Answer> {
+fn parse_head(head: &str) -> Option<HttpResponse> {
     let rest = head.strip_prefix("HTTP/1.")?;
     let status = rest.split_whitespace().nth(1)?.parse().ok()?;
     let mut fields = head.lines().skip(1).filter_map(|line| line.split_once(':'));
     let location = fields.find(|(name, _)| name.eq_ignore_ascii_case("location"));
-    Some(Answer {
+    Some(HttpResponse {
         status,
         location: location.map(|(_, value)| value.trim().to_owned()),
     })
@@ -323,17 +323,17 @@ fn parse_head(head: &str) -> Option<Answer> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Place, parse_head};
+    use super::{HttpTarget, parse_head};
 
     #[test]
     fn redirects_are_followed_within_the_host() {
-        let place = Place {
+        let endpoint = HttpTarget {
             https: false,
             host: "10.244.1.2".to_owned(),
             port: 8080,
             path: "/a/b".to_owned(),
         };
-        let path = |location: &str| place.redirected(location).map(|next| (next.port, next.path));
+        let path = |location: &str| endpoint.redirected(location).map(|next| (next.port, next.path));
         assert_eq!(path("/c?d"), Some((8080, "/c?d".to_owned())));
         assert_eq!(path("c"), Some((8080, "/a/c".to_owned())));
         assert_eq!(path("http://10.244.1.2:81/x"), Some((81, "/x".to_owned())));
@@ -343,8 +343,8 @@ mod tests {
 
     #[test]
     fn an_answer_is_its_status_and_where_it_leads() {
-        let answer = parse_head("HTTP/1.1 302 Found\r\nlocation: /x\r\n\r\n").expect("an answer");
-        assert_eq!((answer.status, answer.location.as_deref()), (302, Some("/x")));
+        let response = parse_head("HTTP/1.1 302 Found\r\nlocation: /x\r\n\r\n").expect("an answer");
+        assert_eq!((response.status, response.location.as_deref()), (302, Some("/x")));
         assert!(parse_head("SSH-2.0\r\n").is_none());
     }
 
@@ -356,13 +356,14 @@ mod tests {
             far.write_all(b"HTTP/1.1 200 OK\r\n\r\n")
                 .await
                 .expect("a response");
-            let place = Place {
+            let endpoint = HttpTarget {
                 https: false,
                 host: "pod".to_owned(),
                 port: 80,
                 path: path.to_owned(),
             };
-            let result = super::exchange(Box::new(near), &place, &[("X".to_owned(), value.to_owned())]).await;
+            let result =
+                super::exchange(Box::new(near), &endpoint, &[("X".to_owned(), value.to_owned())]).await;
             let mut request = String::new();
             far.read_to_string(&mut request).await.expect("a request");
             assert_eq!(result.is_err(), request.is_empty());

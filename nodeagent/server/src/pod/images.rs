@@ -18,7 +18,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(300);
 
 /// An image that a pod needs.
 #[derive(Clone, Copy)]
-pub(super) struct Wanted<'a> {
+pub(super) struct ImageRequest<'a> {
     pub reference: &'a str,
     pub pull_policy: Option<&'a str>,
     /// The container whose image it is; `None` for an image that is a volume.
@@ -46,7 +46,7 @@ struct FailedPulls {
 pub(super) async fn ensure(
     context: &Context,
     model: &PodModel,
-    wanted: Wanted<'_>,
+    wanted: ImageRequest<'_>,
     pulls: &Pulls,
 ) -> Result<ImageInfo, Failure> {
     tokio::select! {
@@ -61,7 +61,7 @@ pub(super) async fn ensure(
 async fn fetch(
     context: &Context,
     model: &PodModel,
-    wanted: Wanted<'_>,
+    wanted: ImageRequest<'_>,
     pulls: &Pulls,
 ) -> Result<ImageInfo, Failure> {
     let (image, container) = (wanted.reference, wanted.container);
@@ -180,7 +180,11 @@ impl Pulls {
     }
 }
 
-async fn pull(context: &Context, model: &PodModel, wanted: Wanted<'_>) -> Result<ImageInfo, RuntimeError> {
+async fn pull(
+    context: &Context,
+    model: &PodModel,
+    wanted: ImageRequest<'_>,
+) -> Result<ImageInfo, RuntimeError> {
     let (image, container) = (wanted.reference, wanted.container);
     let asked = Instant::now();
     let permit = context.pulls.acquire().await;

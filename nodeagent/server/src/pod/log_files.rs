@@ -11,18 +11,18 @@ use std::path::PathBuf;
 const ROTATED: usize = 5;
 
 /// The folder in which agents before 0.2 kept the folders of pods.
-fn former(context: &Context) -> PathBuf {
+fn legacy_dir(context: &Context) -> PathBuf {
     context.config.data_dir.join("logs/pods")
 }
 
 /// Lets logs of pods that an older agent started be found with the others.
 pub(crate) async fn adopt(context: &Context) {
-    let (former, folder) = (former(context), context.config.logs_dir.join("pods"));
-    if former == folder {
+    let (legacy_dir, dir) = (legacy_dir(context), context.config.logs_dir.join("pods"));
+    if legacy_dir == dir {
         return;
     }
-    for name in context.host.list_directory(&former).await.unwrap_or_default() {
-        if let Err(error) = context.host.link(&former.join(&name), &folder.join(&name)).await {
+    for name in context.host.list_directory(&legacy_dir).await.unwrap_or_default() {
+        if let Err(error) = context.host.link(&legacy_dir.join(&name), &dir.join(&name)).await {
             tracing::warn!(%error, name, "the logs of a pod aren't found any more");
         }
     }
@@ -30,11 +30,11 @@ pub(crate) async fn adopt(context: &Context) {
 
 /// All logs of a pod that is gone.
 pub(super) async fn remove_all(context: &Context, model: &PodModel) -> io::Result<()> {
-    let folder = context.log_dir(model);
-    if let Some(name) = folder.file_name() {
-        context.host.remove_tree(&former(context).join(name)).await?;
+    let dir = context.log_dir(model);
+    if let Some(name) = dir.file_name() {
+        context.host.remove_tree(&legacy_dir(context).join(name)).await?;
     }
-    context.host.remove_tree(&folder).await
+    context.host.remove_tree(&dir).await
 }
 
 fn file(context: &Context, model: &PodModel, name: &str, attempt: u32) -> PathBuf {
@@ -47,7 +47,7 @@ fn link(context: &Context, model: &PodModel, name: &str, id: &str) -> PathBuf {
 }
 
 /// Creates the link for a new container.
-pub(super) async fn announce(context: &Context, model: &PodModel, name: &str, attempt: u32, id: &str) {
+pub(super) async fn create_link(context: &Context, model: &PodModel, name: &str, attempt: u32, id: &str) {
     let (file, link) = (
         file(context, model, name, attempt),
         link(context, model, name, id),

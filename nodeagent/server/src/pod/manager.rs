@@ -11,7 +11,8 @@ use k8s_openapi::api::core::v1::{Pod, PodSpec, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kubeclient::{Change, EventKind, Informer, Store};
 use nodeagent_core::{
-    ClassShares, PodModel, ResizePending, asks_the_same, class_shares, foreign_os, rejection, resize_pending,
+    ClassShares, PodModel, ResizePending, class_shares, has_same_requests, os_mismatch, rejection,
+    resize_pending,
 };
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -79,8 +80,8 @@ impl PodManager {
     }
 
     /// Stops a pod, within `grace_seconds`, until the agent starts again.
-    pub async fn rest(&self, uid: &str, grace_seconds: i64) {
-        self.send(uid, Command::Rest { grace_seconds }).await;
+    pub async fn stop_for_shutdown(&self, uid: &str, grace_seconds: i64) {
+        self.send(uid, Command::Shutdown { grace_seconds }).await;
     }
 
     /// Runs the pods that the API server has for this node once `services` are known, because environment variables name
@@ -116,11 +117,11 @@ impl PodManager {
                     while let Some(change) = changes.try_recv() {
                         self.apply(change, &mut tasks).await;
                     }
-                    self.share_cpu(&mut shares).await;
+                    self.set_cpu_shares(&mut shares).await;
                 }
                 change = static_changes.recv() => {
                     self.apply(change, &mut tasks).await;
-                    self.share_cpu(&mut shares).await;
+                    self.set_cpu_shares(&mut shares).await;
                 }
                 Some(ended) = tasks.join_next(), if !tasks.is_empty() => {
                     if let Ok(uid) = ended {
@@ -171,13 +172,14 @@ impl PodManager {
         if self.send(&uid, command).await {
             return;
         }
-        let refusal = panics::contain(ADMISSION, || self.refusal(&pod)).unwrap_or_else(|panic| {
-            Some((
-                "UnexpectedAdmissionError".to_owned(),
-                format!("Pod was rejected: {panic}"),
-            ))
-        });
-        let eviction = refusal.map(|(reason, message)| {
+        let admission_failure =
+            panics::contain(ADMISSION, || self.admission_failure(&pod)).unwrap_or_else(|panic| {
+                Some((
+                    "UnexpectedAdmissionError".to_owned(),
+                    format!("Pod was rejected: {panic}"),
+                ))
+            });
+        let eviction = admission_failure.map(|(reason, message)| {
             let model = PodModel::new(Arc::clone(&pod));
             self.context
                 .event(&model, None, EventKind::Warning, &reason, message.clone());
@@ -198,7 +200,7 @@ impl PodManager {
             .collect();
         let mut workers = self.workers.lock().unwrap_or_else(PoisonError::into_inner);
         let handle = workers.get_mut(uid)?;
-        if asks_the_same(&handle.pod, pod) {
+        if has_same_requests(&handle.pod, pod) {
             handle.resize_pending = false;
             return None;
         }
@@ -225,7 +227,7 @@ impl PodManager {
     }
 
     /// Sets the CPU shares of the classes of pods if they have changed.
-    async fn share_cpu(&self, given: &mut Option<ClassShares>) {
+    async fn set_cpu_shares(&self, given: &mut Option<ClassShares>) {
         let active = self.active();
         let Ok(wanted) = panics::contain(ADMISSION, || class_shares(active.iter().map(AsRef::as_ref))) else {
             return;
@@ -234,7 +236,11 @@ impl PodManager {
             return;
         }
         let context = &self.context;
-        match context.host.share_cpu(&context.config.cgroup_root, wanted).await {
+        match context
+            .host
+            .set_cpu_shares(&context.config.cgroup_root, wanted)
+            .await
+        {
             Ok(()) => *given = Some(wanted),
             Err(error) => tracing::warn!(%error, "the CPU shares of the pods' QoS classes can't be set"),
         }
@@ -253,12 +259,12 @@ impl PodManager {
     }
 
     /// Why a pod may not run here.
-    fn refusal(&self, pod: &Pod) -> Option<(String, String)> {
+    fn admission_failure(&self, pod: &Pod) -> Option<(String, String)> {
         match phase(pod).as_deref() {
             Some("Succeeded" | "Failed") => return None,
             None | Some("Pending") if pod.metadata.deletion_timestamp.is_none() => {}
             // A pod that runs keeps its place, unless it has escaped Pod Security.
-            _ => return foreign_os(pod),
+            _ => return os_mismatch(pod),
         }
         let others = self.active();
         let (allocatable, facts) = (self.context.allocatable(), &self.context.host_facts);
@@ -277,7 +283,7 @@ impl PodManager {
             view,
         );
         if let Some(command) = first {
-            worker.obey(command);
+            worker.handle_command(command);
         }
         let handle = Handle {
             pod,
@@ -333,7 +339,7 @@ impl PodManager {
             if overview.get(uid) == Some(summary) {
                 continue;
             }
-            if !self.send(uid, Command::Look).await && complete {
+            if !self.send(uid, Command::Observe).await && complete {
                 tracing::info!(pod = %summary.name, namespace = %summary.namespace, %uid, "removing a pod that no longer exists");
                 self.spawn(
                     uid.clone(),
@@ -344,14 +350,14 @@ impl PodManager {
             }
         }
         for uid in overview.keys().filter(|uid| !present.contains_key(*uid)) {
-            self.send(uid, Command::Look).await;
+            self.send(uid, Command::Observe).await;
         }
         for uid in self.context.device_plugins.take_affected() {
-            self.send(&uid, Command::Look).await;
+            self.send(&uid, Command::Observe).await;
         }
         if complete {
             *overview = present;
-            self.take_back_devices(tasks).await;
+            self.release_orphaned_devices(tasks).await;
         }
     }
 
@@ -391,7 +397,7 @@ impl PodManager {
     }
 
     /// Pods that went while no agent ran may have devices, and no container by which they are found.
-    async fn take_back_devices(&self, tasks: &mut JoinSet<String>) {
+    async fn release_orphaned_devices(&self, tasks: &mut JoinSet<String>) {
         let is_known = |uid: &str| {
             let workers = self.workers.lock().unwrap_or_else(PoisonError::into_inner);
             workers.contains_key(uid)

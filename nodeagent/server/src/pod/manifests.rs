@@ -29,8 +29,8 @@ const HASH: &str = "kubernetes.io/config.hash";
 const PRIORITY: i32 = 2_000_001_000;
 
 /// Keeps `pods` as the folder has them, until dropped.
-pub(crate) async fn follow_manifests(context: Arc<Context>, manager: Arc<PodManager>, pods: Store<Pod>) {
-    let Some(folder) = context.config.static_pods.clone() else {
+pub(crate) async fn watch_manifests(context: Arc<Context>, manager: Arc<PodManager>, pods: Store<Pod>) {
+    let Some(dir) = context.config.static_pods.clone() else {
         pods.replace(Vec::new());
         return std::future::pending().await;
     };
@@ -40,23 +40,23 @@ pub(crate) async fn follow_manifests(context: Arc<Context>, manager: Arc<PodMana
             Err(_) => sleep(CHECK).await,
         }
     };
-    let mut refused = BTreeSet::new();
+    let mut problems = BTreeSet::new();
     let mut ticks = interval(CHECK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let read = match read(&context, &folder, &existing).await {
+        let read = match read(&context, &dir, &existing).await {
             Ok(read) => read,
             Err(error) if error.kind() == io::ErrorKind::NotFound => Manifests::default(),
             Err(error) => {
-                tracing::warn!(%error, "manifests in {} can't be read", folder.display());
+                tracing::warn!(%error, "manifests in {} can't be read", dir.display());
                 continue;
             }
         };
-        for problem in read.refused.difference(&refused) {
+        for problem in read.problems.difference(&problems) {
             tracing::warn!("{problem}");
         }
-        refused = read.refused;
+        problems = read.problems;
         if !pods.is_synced() {
             pods.replace(read.pods.into_values().collect());
             continue;
@@ -83,15 +83,15 @@ struct Manifests {
     /// By `namespace/name`.
     pods: BTreeMap<String, Pod>,
     /// The errors of invalid manifests, and the ignored parts of valid ones.
-    refused: BTreeSet<String>,
+    problems: BTreeSet<String>,
 }
 
-async fn read(context: &Context, folder: &Path, existing: &BTreeSet<String>) -> io::Result<Manifests> {
+async fn read(context: &Context, dir: &Path, existing: &BTreeSet<String>) -> io::Result<Manifests> {
     let mut found = Manifests::default();
-    let mut names = context.host.list_directory(folder).await?;
+    let mut names = context.host.list_directory(dir).await?;
     names.sort();
     for name in names.iter().filter(|name| !name.starts_with('.')) {
-        let path = folder.join(name);
+        let path = dir.join(name);
         // A folder, or a file that has just gone.
         let Ok(text) = context.host.read_file(&path).await else {
             continue;
@@ -101,20 +101,20 @@ async fn read(context: &Context, folder: &Path, existing: &BTreeSet<String>) -> 
                 let ignored = ignored
                     .iter()
                     .map(|part| format!("a part of {} is ignored: {part}", path.display()));
-                found.refused.extend(ignored);
+                found.problems.extend(ignored);
                 let key = object_key(&pod);
                 match found.pods.entry(key) {
-                    Entry::Vacant(place) => {
-                        place.insert(pod);
+                    Entry::Vacant(entry) => {
+                        entry.insert(pod);
                     }
-                    Entry::Occupied(place) => {
-                        let text = format!("{}: another file has pod {}, too", path.display(), place.key());
-                        found.refused.insert(text);
+                    Entry::Occupied(entry) => {
+                        let text = format!("{}: another file has pod {}, too", path.display(), entry.key());
+                        found.problems.insert(text);
                     }
                 }
             }
             Err(problem) => {
-                found.refused.insert(format!("{}: {problem}", path.display()));
+                found.problems.insert(format!("{}: {problem}", path.display()));
             }
         }
     }

@@ -28,7 +28,7 @@ fn mirrored(pod: &Pod) -> Option<&String> {
 }
 
 /// Keeps a mirror for each of `statics` among the node's `pods`, until dropped.
-pub(crate) async fn keep_mirrors(
+pub(crate) async fn sync_mirror_pods(
     context: Arc<Context>,
     manager: Arc<PodManager>,
     statics: Store<Pod>,
@@ -37,7 +37,7 @@ pub(crate) async fn keep_mirrors(
     statics.synced().await;
     pods.synced().await;
     // The last written status by the mirror's UID.
-    let mut told: BTreeMap<String, PodStatus> = BTreeMap::new();
+    let mut reported: BTreeMap<String, PodStatus> = BTreeMap::new();
     let mut ticks = interval(CHECK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -52,7 +52,7 @@ pub(crate) async fn keep_mirrors(
         for outdated in mirrors.filter(|mirror| !is_current(mirror)) {
             delete_now(&context, &outdated.metadata).await;
         }
-        told.retain(|uid, _| listed.iter().any(|pod| pod.metadata.uid.as_ref() == Some(uid)));
+        reported.retain(|uid, _| listed.iter().any(|pod| pod.metadata.uid.as_ref() == Some(uid)));
         for origin in statics.list() {
             let key = object_key::<Pod>(&origin);
             let Some(mirror) = pods.get(&key) else {
@@ -63,13 +63,13 @@ pub(crate) async fn keep_mirrors(
             let status = manager.find(namespace, name).map(|view| view.status);
             let uid = mirror.metadata.uid.clone().unwrap_or_default();
             if let Some(status) =
-                status.filter(|status| is_current(&mirror) && told.get(&uid) != Some(status))
+                status.filter(|status| is_current(&mirror) && reported.get(&uid) != Some(status))
                 && matches!(
                     status_writer::write(&context, &mirror, &status).await,
                     Written::Yes(_)
                 )
             {
-                told.insert(uid, status);
+                reported.insert(uid, status);
             }
         }
     }
@@ -110,7 +110,7 @@ async fn create(context: &Context, origin: &Pod) {
     match pods.create(&PostParams::default(), &mirror).await {
         Ok(_) => {}
         // It is this pod's own mirror, which the watch hasn't reported yet.
-        Err(kube::Error::Api(answer)) if answer.is_already_exists() => {}
+        Err(kube::Error::Api(response)) if response.is_already_exists() => {}
         Err(error) => {
             let name = object_key(origin);
             tracing::warn!(%error, "the mirror of static pod {name} can't be created");

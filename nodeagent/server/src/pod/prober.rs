@@ -6,8 +6,8 @@ use super::worker::Command;
 use crate::context::Context;
 use kubeclient::EventKind;
 use nodeagent_core::{
-    ContainerKind, HandlerTarget, PodMemory, PodModel, PodObservation, ProbeKind, ProbeOutcome,
-    ProbeSettings, ProbeTracker, handler_target, probe_settings,
+    ContainerKind, HandlerTarget, PodModel, PodObservation, PodState, ProbeKind, ProbeOutcome, ProbeSettings,
+    ProbeTracker, handler_target, probe_settings,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -50,21 +50,21 @@ impl Probers {
         &mut self,
         model: &Arc<PodModel>,
         observed: &PodObservation,
-        memory: &PodMemory,
+        state: &PodState,
         finished: bool,
     ) {
         let mut wanted = Vec::new();
-        let terminating = memory.is_terminating(model);
+        let terminating = state.is_terminating(model);
         for container in &model.containers {
             let name = container.name();
             let Some(latest) = observed.latest(name).filter(|c| c.is_running()) else {
                 continue;
             };
             let kind_fits = matches!(container.kind, ContainerKind::Regular | ContainerKind::Sidecar);
-            if finished || !kind_fits || memory.starting.contains(name) {
+            if finished || !kind_fits || state.starting.contains(name) {
                 continue;
             }
-            let (startup, _, live) = memory.probes(name, &latest.id);
+            let (startup, _, live) = state.probes(name, &latest.id);
             let started = container.spec.startup_probe.is_none() || startup == Some(true);
             for kind in [ProbeKind::Startup, ProbeKind::Readiness, ProbeKind::Liveness] {
                 let now = match kind {
@@ -118,7 +118,7 @@ impl Probers {
 impl Probe {
     async fn run(&self) {
         let mut tracker = ProbeTracker::default();
-        let mut told = None;
+        let mut reported = None;
         let mut ticks = interval_at(Instant::now() + self.delay, self.settings.period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -134,14 +134,14 @@ impl Probe {
             let outcome = outcome.unwrap_or_else(|panic| ProbeOutcome::Unknown(panic.to_string()));
             let counts = &self.context.probes;
             counts.count(&self.model.uid, &self.container, self.kind, &outcome);
-            self.tell_people(&outcome);
+            self.record_event(&outcome);
             let Some(success) = tracker.record(&outcome, &self.settings) else {
                 continue;
             };
-            if told == Some(success) {
+            if reported == Some(success) {
                 continue;
             }
-            told = Some(success);
+            reported = Some(success);
             let command = Command::Probe {
                 container: self.container.clone(),
                 id: self.id.clone(),
@@ -154,7 +154,7 @@ impl Probe {
         }
     }
 
-    fn tell_people(&self, outcome: &ProbeOutcome) {
+    fn record_event(&self, outcome: &ProbeOutcome) {
         let text = match outcome {
             ProbeOutcome::Success => return,
             ProbeOutcome::Warning(text) => {

@@ -57,14 +57,12 @@ pub(super) async fn add_files(
 ) -> Result<(), String> {
     let mut budget = Budget::new("the env files", MAX_ENV_FILES);
     for (volume, path) in environment_files(container) {
-        let Some(folder) = volumes.get(&volume) else {
+        let Some(dir) = volumes.get(&volume) else {
             return Err(format!(
                 "cannot find the volume {volume:?} referenced by fileKeyRef"
             ));
         };
-        let read = context
-            .host
-            .read_in_volume(Path::new(folder), &path, MAX_ENV_FILE);
+        let read = context.host.read_in_volume(Path::new(dir), &path, MAX_ENV_FILE);
         match read.await {
             Ok(data) => {
                 let text = String::from_utf8_lossy(&data).into_owned();

@@ -49,7 +49,7 @@ pub(super) async fn start(
             context.event(model, Some(&target.name), EventKind::Warning, "BackOff", text);
         }
     }
-    let wanted = images::Wanted {
+    let wanted = images::ImageRequest {
         reference: container.spec.image.as_deref().unwrap_or_default(),
         pull_policy: container.spec.image_pull_policy.as_deref(),
         container: Some(container.name()),
@@ -59,7 +59,7 @@ pub(super) async fn start(
         .await
         .map_err(|error| shared.failure(&target.name, "ContainerCreating", error.to_string()))?;
     let id = create(context, model, observed, shared, target, container, &image).await?;
-    log_files::announce(context, model, &target.name, target.attempt, &id).await;
+    log_files::create_link(context, model, &target.name, target.attempt, &id).await;
     if shared.pulls.ending.is_cancelled() {
         return Err(Failure::ending());
     }
@@ -96,7 +96,7 @@ async fn create(
     container: &PodContainer,
     image: &crate::runtime::ImageInfo,
 ) -> Result<String, Failure> {
-    let _turn = shared.creating.lock().await;
+    let _guard = shared.creating.lock().await;
     let name = container.name();
     if has_se_linux_options(model, container) {
         // Upstream runs such pods on nodes without SELinux, and common charts rely on that.
@@ -150,7 +150,7 @@ async fn create(
     if let Some(target_name) = &container.target {
         paths.target_id = observed.latest(target_name).map(|c| c.id.clone());
     }
-    let facts = context.node_facts();
+    let facts = context.node_info();
     let mut config = container_config(model, container, target.attempt, &sources, &paths, &facts)
         .map_err(|error| config_error(error.to_string()))?;
     add_devices(context, model, container, &mut config)

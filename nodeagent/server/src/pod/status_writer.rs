@@ -29,8 +29,8 @@ pub(super) async fn write(context: &Context, pod: &Pod, status: &PodStatus) -> W
         base.status = Some(next);
         match pods.replace_status(name, &PostParams::default(), &base).await {
             Ok(written) => return Written::Yes(Arc::new(written)),
-            Err(kube::Error::Api(answer)) if answer.is_not_found() => return Written::Gone,
-            Err(kube::Error::Api(answer)) if answer.is_conflict() => {}
+            Err(kube::Error::Api(response)) if response.is_not_found() => return Written::Gone,
+            Err(kube::Error::Api(response)) if response.is_conflict() => {}
             Err(error) => {
                 tracing::warn!(pod = name, namespace, %error, "status cannot be written");
                 return Written::No;

@@ -9,7 +9,7 @@ use super::users;
 use super::volumes::PodVolumes;
 use crate::containerd::Preload;
 use crate::context::Context;
-use crate::device_plugins::Refusal;
+use crate::device_plugins::AllocationError;
 use crate::runtime::{self, HandlerFeatures};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodStatus, ResourceRequirements};
@@ -34,7 +34,7 @@ const LOG_MESSAGE_LINES: usize = 80;
 /// The end of a log in which these lines are looked for. It holds several entries of the largest size.
 const LOG_END_BYTES: usize = 64 << 10;
 /// Among failures in a row, stands for the volumes of a pod that has ended.
-const TAKING_DOWN: &str = "volumes";
+const VOLUME_TEARDOWN: &str = "volumes";
 const RETRY: Duration = Duration::from_secs(1);
 const MAX_RETRY_SECONDS: i64 = 15;
 /// The shortest time that a container gets to stop, even if its preStop hook has used up the grace period.
@@ -175,7 +175,7 @@ pub(super) fn sandbox_of(context: &Context, model: &PodModel, attempt: u32) -> S
         &resolv_conf(model, &context.dns.borrow()),
         &context.log_dir(model).to_string_lossy(),
         &context.config.node_name,
-        &context.node_facts(),
+        &context.node_info(),
     )
 }
 
@@ -188,13 +188,13 @@ pub(super) async fn create_sandbox(
 ) -> Result<(), Failure> {
     match context.device_plugins.allocate(context, model).await {
         Ok(()) => {}
-        Err(Refusal::Later(text)) => {
+        Err(AllocationError::Retryable(text)) => {
             let text = format!("Failed to allocate devices: {text}");
             let reason = "FailedAllocateDevices";
             context.event(model, None, EventKind::Warning, reason, text.clone());
             return Err(shared.failure("", "ContainerCreating", text));
         }
-        Err(Refusal::Final(text)) => {
+        Err(AllocationError::Final(text)) => {
             let text = format!("Pod was rejected: Allocate failed due to {text}, which is unexpected");
             return Err(Failure {
                 is_final: true,
@@ -340,7 +340,7 @@ pub(super) async fn resize(context: &Context, model: &PodModel, id: &str, name: 
     let Some(container) = model.container(name) else {
         return Ok(());
     };
-    let wanted = linux_resources(model, container, &context.node_facts());
+    let wanted = linux_resources(model, container, &context.node_info());
     let resized = async {
         let usage = context.runtime.usage().await.map_err(|error| error.to_string())?;
         let used = usage.iter().find(|usage| usage.container_id == id);
@@ -538,12 +538,12 @@ pub(super) async fn release_volumes(
         return Err(RETRY);
     }
     let Err(error) = shared.volumes.release(context, &model.uid).await else {
-        shared.succeeded(TAKING_DOWN);
+        shared.succeeded(VOLUME_TEARDOWN);
         return Ok(());
     };
     tracing::warn!(pod = %model.name, %error, "volumes cannot be taken down yet");
     let text = format!("Unmounting volumes failed: {error}");
-    let failure = shared.failure(TAKING_DOWN, "FailedUnMount", text.clone());
+    let failure = shared.failure(VOLUME_TEARDOWN, "FailedUnMount", text.clone());
     context.event(model, None, EventKind::Warning, "FailedUnMount", text);
     Err(failure.retry_after.unsigned_abs())
 }

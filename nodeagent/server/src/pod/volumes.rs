@@ -6,9 +6,9 @@
 mod claims;
 mod csi;
 mod files;
+mod maintenance;
 mod provisioned;
 mod tokens;
-mod upkeep;
 
 pub(crate) use csi::in_use;
 pub(crate) use provisioned::{RemovalError, remove as remove_provisioned};
@@ -140,7 +140,7 @@ impl PodVolumes {
             .iter()
             .flat_map(|spec| spec.volumes.iter().flatten());
         for volume in volumes.filter(|volume| mounted.contains_key(&volume.name)) {
-            if let Err(error) = upkeep::keep(context, model, volume, security).await {
+            if let Err(error) = maintenance::maintain(context, model, volume, security).await {
                 problems.push(format!("volume \"{}\" isn't up to date: {error}", volume.name));
             }
         }
@@ -154,9 +154,9 @@ impl PodVolumes {
     pub async fn release(&self, context: &Context, uid: &str) -> Result<(), MountError> {
         let _round = self.round.lock().await;
         csi::release(context, uid).await?;
-        let folder = context.pod_dir(uid);
+        let dir = context.pod_dir(uid);
         for part in ["volume-subpaths", "volumes", RECORD] {
-            context.host.remove_tree(&folder.join(part)).await?;
+            context.host.remove_tree(&dir.join(part)).await?;
         }
         *self.locked() = VolumeTable::default();
         Ok(())
@@ -208,7 +208,7 @@ impl PodVolumes {
             let volume = &found[&name];
             let there = context
                 .host
-                .is_volume_there(Path::new(&volume.path), volume.in_memory)
+                .volume_exists(Path::new(&volume.path), volume.in_memory)
                 .await;
             if !there {
                 found.remove(&name);
@@ -234,8 +234,8 @@ impl PodVolumes {
 }
 
 /// The volumes that are written down in a pod's folder.
-async fn recorded(context: &Context, pod_folder: &Path) -> BTreeMap<String, MountedVolume> {
-    let text = context.host.read_file(&pod_folder.join(RECORD)).await;
+async fn recorded(context: &Context, pod_dir: &Path) -> BTreeMap<String, MountedVolume> {
+    let text = context.host.read_file(&pod_dir.join(RECORD)).await;
     // None yet, or cut off when the machine lost power: then all are set up again, which changes nothing that is there.
     text.ok()
         .and_then(|text| serde_json::from_slice(&text).ok())
@@ -252,8 +252,8 @@ async fn set_up(
     pulls: &Pulls,
 ) -> Result<MountedVolume, MountError> {
     let PodVolumes { tokens, limits, .. } = all;
-    let _turn = if has_files(volume) {
-        Some(limits.turn().await)
+    let _permit = if has_files(volume) {
+        Some(limits.acquire().await)
     } else {
         None
     };
@@ -265,8 +265,8 @@ async fn set_up(
         .and_then(|spec| spec.security_context.as_ref());
     let group = security.and_then(|context| context.fs_group);
     let own = |kind: &str| -> PathBuf {
-        let folder = context.pod_dir(&model.uid).join("volumes");
-        folder.join(format!("kubernetes.io~{kind}")).join(&volume.name)
+        let dir = context.pod_dir(&model.uid).join("volumes");
+        dir.join(format!("kubernetes.io~{kind}")).join(&volume.name)
     };
     let there = |path: &Path, in_memory| MountedVolume {
         path: path.to_string_lossy().into_owned(),
@@ -332,7 +332,7 @@ async fn set_up(
             reference,
             pull_policy,
         } => {
-            let wanted = images::Wanted {
+            let wanted = images::ImageRequest {
                 reference: &reference,
                 pull_policy: pull_policy.as_deref(),
                 container: None,

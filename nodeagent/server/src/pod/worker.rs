@@ -16,7 +16,7 @@ use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use kubeclient::EventKind;
 use nodeagent_core::{
-    Action, ContainerState, Plan, PodMemory, PodModel, PodObservation, ProbeKind, ResizePending, WHOLE_POD,
+    Action, ContainerState, Plan, PodModel, PodObservation, PodState, ProbeKind, ResizePending, WHOLE_POD,
     plan,
 };
 use std::sync::Arc;
@@ -44,7 +44,7 @@ pub(crate) enum Command {
     /// The object is gone from the API server.
     Gone,
     /// Something of the pod changed in the runtime.
-    Look,
+    Observe,
     Probe {
         container: String,
         id: String,
@@ -58,7 +58,7 @@ pub(crate) enum Command {
         is_disruption: bool,
     },
     /// Stops the pod until the agent starts again, because the machine is shutting down.
-    Rest { grace_seconds: i64 },
+    Shutdown { grace_seconds: i64 },
 }
 
 /// The view of a pod for the HTTP endpoints.
@@ -73,7 +73,7 @@ pub(crate) struct Worker {
     context: Arc<Context>,
     model: Arc<PodModel>,
     observed: PodObservation,
-    memory: PodMemory,
+    state: PodState,
     shared: Arc<Shared>,
     probers: Probers,
     tasks: JoinSet<Result<Done, Panicked>>,
@@ -104,7 +104,7 @@ impl Worker {
             commands,
             model: Arc::new(PodModel::new(pod)),
             observed: PodObservation::default(),
-            memory: PodMemory::default(),
+            state: PodState::default(),
             shared: Arc::new(Shared::default()),
             tasks: JoinSet::new(),
             view,
@@ -127,17 +127,17 @@ impl Worker {
             self.context.config.volume_refresh,
         );
         loop {
-            self.look().await;
+            self.observe().await;
             // Asked once: what is put off in this round is waited for in this round.
             let now = Instant::now();
-            let rests = self.plan_after.is_some_and(|at| at > now);
-            let wake = if self.stale || rests {
+            let is_paused = self.plan_after.is_some_and(|at| at > now);
+            let wake = if self.stale || is_paused {
                 None
             } else {
                 self.step().await
             };
             // Actions that are left are cancelled. A preStop hook may sleep for years after its container is gone.
-            if self.finalized && self.memory.removed && !self.refreshing {
+            if self.finalized && self.state.removed && !self.refreshing {
                 return Ok(());
             }
             let wake = wake
@@ -156,18 +156,18 @@ impl Worker {
             tokio::select! {
                 biased;
                 command = commands.recv() => match command {
-                    Some(command) => self.obey(command),
+                    Some(command) => self.handle_command(command),
                     None => return Ok(()),
                 },
                 Some(done) = self.tasks.join_next(), if !self.tasks.is_empty() => {
-                    self.take_in(done.unwrap_or(Err(Panicked { unit: UNIT }))?);
+                    self.handle_result(done.unwrap_or(Err(Panicked { unit: UNIT }))?);
                 }
                 _ = refresh.tick() => self.refresh_volumes(),
                 () = sleep_until(wake) => self.stale = true,
             }
             // Take what else is there before planning again.
             while let Ok(command) = commands.try_recv() {
-                self.obey(command);
+                self.handle_command(command);
             }
         }
     }
@@ -179,26 +179,26 @@ impl Worker {
             .jitter(self.context.config.volume_refresh, 0.5)
     }
 
-    pub fn obey(&mut self, command: Command) {
+    pub fn handle_command(&mut self, command: Command) {
         match command {
             Command::Pod { pod, resize_pending } => {
                 self.set_pod(pod);
-                self.memory.resize_pending = resize_pending;
+                self.state.resize_pending = resize_pending;
             }
-            Command::Gone => self.memory.removed = true,
-            Command::Look => self.stale = true,
+            Command::Gone => self.state.removed = true,
+            Command::Observe => self.stale = true,
             Command::Probe {
                 container,
                 id,
                 kind,
                 success,
             } => {
-                let memory = self.memory.container(&container);
-                if memory.probed_id == id {
+                let state = self.state.container(&container);
+                if state.probed_id == id {
                     match kind {
-                        ProbeKind::Startup => memory.startup = Some(success),
-                        ProbeKind::Readiness => memory.ready = Some(success),
-                        ProbeKind::Liveness => memory.live = Some(success),
+                        ProbeKind::Startup => state.startup = Some(success),
+                        ProbeKind::Readiness => state.ready = Some(success),
+                        ProbeKind::Liveness => state.live = Some(success),
                     }
                 }
             }
@@ -207,23 +207,23 @@ impl Worker {
                 message,
                 is_disruption,
             } => {
-                self.memory.cause.get_or_insert(nodeagent_core::TerminationCause {
+                self.state.cause.get_or_insert(nodeagent_core::TerminationCause {
                     reason,
                     message,
                     is_disruption,
                     grace_seconds: Some(0),
                 });
             }
-            Command::Rest { grace_seconds } => self.memory.shut_down(&self.model, grace_seconds),
+            Command::Shutdown { grace_seconds } => self.state.shut_down(&self.model, grace_seconds),
         }
     }
 
-    fn refuse(&mut self, failure: &Failure) {
+    fn reject(&mut self, failure: &Failure) {
         let (reason, message) = (failure.reason.clone(), failure.message.clone());
         let kind = EventKind::Warning;
         self.context
             .event(&self.model, None, kind, &reason, message.clone());
-        self.obey(Command::Evict {
+        self.handle_command(Command::Evict {
             reason,
             message,
             is_disruption: false,
@@ -241,7 +241,7 @@ impl Worker {
         }
     }
 
-    async fn look(&mut self) {
+    async fn observe(&mut self) {
         if !self.stale {
             return;
         }
@@ -267,23 +267,19 @@ impl Worker {
             .cloned()
             .collect();
         for container in ended {
-            let known = self
-                .memory
-                .container(&container.name)
-                .termination_messages
-                .clone();
+            let known = self.state.container(&container.name).termination_messages.clone();
             if known.contains_key(&container.id) {
                 continue;
             }
             let message = steps::termination_message(&self.context, &self.model, &container).await;
-            self.memory
+            self.state
                 .container(&container.name)
                 .termination_messages
                 .insert(container.id.clone(), message);
         }
-        for (name, memory) in &mut self.memory.containers {
+        for (name, state) in &mut self.state.containers {
             let alive = |id: &String| self.observed.attempts(name).any(|c| c.id == *id);
-            memory.termination_messages.retain(|id, _| alive(id));
+            state.termination_messages.retain(|id, _| alive(id));
         }
     }
 
@@ -292,16 +288,16 @@ impl Worker {
         let devices = self.context.device_plugins.health(&self.model);
         // A pod that has ended has none, but had some.
         if !devices.is_empty() {
-            self.memory.devices = devices;
+            self.state.devices = devices;
         }
         let plan = plan(
             &self.model,
             &self.observed,
-            &mut self.memory,
+            &mut self.state,
             &self.context.status_inputs(),
             now,
         );
-        if self.memory.is_terminating(&self.model) {
+        if self.state.is_terminating(&self.model) {
             self.shared.pulls.ending.cancel();
         }
         self.view.send_replace(Some(PodView {
@@ -310,7 +306,7 @@ impl Worker {
             status: plan.status.clone(),
         }));
         self.probers
-            .sync(&self.model, &self.observed, &self.memory, plan.finished);
+            .sync(&self.model, &self.observed, &self.state, plan.finished);
         self.write_status(&plan);
         self.start(plan.actions, plan.status);
         plan.wake_after
@@ -321,7 +317,7 @@ impl Worker {
             return;
         }
         self.write_after = None;
-        if self.writing || self.memory.removed || self.memory.finalizing || self.model.uid.is_empty() {
+        if self.writing || self.state.removed || self.state.finalizing || self.model.uid.is_empty() {
             return;
         }
         // The cluster learns of it by its mirror.
@@ -362,7 +358,7 @@ impl Worker {
                 model: Arc::clone(&self.model),
                 shared: Arc::clone(&self.shared),
                 observed: Arc::clone(&observed),
-                removed: self.memory.removed,
+                removed: self.state.removed,
                 status: Arc::clone(&status),
             };
             self.spawn(step.perform(action));
@@ -373,38 +369,38 @@ impl Worker {
         self.tasks.spawn(panics::contained(UNIT, action));
     }
 
-    fn take_in(&mut self, done: Done) {
+    fn handle_result(&mut self, done: Done) {
         let now = self.context.now();
         // A volume update or a status write doesn't affect containers.
         match done {
             Done::Sandbox(result) => {
-                self.memory.busy.remove("sandbox");
+                self.state.busy.remove("sandbox");
                 if let Err(failure) = &result
                     && failure.is_final
                 {
-                    self.refuse(failure);
+                    self.reject(failure);
                 }
-                self.memory.sandbox_waiting = result.err().map(|failure| failure.waiting(now));
+                self.state.sandbox_waiting = result.err().map(|failure| failure.waiting(now));
                 self.stale = true;
             }
             Done::Started { name, result } => {
-                self.memory.starting.remove(&name);
+                self.state.starting.remove(&name);
                 let waiting = result.err().map(|failure| failure.waiting(now));
-                self.memory.container(&name).waiting = waiting;
+                self.state.container(&name).waiting = waiting;
                 self.stale = true;
             }
             Done::Stopped { id, ok } => {
                 if !ok {
-                    self.memory.stopping.remove(&id);
+                    self.state.stopping.remove(&id);
                     self.plan_after = Some(Instant::now() + RETRY);
                 }
                 self.stale = true;
             }
             Done::Hooked { id } => {
-                self.memory.hooks.insert(id, true);
+                self.state.hooks.insert(id, true);
             }
             Done::Free { id } => {
-                self.memory.busy.remove(&id);
+                self.state.busy.remove(&id);
                 self.stale = true;
             }
             Done::Status { status, result } => {
@@ -424,31 +420,31 @@ impl Worker {
                 resources,
                 result,
             } => {
-                self.memory.resizing.remove(&id);
+                self.state.resizing.remove(&id);
                 match result {
                     Ok(()) => {
-                        self.memory.resize_waiting.remove(&id);
+                        self.state.resize_waiting.remove(&id);
                         if id == WHOLE_POD {
-                            self.memory.pod_resources = Some(resources);
+                            self.state.pod_resources = Some(resources);
                         } else {
-                            self.memory.resources.insert(id, resources);
+                            self.state.resources.insert(id, resources);
                         }
                     }
                     Err(failure) => {
-                        self.memory.resize_waiting.insert(id, failure.waiting(now));
+                        self.state.resize_waiting.insert(id, failure.waiting(now));
                     }
                 }
             }
             Done::Released(result) => {
                 if let Err(wait) = result {
-                    self.memory.released = false;
+                    self.state.released = false;
                     self.plan_after = Some(Instant::now() + wait);
                 }
             }
             Done::Finalized(result) => {
                 self.finalized = result.is_ok();
                 if let Err(wait) = result {
-                    self.memory.finalizing = false;
+                    self.state.finalizing = false;
                     self.plan_after = Some(Instant::now() + wait);
                 }
             }
@@ -457,7 +453,7 @@ impl Worker {
 
     fn refresh_volumes(&mut self) {
         if self.refreshing
-            || self.memory.is_terminating(&self.model)
+            || self.state.is_terminating(&self.model)
             || self.observed.ready_sandbox().is_none()
         {
             return;

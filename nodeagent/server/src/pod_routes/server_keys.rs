@@ -18,7 +18,7 @@ const NAMESPACE: &str = "kube-system";
 /// The name of the ConfigMap, and of the Role and RoleBinding that let nodes read it.
 const NAME: &str = "trireme-wireguard";
 /// Nodes may read the ConfigMap only after the first server has published its key, and need no server to reach each other.
-const PATIENCE: Duration = Duration::from_secs(5);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct ServerKeys {
     keys: Informer<ConfigMap>,
@@ -37,7 +37,7 @@ impl ServerKeys {
         );
         let changes = (keys.subscribe(), running.subscribe());
         let synced = async { tokio::join!(keys.synced(), running.synced()) };
-        let _unknown = tokio::time::timeout(PATIENCE, synced).await;
+        let _unknown = tokio::time::timeout(SYNC_TIMEOUT, synced).await;
         Self {
             keys,
             running,

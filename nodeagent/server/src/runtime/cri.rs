@@ -67,11 +67,14 @@ impl CriRuntime {
 
     pub(crate) async fn settings(&self) -> Result<RuntimeSettings> {
         let mut settings = self.verbose_settings().await?;
-        let version = self.runtime().version(soon(cri::VersionRequest::default())).await;
+        let version = self
+            .runtime()
+            .version(with_timeout(cri::VersionRequest::default()))
+            .await;
         settings.name = version.map_err(error)?.into_inner().runtime_name;
         match self
             .runtime()
-            .runtime_config(soon(cri::RuntimeConfigRequest::default()))
+            .runtime_config(with_timeout(cri::RuntimeConfigRequest::default()))
             .await
         {
             Ok(response) => {
@@ -90,7 +93,7 @@ impl CriRuntime {
         let disks = self
             .images
             .clone()
-            .image_fs_info(soon(cri::ImageFsInfoRequest::default()))
+            .image_fs_info(with_timeout(cri::ImageFsInfoRequest::default()))
             .await;
         let mut disks = disks.map_err(error)?.into_inner().image_filesystems.into_iter();
         settings.image_dir = disks.find_map(|disk| Some(disk.fs_id?.mountpoint.into()));
@@ -114,7 +117,7 @@ impl CriRuntime {
     async fn verbose_settings(&self) -> Result<RuntimeSettings> {
         let status = self
             .runtime()
-            .status(soon(cri::StatusRequest { verbose: true }))
+            .status(with_timeout(cri::StatusRequest { verbose: true }))
             .await;
         let info = status.map_err(error)?.into_inner().info;
         let config = info
@@ -150,7 +153,7 @@ fn request<T>(message: T, timeout: Duration) -> tonic::Request<T> {
     request
 }
 
-fn soon<T>(message: T) -> tonic::Request<T> {
+fn with_timeout<T>(message: T) -> tonic::Request<T> {
     request(message, REQUEST_TIMEOUT)
 }
 
@@ -172,7 +175,7 @@ fn pid_in(info: &HashMap<String, String>) -> Option<u32> {
 }
 
 /// Fine when the thing is gone already.
-fn gone_is_fine<T>(result: std::result::Result<T, tonic::Status>) -> Result<()> {
+fn ignore_not_found<T>(result: std::result::Result<T, tonic::Status>) -> Result<()> {
     match result {
         Ok(_) => Ok(()),
         Err(status) if status.code() == tonic::Code::NotFound => Ok(()),
@@ -183,14 +186,17 @@ fn gone_is_fine<T>(result: std::result::Result<T, tonic::Status>) -> Result<()> 
 #[async_trait]
 impl Runtime for CriRuntime {
     async fn health(&self) -> Result<RuntimeHealth> {
-        let version = self.runtime().version(soon(cri::VersionRequest::default())).await;
+        let version = self
+            .runtime()
+            .version(with_timeout(cri::VersionRequest::default()))
+            .await;
         if version.is_err() {
             *self.configured.lock().await = None;
         }
         let version = version.map_err(error)?.into_inner();
         let status = self
             .runtime()
-            .status(soon(cri::StatusRequest::default()))
+            .status(with_timeout(cri::StatusRequest::default()))
             .await
             .map_err(error)?
             .into_inner();
@@ -234,7 +240,7 @@ impl Runtime for CriRuntime {
     async fn list_pods(&self) -> Result<BTreeMap<String, PodSummary>> {
         let sandboxes = self
             .runtime()
-            .list_pod_sandbox(soon(cri::ListPodSandboxRequest {
+            .list_pod_sandbox(with_timeout(cri::ListPodSandboxRequest {
                 filter: Some(cri::PodSandboxFilter {
                     label_selector: self.own.clone(),
                     ..Default::default()
@@ -246,7 +252,7 @@ impl Runtime for CriRuntime {
             .items;
         let containers = self
             .runtime()
-            .list_containers(soon(cri::ListContainersRequest {
+            .list_containers(with_timeout(cri::ListContainersRequest {
                 filter: Some(cri::ContainerFilter {
                     label_selector: self.own.clone(),
                     ..Default::default()
@@ -257,7 +263,7 @@ impl Runtime for CriRuntime {
             .into_inner()
             .containers;
         let mut pods: BTreeMap<String, PodSummary> = BTreeMap::new();
-        let mut place = |labels: &HashMap<String, String>, put: &mut dyn FnMut(&mut PodSummary)| {
+        let mut add_to_pod = |labels: &HashMap<String, String>, put: &mut dyn FnMut(&mut PodSummary)| {
             let get = |key: &str| labels.get(key).cloned().unwrap_or_default();
             let uid = get(label::POD_UID);
             if uid.is_empty() {
@@ -272,13 +278,13 @@ impl Runtime for CriRuntime {
         };
         for sandbox in sandboxes {
             let ready = sandbox.state == i32::from(cri::PodSandboxState::SandboxReady);
-            place(&sandbox.labels, &mut |pod| {
+            add_to_pod(&sandbox.labels, &mut |pod| {
                 pod.sandboxes.insert(sandbox.id.clone(), ready);
             });
         }
         for container in containers {
             let state = convert::container_state(container.state);
-            place(&container.labels, &mut |pod| {
+            add_to_pod(&container.labels, &mut |pod| {
                 pod.containers.insert(container.id.clone(), state);
             });
         }
@@ -291,7 +297,7 @@ impl Runtime for CriRuntime {
         let mut observation = PodObservation::default();
         let sandboxes = self
             .runtime()
-            .list_pod_sandbox(soon(cri::ListPodSandboxRequest {
+            .list_pod_sandbox(with_timeout(cri::ListPodSandboxRequest {
                 filter: Some(cri::PodSandboxFilter {
                     label_selector: selector.clone(),
                     ..Default::default()
@@ -306,9 +312,9 @@ impl Runtime for CriRuntime {
                 pod_sandbox_id: sandbox.id,
                 verbose: false,
             };
-            match self.runtime().pod_sandbox_status(soon(message)).await {
-                Ok(answer) => {
-                    let status = answer.into_inner().status;
+            match self.runtime().pod_sandbox_status(with_timeout(message)).await {
+                Ok(response) => {
+                    let status = response.into_inner().status;
                     observation
                         .sandboxes
                         .extend(status.map(convert::observed_sandbox));
@@ -319,7 +325,7 @@ impl Runtime for CriRuntime {
         }
         let containers = self
             .runtime()
-            .list_containers(soon(cri::ListContainersRequest {
+            .list_containers(with_timeout(cri::ListContainersRequest {
                 filter: Some(cri::ContainerFilter {
                     label_selector: selector,
                     ..Default::default()
@@ -334,9 +340,9 @@ impl Runtime for CriRuntime {
                 container_id: container.id,
                 verbose: false,
             };
-            match self.runtime().container_status(soon(message)).await {
-                Ok(answer) => {
-                    let status = answer.into_inner().status;
+            match self.runtime().container_status(with_timeout(message)).await {
+                Ok(response) => {
+                    let status = response.into_inner().status;
                     observation
                         .containers
                         .extend(status.map(|s| convert::observed_container(s, &container.pod_sandbox_id)));
@@ -353,20 +359,20 @@ impl Runtime for CriRuntime {
             config: Some(self.sandbox_config(config)),
             runtime_handler: config.runtime_handler.clone(),
         };
-        let answer = self.runtime().run_pod_sandbox(soon(message)).await;
-        Ok(answer.map_err(error)?.into_inner().pod_sandbox_id)
+        let response = self.runtime().run_pod_sandbox(with_timeout(message)).await;
+        Ok(response.map_err(error)?.into_inner().pod_sandbox_id)
     }
 
     async fn stop_sandbox(&self, id: &str) -> Result<()> {
         let pod_sandbox_id = id.to_owned();
         let message = cri::StopPodSandboxRequest { pod_sandbox_id };
-        gone_is_fine(self.runtime().stop_pod_sandbox(soon(message)).await)
+        ignore_not_found(self.runtime().stop_pod_sandbox(with_timeout(message)).await)
     }
 
     async fn remove_sandbox(&self, id: &str) -> Result<()> {
         let pod_sandbox_id = id.to_owned();
         let message = cri::RemovePodSandboxRequest { pod_sandbox_id };
-        gone_is_fine(self.runtime().remove_pod_sandbox(soon(message)).await)
+        ignore_not_found(self.runtime().remove_pod_sandbox(with_timeout(message)).await)
     }
 
     async fn sandbox_pid(&self, id: &str) -> Result<u32> {
@@ -374,8 +380,8 @@ impl Runtime for CriRuntime {
             pod_sandbox_id: id.to_owned(),
             verbose: true,
         };
-        let answer = self.runtime().pod_sandbox_status(soon(message)).await;
-        if let Some(pid) = pid_in(&answer.map_err(error)?.into_inner().info) {
+        let response = self.runtime().pod_sandbox_status(with_timeout(message)).await;
+        if let Some(pid) = pid_in(&response.map_err(error)?.into_inner().info) {
             return Ok(pid);
         }
         // CRI-O starts no pause process for most pods. Their containers are in the same network namespace.
@@ -388,14 +394,14 @@ impl Runtime for CriRuntime {
         });
         let running = self
             .runtime()
-            .list_containers(soon(cri::ListContainersRequest { filter }))
+            .list_containers(with_timeout(cri::ListContainersRequest { filter }))
             .await;
         for container in running.map_err(error)?.into_inner().containers {
             let message = cri::ContainerStatusRequest {
                 container_id: container.id,
                 verbose: true,
             };
-            let status = self.runtime().container_status(soon(message)).await;
+            let status = self.runtime().container_status(with_timeout(message)).await;
             if let Some(pid) = status.ok().and_then(|status| pid_in(&status.into_inner().info)) {
                 return Ok(pid);
             }
@@ -416,15 +422,15 @@ impl Runtime for CriRuntime {
             config: Some(config),
             sandbox_config: Some(self.sandbox_config(sandbox)),
         };
-        let answer = self.runtime().create_container(soon(message)).await;
-        Ok(answer.map_err(error)?.into_inner().container_id)
+        let response = self.runtime().create_container(with_timeout(message)).await;
+        Ok(response.map_err(error)?.into_inner().container_id)
     }
 
     async fn start_container(&self, id: &str) -> Result<()> {
         let container_id = id.to_owned();
         let message = cri::StartContainerRequest { container_id };
         self.runtime()
-            .start_container(soon(message))
+            .start_container(with_timeout(message))
             .await
             .map_err(error)?;
         Ok(())
@@ -438,13 +444,13 @@ impl Runtime for CriRuntime {
         };
         let grace = Duration::from_secs(u64::try_from(grace_seconds).unwrap_or(0));
         let message = request(message, grace.saturating_add(REQUEST_TIMEOUT));
-        gone_is_fine(self.runtime().stop_container(message).await)
+        ignore_not_found(self.runtime().stop_container(message).await)
     }
 
     async fn remove_container(&self, id: &str) -> Result<()> {
         let container_id = id.to_owned();
         let message = cri::RemoveContainerRequest { container_id };
-        gone_is_fine(self.runtime().remove_container(soon(message)).await)
+        ignore_not_found(self.runtime().remove_container(with_timeout(message)).await)
     }
 
     async fn update_resources(&self, id: &str, resources: &LinuxResources) -> Result<()> {
@@ -453,8 +459,11 @@ impl Runtime for CriRuntime {
             linux: Some(convert::resources(resources)),
             ..Default::default()
         };
-        let answer = self.runtime().update_container_resources(soon(message)).await;
-        answer.map_err(error)?;
+        let response = self
+            .runtime()
+            .update_container_resources(with_timeout(message))
+            .await;
+        response.map_err(error)?;
         Ok(())
     }
 
@@ -463,16 +472,16 @@ impl Runtime for CriRuntime {
             container_id: id.to_owned(),
             verbose: false,
         };
-        let answer = self.runtime().container_status(soon(message)).await;
-        let status = answer.map_err(error)?.into_inner().status;
+        let response = self.runtime().container_status(with_timeout(message)).await;
+        let status = response.map_err(error)?.into_inner().status;
         Ok(status.unwrap_or_default().log_path)
     }
 
     async fn reopen_log(&self, id: &str) -> Result<()> {
         let container_id = id.to_owned();
         let message = cri::ReopenContainerLogRequest { container_id };
-        let answer = self.runtime().reopen_container_log(soon(message)).await;
-        answer.map_err(error)?;
+        let response = self.runtime().reopen_container_log(with_timeout(message)).await;
+        response.map_err(error)?;
         Ok(())
     }
 
@@ -483,16 +492,16 @@ impl Runtime for CriRuntime {
             cmd: command.to_vec(),
             timeout: i64::try_from(timeout.as_secs().max(1)).unwrap_or(i64::MAX),
         };
-        let answer = self
+        let response = self
             .runtime()
             .exec_sync(request(message, timeout + Duration::from_secs(10)))
             .await
             .map_err(error)?
             .into_inner();
         Ok(ExecOutput {
-            stdout: answer.stdout.to_vec(),
-            stderr: answer.stderr.to_vec(),
-            exit_code: answer.exit_code,
+            stdout: response.stdout.to_vec(),
+            stderr: response.stderr.to_vec(),
+            exit_code: response.exit_code,
         })
     }
 
@@ -505,8 +514,8 @@ impl Runtime for CriRuntime {
             stdout: options.stdout,
             stderr: options.stderr,
         };
-        let answer = self.runtime().exec(soon(message)).await;
-        Ok(answer.map_err(error)?.into_inner().url)
+        let response = self.runtime().exec(with_timeout(message)).await;
+        Ok(response.map_err(error)?.into_inner().url)
     }
 
     async fn attach_url(&self, id: &str, options: &StreamOptions) -> Result<String> {
@@ -517,8 +526,8 @@ impl Runtime for CriRuntime {
             stdout: options.stdout,
             stderr: options.stderr,
         };
-        let answer = self.runtime().attach(soon(message)).await;
-        Ok(answer.map_err(error)?.into_inner().url)
+        let response = self.runtime().attach(with_timeout(message)).await;
+        Ok(response.map_err(error)?.into_inner().url)
     }
 
     async fn image(&self, name: &str) -> Result<Option<ImageInfo>> {
@@ -526,8 +535,12 @@ impl Runtime for CriRuntime {
             image: Some(convert::image_spec(name)),
             verbose: false,
         };
-        let answer = self.images.clone().image_status(soon(message)).await;
-        Ok(answer.map_err(error)?.into_inner().image.map(convert::image_info))
+        let response = self.images.clone().image_status(with_timeout(message)).await;
+        Ok(response
+            .map_err(error)?
+            .into_inner()
+            .image
+            .map(convert::image_info))
     }
 
     async fn pull_image(&self, name: &str, auth: Option<RegistryAuth>) -> Result<String> {
@@ -542,22 +555,22 @@ impl Runtime for CriRuntime {
             }),
             sandbox_config: None,
         };
-        let answer = self
+        let response = self
             .images
             .clone()
             .pull_image(request(message, PULL_TIMEOUT))
             .await;
-        Ok(answer.map_err(error)?.into_inner().image_ref)
+        Ok(response.map_err(error)?.into_inner().image_ref)
     }
 
     async fn list_images(&self) -> Result<Vec<ImageInfo>> {
-        let answer = self
+        let response = self
             .images
             .clone()
-            .list_images(soon(cri::ListImagesRequest::default()))
+            .list_images(with_timeout(cri::ListImagesRequest::default()))
             .await
             .map_err(error)?;
-        Ok(answer
+        Ok(response
             .into_inner()
             .images
             .into_iter()
@@ -569,24 +582,24 @@ impl Runtime for CriRuntime {
         let message = cri::RemoveImageRequest {
             image: Some(convert::image_spec(id)),
         };
-        gone_is_fine(self.images.clone().remove_image(soon(message)).await)
+        ignore_not_found(self.images.clone().remove_image(with_timeout(message)).await)
     }
 
-    async fn mount_image(&self, id: &str, folder: &Path) -> Result<()> {
+    async fn mount_image(&self, id: &str, dir: &Path) -> Result<()> {
         let name = self.health().await?.name;
         if name != crate::containerd::NAME {
             return Err(RuntimeError::Failed(format!(
                 "image volumes need containerd, not {name}"
             )));
         }
-        let mounted = crate::containerd::mount_image(&self.socket, id, folder).await;
+        let mounted = crate::containerd::mount_image(&self.socket, id, dir).await;
         mounted.map_err(|error| RuntimeError::Failed(error.to_string()))
     }
 
     async fn usage(&self) -> Result<Vec<ContainerUsage>> {
-        let answer = self
+        let response = self
             .runtime()
-            .list_container_stats(soon(cri::ListContainerStatsRequest {
+            .list_container_stats(with_timeout(cri::ListContainerStatsRequest {
                 filter: Some(cri::ContainerStatsFilter {
                     label_selector: self.own.clone(),
                     ..Default::default()
@@ -594,7 +607,7 @@ impl Runtime for CriRuntime {
             }))
             .await
             .map_err(error)?;
-        Ok(answer
+        Ok(response
             .into_inner()
             .stats
             .into_iter()

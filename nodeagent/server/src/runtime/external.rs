@@ -95,8 +95,8 @@ impl RuntimeSettings {
         }
         if let Some(external) = &mut config.external_runtime {
             external.image_dir = self.image_dir;
-            if let Some(folder) = self.cni_conf_dir {
-                external.cni_conf_dir = folder;
+            if let Some(dir) = self.cni_conf_dir {
+                external.cni_conf_dir = dir;
             }
         }
     }
@@ -127,21 +127,21 @@ pub(crate) async fn adopt(runtime: &CriRuntime, config: &mut NodeAgentConfig) ->
 pub(crate) async fn network_problem(context: &Context) -> Option<String> {
     let config = &context.config;
     let external = config.external_runtime.as_ref();
-    let folder = &external.filter(|_| config.network_plugin.is_none())?.cni_conf_dir;
-    let names = match context.host.list_directory(folder).await {
+    let dir = &external.filter(|_| config.network_plugin.is_none())?.cni_conf_dir;
+    let names = match context.host.list_directory(dir).await {
         Ok(names) => names,
-        Err(error) => return Some(format!("failed to read {}: {error}", folder.display())),
+        Err(error) => return Some(format!("failed to read {}: {error}", dir.display())),
     };
     let is_configuration = |name: &&String| CNI_EXTENSIONS.iter().any(|end| name.ends_with(end));
     match names.iter().filter(is_configuration).min() {
         Some(first) if first == CNI_FILE => None,
         Some(first) if first.as_str() < CNI_FILE => Some(format!(
             "the runtime gives pods the network of {} instead of the cluster's; move that file away",
-            folder.join(first).display()
+            dir.join(first).display()
         )),
         _ => Some(format!(
             "the pod network isn't configured in {} yet",
-            folder.display()
+            dir.display()
         )),
     }
 }

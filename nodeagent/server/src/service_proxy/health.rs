@@ -15,17 +15,17 @@ use tokio_util::task::AbortOnDropHandle;
 const NODE_PORT: u16 = 10256;
 /// A request is short, and its sender waits a few seconds at most.
 const MAX_REQUEST: usize = 4096;
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval for retrying a port that is in use.
 const RETRY: Duration = Duration::from_secs(10);
 
 /// `None`: the node itself, which is healthy as long as it answers.
-type Answer = Option<HealthCheck>;
+type HealthState = Option<HealthCheck>;
 
 /// One server for each port that is asked for.
 pub(super) struct HealthServers {
     env: Env,
-    running: BTreeMap<u16, (watch::Sender<Answer>, AbortOnDropHandle<()>)>,
+    running: BTreeMap<u16, (watch::Sender<HealthState>, AbortOnDropHandle<()>)>,
 }
 
 impl HealthServers {
@@ -39,17 +39,17 @@ impl HealthServers {
     /// Serves exactly these checks, in addition to the node's own.
     pub(super) fn set(&mut self, checks: BTreeMap<u16, HealthCheck>) {
         let checks = checks.into_iter().map(|(port, check)| (port, Some(check)));
-        let wanted: BTreeMap<u16, Answer> = std::iter::once((NODE_PORT, None)).chain(checks).collect();
+        let wanted: BTreeMap<u16, HealthState> = std::iter::once((NODE_PORT, None)).chain(checks).collect();
         self.running.retain(|port, _| wanted.contains_key(port));
-        for (port, answer) in wanted {
+        for (port, state) in wanted {
             match self.running.get(&port) {
                 Some((current, _)) => {
-                    current.send_replace(answer);
+                    current.send_replace(state);
                 }
                 None => {
-                    let (sender, answers) = watch::channel(answer);
+                    let (sender, states) = watch::channel(state);
                     let env = self.env.clone();
-                    let serve = move || serve(env.clone(), port, answers.clone());
+                    let serve = move || serve(env.clone(), port, states.clone());
                     let serving = tokio::spawn(panics::supervise("health check server", serve));
                     self.running
                         .insert(port, (sender, AbortOnDropHandle::new(serving)));
@@ -59,7 +59,7 @@ impl HealthServers {
     }
 }
 
-async fn serve(env: Env, port: u16, answers: watch::Receiver<Answer>) {
+async fn serve(env: Env, port: u16, states: watch::Receiver<HealthState>) {
     let listener: Box<dyn Listener> = loop {
         match env.net.listen(&format!("0.0.0.0:{port}")).await {
             Ok(listener) => break listener,
@@ -72,8 +72,8 @@ async fn serve(env: Env, port: u16, answers: watch::Receiver<Answer>) {
     loop {
         match listener.accept().await {
             Ok((stream, _)) => {
-                let answer = answers.borrow().clone();
-                panics::spawn("health check", timeout(PATIENCE, reply(stream, answer)));
+                let state = states.borrow().clone();
+                panics::spawn("health check", timeout(TIMEOUT, reply(stream, state)));
             }
             Err(error) => {
                 tracing::debug!(%error, port, "accept failed");
@@ -84,19 +84,19 @@ async fn serve(env: Env, port: u16, answers: watch::Receiver<Answer>) {
 }
 
 /// One response for each connection, because health checks are seconds apart.
-async fn reply(mut stream: BoxedIo, answer: Answer) -> io::Result<()> {
+async fn reply(mut stream: BoxedIo, state: HealthState) -> io::Result<()> {
     let mut request = Vec::new();
     while !request.windows(4).any(|end| end == b"\r\n\r\n") && request.len() < MAX_REQUEST {
         if stream.read_buf(&mut request).await? == 0 {
             return Ok(());
         }
     }
-    stream.write_all(response(answer.as_ref()).as_bytes()).await?;
+    stream.write_all(response(state.as_ref()).as_bytes()).await?;
     stream.shutdown().await
 }
 
-fn response(answer: Option<&HealthCheck>) -> String {
-    let (is_healthy, weight, body) = match answer {
+fn response(state: Option<&HealthCheck>) -> String {
+    let (is_healthy, weight, body) = match state {
         Some(check) => {
             let body = serde_json::json!({
                 "service": {"namespace": check.namespace, "name": check.name},
@@ -163,9 +163,9 @@ mod tests {
                 }
             };
             stream.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("sent");
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).await.expect("an answer");
-            assert_eq!(answer.split(' ').nth(1), Some(status), "{answer}");
+            let mut state = String::new();
+            stream.read_to_string(&mut state).await.expect("an answer");
+            assert_eq!(state.split(' ').nth(1), Some(status), "{state}");
         }
     }
 }

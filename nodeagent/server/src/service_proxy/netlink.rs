@@ -33,9 +33,9 @@ impl Netlink {
         let request = table_request(name);
         let asked = self.with_socket(move |socket, _| {
             send(socket, &request, SendFlags::empty())?;
-            let mut answer = [0; 256];
-            let (length, _) = recv(socket, &mut answer, RecvFlags::DONTWAIT)?;
-            match netlink_outcome(&answer[..length]).map(Errno::from_raw_os_error) {
+            let mut response = [0; 256];
+            let (length, _) = recv(socket, &mut response, RecvFlags::DONTWAIT)?;
+            match netlink_outcome(&response[..length]).map(Errno::from_raw_os_error) {
                 None => Ok(true),
                 Some(Errno::NOENT) => Ok(false),
                 Some(error) => Err(error),
@@ -71,9 +71,9 @@ fn exchange(socket: &OwnedFd, batch: &[u8]) -> Result<(), Errno> {
     send(socket, batch, SendFlags::empty())?;
     loop {
         // The beginning of a longer response contains everything relevant.
-        let mut answer = [0; 256];
-        let (length, _) = recv(socket, &mut answer, RecvFlags::DONTWAIT)?;
-        match netlink_outcome(&answer[..length]) {
+        let mut response = [0; 256];
+        let (length, _) = recv(socket, &mut response, RecvFlags::DONTWAIT)?;
+        match netlink_outcome(&response[..length]) {
             Some(0) => return Ok(()),
             Some(code) => return Err(Errno::from_raw_os_error(code)),
             None => {}

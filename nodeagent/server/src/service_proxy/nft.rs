@@ -16,7 +16,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 /// A tool that takes longer hangs. The largest rules within the limits need a fraction of this.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// The length of each line of an error. `nft` repeats the statement, which can have megabytes.
 const MAX_ERROR_LINE: usize = 200;
 
@@ -49,7 +49,7 @@ impl RulesetSink for Nft {
         self.observer.note_own_process(child.id());
         let mut input = child.stdin.take().ok_or("nft has no standard input")?;
         let write = async move { input.write_all(transaction.as_bytes()).await };
-        let ended = timeout(PATIENCE, async { tokio::join!(write, child.wait_with_output()) });
+        let ended = timeout(TIMEOUT, async { tokio::join!(write, child.wait_with_output()) });
         let (written, output) = ended.await.map_err(|_| "nft timed out")?;
         let output = output.map_err(|error| format!("nft: {error}"))?;
         if output.status.success() {
@@ -132,7 +132,7 @@ impl RulesetSink for Nft {
 
 async fn conntrack(words: &[&str]) -> Result<String, String> {
     let output = Command::new("conntrack").args(words).kill_on_drop(true).output();
-    let output = timeout(PATIENCE, output)
+    let output = timeout(TIMEOUT, output)
         .await
         .map_err(|_| "conntrack timed out")?
         .map_err(|error| format!("conntrack could not be started: {error}"))?;

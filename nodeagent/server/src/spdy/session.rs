@@ -38,7 +38,7 @@ pub(crate) enum Role {
 type Unread = (Bytes, OwnedSemaphorePermit);
 type Readers = Arc<Mutex<BTreeMap<u32, mpsc::Sender<Unread>>>>;
 
-enum Order {
+enum Outgoing {
     Frame(Vec<u8>),
     /// Encoded by the writer, in the order of the wire: compression has a history.
     Headers {
@@ -50,7 +50,7 @@ enum Order {
 
 /// Ends the connection when dropped.
 pub(crate) struct Session {
-    orders: mpsc::Sender<Order>,
+    outgoing: mpsc::Sender<Outgoing>,
     readers: Readers,
     next_id: u32,
     incoming: mpsc::Receiver<Stream>,
@@ -64,7 +64,7 @@ pub(crate) struct Stream {
     pub headers: Headers,
     data: mpsc::Receiver<Unread>,
     /// Counts a stream of the peer against [`MAX_STREAMS`].
-    _place: Option<OwnedSemaphorePermit>,
+    _permit: Option<OwnedSemaphorePermit>,
     writer: StreamWriter,
 }
 
@@ -72,26 +72,26 @@ pub(crate) struct Stream {
 #[derive(Clone)]
 pub(crate) struct StreamWriter {
     id: u32,
-    orders: mpsc::Sender<Order>,
+    outgoing: mpsc::Sender<Outgoing>,
 }
 
 impl Session {
     pub fn start(io: BoxedIo, role: Role) -> io::Result<Self> {
         let (read, write) = tokio::io::split(io);
-        let (orders, receiver) = mpsc::channel(WRITE_BACKLOG);
+        let (outgoing, receiver) = mpsc::channel(WRITE_BACKLOG);
         let (accept, incoming) = mpsc::channel(ACCEPT_BACKLOG);
         let readers = Readers::default();
         let reader = Reader {
             io: read,
             decoder: Decoder::new()?,
-            orders: orders.clone(),
+            outgoing: outgoing.clone(),
             readers: Arc::clone(&readers),
             accept,
-            places: Arc::new(Semaphore::new(MAX_STREAMS)),
+            stream_permits: Arc::new(Semaphore::new(MAX_STREAMS)),
             room: Arc::new(Semaphore::new(MAX_UNREAD_BYTES)),
         };
         Ok(Self {
-            orders,
+            outgoing,
             readers,
             next_id: if role == Role::Client { 1 } else { 2 },
             incoming,
@@ -114,21 +114,21 @@ impl Session {
         lock(&self.readers).insert(id, sender);
         let mut prefix = id.to_be_bytes().to_vec();
         prefix.extend_from_slice(&[0; 6]);
-        let order = Order::Headers {
+        let message = Outgoing::Headers {
             kind: SYN_STREAM,
             prefix,
             headers: headers.clone(),
         };
-        send(&self.orders, order).await?;
+        send(&self.outgoing, message).await?;
         let writer = StreamWriter {
             id,
-            orders: self.orders.clone(),
+            outgoing: self.outgoing.clone(),
         };
         Ok(Stream {
             id,
             headers,
             data,
-            _place: None,
+            _permit: None,
             writer,
         })
     }
@@ -150,7 +150,7 @@ impl StreamWriter {
     /// When the connection has ended.
     pub async fn send(&self, data: &[u8]) -> io::Result<()> {
         for chunk in data.chunks(MAX_DATA) {
-            send(&self.orders, Order::Frame(frame::data(self.id, 0, chunk))).await?;
+            send(&self.outgoing, Outgoing::Frame(frame::data(self.id, 0, chunk))).await?;
         }
         Ok(())
     }
@@ -158,12 +158,12 @@ impl StreamWriter {
     /// This half is closed. The other half stays open.
     pub async fn finish(&self) {
         // A connection that has ended is finished too.
-        let _ = send(&self.orders, Order::Frame(frame::data(self.id, FIN, &[]))).await;
+        let _ = send(&self.outgoing, Outgoing::Frame(frame::data(self.id, FIN, &[]))).await;
     }
 }
 
-async fn send(orders: &mpsc::Sender<Order>, order: Order) -> io::Result<()> {
-    let sent = orders.send(order).await;
+async fn send(outgoing: &mpsc::Sender<Outgoing>, message: Outgoing) -> io::Result<()> {
+    let sent = outgoing.send(message).await;
     sent.map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))
 }
 
@@ -171,12 +171,12 @@ fn lock(readers: &Readers) -> std::sync::MutexGuard<'_, BTreeMap<u32, mpsc::Send
     readers.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-async fn write_all(mut io: WriteHalf<BoxedIo>, mut orders: mpsc::Receiver<Order>) {
+async fn write_all(mut io: WriteHalf<BoxedIo>, mut outgoing: mpsc::Receiver<Outgoing>) {
     let mut encoder = Encoder::default();
-    while let Some(order) = orders.recv().await {
-        let frame = match order {
-            Order::Frame(frame) => frame,
-            Order::Headers {
+    while let Some(message) = outgoing.recv().await {
+        let frame = match message {
+            Outgoing::Frame(frame) => frame,
+            Outgoing::Headers {
                 kind,
                 mut prefix,
                 headers,
@@ -194,10 +194,10 @@ async fn write_all(mut io: WriteHalf<BoxedIo>, mut orders: mpsc::Receiver<Order>
 struct Reader {
     io: ReadHalf<BoxedIo>,
     decoder: Decoder,
-    orders: mpsc::Sender<Order>,
+    outgoing: mpsc::Sender<Outgoing>,
     readers: Readers,
     accept: mpsc::Sender<Stream>,
-    places: Arc<Semaphore>,
+    stream_permits: Arc<Semaphore>,
     room: Arc<Semaphore>,
 }
 
@@ -260,7 +260,7 @@ impl Reader {
                 lock(&self.readers).remove(&id);
                 Ok(())
             }
-            PING => send(&self.orders, Order::Frame(frame::control(PING, 0, body))).await,
+            PING => send(&self.outgoing, Outgoing::Frame(frame::control(PING, 0, body))).await,
             HEADERS => self.decoder.decode(body.get(4..).unwrap_or_default()).map(drop),
             // SETTINGS, WINDOW_UPDATE: nothing that matters here.
             _ => Ok(()),
@@ -270,30 +270,34 @@ impl Reader {
     async fn opened(&mut self, flags: u8, body: &[u8]) -> io::Result<()> {
         let id = frame::leading_id(body)?;
         let headers = self.decoder.decode(body.get(10..).unwrap_or_default())?;
-        let Ok(place) = Arc::clone(&self.places).try_acquire_owned() else {
+        let Ok(permit) = Arc::clone(&self.stream_permits).try_acquire_owned() else {
             let body = [id.to_be_bytes(), REFUSED_STREAM.to_be_bytes()].concat();
-            return send(&self.orders, Order::Frame(frame::control(RST_STREAM, 0, &body))).await;
+            return send(
+                &self.outgoing,
+                Outgoing::Frame(frame::control(RST_STREAM, 0, &body)),
+            )
+            .await;
         };
         lock(&self.readers).retain(|_, reader| !reader.is_closed());
         let (sender, data) = mpsc::channel(READ_BACKLOG);
         if flags & FIN == 0 {
             lock(&self.readers).insert(id, sender);
         }
-        let reply = Order::Headers {
+        let reply = Outgoing::Headers {
             kind: SYN_REPLY,
             prefix: id.to_be_bytes().to_vec(),
             headers: Headers::default(),
         };
-        send(&self.orders, reply).await?;
+        send(&self.outgoing, reply).await?;
         let writer = StreamWriter {
             id,
-            orders: self.orders.clone(),
+            outgoing: self.outgoing.clone(),
         };
         let stream = Stream {
             id,
             headers,
             data,
-            _place: Some(place),
+            _permit: Some(permit),
             writer,
         };
         // The session is ending and accepts no more streams.
@@ -304,7 +308,7 @@ impl Reader {
 
 #[cfg(test)]
 mod tests {
-    use super::{FIN, Headers, MAX_DATA, MAX_STREAMS, Order, Role, Session, frame, send};
+    use super::{FIN, Headers, MAX_DATA, MAX_STREAMS, Outgoing, Role, Session, frame, send};
 
     #[tokio::test]
     async fn streams_carry_bytes_both_ways_and_halves_end_apart() {
@@ -346,7 +350,9 @@ mod tests {
         let (mut client, mut server) = connected();
         let ours = client.open(Headers::default()).await.expect("a stream");
         let large = frame::data(ours.id, FIN, &vec![7; 2 * MAX_DATA + 1]);
-        send(&client.orders, Order::Frame(large)).await.expect("sent");
+        send(&client.outgoing, Outgoing::Frame(large))
+            .await
+            .expect("sent");
         let mut theirs = server.accept().await.expect("a stream");
         for expected in [Some(MAX_DATA), Some(MAX_DATA), Some(1), None] {
             assert_eq!(theirs.recv().await.map(|data| data.len()), expected);

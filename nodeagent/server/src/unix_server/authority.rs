@@ -25,15 +25,15 @@ const PRIORITY: u8 = 0x20;
 
 /// Connects a client to a server until both have ended.
 pub async fn relay(client: BoxedIo, server: DuplexStream) -> io::Result<()> {
-    let (mut requests, mut answers_to) = split(client);
-    let (mut answers, mut requests_to) = split(server);
+    let (mut requests, mut responses_to) = split(client);
+    let (mut responses, mut requests_to) = split(server);
     let forth = async {
         pass_requests(&mut requests, &mut requests_to).await?;
         requests_to.shutdown().await
     };
     let back = async {
-        copy(&mut answers, &mut answers_to).await?;
-        answers_to.shutdown().await
+        copy(&mut responses, &mut responses_to).await?;
+        responses_to.shutdown().await
     };
     tokio::try_join!(forth, back).map(drop)
 }

@@ -16,13 +16,13 @@ pub struct Node {
 }
 
 impl Node {
-    pub fn start(address: &str, folder: &Path, host: Arc<FakeHost>, runtime: Arc<FakeRuntime>) -> Self {
+    pub fn start(address: &str, dir: &Path, host: Arc<FakeHost>, runtime: Arc<FakeRuntime>) -> Self {
         let node_ip = "127.0.0.1".parse().expect("an address");
-        let (data, run) = (folder.join("data"), folder.join("run"));
+        let (data, run) = (dir.join("data"), dir.join("run"));
         let mut config = NodeAgentConfig::new("n1", node_ip, data, run);
         config.api_servers = vec![address.to_owned()];
         config.listen = "127.0.0.1:0".to_owned();
-        config.kubelet_dir = folder.to_owned();
+        config.kubelet_dir = dir.to_owned();
         config.observe_interval = Duration::from_millis(50);
         config.status_interval = Duration::from_millis(100);
         let cancel = CancellationToken::new();

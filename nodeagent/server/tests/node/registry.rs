@@ -36,7 +36,7 @@ pub async fn serve(archive: &Path) -> (String, String) {
 
 /// Puts TLS in front of a registry, and returns its `host:port`. Clients need a certificate. Writes `ca.pem`, `cert.pem`
 /// and `key.pem` for them into the folder.
-pub async fn behind_tls(url: &str, folder: &Path) -> String {
+pub async fn behind_tls(url: &str, dir: &Path) -> String {
     let mut params = rcgen::CertificateParams::default();
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     params.distinguished_name.push(rcgen::DnType::CommonName, "CA");
@@ -57,7 +57,7 @@ pub async fn behind_tls(url: &str, folder: &Path) -> String {
         ("cert.pem", &identity.cert_pem),
         ("key.pem", &identity.key_pem),
     ] {
-        std::fs::write(folder.join(name), text).expect("a file");
+        std::fs::write(dir.join(name), text).expect("a file");
     }
     // The test has a network namespace of its own.
     let address = "127.0.0.1:5443";

@@ -78,6 +78,6 @@ delegate! {
     pull_image(name: &str, auth: Option<RegistryAuth>) -> String;
     list_images() -> Vec<ImageInfo>;
     remove_image(id: &str) -> ();
-    mount_image(id: &str, folder: &Path) -> ();
+    mount_image(id: &str, dir: &Path) -> ();
     usage() -> Vec<ContainerUsage>;
 }

@@ -19,8 +19,8 @@ fn ctr(socket: &Path, words: &[&str]) -> String {
 }
 
 /// A containerd with the configuration that an administrator would write, apart from its folders.
-fn start_containerd(folder: &Path) -> Child {
-    let path = folder.display();
+fn start_containerd(dir: &Path) -> Child {
+    let path = dir.display();
     let text = format!(
         r#"version = 2
 root = "{path}/root"
@@ -34,9 +34,9 @@ netns_mounts_under_state_dir = true
 cni = {{ bin_dir = "/usr/lib/cni", conf_dir = "{path}/net.d" }}
 "#
     );
-    std::fs::write(folder.join("config.toml"), text).expect("a file");
+    std::fs::write(dir.join("config.toml"), text).expect("a file");
     let mut command = Command::new("containerd");
-    command.arg("--config").arg(folder.join("config.toml"));
+    command.arg("--config").arg(dir.join("config.toml"));
     command.stderr(Stdio::null()).spawn().expect("containerd")
 }
 
@@ -73,8 +73,8 @@ async fn the_machines_containerd_runs_our_pods_and_keeps_those_of_others() {
         return;
     }
     let mut world = World::new().await;
-    let folder = world.config.data_dir.with_file_name("host");
-    let (socket, networks) = (folder.join("containerd.sock"), folder.join("net.d"));
+    let dir = world.config.data_dir.with_file_name("host");
+    let (socket, networks) = (dir.join("containerd.sock"), dir.join("net.d"));
     let other_network = networks.join("05-other.conflist");
     std::fs::create_dir_all(&networks).expect("a folder");
     let loopback = json!({"cniVersion": "0.4.0", "name": "other", "plugins": [{"type": "loopback"}]});
@@ -82,7 +82,7 @@ async fn the_machines_containerd_runs_our_pods_and_keeps_those_of_others() {
     world.config.external_runtime = Some(ExternalRuntime::new(socket.clone()));
     world.images();
     let agent = world.start();
-    let containerd = start_containerd(&folder);
+    let containerd = start_containerd(&dir);
     not_ready(&world, "05-other.conflist").await;
     std::fs::remove_file(&other_network).expect("a file");
     world.node_is_ready().await;
@@ -113,7 +113,7 @@ async fn the_machines_containerd_runs_our_pods_and_keeps_those_of_others() {
 
     stop(containerd);
     not_ready(&world, "container runtime is down").await;
-    let containerd = start_containerd(&folder);
+    let containerd = start_containerd(&dir);
     world.node_is_ready().await;
     let node = "127.0.0.1:10250";
     let exec = "/exec/default/p/c?command=cat&input=1&output=1";

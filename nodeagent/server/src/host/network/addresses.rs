@@ -13,7 +13,7 @@ pub(super) const LABEL: &str = "lo:trireme";
 pub(crate) async fn claim(wanted: &[IpAddr]) -> io::Result<bool> {
     // The DNS server and the upkeep both call this when the agent starts.
     static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
-    let _turn = ONE_AT_A_TIME.lock().await;
+    let _guard = ONE_AT_A_TIME.lock().await;
     let links = links().await?;
     let loopback = links.get("lo").cloned().unwrap_or_default();
     let (present, labelled) = (Vec::from_iter(loopback.addresses()), loopback.labelled(LABEL));

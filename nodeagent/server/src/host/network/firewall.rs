@@ -1,7 +1,7 @@
 //! Opens the machine's firewall for pods: iptables with either backend, and firewalld.
 
 use super::tools::{read, run};
-use nodeagent_core::{BaseChain, Family, Openings, accepts_nothing_new, firewall_changes};
+use nodeagent_core::{AllowedTraffic, BaseChain, Family, accepts_nothing_new, firewall_changes};
 use std::io;
 
 /// What k3s and Docker's users trust in firewalld. The change lasts until its next reload.
@@ -11,19 +11,19 @@ const FIREWALLD: &str = "firewall-cmd --zone=trusted";
 ///
 /// # Errors
 /// When one of them can't be opened.
-pub(crate) async fn open_nftables(openings: &Openings) -> io::Result<Vec<&'static str>> {
+pub(crate) async fn open_nftables(allowed_traffic: &AllowedTraffic) -> io::Result<Vec<&'static str>> {
     let chains = base_chains().await?;
     let mut changed = Vec::new();
     for family in Family::ALL {
         if chains.iter().any(|chain| chain.of_iptables() == Some(family))
-            && open_iptables(family, "-nft", openings).await?
+            && open_iptables(family, "-nft", allowed_traffic).await?
         {
             changed.push("iptables");
         }
     }
     // firewalld answers on the system bus for other network namespaces too, so only its table shows that it rules here.
     if chains.iter().any(BaseChain::is_of_firewalld) {
-        for pods in &openings.pods {
+        for pods in &allowed_traffic.pods {
             // It also fails if the administrator has put the range into another zone, or while firewalld starts.
             let zone = run(&format!("firewall-cmd --get-zone-of-source={pods}"), "").await?;
             if !zone.success {
@@ -38,7 +38,7 @@ pub(crate) async fn open_nftables(openings: &Openings) -> io::Result<Vec<&'stati
     } in closed
     {
         let chain = format!("{family} {table} {name}");
-        if let Some(pods) = openings.pods.first()
+        if let Some(pods) = allowed_traffic.pods.first()
             && accepts_nothing_new(&read(&format!("nft --terse list chain {chain}")).await?)
         {
             return Err(io::Error::other(format!(
@@ -52,24 +52,24 @@ pub(crate) async fn open_nftables(openings: &Openings) -> io::Result<Vec<&'stati
 }
 
 /// The same for the legacy backend of iptables, whose changes the kernel doesn't report.
-pub(crate) async fn open_legacy(openings: &Openings) -> io::Result<bool> {
+pub(crate) async fn open_legacy(allowed_traffic: &AllowedTraffic) -> io::Result<bool> {
     let mut changed = false;
     for (family, name) in [(Family::V4, "ip"), (Family::V6, "ip6")] {
         // Asking iptables would create the table.
         let tables = std::fs::read_to_string(format!("/proc/thread-self/net/{name}_tables_names"));
         if tables.is_ok_and(|tables| tables.lines().any(|table| table == "filter")) {
-            changed |= open_iptables(family, "-legacy", openings).await?;
+            changed |= open_iptables(family, "-legacy", allowed_traffic).await?;
         }
     }
     Ok(changed)
 }
 
 /// Takes back all that was opened.
-pub(super) async fn close(openings: &Openings) -> io::Result<()> {
-    open_nftables(&Openings::default()).await?;
-    open_legacy(&Openings::default()).await?;
+pub(super) async fn close(allowed_traffic: &AllowedTraffic) -> io::Result<()> {
+    open_nftables(&AllowedTraffic::default()).await?;
+    open_legacy(&AllowedTraffic::default()).await?;
     if base_chains().await?.iter().any(BaseChain::is_of_firewalld) {
-        for pods in &openings.pods {
+        for pods in &allowed_traffic.pods {
             // It fails if the range is in another zone.
             run(&format!("{FIREWALLD} --remove-source={pods}"), "").await?;
         }
@@ -81,7 +81,7 @@ async fn base_chains() -> io::Result<Vec<BaseChain>> {
     Ok(BaseChain::list(&read("nft --json --terse list chains").await?)?)
 }
 
-async fn open_iptables(family: Family, backend: &str, openings: &Openings) -> io::Result<bool> {
+async fn open_iptables(family: Family, backend: &str, allowed_traffic: &AllowedTraffic) -> io::Result<bool> {
     let plain = match family {
         Family::V4 => "iptables",
         Family::V6 => "ip6tables",
@@ -95,7 +95,7 @@ async fn open_iptables(family: Family, backend: &str, openings: &Openings) -> io
             Err(error) if error.to_string().contains("incompatible") => return Ok(false),
             Err(error) => return Err(error),
         };
-        let Some(changes) = firewall_changes(&listing, family, openings) else {
+        let Some(changes) = firewall_changes(&listing, family, allowed_traffic) else {
             return Ok(false);
         };
         let restore = format!("{program}-restore --wait 5 --noflush");

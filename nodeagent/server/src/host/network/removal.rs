@@ -4,8 +4,8 @@ use super::tools::{batch, links, read, run};
 use super::{addresses, cni, cni_cache, firewall, routes};
 use crate::pod_routes::FENCE_TABLE;
 use nodeagent_core::{
-    OVERLAY, Openings, POD_BRIDGE, POLICY_TABLE, PROXY_TABLE, PodRoutes, RouteOrigin, TUNNEL, Uplink,
-    host_ports_removal, refused_ranges,
+    AllowedTraffic, OVERLAY, POD_BRIDGE, POLICY_TABLE, PROXY_TABLE, PodRoutes, RouteOrigin, TUNNEL, Uplink,
+    host_ports_removal, unreachable_ranges,
 };
 use std::io;
 use std::net::Ipv4Addr;
@@ -66,11 +66,11 @@ async fn remove_host_ports(network: &str) -> io::Result<()> {
 }
 
 async fn remove_rules() -> io::Result<()> {
-    let openings = Openings {
-        pods: refused_ranges(&routes::listing().await?),
+    let allowed_traffic = AllowedTraffic {
+        pods: unreachable_ranges(&routes::listing().await?),
         dns: Vec::new(),
     };
-    firewall::close(&openings).await?;
+    firewall::close(&allowed_traffic).await?;
     let tables = run("nft --terse list tables", "").await?.checked()?;
     let is_ours = |line: &&str| {
         let name = line.rsplit(' ').next().unwrap_or_default();

@@ -24,15 +24,15 @@ pub(crate) struct KernelRoutes {
 
 impl KernelRoutes {
     /// Refuses packets to pods that no route leads to, and leaves all other routes alone.
-    pub async fn refuse_unknown(cluster: &[IpNet]) {
-        Self::refusals("add", cluster).await;
+    pub async fn reject_unknown(cluster: &[IpNet]) {
+        Self::rejections("add", cluster).await;
     }
 
     pub async fn allow_unknown(cluster: &[IpNet]) {
-        Self::refusals("del", cluster).await;
+        Self::rejections("del", cluster).await;
     }
 
-    async fn refusals(verb: &str, cluster: &[IpNet]) {
+    async fn rejections(verb: &str, cluster: &[IpNet]) {
         let command = |range: &IpNet| {
             format!(
                 "route {verb} unreachable {} proto {ROUTE_PROTOCOL}",
@@ -88,11 +88,11 @@ impl RouteTable for KernelRoutes {
         if plan.peers.is_some() || plan.uses_overlay() {
             sysctls::allow_asymmetric_routes(origin.uplink.device.as_deref());
         }
-        set.refused = set_routes(origin, plan).await?;
+        set.rejected = set_routes(origin, plan).await?;
         // Nodes on the link are still reached, so one distant node doesn't make this one unready.
         if let Err(error) = overlay {
             for route in plan.others.values().filter(|route| route.uses_overlay()) {
-                set.refused
+                set.rejected
                     .insert(route.node.clone(), format!("no overlay network: {error}"));
             }
         }
@@ -146,15 +146,15 @@ pub(super) async fn set_routes(
         .await?
         .output;
     let changes = route_changes(origin, plan, &listing().await?, &rules);
-    let mut refused = BTreeMap::new();
+    let mut rejected = BTreeMap::new();
     if changes.is_empty() {
-        return Ok(refused);
+        return Ok(rejected);
     }
     let input: String = changes
         .iter()
         .map(|(command, _)| format!("{command}\n"))
         .collect();
-    for (line, text) in run("ip -force -batch -", &input).await?.refusals() {
+    for (line, text) in run("ip -force -batch -", &input).await?.rejections() {
         let Some((command, node)) = changes.get(line.saturating_sub(1)) else {
             continue;
         };
@@ -164,9 +164,9 @@ pub(super) async fn set_routes(
             return Err(io::Error::other(format!("ip {command}: {text}")));
         }
         match node {
-            Some(node) => refused.extend([(node.clone(), text)]),
+            Some(node) => rejected.extend([(node.clone(), text)]),
             None => tracing::debug!(command, error = text, "failed to change a route"),
         }
     }
-    Ok(refused)
+    Ok(rejected)
 }

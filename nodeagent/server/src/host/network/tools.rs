@@ -9,7 +9,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 /// A tool that takes longer hangs.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// What a tool printed.
 pub(super) struct Outcome {
@@ -30,7 +30,7 @@ impl Outcome {
     }
 
     /// The lines of a batch that failed, from 1, with the reason that stands before each.
-    pub fn refusals(&self) -> Vec<(usize, String)> {
+    pub fn rejections(&self) -> Vec<(usize, String)> {
         let (mut found, mut reason) = (Vec::new(), String::new());
         for line in self.errors.lines() {
             match line.strip_prefix("Command failed -:") {
@@ -64,10 +64,7 @@ pub(super) async fn run(command: &str, input: &str) -> io::Result<Outcome> {
             let _ = stdin.write_all(input.as_bytes()).await;
         }
     };
-    let ended = timeout(PATIENCE, async {
-        tokio::join!(child.wait_with_output(), write).0
-    })
-    .await;
+    let ended = timeout(TIMEOUT, async { tokio::join!(child.wait_with_output(), write).0 }).await;
     let output =
         ended.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, format!("{program} timed out")))??;
     Ok(Outcome {
@@ -114,6 +111,6 @@ mod tests {
             (2, "Error: Nexthop has invalid gateway.".to_owned()),
             (5, "RTNETLINK answers: File exists".to_owned()),
         ];
-        assert_eq!(outcome.refusals(), expected);
+        assert_eq!(outcome.rejections(), expected);
     }
 }

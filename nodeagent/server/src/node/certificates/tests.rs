@@ -25,14 +25,14 @@ impl WallClock for Clock {
     }
 }
 
-fn node(folder: &tempfile::TempDir, purpose: Purpose) -> (NodeAgentConfig, Env, Arc<Clock>) {
+fn node(dir: &tempfile::TempDir, purpose: Purpose) -> (NodeAgentConfig, Env, Arc<Clock>) {
     let clock = Arc::new(Clock(Mutex::default()));
     clock.set(RIGHT);
     let env = Env {
         clock: Arc::clone(&clock) as _,
         ..Env::production()
     };
-    let config = NodeAgentConfig::new("n", [127, 0, 0, 1].into(), folder.path().into(), "/run".into());
+    let config = NodeAgentConfig::new("n", [127, 0, 0, 1].into(), dir.path().into(), "/run".into());
     let certificates = Certificates::new(&config, &env, purpose);
     let kept = certificates.keep(&certificates.self_signed().expect("a certificate"));
     kept.expect("a file");
@@ -41,8 +41,8 @@ fn node(folder: &tempfile::TempDir, purpose: Purpose) -> (NodeAgentConfig, Env, 
 
 #[tokio::test]
 async fn a_wrong_clock_does_not_cost_a_node_its_certificate() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (mut config, env, clock) = node(&folder, Purpose::Client);
+    let dir = tempfile::tempdir().expect("a folder");
+    let (mut config, env, clock) = node(&dir, Purpose::Client);
     clock.set(BEHIND);
     client_identity(&config, &env).await.expect("the kept one");
     clock.set(AHEAD);
@@ -62,8 +62,8 @@ async fn a_wrong_clock_does_not_cost_a_node_its_certificate() {
 
 #[tokio::test(start_paused = true)]
 async fn the_time_of_renewal_follows_the_clock() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (config, env, clock) = node(&folder, Purpose::Client);
+    let dir = tempfile::tempdir().expect("a folder");
+    let (config, env, clock) = node(&dir, Purpose::Client);
     let certificates = Certificates::new(&config, &env, Purpose::Client);
     let identity = certificates.load().expect("the kept one");
     let mut due = std::pin::pin!(certificates.until_due(&identity));
@@ -75,8 +75,8 @@ async fn the_time_of_renewal_follows_the_clock() {
 
 #[test]
 fn a_serving_certificate_for_another_address_is_not_used() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (mut config, env, _) = node(&folder, Purpose::Serving);
+    let dir = tempfile::tempdir().expect("a folder");
+    let (mut config, env, _) = node(&dir, Purpose::Serving);
     assert!(
         Certificates::new(&config, &env, Purpose::Serving)
             .load()

@@ -50,7 +50,7 @@ pub(super) async fn of(
 impl PodFiles {
     pub async fn measure(context: &Context, view: &PodView, containers: &[ContainerUsage]) -> Self {
         let (host, model) = (&context.host, &view.model);
-        let folder = context
+        let dir = context
             .pod_dir(&model.uid)
             .join("volumes/kubernetes.io~empty-dir");
         let volumes = model.pod.spec.iter().flat_map(|s| s.volumes.iter().flatten());
@@ -60,7 +60,7 @@ impl PodFiles {
         });
         let mut files = Self::default();
         for volume in on_disk {
-            let usage = host.directory_usage(&folder.join(&volume.name)).await;
+            let usage = host.directory_usage(&dir.join(&volume.name)).await;
             files.volumes.insert(volume.name.clone(), usage);
         }
         for container in &model.containers {

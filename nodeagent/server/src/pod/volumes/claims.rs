@@ -35,7 +35,7 @@ pub(super) async fn set_up(
     security: Option<&PodSecurityContext>,
 ) -> Result<PathBuf, MountError> {
     let spec = volume.spec.unwrap_or_default();
-    let (path, kind) = folder(&spec).ok_or_else(|| {
+    let (path, kind) = dir(&spec).ok_or_else(|| {
         let text = "only hostPath, local, nfs and csi persistent volumes are supported";
         MountError::Text(text.to_owned())
     })?;
@@ -53,12 +53,12 @@ pub(super) async fn set_up(
             group,
             only_if_root_differs: policy == Some("OnRootMismatch"),
         };
-        context.host.give_to_group(Path::new(&path), ownership).await?;
+        context.host.apply_fs_group(Path::new(&path), ownership).await?;
     }
     Ok(path)
 }
 
-fn folder(spec: &PersistentVolumeSpec) -> Option<(&str, &str)> {
+fn dir(spec: &PersistentVolumeSpec) -> Option<(&str, &str)> {
     if let Some(host) = &spec.host_path {
         return Some((&host.path, host.type_.as_deref().unwrap_or("DirectoryOrCreate")));
     }

@@ -26,7 +26,7 @@ const TOKENS: &str = "csi.storage.k8s.io/serviceAccount.tokens";
 const STAGED: &str = "plugins/kubernetes.io/csi";
 /// Attaching a disk takes several seconds. The first attempt waits this long, and later ones follow with the usual
 /// delays.
-const ATTACH_PATIENCE: Duration = Duration::from_secs(10);
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 const ATTACH_POLL: Duration = Duration::from_millis(250);
 
 /// Mounts the volume. Returns its path.
@@ -37,19 +37,16 @@ pub(super) async fn set_up(
     security: Option<&PodSecurityContext>,
 ) -> Result<PathBuf, MountError> {
     let driver = find(context, &volume.driver)?;
-    let rules = rules(context, volume).await?;
-    let attachment = if volume.ephemeral || rules.attach_required == Some(false) {
+    let driver_spec = driver_spec(context, volume).await?;
+    let attachment = if volume.ephemeral || driver_spec.attach_required == Some(false) {
         String::new()
     } else {
         volume.attachment(&context.config.node_name)
     };
     let record = volume.record(attachment);
-    let folder = pods(context).join(&model.uid).join(VOLUMES).join(&volume.name);
+    let dir = pods(context).join(&model.uid).join(VOLUMES).join(&volume.name);
     let text = serde_json::to_vec(&record).map_err(|error| MountError::Text(error.to_string()))?;
-    context
-        .host
-        .write_file(&folder.join(RECORD), &text, 0o600)
-        .await?;
+    context.host.write_file(&dir.join(RECORD), &text, 0o600).await?;
     let publish_context = if record.attachment.is_empty() {
         HashMap::new()
     } else {
@@ -57,8 +54,8 @@ pub(super) async fn set_up(
         report(context, &record.unique_name()).await?;
         attached(context, &record.attachment).await?
     };
-    let turn = context.drivers.turn(&record.unique_name());
-    let _turn = turn.lock().await;
+    let lock = context.drivers.lock_for(&record.unique_name());
+    let _guard = lock.lock().await;
     let group = security.and_then(|security| security.fs_group);
     let capability = Some(driver.capability(volume, group));
     let mut volume_context: HashMap<String, String> = volume.attributes.clone().into_iter().collect();
@@ -77,18 +74,18 @@ pub(super) async fn set_up(
         };
         driver.stage(request).await.map_err(MountError::Text)?;
     }
-    if rules.pod_info_on_mount == Some(true) {
+    if driver_spec.pod_info_on_mount == Some(true) {
         volume_context.extend(volume.pod_info(model));
     }
-    let target = folder.join(MOUNT);
+    let target = dir.join(MOUNT);
     let mut publish_secrets = secrets(context, volume.publish_secret.as_ref()).await?;
-    if let Some(tokens) = account_tokens(context, model, &rules).await? {
-        let place = if rules.service_account_token_in_secrets == Some(true) {
+    if let Some(tokens) = account_tokens(context, model, &driver_spec).await? {
+        let destination = if driver_spec.service_account_token_in_secrets == Some(true) {
             &mut publish_secrets
         } else {
             &mut volume_context
         };
-        place.insert(TOKENS.to_owned(), tokens);
+        destination.insert(TOKENS.to_owned(), tokens);
     }
     let request = NodePublishVolumeRequest {
         volume_id: volume.handle.clone(),
@@ -101,15 +98,15 @@ pub(super) async fn set_up(
         volume_context,
     };
     driver.publish(request).await.map_err(MountError::Text)?;
-    let policy = rules.fs_group_policy.as_deref();
-    let given = !driver.gives_to_group() && !volume.read_only && volume.takes_group(policy);
+    let policy = driver_spec.fs_group_policy.as_deref();
+    let given = !driver.applies_fs_group() && !volume.read_only && volume.needs_fs_group(policy);
     if let Some(group) = group.filter(|_| given) {
         let change = security.and_then(|security| security.fs_group_change_policy.as_deref());
         let ownership = Ownership {
             group,
             only_if_root_differs: change == Some("OnRootMismatch"),
         };
-        context.host.give_to_group(&target, ownership).await?;
+        context.host.apply_fs_group(&target, ownership).await?;
     }
     Ok(target)
 }
@@ -121,7 +118,7 @@ pub(super) async fn republish(
     volume: &CsiVolume,
     security: Option<&PodSecurityContext>,
 ) -> Result<(), MountError> {
-    if rules(context, volume).await?.requires_republish == Some(true) {
+    if driver_spec(context, volume).await?.requires_republish == Some(true) {
         set_up(context, model, volume, security).await?;
     }
     Ok(())
@@ -139,9 +136,9 @@ pub(super) async fn expand(
         return Ok(false);
     }
     let record = volume.record(String::new());
-    let turn = context.drivers.turn(&record.unique_name());
-    let _turn = turn.lock().await;
-    let folder = pods(context).join(&model.uid).join(VOLUMES).join(&volume.name);
+    let lock = context.drivers.lock_for(&record.unique_name());
+    let _guard = lock.lock().await;
+    let dir = pods(context).join(&model.uid).join(VOLUMES).join(&volume.name);
     let staging = if driver.stages() {
         staging_of(context, &record).to_string_lossy().into_owned()
     } else {
@@ -149,7 +146,7 @@ pub(super) async fn expand(
     };
     let request = NodeExpandVolumeRequest {
         volume_id: volume.handle.clone(),
-        volume_path: folder.join(MOUNT).to_string_lossy().into_owned(),
+        volume_path: dir.join(MOUNT).to_string_lossy().into_owned(),
         capacity_range: Some(CapacityRange {
             required_bytes: bytes,
             limit_bytes: 0,
@@ -169,8 +166,8 @@ pub(super) async fn release(context: &Context, uid: &str) -> Result<(), MountErr
     let was_attached = records.iter().any(|(_, record)| !record.attachment.is_empty());
     for (volume, record) in records {
         let driver = find(context, &record.driver)?;
-        let turn = context.drivers.turn(&record.unique_name());
-        let _turn = turn.lock().await;
+        let lock = context.drivers.lock_for(&record.unique_name());
+        let _guard = lock.lock().await;
         let unpublished = driver.unpublish(&record.handle, &volume.join(MOUNT)).await;
         unpublished.map_err(MountError::Text)?;
         let staging = staging_of(context, &record);
@@ -178,8 +175,8 @@ pub(super) async fn release(context: &Context, uid: &str) -> Result<(), MountErr
             let unstaged = driver.unstage(&record.handle, &staging).await;
             unstaged.map_err(MountError::Text)?;
             // Including the folder around it, which belongs to the volume.
-            let folder = staging.parent().unwrap_or(&staging);
-            context.host.remove_tree(folder).await?;
+            let dir = staging.parent().unwrap_or(&staging);
+            context.host.remove_tree(dir).await?;
         }
         context.host.remove_tree(&volume).await?;
     }
@@ -226,10 +223,10 @@ async fn is_used_beside(context: &Context, uid: &str, record: &CsiRecord) -> Res
 
 /// The recorded volumes of a pod: the folder and driver of each one.
 async fn recorded(context: &Context, uid: &str) -> Result<Vec<(PathBuf, CsiRecord)>, MountError> {
-    let folder = pods(context).join(uid).join(VOLUMES);
+    let dir = pods(context).join(uid).join(VOLUMES);
     let mut found = Vec::new();
-    for name in context.host.list_directory(&folder).await? {
-        let volume = folder.join(name);
+    for name in context.host.list_directory(&dir).await? {
+        let volume = dir.join(name);
         // Without a record nothing was asked for.
         let text = context.host.read_file(&volume.join(RECORD)).await;
         if let Some(record) = text.ok().and_then(|text| serde_json::from_slice(&text).ok()) {
@@ -245,7 +242,7 @@ fn pods(context: &Context) -> PathBuf {
 
 fn staging_of(context: &Context, record: &CsiRecord) -> PathBuf {
     let all: &Path = &context.config.kubelet_dir.join(STAGED);
-    all.join(record.staging_folder())
+    all.join(record.staging_dir())
 }
 
 fn find(context: &Context, driver: &str) -> Result<Driver, MountError> {
@@ -257,26 +254,26 @@ fn find(context: &Context, driver: &str) -> Result<Driver, MountError> {
 }
 
 /// The driver's CSIDriver object. Without one, volumes are attached, and the driver gets no information about pods.
-async fn rules(context: &Context, volume: &CsiVolume) -> Result<CSIDriverSpec, MountError> {
+async fn driver_spec(context: &Context, volume: &CsiVolume) -> Result<CSIDriverSpec, MountError> {
     let all: Api<CSIDriver> = Api::all(context.client.clone());
     let found = all.get_opt(&volume.driver).await?;
-    let rules = found.map(|driver| driver.spec).unwrap_or_default();
-    let modes = rules.volume_lifecycle_modes.as_deref().unwrap_or_default();
+    let driver_spec = found.map(|driver| driver.spec).unwrap_or_default();
+    let modes = driver_spec.volume_lifecycle_modes.as_deref().unwrap_or_default();
     if volume.ephemeral && !modes.iter().any(|mode| mode == "Ephemeral") {
         let text = format!("driver {} makes no volumes for pods themselves", volume.driver);
         return Err(MountError::Text(text));
     }
-    Ok(rules)
+    Ok(driver_spec)
 }
 
 /// The tokens of the pod's account that the driver requests, in its format. `None` for most drivers.
 async fn account_tokens(
     context: &Context,
     model: &PodModel,
-    rules: &CSIDriverSpec,
+    driver_spec: &CSIDriverSpec,
 ) -> Result<Option<String>, MountError> {
     let mut found = BTreeMap::new();
-    for wanted in rules.token_requests.iter().flatten() {
+    for wanted in driver_spec.token_requests.iter().flatten() {
         let audience = Some(wanted.audience.as_str()).filter(|audience| !audience.is_empty());
         let token = tokens::fetch(context, model, audience, wanted.expiration_seconds).await?;
         found.insert(&wanted.audience, token);
@@ -293,7 +290,7 @@ async fn report(context: &Context, name: &str) -> Result<(), MountError> {
     let mut reported = context.volumes_reported.subscribe();
     let is_reported = reported.wait_for(|volumes| volumes.iter().any(|volume| volume == name));
     context.status_due.notify_one();
-    match timeout(ATTACH_PATIENCE, is_reported).await {
+    match timeout(ATTACH_TIMEOUT, is_reported).await {
         Ok(Ok(_)) => Ok(()),
         _ => {
             let text = "the node can't report yet that it uses the volume";
@@ -310,7 +307,7 @@ async fn attached(context: &Context, name: &str) -> Result<HashMap<String, Strin
         let status = match all.get(name).await {
             Ok(found) => found.status.unwrap_or_default(),
             // A node may read it once it exists.
-            Err(kube::Error::Api(answer)) if answer.is_not_found() || answer.code == 403 => {
+            Err(kube::Error::Api(response)) if response.is_not_found() || response.code == 403 => {
                 VolumeAttachmentStatus::default()
             }
             Err(error) => return Err(error.into()),
@@ -318,7 +315,7 @@ async fn attached(context: &Context, name: &str) -> Result<HashMap<String, Strin
         if status.attached {
             return Ok(status.attachment_metadata.into_iter().flatten().collect());
         }
-        if started.elapsed() >= ATTACH_PATIENCE {
+        if started.elapsed() >= ATTACH_TIMEOUT {
             let error = status.attach_error.and_then(|error| error.message);
             let text = error.unwrap_or_else(|| "the volume isn't attached to this node yet".to_owned());
             return Err(MountError::Text(text));

@@ -15,22 +15,25 @@ const PARALLEL_VOLUMES: usize = 4;
 
 /// Bounds the memory that the files of one pod take.
 pub(super) struct FileLimits {
-    turns: Semaphore,
+    permits: Semaphore,
     bytes_by_volume: Mutex<BTreeMap<String, usize>>,
 }
 
 impl Default for FileLimits {
     fn default() -> Self {
         Self {
-            turns: Semaphore::new(PARALLEL_VOLUMES),
+            permits: Semaphore::new(PARALLEL_VOLUMES),
             bytes_by_volume: Mutex::default(),
         }
     }
 }
 
 impl FileLimits {
-    pub async fn turn(&self) -> SemaphorePermit<'_> {
-        self.turns.acquire().await.expect("the semaphore is never closed")
+    pub async fn acquire(&self) -> SemaphorePermit<'_> {
+        self.permits
+            .acquire()
+            .await
+            .expect("the semaphore is never closed")
     }
 
     /// Counts `files` in place of the volume's previous ones.

@@ -37,7 +37,7 @@ pub(super) async fn make(context: &Context, path: &Path, volume: &ObjectMeta) ->
         .as_ref()
         .is_some_and(|all| all.contains_key(USED))
     {
-        context.host.make_volume_folder(path).await?;
+        context.host.create_volume_dir(path).await?;
     } else if context.host.check_host_path(path, "Directory").await.is_err() {
         return Err(io::Error::other(format!(
             "the folder of volume {name} was in use, but {} is missing on this node: put its contents back, or create it \

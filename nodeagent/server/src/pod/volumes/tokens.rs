@@ -126,9 +126,9 @@ pub(super) async fn fetch(
         }),
         ..TokenRequest::default()
     };
-    let answer = context
+    let response = context
         .objects
         .token(&model.namespace, &account, &request)
         .await?;
-    Ok(answer.status.unwrap_or_default())
+    Ok(response.status.unwrap_or_default())
 }

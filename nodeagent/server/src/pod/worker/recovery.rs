@@ -35,7 +35,7 @@ impl Worker {
             let until = Instant::now() + backoff.get_or_insert_with(new).delay();
             // A full queue would make the manager wait, and with it all other pods.
             while let Ok(Some(command)) = timeout_at(until, commands.recv()).await {
-                let _logged = panics::contain(UNIT, || self.obey(command));
+                let _logged = panics::contain(UNIT, || self.handle_command(command));
             }
         }
     }
@@ -45,10 +45,10 @@ impl Worker {
         self.tasks.shutdown().await;
         let pod = Arc::clone(&self.model.pod);
         let mut next = Self::new(self.context, pod, self.commands, self.view);
-        next.memory.removed = self.memory.removed;
-        next.memory.cause = self.memory.cause;
-        next.memory.resting = self.memory.resting;
-        next.memory.resize_pending = self.memory.resize_pending;
+        next.state.removed = self.state.removed;
+        next.state.cause = self.state.cause;
+        next.state.shutdown_grace_seconds = self.state.shutdown_grace_seconds;
+        next.state.resize_pending = self.state.resize_pending;
         next
     }
 }

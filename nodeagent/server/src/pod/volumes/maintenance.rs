@@ -7,7 +7,7 @@ use kube::api::{Api, PostParams};
 use kubeclient::EventKind;
 use nodeagent_core::{CsiVolume, PodModel, check_binding, expanded, growth};
 
-pub(super) async fn keep(
+pub(super) async fn maintain(
     context: &Context,
     model: &PodModel,
     volume: &Volume,

@@ -20,7 +20,7 @@ const RETRY: Duration = Duration::from_secs(1);
 /// The least time between a pass and one that the kernel asks for. A program that undoes each pass can't keep us busy.
 const REST: Duration = Duration::from_millis(500);
 /// Routes don't wait longer for a write to the API.
-const API_PATIENCE: Duration = Duration::from_secs(5);
+const API_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct RouteSettings {
     /// `None` in an API server.
@@ -41,7 +41,7 @@ pub(crate) struct Pass {
     pub newly_unreachable: BTreeMap<String, String>,
 }
 
-pub(crate) struct Keeper<'a> {
+pub(crate) struct RouteReconciler<'a> {
     settings: RouteSettings,
     table: &'a dyn RouteTable,
     nodes: &'a Store<Node>,
@@ -53,7 +53,7 @@ pub(crate) struct Keeper<'a> {
     due_at: Instant,
 }
 
-impl<'a> Keeper<'a> {
+impl<'a> RouteReconciler<'a> {
     /// Waits until the cluster's machines are known. Until then, the routes of an earlier process stay.
     pub async fn new(
         settings: RouteSettings,
@@ -101,7 +101,7 @@ impl<'a> Keeper<'a> {
 
     /// Does that unless `write` succeeds.
     pub async fn retry_unless(&mut self, what: &str, write: impl Future<Output = kube::Result<()>>) {
-        let error = match timeout(API_PATIENCE, write).await {
+        let error = match timeout(API_TIMEOUT, write).await {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),
             Err(late) => late.to_string(),
@@ -150,7 +150,7 @@ impl<'a> Keeper<'a> {
         let plan = self.plan(&origin);
         let set = self.table.set(&origin, &plan).await?;
         let mut unreachable = plan.unreachable.clone();
-        unreachable.extend(set.refused);
+        unreachable.extend(set.rejected);
         let before = std::mem::replace(&mut self.unreachable, unreachable.clone());
         unreachable.retain(|node, reason| before.get(node) != Some(reason));
         for (node, reason) in &unreachable {

@@ -1,6 +1,6 @@
 //! The nftables rules that accept what one policy allows in one direction.
 
-use super::PolicyRefusal;
+use super::PolicyError;
 use super::budget::{Meter, RULE, SET};
 use super::peers::{Member, Peers};
 use super::selection::{Direction, namespace};
@@ -10,7 +10,7 @@ use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, Network
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) struct Allowance<'a> {
+pub(super) struct AllowRules<'a> {
     pub policy: &'a NetworkPolicy,
     pub direction: Direction,
     /// The pods of this node that the policy selects.
@@ -32,8 +32,8 @@ struct Condition {
     entries: usize,
 }
 
-impl Allowance<'_> {
-    pub fn rules(&self, meter: &mut Meter) -> Result<String, PolicyRefusal> {
+impl AllowRules<'_> {
+    pub fn rules(&self, meter: &mut Meter) -> Result<String, PolicyError> {
         let spec = self.policy.spec.iter();
         let rules: Vec<_> = match self.direction {
             Direction::Ingress => {
@@ -61,11 +61,11 @@ impl Allowance<'_> {
         peers: &[NetworkPolicyPeer],
         ports: &[NetworkPolicyPort],
         meter: &mut Meter,
-    ) -> Result<String, PolicyRefusal> {
+    ) -> Result<String, PolicyError> {
         let family = self.peers.family;
-        let home = namespace(&self.policy.metadata);
+        let policy_namespace = namespace(&self.policy.metadata);
         let addresses = (!peers.is_empty())
-            .then(|| self.peers.addresses(home, peers, meter))
+            .then(|| self.peers.addresses(policy_namespace, peers, meter))
             .transpose()?;
         let ports = self.port_conditions(ports, addresses.as_ref(), meter)?;
         let field = match self.direction {
@@ -92,7 +92,7 @@ impl Allowance<'_> {
         ports: &[NetworkPolicyPort],
         peers: Option<&Ranges>,
         meter: &mut Meter,
-    ) -> Result<Vec<Condition>, PolicyRefusal> {
+    ) -> Result<Vec<Condition>, PolicyError> {
         if ports.is_empty() {
             return Ok(vec![Condition::default()]);
         }
@@ -149,10 +149,10 @@ impl Condition {
     }
 }
 
-fn by_protocol(ports: &[NetworkPolicyPort]) -> Result<BTreeMap<&'static str, Ports<'_>>, PolicyRefusal> {
+fn by_protocol(ports: &[NetworkPolicyPort]) -> Result<BTreeMap<&'static str, Ports<'_>>, PolicyError> {
     let mut found: BTreeMap<&str, Ports<'_>> = BTreeMap::new();
     for port in ports {
-        let protocol = protocol_name(port.protocol.as_deref()).ok_or(PolicyRefusal::Invalid("protocol"))?;
+        let protocol = protocol_name(port.protocol.as_deref()).ok_or(PolicyError::Invalid("protocol"))?;
         let ports = found.entry(protocol).or_default();
         match (&port.port, port.end_port) {
             (None, None) => ports.numbers.push((0, u16::MAX.into())),
@@ -160,10 +160,10 @@ fn by_protocol(ports: &[NetworkPolicyPort]) -> Result<BTreeMap<&'static str, Por
             (Some(IntOrString::Int(first)), last) => {
                 let range = port_number(*first).zip(port_number(last.unwrap_or(*first)));
                 let range = range.filter(|(first, last)| first <= last);
-                let (first, last) = range.ok_or(PolicyRefusal::Invalid("port"))?;
+                let (first, last) = range.ok_or(PolicyError::Invalid("port"))?;
                 ports.numbers.push((first.into(), last.into()));
             }
-            (_, Some(_)) => return Err(PolicyRefusal::Invalid("endPort")),
+            (_, Some(_)) => return Err(PolicyError::Invalid("endPort")),
         }
     }
     Ok(found)

@@ -23,14 +23,14 @@ pub(super) const NAMES: [&str; 6] = [
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Dialect {
+pub(super) struct Subprotocol {
     /// Text: the channel as a digit, the data in base64. Otherwise binary: the channel as a byte, the data as it is.
     base64: bool,
     /// Whether the outcome is a `Status`.
     has_status: bool,
 }
 
-impl Dialect {
+impl Subprotocol {
     /// `protocol` is one of [`NAMES`].
     pub fn of(protocol: &str) -> Self {
         Self {
@@ -78,25 +78,25 @@ impl Dialect {
 
 #[cfg(test)]
 mod tests {
-    use super::{Dialect, NAMES};
+    use super::{NAMES, Subprotocol};
     use bytes::Bytes;
     use tokio_tungstenite::tungstenite::Message;
 
     #[test]
     fn what_is_written_is_read_in_every_form() {
         for name in NAMES {
-            let dialect = Dialect::of(name);
-            let message = dialect.message(1, b"hi\xff");
+            let subprotocol = Subprotocol::of(name);
+            let message = subprotocol.message(1, b"hi\xff");
             assert_eq!(
-                dialect.read(message),
+                subprotocol.read(message),
                 Some((1, Bytes::from_static(b"hi\xff"))),
                 "{name}"
             );
         }
-        let text = Dialect::of("base64.channel.k8s.io").message(2, b"hi");
+        let text = Subprotocol::of("base64.channel.k8s.io").message(2, b"hi");
         assert_eq!(text, Message::Text("2aGk=".into()));
         assert_eq!(
-            Dialect::of("channel.k8s.io").message(2, b"hi"),
+            Subprotocol::of("channel.k8s.io").message(2, b"hi"),
             Message::Binary(Bytes::from_static(b"\x02hi"))
         );
     }
@@ -107,7 +107,10 @@ mod tests {
             br#"{"status":"Success"}"#.to_vec(),
             br#"{"status":"Failure","message":"exit code 3"}"#.to_vec(),
         );
-        let (first, fourth) = (Dialect::of("channel.k8s.io"), Dialect::of("v4.channel.k8s.io"));
+        let (first, fourth) = (
+            Subprotocol::of("channel.k8s.io"),
+            Subprotocol::of("v4.channel.k8s.io"),
+        );
         assert_eq!(first.outcome(success.clone()), None);
         assert_eq!(first.outcome(failure), Some(b"exit code 3".to_vec()));
         assert_eq!(fourth.outcome(success.clone()), Some(success));

@@ -24,7 +24,7 @@ pub struct Waiting {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ContainerMemory {
+pub struct TrackedContainer {
     /// The number of the newest attempt, even if it is gone from the runtime.
     pub last_attempt: Option<u32>,
     pub waiting: Option<Waiting>,
@@ -50,8 +50,8 @@ pub struct TerminationCause {
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct PodMemory {
-    pub containers: BTreeMap<String, ContainerMemory>,
+pub struct PodState {
+    pub containers: BTreeMap<String, TrackedContainer>,
     /// Names of containers whose start (pull, create, start, postStart) is in flight.
     pub starting: BTreeSet<String>,
     /// Runtime ids of containers being stopped, with the time of the kill.
@@ -64,7 +64,7 @@ pub struct PodMemory {
     pub sandbox_waiting: Option<Waiting>,
     pub cause: Option<TerminationCause>,
     /// The machine shuts down: containers stop within this number of seconds, and start again with it.
-    pub resting: Option<i64>,
+    pub shutdown_grace_seconds: Option<i64>,
     /// The volumes of a pod that has ended were released, or are being.
     pub released: bool,
     /// The pod object is gone from the API server, or was never there.
@@ -87,15 +87,15 @@ pub struct PodMemory {
     pub resize_waiting: BTreeMap<String, Waiting>,
 }
 
-impl PodMemory {
-    pub fn container(&mut self, name: &str) -> &mut ContainerMemory {
+impl PodState {
+    pub fn container(&mut self, name: &str) -> &mut TrackedContainer {
         self.containers.entry(name.to_owned()).or_default()
     }
 
     /// The machine shuts down. A pod that runs to completion ends for good, as disrupted; others start again with the
     /// machine. Follows `killPods` in kubelet `pkg/kubelet/nodeshutdown`.
     pub fn shut_down(&mut self, model: &PodModel, grace_seconds: i64) {
-        self.resting = Some(grace_seconds);
+        self.shutdown_grace_seconds = Some(grace_seconds);
         if model.restart_policy != RestartPolicy::Always && !self.is_terminating(model) {
             self.cause.get_or_insert(TerminationCause {
                 reason: SHUT_DOWN.to_owned(),
@@ -157,18 +157,18 @@ impl PodMemory {
         for container in &model.containers {
             if let Some(latest) = observed.latest(container.name()) {
                 let name = container.name().to_owned();
-                let memory = self.containers.entry(name).or_default();
-                memory.crash.note(latest);
-                memory.last_attempt = Some(latest.attempt);
+                let state = self.containers.entry(name).or_default();
+                state.crash.note(latest);
+                state.last_attempt = Some(latest.attempt);
                 if latest.is_running() {
-                    memory.waiting = None;
+                    state.waiting = None;
                 }
-                if memory.probed_id != latest.id {
-                    let is_first = memory.probed_id.is_empty();
-                    latest.id.clone_into(&mut memory.probed_id);
-                    (memory.startup, memory.ready, memory.live) = (None, None, None);
+                if state.probed_id != latest.id {
+                    let is_first = state.probed_id.is_empty();
+                    latest.id.clone_into(&mut state.probed_id);
+                    (state.startup, state.ready, state.live) = (None, None, None);
                     if is_first && latest.is_running() {
-                        (memory.startup, memory.ready) = reported(model, container.name(), &latest.id);
+                        (state.startup, state.ready) = reported(model, container.name(), &latest.id);
                     }
                 }
             }
@@ -206,7 +206,7 @@ impl PodMemory {
     }
 
     fn must_terminate(&mut self, model: &PodModel, observed: &PodObservation, now: Timestamp) -> bool {
-        let stops = self.cause.is_some() || self.resting.is_some();
+        let stops = self.cause.is_some() || self.shutdown_grace_seconds.is_some();
         if stops || model.is_deleted() || self.removed || model.api_phase_is_terminal() {
             return true;
         }
