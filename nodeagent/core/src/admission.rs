@@ -1,5 +1,4 @@
-//! The node's own check of a pod that was bound to it: whether there is room, and whether the node can isolate the
-//! pod as requested.
+//! Pod admission on the node: checks that a bound pod fits, and that the node can isolate it as requested.
 //!
 //! The scheduler decides according to its own view, so two schedulers, or one with outdated data, may bind too many
 //! pods. Follows kubelet `pkg/kubelet/lifecycle/predicate.go`.
@@ -12,11 +11,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const OS: &str = "linux";
 
-/// Reads a quantity in the unit that it is counted in.
+/// Parses a quantity into the resource's unit, such as millicores or bytes.
 type Unit = fn(&str) -> i64;
 
-/// (reason, message) when the pod must be refused. `others`: pods here that have not ended. `has_app_armor`: of the
-/// machine and its runtime.
+/// Returns the reason and message if the pod must be rejected.
+///
+/// `others` are the node's active pods. `has_app_armor` tells whether the machine and its runtime support AppArmor.
 pub fn rejection<'a>(
     pod: &Pod,
     others: impl Iterator<Item = &'a Pod> + Clone,
@@ -64,7 +64,8 @@ pub fn rejection<'a>(
     })
 }
 
-/// (reason, message) for a pod of another operating system. Pod Security exempts such pods from its checks for Linux.
+/// Returns the reason and message for rejecting a pod of another operating system. Pod Security exempts such pods
+/// from its Linux checks.
 pub fn os_mismatch(pod: &Pod) -> Option<(String, String)> {
     let message = "Pod was rejected: Failed to admit pod as the OS field doesn't match node OS";
     (pod.spec.as_ref()?.os.as_ref()?.name != OS).then(|| ("PodOSNotSupported".to_owned(), message.to_owned()))
@@ -82,7 +83,7 @@ fn os_label_mismatch(pod: &Pod) -> Option<(String, String)> {
     })
 }
 
-/// A resource of which the node has too little for a pod, in its unit.
+/// A resource of which the node has too little for a pod. Amounts are in millicores or bytes.
 struct Shortage {
     name: &'static str,
     wanted: i64,
@@ -106,15 +107,15 @@ fn shortage<'a>(
     shortages.next()
 }
 
-/// Why a pod keeps the resources that it has, though its spec asks for others.
+/// Why an in-place resize of a pod can't be applied now.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResizePending {
-    /// The whole node has less: no other pod that ends will help.
+    /// The request exceeds the node's allocatable resources, so waiting for other pods to end won't help.
     pub infeasible: bool,
     pub message: String,
 }
 
-/// Whether the node has room for the changed requests of one of its pods. Follows `pkg/kubelet/allocation` of
+/// Checks whether a resized pod still fits on the node; `None` if it does. Follows `pkg/kubelet/allocation` of
 /// Kubernetes 1.36.
 pub fn resize_pending<'a>(
     pod: &Pod,
@@ -137,7 +138,7 @@ pub fn resize_pending<'a>(
     Some(ResizePending { infeasible, message })
 }
 
-/// Whether two versions of a pod have the same requests for the node.
+/// Whether two versions of a pod request the same CPU and memory.
 pub fn has_same_requests(one: &Pod, other: &Pod) -> bool {
     let amounts = |pod: &Pod| (requests(pod, "cpu", milli), requests(pod, "memory", whole));
     amounts(one) == amounts(other)
@@ -159,8 +160,8 @@ const SAFE_SYSCTLS: [&str; 12] = [
     "net.ipv4.tcp_wmem",
 ];
 
-/// A security feature that the pod requests but this node can't provide. Refusing the pod is better than ignoring the
-/// request.
+/// Returns the reason and message if the pod requests a security feature that this node can't provide. Rejecting the
+/// pod is safer than ignoring the request.
 fn unsupported(pod: &Pod, has_app_armor: bool) -> Option<(String, String)> {
     let spec = pod.spec.as_ref()?;
     let security = spec.security_context.as_ref();
@@ -179,7 +180,8 @@ fn unsupported(pod: &Pod, has_app_armor: bool) -> Option<(String, String)> {
     })
 }
 
-/// The requests as the scheduler counts them: containers and sidecars together, or the largest init container.
+/// Computes the pod's request as the scheduler does: the sum of containers and sidecars, or the peak during
+/// initialization if that is larger.
 fn requests(pod: &Pod, resource: &str, unit: Unit) -> i64 {
     let Some(spec) = &pod.spec else { return 0 };
     let of = |c: &Container| {
@@ -204,7 +206,7 @@ fn requests(pod: &Pod, resource: &str, unit: Unit) -> i64 {
         .as_ref()
         .and_then(|o| o.get(resource))
         .map_or(0, |overhead| unit(&overhead.0));
-    // Requests of the pod as a whole replace those of its containers.
+    // Pod-level requests take precedence over those of the containers.
     let own = requested(spec.resources.as_ref(), resource).map(unit);
     own.unwrap_or_else(|| running.max(peak)).saturating_add(overhead)
 }

@@ -1,8 +1,8 @@
-//! Devices by the Container Device Interface: what a driver's specification adds to a container.
+//! Applies Container Device Interface (CDI) specifications to a container's configuration.
 //!
-//! Runtimes read these specifications themselves. For those that don't, containerd before 1.7, the node agent adds what can
-//! be said by the CRI: variables, device nodes and mounts. Follows <https://github.com/cncf-tags/container-device-interface>
-//! `SPEC.md` (0.8).
+//! Runtimes read these specifications themselves. For those that don't (containerd before 1.7), the node agent adds
+//! what the CRI can express: environment variables, device nodes and mounts. Follows
+//! <https://github.com/cncf-tags/container-device-interface> `SPEC.md` (0.8).
 
 use crate::runtime_spec::{ContainerConfig, Device, Mount, MountPropagation};
 use serde::Deserialize;
@@ -64,7 +64,7 @@ pub fn supports_cdi(name: &str, version: &str) -> bool {
 /// Adds devices to a container. `ids` have the form `example.com/gpu=0`.
 ///
 /// # Errors
-/// When a device has no specification, or needs more than the CRI can say.
+/// When a device has no specification, or needs more than the CRI can express.
 pub fn add_devices(config: &mut ContainerConfig, ids: &[String], specs: &[CdiSpec]) -> Result<(), String> {
     let mut seen: Vec<&CdiSpec> = Vec::new();
     for id in ids {

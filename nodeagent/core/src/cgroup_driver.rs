@@ -1,4 +1,4 @@
-//! Who creates the cgroups of pods, and what they are called then.
+//! The cgroup driver, which determines who creates the cgroups of pods and how they are named.
 //!
 //! Follows `CgroupName.ToSystemd` in kubelet `pkg/kubelet/cm/cgroup_manager_linux.go` (1.36).
 
@@ -9,7 +9,7 @@ pub enum CgroupDriver {
     /// The agent and the runtime write to the cgroup file system.
     #[default]
     Cgroupfs,
-    /// They ask systemd for slices and scopes.
+    /// The agent and the runtime ask systemd to create slices and scopes.
     Systemd,
 }
 
@@ -21,7 +21,7 @@ impl CgroupDriver {
         }
     }
 
-    /// Where a group like `/node/kubepods/pod1` is in the cgroup file system.
+    /// Returns the path in the cgroup file system of a group such as `/node/kubepods/pod1`.
     pub fn path(self, group: &str) -> String {
         if self == Self::Cgroupfs {
             return group.to_owned();
@@ -33,13 +33,13 @@ impl CgroupDriver {
             .collect()
     }
 
-    /// The systemd unit of such a group.
+    /// Returns the name of the systemd slice for a group.
     pub fn slice(group: &str) -> String {
         let name = group.trim_matches('/').replace('-', "_").replace('/', "-");
         format!("{name}.slice")
     }
 
-    /// The UID of the pod whose cgroup has this folder.
+    /// Extracts the pod's UID from the name of its cgroup directory.
     pub fn pod_of(self, dir: &str) -> Option<String> {
         match self {
             Self::Cgroupfs => dir.strip_prefix("pod").map(str::to_owned),

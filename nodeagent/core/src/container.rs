@@ -23,8 +23,7 @@ pub(crate) use resources::{limited, requested, saturating_sum};
 pub use security::{has_se_linux_options, has_strict_groups};
 pub use variables::expand;
 
-/// A pod that cannot be run as it is written, or not yet. The text is the message of the container's
-/// `CreateContainerConfigError`.
+/// Why a container's configuration can't be built. The text becomes the message of `CreateContainerConfigError`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     #[error("{kind} \"{name}\" not found")]

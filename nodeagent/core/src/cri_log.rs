@@ -6,7 +6,7 @@ use jiff::Timestamp;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogLine<'a> {
-    /// The original text, so that it is returned unchanged.
+    /// The timestamp as it appears in the log, so that it can be returned unchanged.
     pub time_text: &'a [u8],
     pub time: Option<Timestamp>,
     pub stderr: bool,
@@ -21,11 +21,11 @@ pub struct LogOptions {
     pub since: Option<Timestamp>,
     pub timestamps: bool,
     pub limit_bytes: Option<usize>,
-    /// `None`: both streams.
+    /// `Some(true)` selects stderr, `Some(false)` stdout, and `None` both.
     pub only_stderr: Option<bool>,
 }
 
-/// One entry without its newline. `None` for what is not in the format.
+/// Parses one log entry without its newline. Returns `None` if it is malformed.
 pub fn parse_line(line: &[u8]) -> Option<LogLine<'_>> {
     let mut parts = line.splitn(4, |b| *b == b' ');
     let (time_text, stream, tag) = (parts.next()?, parts.next()?, parts.next()?);
@@ -44,7 +44,7 @@ pub fn parse_line(line: &[u8]) -> Option<LogLine<'_>> {
     })
 }
 
-/// Turns entries into what the reader asked for, entry by entry.
+/// Filters and formats log entries one by one, according to [`LogOptions`].
 #[derive(Debug, Clone)]
 pub struct LogSelector {
     options: LogOptions,
@@ -62,7 +62,7 @@ impl LogSelector {
         }
     }
 
-    /// [`Self::push`] for each complete entry in `data`.
+    /// Calls [`Self::push`] for each complete entry in `data`.
     pub fn push_all(&mut self, data: &[u8], out: &mut Vec<u8>) -> bool {
         let entries = data.split_inclusive(|b| *b == b'\n');
         entries
@@ -113,9 +113,10 @@ impl LogSelector {
     }
 }
 
-/// The offset at which the last `lines` lines of `data` begin. Parts count with the end of their line.
+/// Returns the offset at which the last `lines` lines of `data` begin. Partial entries belong to the line that they
+/// start.
 ///
-/// `None`: the search continues in the entries before `data`, with the number that is left in `lines`.
+/// Returns `None` if `data` has too few lines. `lines` then holds the number still to be found in earlier data.
 pub fn tail_offset(data: &[u8], lines: &mut usize) -> Option<usize> {
     let mut end = data.len();
     for entry in data.split_inclusive(|b| *b == b'\n').rev() {

@@ -1,6 +1,6 @@
 //! Volumes of CSI drivers: the parameters of requests, and their paths on the node.
 //!
-//! Follows kubelet `pkg/volume/csi` (1.36), including folders and file formats, because drivers use them.
+//! Follows kubelet `pkg/volume/csi` (1.36), including directories and file formats, because drivers use them.
 
 use crate::pod_model::PodModel;
 use k8s_openapi::api::core::v1::{PersistentVolume, SecretReference, Volume};
@@ -8,37 +8,37 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 
-/// One volume as its driver is asked for it.
+/// The parameters of one volume in requests to its CSI driver.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CsiVolume {
     pub driver: String,
-    /// The driver's own name for it.
+    /// The driver's ID for the volume (`volumeHandle`).
     pub handle: String,
-    /// The name of its folder: that of the PersistentVolume or of the pod's volume.
+    /// The name of the PersistentVolume, or of the pod's inline volume. It names the volume's directory.
     pub name: String,
     pub fs_type: String,
     pub mount_options: Vec<String>,
     pub access_modes: Vec<String>,
     pub read_only: bool,
     pub attributes: BTreeMap<String, String>,
-    /// Namespace and name.
+    /// The namespace and name of the Secret for `NodeStageVolume`.
     pub stage_secret: Option<(String, String)>,
     pub publish_secret: Option<(String, String)>,
-    /// A disk without a file system.
+    /// Whether this is a raw block volume.
     pub is_block: bool,
     pub expand_secret: Option<(String, String)>,
-    /// The driver makes it for the pod, when the pod starts.
+    /// Whether this is an inline ephemeral volume, which the driver creates when the pod starts.
     pub ephemeral: bool,
 }
 
-/// The record beside a volume, written before its driver is called (`vol_data.json`).
+/// The contents of `vol_data.json`, which is written next to a volume before its driver is called.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CsiRecord {
     #[serde(rename = "driverName")]
     pub driver: String,
     #[serde(rename = "volumeHandle")]
     pub handle: String,
-    /// Empty when the volume isn't attached to nodes.
+    /// The name of the VolumeAttachment. Empty if the volume needs no attaching.
     #[serde(rename = "attachmentID", default, skip_serializing_if = "String::is_empty")]
     pub attachment: String,
     /// `Persistent` or `Ephemeral`.
@@ -53,7 +53,7 @@ pub struct CsiRecord {
 const EPHEMERAL: &str = "Ephemeral";
 
 impl CsiVolume {
-    /// `None` when another kind of storage is behind the volume.
+    /// Reads the CSI source of a PersistentVolume. Returns `None` if it has another kind of source.
     pub fn persistent(volume: &PersistentVolume) -> Option<Self> {
         let spec = volume.spec.as_ref()?;
         let source = spec.csi.as_ref()?;
@@ -78,7 +78,7 @@ impl CsiVolume {
         })
     }
 
-    /// A volume that only the pod describes.
+    /// Reads an inline ephemeral volume from the pod's spec.
     pub fn of_pod(model: &PodModel, volume: &Volume) -> Option<Self> {
         let source = volume.csi.as_ref()?;
         let secret = source.node_publish_secret_ref.as_ref();
@@ -96,7 +96,7 @@ impl CsiVolume {
         })
     }
 
-    /// `attachment` is the name of the VolumeAttachment, if there is one.
+    /// Builds the volume's record. `attachment` is the name of its VolumeAttachment, or empty.
     pub fn record(&self, attachment: String) -> CsiRecord {
         CsiRecord {
             driver: self.driver.clone(),
@@ -106,7 +106,7 @@ impl CsiVolume {
         }
     }
 
-    /// The name of the VolumeAttachment that joins the volume and a node.
+    /// Returns the name of the VolumeAttachment for this volume and node.
     pub fn attachment(&self, node: &str) -> String {
         format!("csi-{}", digest(&[&self.handle, &self.driver, node]))
     }
@@ -127,7 +127,7 @@ impl CsiVolume {
             .collect()
     }
 
-    /// Whether the agent changes the group of the files to the pod's. `policy` is the driver's `fsGroupPolicy`.
+    /// Whether the agent applies the pod's `fsGroup` to the volume's files. `policy` is the driver's `fsGroupPolicy`.
     pub fn needs_fs_group(&self, policy: Option<&str>) -> bool {
         if self.is_block {
             return false;
@@ -149,12 +149,12 @@ impl CsiRecord {
         format!("kubernetes.io/csi/{}^{}", self.driver, self.handle)
     }
 
-    /// Whether it is mounted once for all pods of the node. A volume of a single pod never is.
+    /// Whether the volume is staged, that is, mounted once for all pods of the node. Ephemeral volumes never are.
     pub fn is_staged(&self) -> bool {
         self.mode != EPHEMERAL
     }
 
-    /// The folder, below that of all drivers, where the volume is mounted once for all pods of the node.
+    /// Returns the volume's staging path, relative to the directory of all CSI drivers.
     pub fn staging_dir(&self) -> String {
         format!("{}/{}/globalmount", self.driver, digest(&[&self.handle]))
     }

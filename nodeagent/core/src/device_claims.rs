@@ -1,7 +1,7 @@
-//! Claims on devices, as the node agent prepares them for pods.
+//! Tracks the ResourceClaims that the node has prepared for dynamic resource allocation (DRA).
 //!
-//! A claim is prepared once, by the drivers of its devices, for all pods of the node that use it, and given back after the
-//! last of them has ended. Follows kubelet `pkg/kubelet/cm/dra` (1.36).
+//! A claim is prepared once, by the drivers of its devices, for all pods of the node that use it, and unprepared
+//! after the last of them has ended. Follows kubelet `pkg/kubelet/cm/dra` (1.36).
 
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::api::resource::v1::ResourceClaim;
@@ -13,16 +13,16 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct PodClaim {
     /// The name of the claim in the pod.
     pub name: String,
-    /// The name of the object.
+    /// The name of the ResourceClaim object.
     pub claim: String,
     /// Whether it was created for this pod only.
     pub is_own: bool,
 }
 
-/// The claims of a pod, without those that it turned out not to need.
+/// Returns the pod's claims, except those that its status marks as not needed.
 ///
 /// # Errors
-/// When one hasn't been made yet.
+/// When a ResourceClaim hasn't been created from its template yet.
 pub fn pod_claims(pod: &Pod) -> Result<Vec<PodClaim>, String> {
     let made = pod.status.iter();
     let made: Vec<_> = made
@@ -51,7 +51,7 @@ pub fn pod_claims(pod: &Pod) -> Result<Vec<PodClaim>, String> {
     claims.filter_map(Result::transpose).collect()
 }
 
-/// The drivers that have devices for the claim.
+/// Returns the drivers of the devices that are allocated to the claim.
 ///
 /// # Errors
 /// When the pod may not use the claim.
@@ -83,13 +83,13 @@ pub fn drivers_for(claim: &ResourceClaim, of: &PodClaim, pod: &Pod) -> Result<BT
     Ok(results.map(|result| result.driver.clone()).collect())
 }
 
-/// The claims that are prepared on a node, or may be, as they are written down.
+/// The checkpoint of the claims that are prepared, or being prepared, on this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClaimTable {
     /// The version of the format. There is only one.
     #[serde(default)]
     version: u32,
-    /// By uid.
+    /// The claims by UID.
     claims: BTreeMap<String, PreparedClaim>,
 }
 
@@ -99,7 +99,7 @@ const VERSION: u32 = 1;
 pub struct PreparedClaim {
     pub namespace: String,
     pub name: String,
-    /// The uids of the pods that use it.
+    /// The UIDs of the pods that use it.
     pub pods: BTreeSet<String>,
     /// The response of each driver. `None` until there is one.
     pub drivers: BTreeMap<String, Option<Vec<PreparedDevice>>>,
@@ -107,9 +107,9 @@ pub struct PreparedClaim {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreparedDevice {
-    /// The requests that it is for; none: all.
+    /// The requests that the device satisfies. Empty means all requests of the claim.
     pub requests: Vec<String>,
-    /// The devices that the runtime adds to containers.
+    /// The CDI IDs that the runtime adds to containers.
     pub cdi_ids: Vec<String>,
     /// Its name, which is unique in the pool.
     #[serde(default)]
@@ -128,8 +128,8 @@ pub struct ClaimedDevice {
 }
 
 impl ClaimTable {
-    /// Reads what [`ClaimTable::to_json`] wrote. A file that is cut off counts as none: drivers are asked again, which
-    /// changes nothing that is prepared.
+    /// Reads what [`ClaimTable::to_json`] wrote. A truncated file counts as empty: the drivers are then called again,
+    /// which is safe because preparing is idempotent.
     pub fn from_json(text: &[u8]) -> Self {
         let read: Option<Self> = serde_json::from_slice(text).ok();
         read.filter(|table| table.version == VERSION).unwrap_or_default()
@@ -143,7 +143,7 @@ impl ClaimTable {
         serde_json::to_vec(&table).expect("keys are text")
     }
 
-    /// Notes that a pod is about to use a claim, before any driver is asked. Returns the drivers to ask.
+    /// Records that a pod is about to use a claim. Returns the drivers that haven't prepared it yet.
     pub fn begin(&mut self, claim: &ResourceClaim, drivers: BTreeSet<String>, pod: &str) -> Vec<String> {
         let entry = self
             .claims
@@ -159,7 +159,7 @@ impl ClaimTable {
         unprepared.map(|(driver, _)| driver.clone()).collect()
     }
 
-    /// Notes what a driver answered.
+    /// Records the devices that a driver has prepared for a claim.
     pub fn prepared(&mut self, claim: &str, driver: &str, devices: Vec<PreparedDevice>) {
         if let Some(entry) = self.claims.get_mut(claim) {
             entry.drivers.insert(driver.to_owned(), Some(devices));
@@ -170,14 +170,14 @@ impl ClaimTable {
         self.claims.get(claim)
     }
 
-    /// The uids of all pods that use claims.
+    /// The UIDs of all pods that use claims.
     pub fn pods(&self) -> BTreeSet<&str> {
         let claims = self.claims.values();
         claims.flat_map(|claim| &claim.pods).map(String::as_str).collect()
     }
 
-    /// Takes a pod that has ended off its claims. Returns the uids of those that nobody else uses: the pod stays on them
-    /// until [`ClaimTable::remove`].
+    /// Removes a terminated pod from its claims. Returns the UIDs of the claims that no other pod uses. Those keep
+    /// the pod until [`ClaimTable::remove`] is called.
     pub fn leave(&mut self, pod: &str) -> Vec<String> {
         let mut unused = Vec::new();
         for (uid, claim) in &mut self.claims {
@@ -190,12 +190,12 @@ impl ClaimTable {
         unused
     }
 
-    /// Forgets a claim that its drivers took back.
+    /// Removes a claim after its drivers have unprepared it.
     pub fn remove(&mut self, claim: &str) {
         self.claims.remove(claim);
     }
 
-    /// The devices that the runtime adds to a container, by their CDI ids.
+    /// The devices that the runtime adds to a container, by their CDI IDs.
     ///
     /// # Errors
     /// When a claim isn't prepared.
@@ -213,7 +213,7 @@ impl ClaimTable {
         Ok(ids)
     }
 
-    /// The devices of the claims, or of single requests of them, that a container names.
+    /// Returns the devices of the claims, or of their individual requests, that a container refers to.
     ///
     /// # Errors
     /// When a claim isn't prepared.
@@ -242,7 +242,7 @@ impl ClaimTable {
                             driver: driver.clone(),
                             device: device.clone(),
                         };
-                        // Two requests may name the same one.
+                        // Two requests may resolve to the same device.
                         if !found.contains(&device) {
                             found.push(device);
                         }
@@ -258,7 +258,7 @@ fn is_for(device: &PreparedDevice, request: Option<&str>) -> bool {
     let Some(request) = request.filter(|request| !request.is_empty()) else {
         return true;
     };
-    // For a request with alternatives, the driver returns the request with the chosen one.
+    // For a request with alternatives, the driver reports `REQUEST/SUBREQUEST`.
     let mut requests = device.requests.iter();
     device.requests.is_empty() || requests.any(|name| name.split('/').next() == Some(request))
 }
@@ -341,7 +341,7 @@ mod tests {
             written
         });
         assert_eq!(table.leave("p"), [""; 0]);
-        // Until the driver has taken the devices back, the last pod still counts.
+        // The last pod stays on the claim until the driver has unprepared it.
         assert_eq!(table.leave("q"), ["uid-s"]);
         assert_eq!(table.leave("q"), ["uid-s"]);
         table.remove("uid-s");

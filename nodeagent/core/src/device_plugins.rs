@@ -1,8 +1,8 @@
-//! Which devices of classic device plugins the containers of a node have.
+//! Tracks which devices of device plugins are allocated to which containers.
 //!
-//! A pod's devices are chosen before its sandbox is made and are kept until the pod has ended, also over restarts of its
-//! containers and of the agent. Devices of init containers are used again by later containers of the pod. Follows kubelet
-//! `pkg/kubelet/cm/devicemanager` (1.36), without alignment to NUMA nodes.
+//! A pod's devices are chosen before its sandbox is created and are kept until the pod has ended, even across
+//! restarts of its containers and of the agent. Devices of init containers are reused by later containers of the pod.
+//! Follows kubelet `pkg/kubelet/cm/devicemanager` (1.36), without alignment to NUMA nodes.
 
 use crate::pod_model::{ContainerKind, PodContainer, PodModel};
 use crate::runtime_spec::{ContainerConfig, Device, Mount};
@@ -10,16 +10,16 @@ use quantity::whole;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a container asks for of one resource.
+/// A container's request for devices of one extended resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeviceRequest {
     pub container: String,
-    /// Such as `example.com/gpu`.
+    /// The name of the resource, such as `example.com/gpu`.
     pub resource: String,
     pub amount: usize,
 }
 
-/// What containers of a pod ask for, in the order in which the containers start. `is_served` tells whether a resource
+/// Returns the pod's device requests in the order in which its containers start. `is_served` tells whether a resource
 /// has a device plugin.
 pub fn device_requests(model: &PodModel, is_served: impl Fn(&str) -> bool) -> Vec<DeviceRequest> {
     let needs = |container: &PodContainer| -> Vec<DeviceRequest> {
@@ -37,7 +37,7 @@ pub fn device_requests(model: &PodModel, is_served: impl Fn(&str) -> bool) -> Ve
     model.containers.iter().flat_map(needs).collect()
 }
 
-/// Whether a plugin may offer devices by this name (`IsExtendedResourceName` in `pkg/apis/core/v1/helper`).
+/// Whether `name` is a valid extended resource name (`IsExtendedResourceName` in `pkg/apis/core/v1/helper`).
 pub fn is_extended_resource(name: &str) -> bool {
     let is_alphanumeric = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
     let Some((domain, kind)) = name.split_once('/') else {
@@ -62,15 +62,15 @@ pub fn is_extended_resource(name: &str) -> bool {
         && is_alphanumeric(kind.chars().last())
 }
 
-/// The devices that containers have, as they are written down.
+/// The checkpoint of the devices that are allocated to containers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeviceTable {
-    /// Of the format. There is one so far.
+    /// The version of the file format. There is only one so far.
     #[serde(default)]
     version: u32,
     /// Resources that have a plugin, or had one until recently.
     resources: BTreeSet<String>,
-    /// By uid of the pod, name of the container, and resource.
+    /// The allocated devices by pod UID, container name and resource.
     pods: BTreeMap<String, BTreeMap<String, BTreeMap<String, AllocatedDevices>>>,
 }
 
@@ -90,16 +90,16 @@ pub struct DeviceEdits {
     pub mounts: Vec<Mount>,
     pub devices: Vec<Device>,
     pub annotations: BTreeMap<String, String>,
-    /// For the runtime, or for [`crate::add_devices`].
+    /// CDI IDs, which are passed to the runtime or applied by [`crate::add_devices`].
     pub cdi_ids: Vec<String>,
 }
 
 /// Devices to choose from for a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeviceChoice {
-    /// Those that an init container of the pod had.
+    /// Devices that are reused from the pod's init containers.
     pub certain: BTreeSet<String>,
-    /// How many are to be taken of `free`, which has at least so many.
+    /// The number of devices still to be taken from `free`, which has at least that many.
     pub missing: usize,
     pub free: BTreeSet<String>,
 }
@@ -122,7 +122,7 @@ impl DeviceChoice {
 }
 
 impl DeviceTable {
-    /// Reads what [`DeviceTable::to_json`] wrote. `None` if it's something else.
+    /// Reads what [`DeviceTable::to_json`] wrote. Returns `None` if the text is malformed or has another version.
     pub fn from_json(text: &[u8]) -> Option<Self> {
         let read: Option<Self> = serde_json::from_slice(text).ok();
         read.filter(|table| table.version == VERSION)
@@ -140,7 +140,7 @@ impl DeviceTable {
         &self.resources
     }
 
-    /// Notes that a resource has a plugin. False when that is known.
+    /// Records that a resource has a plugin. Returns false if that was already recorded.
     pub fn serve(&mut self, resource: &str) -> bool {
         self.resources.insert(resource.to_owned())
     }
@@ -154,12 +154,12 @@ impl DeviceTable {
         self.pods.get(pod)?.get(container)?.get(resource)
     }
 
-    /// Everything that a container has, by resource.
+    /// Returns the devices that are allocated to a container, by resource.
     pub fn of_container(&self, pod: &str, container: &str) -> Option<&BTreeMap<String, AllocatedDevices>> {
         self.pods.get(pod)?.get(container)
     }
 
-    /// The pods that have devices of a resource.
+    /// Returns the UIDs of the pods that have devices of a resource.
     pub fn users(&self, resource: &str) -> BTreeSet<String> {
         let uses = |given: &BTreeMap<String, AllocatedDevices>| given.contains_key(resource);
         let pods = self.pods.iter();
@@ -167,10 +167,10 @@ impl DeviceTable {
         users.map(|(pod, _)| pod.clone()).collect()
     }
 
-    /// What a container can get, of devices that work. `None` if it has its devices.
+    /// Returns the healthy devices that a container can choose from. `None` if its devices are already allocated.
     ///
     /// # Errors
-    /// When there aren't enough, in upstream's words.
+    /// When there aren't enough healthy devices. The messages are upstream's.
     pub fn choose(
         &self,
         model: &PodModel,
@@ -223,7 +223,8 @@ impl DeviceTable {
         }))
     }
 
-    /// Devices of init containers that have ended when this container starts, and that no container has that runs then.
+    /// Returns the devices of earlier init containers, except those already reused by a container that is still
+    /// running when this one starts.
     fn reusable(&self, model: &PodModel, need: &DeviceRequest) -> BTreeSet<String> {
         let mut reusable = BTreeSet::new();
         let before = model
@@ -249,19 +250,20 @@ impl DeviceTable {
         resources.insert(need.resource.clone(), given);
     }
 
-    /// Takes back the devices of a pod that has ended. False if it has none.
+    /// Releases the devices of a terminated pod. Returns false if it had none.
     pub fn release(&mut self, pod: &str) -> bool {
         self.pods.remove(pod).is_some()
     }
 
-    /// Takes back the devices of all pods but these. False if no other has any.
+    /// Releases the devices of all pods for which `is_here` is false. Returns whether anything changed.
     pub fn retain(&mut self, is_here: impl Fn(&str) -> bool) -> bool {
         let before = self.pods.len();
         self.pods.retain(|pod, _| is_here(pod));
         self.pods.len() != before
     }
 
-    /// Adds what the devices of a container need, and gives their CDI ids. What the pod itself says comes first.
+    /// Adds the variables, mounts and device nodes of a container's devices to `config`, and returns their CDI IDs.
+    /// The pod's own settings take precedence.
     pub fn add_to(&self, pod: &str, config: &mut ContainerConfig) -> Vec<String> {
         let mut cdi_ids: Vec<String> = Vec::new();
         let given = self.of_container(pod, &config.name).into_iter().flatten();
@@ -347,7 +349,7 @@ mod tests {
         assert_eq!(give_all(&mut table, &one("q", 1), &healthy), Ok(()));
         assert_eq!(table.given("q", "c", GPU).expect("devices").ids, ids(&["2"]));
         assert_eq!(table.users(GPU), ids(&["p", "q"]));
-        // A pod that starts again keeps what it has, also when the agent is a new one.
+        // A restarted pod keeps its devices, even across a restart of the agent.
         let mut table = DeviceTable::from_json(&table.to_json()).expect("a table");
         let before = table.clone();
         assert_eq!(give_all(&mut table, &one("p", 2), &healthy), Ok(()));

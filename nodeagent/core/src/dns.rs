@@ -1,13 +1,13 @@
-//! Cluster DNS as a function: the records of Services and their endpoints, and the answer to a query.
+//! Cluster DNS without I/O: the records of Services and their endpoints, and the response to a query.
 //!
-//! Follows the "Kubernetes DNS-Based Service Discovery" specification 1.1.0 and, where that leaves a choice, CoreDNS's
-//! `plugin/kubernetes`: TTL 5 s, dashed addresses as names of endpoints without one, and answers for
-//! `a-b-c-d.namespace.pod` whether or not such a pod exists.
+//! Follows the "Kubernetes DNS-Based Service Discovery" specification 1.1.0 and, where that leaves a choice,
+//! CoreDNS's `plugin/kubernetes`: the TTL is 5 s, endpoints without a hostname are named by their dashed address, and
+//! `a-b-c-d.namespace.pod` resolves whether or not such a pod exists.
 //!
 //! Invariants:
-//! - A name that exists with another type is answered with no records, never with "no such name": resolvers ask for
-//!   IPv6 addresses first and would give up.
-//! - What isn't the cluster's is never answered here.
+//! - A name that has only records of another type gets an empty response, never NXDOMAIN: resolvers query for IPv6
+//!   addresses first and would give up.
+//! - Names outside the cluster's zone are never answered here.
 
 mod cache;
 mod forwarding;

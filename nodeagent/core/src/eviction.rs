@@ -1,7 +1,7 @@
 //! Selects the pod to evict when the node runs out of a resource, or when a pod exceeds its own disk limit.
 //!
 //! Follows kubelet `pkg/kubelet/eviction` of Kubernetes 1.36: first the pods that use more than they requested, then
-//! by priority, then by how far they exceed their requests. Critical pods stay.
+//! by priority, then by how far they exceed their requests. Critical pods are never evicted.
 
 use crate::container::{requested, saturating_sum};
 use crate::settings::Signal;
@@ -10,10 +10,10 @@ use quantity::whole;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// Of `system-cluster-critical` and above.
+/// The priority of `system-cluster-critical`. Pods at or above it are critical.
 const CRITICAL_PRIORITY: i32 = 2_000_000_000;
 
-/// A pod that hasn't ended, with what it uses of the scarce resource: bytes, inodes or processes.
+/// An active pod with its usage of the scarce resource, in bytes, inodes or processes.
 #[derive(Debug, Clone, Copy)]
 pub struct Candidate<'a> {
     pub pod: &'a Pod,
@@ -24,12 +24,12 @@ fn priority(pod: &Pod) -> i32 {
     pod.spec.as_ref().and_then(|s| s.priority).unwrap_or(0)
 }
 
-/// Whether the node keeps the pod as long as possible.
+/// Whether the pod has a critical priority, which exempts it from eviction.
 pub fn is_critical(pod: &Pod) -> bool {
     priority(pod) >= CRITICAL_PRIORITY
 }
 
-/// The one pod to evict, with the message for its status.
+/// Selects the pod to evict, and returns it with the message for its status.
 pub fn victim<'a>(candidates: &[Candidate<'a>], scarce: Signal) -> Option<(&'a Pod, String)> {
     let resource = scarce.resource();
     let above = |c: &Candidate<'_>| c.used.saturating_sub(request(c.pod, resource));
@@ -46,10 +46,10 @@ pub fn victim<'a>(candidates: &[Candidate<'a>], scarce: Signal) -> Option<(&'a P
     Some((chosen.pod, message))
 }
 
-/// Bytes that a pod has on the node's disk.
+/// A pod's usage of ephemeral storage, in bytes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PodDiskUse {
-    /// Including its logs and volumes.
+    /// The total usage, including logs and volumes.
     pub total: i64,
     /// The size of its emptyDirs by name.
     pub volumes: BTreeMap<String, i64>,
@@ -57,7 +57,7 @@ pub struct PodDiskUse {
     pub containers: BTreeMap<String, i64>,
 }
 
-/// Why a pod must go that uses more of the disk than its limits allow.
+/// Returns the eviction message if the pod exceeds one of its ephemeral storage limits.
 pub fn over_limit(pod: &Pod, used: &PodDiskUse) -> Option<String> {
     let spec = pod.spec.as_ref().filter(|_| !is_critical(pod))?;
     for volume in spec.volumes.iter().flatten() {
@@ -160,7 +160,7 @@ mod tests {
         assert_eq!(order, ["greedier", "greedy", "important", "modest"]);
     }
 
-    /// Nothing can be requested of them, so priority decides first (`rankPIDPressure`).
+    /// PIDs can't be requested, so priority decides first (`rankPIDPressure`).
     #[test]
     fn processes_and_inodes_are_taken_from_the_largest_user_of_the_lowest_priority() {
         let pods = [

@@ -1,4 +1,4 @@
-//! The two versions of IP. Rules for nftables are written once for both; only these words differ.
+//! IP address families, and the nftables keywords that differ between them.
 
 use std::net::IpAddr;
 
@@ -16,7 +16,7 @@ impl Family {
         address.is_ipv4() == (self == Self::V4)
     }
 
-    /// The name of the family in tables, and of the header with a packet's addresses.
+    /// The nftables keyword for the family, used both for tables and in matches such as `ip saddr`.
     pub(crate) fn header(self) -> &'static str {
         match self {
             Self::V4 => "ip",
@@ -24,7 +24,7 @@ impl Family {
         }
     }
 
-    /// The type of an address in a set or map.
+    /// The nftables type of an address in a set or map.
     pub(crate) fn address_type(self) -> &'static str {
         match self {
             Self::V4 => "ipv4_addr",

@@ -11,24 +11,23 @@ use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// The beginning of our rules' comments. A hash of the rule follows, because iptables lists rules in other words than it
-/// was given.
+/// The prefix of our rules' comments. A hash of the rule follows, because iptables normalizes rules when it lists them.
 const COMMENT: &str = "--comment trireme-pods-";
 const CHAINS: [&str; 3] = ["INPUT", "FORWARD", "OUTPUT"];
-/// How many chains deep a jump is followed.
+/// The maximum depth to which jumps between chains are followed.
 const MAX_DEPTH: usize = 8;
 
-/// The traffic that must pass. The default is none.
+/// The traffic that the host's firewall must accept. The default value allows nothing.
 #[derive(Debug, Clone, Default)]
 pub struct AllowedTraffic {
-    /// The ranges of all pods, unless a network plugin looks after them.
+    /// The cluster's pod CIDRs. Empty if a network plugin manages the pod network.
     pub pods: Vec<IpNet>,
-    /// The addresses at which this machine answers cluster DNS.
+    /// The addresses at which this machine serves cluster DNS.
     pub dns: Vec<IpAddr>,
 }
 
 impl AllowedTraffic {
-    /// The matches of the rules for a chain.
+    /// Returns the iptables match expressions of our rules in `chain`.
     fn matches(&self, chain: &str, family: Family) -> Vec<String> {
         let fits = |address| family.has(address);
         let pods = self.pods.iter().filter(|range| fits(range.addr()));
@@ -52,8 +51,8 @@ impl AllowedTraffic {
     }
 }
 
-/// Input for `iptables-restore --noflush` that brings the table `filter` in line, or `None` if it is. `listing` is the
-/// output of `iptables -S`.
+/// Returns the input for `iptables-restore --noflush` that updates the `filter` table, or `None` if it is up to date.
+/// `listing` is the output of `iptables -S`.
 pub fn firewall_changes(listing: &str, family: Family, allowed_traffic: &AllowedTraffic) -> Option<String> {
     let mut lines = Vec::new();
     for chain in CHAINS {
@@ -82,8 +81,9 @@ pub fn firewall_changes(listing: &str, family: Family, allowed_traffic: &Allowed
     (!lines.is_empty()).then(|| format!("*filter\n{}\nCOMMIT\n", lines.join("\n")))
 }
 
-/// Input for `iptables-restore --noflush` that removes the host ports of a CNI network, or `None` if it has none. `listing` is
-/// the output of `iptables -t nat -S`. The plugin's shared chains go with their last user.
+/// Input for `iptables-restore --noflush` that removes the host ports of a CNI network, or `None` if it has none.
+/// `listing` is the output of `iptables -t nat -S`. The plugin's shared chains are removed with the last network that
+/// uses them.
 pub fn host_ports_removal(listing: &str, network: &str) -> Option<String> {
     const SHARED: &str = "CNI-HOSTPORT-";
     let name = format!("name: \\\"{network}\\\"");
@@ -112,14 +112,14 @@ fn rules<'a>(listing: &'a str, chain: &'a str) -> impl Iterator<Item = &'a str> 
     lines.filter_map(move |line| line.strip_prefix("-A ")?.strip_prefix(chain)?.strip_prefix(' '))
 }
 
-/// Whether a rule treats all remaining packets as unwanted.
+/// Whether a rule drops or rejects all packets that reach it, or logs them as blocked.
 fn ends_all(listing: &str, rule: &str, depth: usize) -> bool {
     let Some(target) = rule.strip_prefix("-j ").or_else(|| rule.strip_prefix("-g ")) else {
         return false;
     };
     match target.split(' ').next().unwrap_or_default() {
         "DROP" | "REJECT" => true,
-        // It logs them as blocked.
+        // ufw's logging chain reports the remaining packets as blocked.
         chain if chain.contains("-after-logging-") && chain.starts_with("ufw") => {
             rules(listing, chain).any(|rule| rule.contains("BLOCK"))
         }
@@ -145,7 +145,7 @@ impl BaseChain {
     /// Reads the output of `nft --json list chains`.
     ///
     /// # Errors
-    /// When that isn't JSON.
+    /// When the output isn't valid JSON.
     pub fn list(json: &str) -> serde_json::Result<Vec<Self>> {
         let listing: serde_json::Value = serde_json::from_str(json)?;
         let items = listing["nftables"].as_array().into_iter().flatten();
@@ -166,14 +166,14 @@ impl BaseChain {
         self.table == "firewalld"
     }
 
-    /// Whether it is outside of iptables and drops the IPv4 packets that the machine forwards, unless a rule accepts them.
+    /// Whether this is a native nftables chain that drops forwarded IPv4 packets by default.
     pub fn drops_forwarded(&self) -> bool {
         let is_native = self.of_iptables().is_none() && ["ip", "inet"].contains(&self.family.as_str());
         is_native && self.hook == "forward" && self.policy == "drop"
     }
 }
 
-/// Whether it is certain that a chain, as `nft list chain` shows it, has no rule that accepts a new connection.
+/// Whether a chain certainly has no rule that accepts new connections. `listing` is the output of `nft list chain`.
 pub fn accepts_nothing_new(listing: &str) -> bool {
     let passes = |line: &&str| {
         let mut words = line.split_whitespace();

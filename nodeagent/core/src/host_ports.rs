@@ -1,19 +1,19 @@
-//! Ports on which the machine itself answers, read from the kernel's tables of sockets (`/proc/net/tcp` and its like).
+//! Finds the ports on which the machine itself listens, from the kernel's socket tables such as `/proc/net/tcp`.
 //!
 //! Load balancers at the node's address leave them alone, so that a Service can't take over the SSH port.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr};
 
-/// From here on, the kernel assigns ports to clients (`ip_local_port_range`).
+/// The start of the kernel's default range of ephemeral ports (`ip_local_port_range`).
 const FIRST_EPHEMERAL_PORT: u16 = 32_768;
 /// Keeps the node's annotation below 100 KB.
 const MAX_RESERVED: usize = 10_000;
-/// States of a socket that accepts connections: `TCP_LISTEN`, and `TCP_CLOSE` of a UDP socket without a peer.
+/// The states of a listening socket in `/proc/net`: `TCP_LISTEN` for TCP, and `TCP_CLOSE` for unconnected UDP.
 const TCP_LISTENS: &str = "0A";
 const UDP_LISTENS: &str = "07";
 
-/// One table of the kernel.
+/// The protocol of a socket table in `/proc/net`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SocketTable {
     Tcp,
@@ -45,7 +45,7 @@ pub fn host_ports(kind: SocketTable, table: &str, node: IpAddr) -> BTreeSet<Host
     table
         .lines()
         .filter_map(|line| {
-            // Number, local address, remote address, state.
+            // The columns are: number, local address, remote address, state.
             let mut words = line.split_whitespace().skip(1);
             let (address, port) = words.next()?.split_once(':')?;
             let state = words.nth(1)?;
@@ -56,7 +56,8 @@ pub fn host_ports(kind: SocketTable, table: &str, node: IpAddr) -> BTreeSet<Host
         .collect()
 }
 
-/// Words of 32 bits in the byte order of the machine, which is little-endian wherever this runs.
+/// Parses an address from `/proc/net`. It consists of 32-bit words in host byte order, which is little-endian on all
+/// supported platforms.
 fn parse_address(hex: &str) -> Option<IpAddr> {
     let words: Option<Vec<[u8; 4]>> = (0..hex.len())
         .step_by(8)

@@ -3,14 +3,14 @@
 //! Follows kubelet `pkg/kubelet/images/pullmanager` (1.36) with its default policy, `NeverVerifyPreloadedImages`.
 //!
 //! Invariants:
-//! - An image that came by a pull with credentials is private, under all its names. Other images are open to all pods.
+//! - An image that was pulled with credentials is private, under all its names. Other images are open to all pods.
 //! - Such a pull is recorded before it starts, so its image isn't open meanwhile or after a crash.
-//! - Unlike upstream, no pull makes an open image private. A pod could otherwise take a preloaded image from the others.
+//! - Unlike upstream, no pull makes an open image private. A pod could otherwise deny other pods a preloaded image.
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Credentials that are remembered for one image. Pods with older ones pull again.
+/// The maximum number of credentials that are remembered for one image. Pods with older ones must pull again.
 const MAX_CREDENTIALS: usize = 100;
 
 /// An image in the runtime's store.
@@ -24,32 +24,32 @@ pub struct NamedImage<'a> {
 /// Identifies credentials for a registry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CredentialId {
-    /// A Secret keeps its access when its password is rotated.
+    /// Matching by UID lets a Secret keep its access when its password is rotated.
     pub secret_uid: Option<String>,
-    /// A copy of the credentials in another Secret has access too.
+    /// Matching by hash gives access to the same credentials in another Secret.
     pub hash: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PullId(u64);
 
-/// The private images of a node, in their form on disk.
+/// The persisted record of which images on the node are private, and to whom.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageAccess {
-    /// The credentials that a registry accepted, by image id.
+    /// The credentials that a registry accepted, by image ID.
     private: BTreeMap<String, Vec<CredentialId>>,
     pulls: BTreeMap<PullId, Pull>,
-    /// In a runtime that others use too, the ids of the images that the agent has brought there.
+    /// The IDs of the images that the agent has pulled into a shared runtime.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     own: BTreeSet<String>,
 }
 
-/// A pull with credentials whose result isn't known.
+/// A pull with credentials that is in progress or was interrupted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Pull {
-    /// `None` stands for any repository.
+    /// The repository that is pulled from. `None` matches any repository.
     repository: Option<String>,
-    /// The ids of images that are known to be open.
+    /// The IDs of images that are known to be open.
     open: BTreeSet<String>,
 }
 
@@ -66,7 +66,7 @@ impl Pull {
 }
 
 impl ImageAccess {
-    /// Replaces records that can't be read: every image from a registry is private.
+    /// The fallback for unreadable records: it treats every image from a registry as private.
     pub fn unknown() -> Self {
         Self {
             pulls: BTreeMap::from([(PullId(0), Pull::default())]),
@@ -125,7 +125,7 @@ impl ImageAccess {
         }
     }
 
-    /// Records that a pull of the agent has brought the image, so that the agent may remove it.
+    /// Records that the agent pulled the image, and may therefore garbage-collect it.
     pub fn adopt(&mut self, image_id: &str) {
         self.own.insert(image_id.to_owned());
     }
@@ -134,7 +134,7 @@ impl ImageAccess {
         &self.own
     }
 
-    /// Forgets removed images and interrupted pulls. Images that these pulls may have brought stay private.
+    /// Forgets removed images and interrupted pulls. Images that these pulls may have fetched stay private.
     pub fn tidy(&mut self, present: &[NamedImage<'_>], is_running: impl Fn(PullId) -> bool) {
         self.private
             .retain(|id, _| present.iter().any(|image| image.id == id));

@@ -1,26 +1,26 @@
-//! Which images to remove when the disk fills up: the least recently used ones.
+//! Image garbage collection: selects the least recently used images when the disk fills up.
 //!
-//! Follows kubelet `pkg/kubelet/images/image_gc_manager.go` of Kubernetes 1.36, with one difference: an image that was
-//! loaded from an archive can't be pulled again, and stays.
+//! Follows kubelet `pkg/kubelet/images/image_gc_manager.go` of Kubernetes 1.36, with one difference: an image that
+//! was loaded from an archive can't be pulled again, so it is never removed.
 
 use jiff::{SignedDuration, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Images are removed when more than this percentage of the disk is used, until usage falls below the other one.
+/// Images are removed once disk usage reaches `HIGH_PERCENT`, until it falls to `LOW_PERCENT`.
 const HIGH_PERCENT: i64 = 85;
 const LOW_PERCENT: i64 = 80;
-/// A new image may be for a pod that is about to start.
+/// Younger images aren't removed, because they may belong to a pod that is about to start.
 const MIN_AGE: SignedDuration = SignedDuration::from_mins(2);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredImage {
     pub id: String,
     pub size_bytes: i64,
-    /// Came from a registry, where it can be had again.
+    /// Whether the image came from a registry and can be pulled again.
     pub was_pulled: bool,
 }
 
-/// When images were seen first, and used last.
+/// Tracks when each image was first seen and last used.
 #[derive(Debug, Clone, Default)]
 pub struct ImageHistory {
     seen: BTreeMap<String, Seen>,
@@ -33,7 +33,7 @@ struct Seen {
 }
 
 impl ImageHistory {
-    /// Takes in what is there; `used` are ids of images of containers.
+    /// Updates the history from the current `images`. `used` holds the IDs of the images that containers use.
     pub fn note(&mut self, images: &[StoredImage], used: &BTreeSet<String>, now: Timestamp) {
         self.seen
             .retain(|id, _| images.iter().any(|image| image.id == *id));
@@ -49,7 +49,7 @@ impl ImageHistory {
         }
     }
 
-    /// Ids of images to remove, in order, until enough is free.
+    /// Returns the IDs of the images to remove to free enough space, least recently used first.
     pub fn to_remove(
         &self,
         images: &[StoredImage],
@@ -86,7 +86,7 @@ pub struct DiskUse {
 }
 
 impl DiskUse {
-    /// Bytes to free; 0 while the disk isn't full enough to care.
+    /// Returns the number of bytes to free, or 0 while usage is below the high threshold.
     fn excess(self) -> i64 {
         let used = self.total_bytes - self.available_bytes;
         if self.total_bytes <= 0 || used < self.total_bytes / 100 * HIGH_PERCENT {

@@ -4,10 +4,10 @@ use crate::pod_routes::{ROUTE_PROTOCOL, TUNNEL_TABLE};
 use crate::{POLICY_TABLE, PROXY_TABLE};
 
 const HEADER: usize = 16;
-/// The high byte of the types of nftables' messages.
+/// The netlink subsystem of nftables, which is the high byte of a message's type.
 const NFTABLES: u8 = 10;
 
-/// A part of the machine's nftables.
+/// A group of nftables rules whose changes the agent watches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Watched {
     Services,
@@ -27,7 +27,8 @@ struct Message<'a> {
     body: &'a [u8],
 }
 
-/// What a datagram of the group `NFNLGRP_NFTABLES` reports as changed, each with the netlink port that changed it.
+/// Parses a datagram of the group `NFNLGRP_NFTABLES`. Yields the changed rules, each with the netlink port that
+/// changed them.
 pub fn changed_tables(datagram: &[u8]) -> impl Iterator<Item = (Watched, u32)> {
     const NEW_ELEMENT: u8 = 12;
     const DELETED_ELEMENT: u8 = 14;
@@ -36,12 +37,12 @@ pub fn changed_tables(datagram: &[u8]) -> impl Iterator<Item = (Watched, u32)> {
         let [NFTABLES, command] = message.kind.to_be_bytes() else {
             return None;
         };
-        // All messages but that about a generation name the table in their first attribute.
+        // All messages except `NEW_GENERATION` name the table in their first attribute.
         let table = text(message.body.get(4..)?, 1).filter(|_| command != NEW_GENERATION)?;
         let watched = match table {
             PROXY_TABLE => Watched::Services,
             POLICY_TABLE => Watched::NetworkPolicies,
-            // Host ports and lists of banned addresses change all the time.
+            // Ignore NAT rules of host ports and set elements such as banned addresses, which change all the time.
             _ if table == "nat" || matches!(command, NEW_ELEMENT | DELETED_ELEMENT) => return None,
             _ => Watched::Firewall,
         };
@@ -49,8 +50,8 @@ pub fn changed_tables(datagram: &[u8]) -> impl Iterator<Item = (Watched, u32)> {
     })
 }
 
-/// Whether a datagram of rtnetlink reports something that may have broken the way to pods. The kernel doesn't report the
-/// routes that it removes together with a device or an address.
+/// Whether an rtnetlink datagram reports a change that may have broken the routes to pods. The kernel doesn't report
+/// the routes that it removes together with a device or an address.
 pub fn may_affect_routes(datagram: &[u8]) -> bool {
     const NEW_LINK: u16 = 16;
     const DELETED_LINK: u16 = 17;
@@ -64,7 +65,7 @@ pub fn may_affect_routes(datagram: &[u8]) -> bool {
             let name = body.get(16..).and_then(|attributes| text(attributes, LINK_NAME));
             !name.is_some_and(|name| name.starts_with("veth"))
         }
-        // A single address brings no subnet, and a virtual one is renewed all the time.
+        // Ignore /32 addresses: they add no subnet, and a virtual IP is renewed all the time.
         NEW_ADDRESS => body.get(1) != Some(&32),
         DELETED_ADDRESS => true,
         DELETED_ROUTE => body.get(5) == Some(&ROUTE_PROTOCOL),
@@ -73,7 +74,7 @@ pub fn may_affect_routes(datagram: &[u8]) -> bool {
     })
 }
 
-/// A request for the IPv4 table of this name. The response is an error message if there is no such table.
+/// Builds a netlink request for the named IPv4 table. The kernel responds with an error if the table doesn't exist.
 pub fn table_request(name: &str) -> Vec<u8> {
     const GET_TABLE: u8 = 1;
     message(
@@ -84,7 +85,7 @@ pub fn table_request(name: &str) -> Vec<u8> {
     )
 }
 
-/// A request with one attribute.
+/// Builds a netlink request with one string attribute.
 fn message(kind: u16, sender: u32, head: &[u8], (attribute, value): (u16, &str)) -> Vec<u8> {
     const REQUEST: u16 = 1;
     let mut body = head.to_vec();
@@ -115,7 +116,7 @@ fn messages(mut rest: &[u8]) -> impl Iterator<Item = Message<'_>> {
     })
 }
 
-/// The value of a text attribute.
+/// Returns the value of the string attribute `kind`.
 fn text(mut attributes: &[u8], kind: u16) -> Option<&str> {
     loop {
         let [a, b, c, d] = *attributes.first_chunk()?;

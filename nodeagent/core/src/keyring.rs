@@ -29,7 +29,7 @@ impl std::fmt::Debug for RegistryAuth {
     }
 }
 
-/// Quotes nothing of the file, because it holds passwords.
+/// Why a Docker configuration is invalid. The messages never quote the file, because it holds passwords.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CredentialsError {
     #[error("not a Docker configuration (line {line}, column {column})")]
@@ -38,7 +38,7 @@ pub enum CredentialsError {
     Auth,
 }
 
-/// The two forms of the file.
+/// The two formats of Docker's credentials file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DockerFormat {
     /// `config.json` and `.dockerconfigjson`.
@@ -47,7 +47,7 @@ pub enum DockerFormat {
     Legacy,
 }
 
-/// Credentials by the pattern of images that they are for. `S` tells where they came from.
+/// Registry credentials by image pattern. `S` identifies their source.
 pub struct Keyring<S>(BTreeMap<String, Vec<(RegistryAuth, S)>>);
 
 #[derive(Deserialize)]
@@ -70,6 +70,8 @@ impl<S> Default for Keyring<S> {
 }
 
 impl<S: Clone> Keyring<S> {
+    /// Adds the credentials in a Docker configuration file.
+    ///
     /// # Errors
     /// When the file is malformed. Nothing is added then.
     pub fn add(&mut self, file: &[u8], format: DockerFormat, source: &S) -> Result<(), CredentialsError> {
@@ -100,7 +102,8 @@ impl<S: Clone> Keyring<S> {
         Ok(())
     }
 
-    /// The credentials to try: longer paths before shorter ones, names before wildcards, then in the order of adding.
+    /// Returns the credentials to try for an image: longer paths first, names before wildcards, and otherwise in
+    /// insertion order.
     pub fn lookup(&self, image: &str) -> Vec<&(RegistryAuth, S)> {
         let (registry, path) = repository(image);
         let matching = self
@@ -117,9 +120,9 @@ impl<S: Clone> Keyring<S> {
 }
 
 impl RegistryAuth {
-    /// The field `auth` takes precedence, unless it is empty.
+    /// Decodes the base64 field `auth`, which overrides the username and password unless it is empty.
     pub(crate) fn with_encoded(self, auth: &str) -> Result<Self, CredentialsError> {
-        // `base64` wraps long lines.
+        // The `base64` tool wraps long lines.
         let auth = auth.replace(['\r', '\n'], "");
         if auth.is_empty() {
             return Ok(self);
@@ -136,12 +139,12 @@ impl RegistryAuth {
     }
 }
 
-/// The host and port in an image's name, or `docker.io`.
+/// Returns the registry host and port in an image's name, or `docker.io` if it has none.
 pub fn registry_of(image: &str) -> &str {
     repository(image).0
 }
 
-/// `nginx:1` is `/library/nginx` at `docker.io`.
+/// Splits an image name into registry and path: `nginx:1` becomes `docker.io` and `/library/nginx`.
 fn repository(image: &str) -> (&str, String) {
     let (registry, path) = match image.split_once('/') {
         Some((DOCKER_HUB_KEY, path)) => (DOCKER_HUB, path),
@@ -155,7 +158,7 @@ fn repository(image: &str) -> (&str, String) {
     (registry, format!("/{path}"))
 }
 
-/// A location without its scheme and the version of the registry's API.
+/// Normalizes a registry URL by removing its scheme and API version.
 fn key(location: &str) -> String {
     let rest = ["https://", "http://"].map(|scheme| location.strip_prefix(scheme));
     let (host, path) = split_path(rest.into_iter().flatten().next().unwrap_or(location));
@@ -189,7 +192,7 @@ fn split_port(host: &str) -> (&str, &str) {
     parts.unwrap_or((host, ""))
 }
 
-/// `*` is the only wildcard that a URL's host can have.
+/// Matches one label of a host name against a pattern. `*` is the only wildcard that can occur in a URL's host.
 fn glob(pattern: &str, text: &str) -> bool {
     let Some((first, rest)) = pattern.split_once('*') else {
         return pattern == text;

@@ -4,7 +4,7 @@
 //! (`nodeagent-server`) observes the container runtime, calls [`plan`], executes the actions and writes the status.
 //!
 //! Invariants:
-//! - [`plan`] is a function of (desired pod, observation, memory, now). An agent that restarts with an empty memory
+//! - [`plan`] is a function of (desired pod, observation, state, now). An agent that restarts with an empty state
 //!   plans the same actions, except for back-off counters and probe results.
 //! - An action isn't planned again while it is in progress ([`PodState`] records this).
 //! - A container that runs as desired is never touched.

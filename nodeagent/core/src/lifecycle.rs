@@ -1,4 +1,5 @@
-//! The pod state machine: desired pod + observed runtime + memory + now → actions and status.
+//! The pod state machine. It derives actions and a status from the pod's spec, the runtime's observed state, the
+//! agent's own state and the time.
 //!
 //! Follows kubelet `pkg/kubelet/kuberuntime` (`computePodActions`, `computeInitContainerActions`) and
 //! `pkg/kubelet/pod_workers.go` of Kubernetes 1.36.
@@ -19,7 +20,7 @@ use crate::status::{StatusInputs, pod_status};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::PodStatus;
 
-/// Why a container is stopped; the text of the `Killing` event follows from it.
+/// Why a container is stopped. This determines the text of the `Killing` event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StopCause {
     PodStops,
@@ -29,7 +30,7 @@ pub enum StopCause {
     /// A change of its resources requires a restart.
     Resized,
     SandboxLost,
-    /// Another container ended in a way that makes the whole pod start over.
+    /// Another container's exit triggered a `RestartAllContainers` rule.
     PodRestarts,
 }
 
@@ -51,7 +52,7 @@ impl StopCause {
     }
 }
 
-/// One thing for the shell to do. Every one may run at the same time as the others of its plan.
+/// One operation for the caller to execute. All actions of a plan may run concurrently.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     CreateSandbox {
@@ -68,7 +69,7 @@ pub enum Action {
         grace_seconds: i64,
         cause: StopCause,
     },
-    /// Runs the preStop hook of a sidecar, which stops later.
+    /// Runs a sidecar's preStop hook. The sidecar is stopped by a later action.
     PreStop {
         id: String,
         name: String,
@@ -79,7 +80,7 @@ pub enum Action {
         id: String,
         name: String,
     },
-    /// Sets the resources of the pod as a whole according to its current spec.
+    /// Applies the pod-level resources of the current spec to the pod's cgroup.
     ResizePod,
     StopSandbox {
         id: String,
@@ -90,24 +91,24 @@ pub enum Action {
     RemoveSandbox {
         id: String,
     },
-    /// The pod has ended. Its volumes are unmounted, and those that belong to it are deleted. Its logs stay.
+    /// Unmounts the volumes of a terminated pod and deletes those that it owns. Its logs are kept.
     ReleaseVolumes,
-    /// Nothing of the pod is left in the runtime: remove its volumes, directories and cgroups, then report to the API
-    /// server that the pod is gone.
+    /// Removes the pod's volumes, directories and cgroups, then confirms its deletion to the API server. It is
+    /// planned once nothing of the pod is left in the runtime.
     Finalize,
 }
 
-/// The actions, the status, and when to plan again if nothing happens before.
+/// The result of planning: the actions to execute, the pod's status, and when to plan again at the latest.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Plan {
     pub actions: Vec<Action>,
     pub status: PodStatus,
     pub wake_after: Option<SignedDuration>,
-    /// Nothing of the pod runs or will run again.
+    /// Whether all containers have stopped and none will be restarted.
     pub finished: bool,
 }
 
-/// The next step of a pod.
+/// Plans the next actions for a pod and computes its status.
 pub fn plan(
     model: &PodModel,
     observed: &PodObservation,
@@ -136,7 +137,7 @@ pub fn plan(
     }
 }
 
-/// The earliest time at which the plan may change by itself.
+/// The earliest time at which the plan may change without any new event.
 #[derive(Debug, Default)]
 struct Wake {
     after: Option<SignedDuration>,

@@ -3,7 +3,7 @@
 /// The longest grace period: 100 years. Runtimes in Go count nanoseconds, which overflow after 292 years.
 pub const MAX_GRACE_SECONDS: i64 = 100 * 365 * 24 * 3600;
 
-/// Something is larger than the node allows.
+/// The error for exceeding a [`Budget`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the size of {what} exceeds the limit of {limit_bytes} bytes")]
 pub struct TooLarge {
@@ -27,6 +27,8 @@ impl Budget {
         }
     }
 
+    /// Subtracts `bytes` from the budget.
+    ///
     /// # Errors
     /// When fewer bytes are left.
     pub fn spend(&mut self, bytes: usize) -> Result<(), TooLarge> {

@@ -11,12 +11,12 @@ const MAX_SERVERS: usize = 3;
 const MAX_SEARCHES: usize = 32;
 const MAX_SEARCH_LINE: usize = 2048;
 
-/// The cluster's DNS and the node's own.
+/// The DNS settings of the cluster and of the node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DnsSettings {
     /// The addresses of the cluster's DNS service.
     pub cluster_servers: Vec<String>,
-    /// e.g. `cluster.local`
+    /// The cluster domain, such as `cluster.local`.
     pub cluster_domain: String,
     /// The node's resolv.conf.
     pub node: ResolvConf,
@@ -69,7 +69,7 @@ impl ResolvConf {
         }
     }
 
-    /// Drops duplicates, and what resolvers can't take.
+    /// Removes duplicates, and truncates servers and search domains to the limits of resolvers.
     fn fit_limits(&mut self) {
         for list in [&mut self.servers, &mut self.searches] {
             let mut seen = BTreeSet::new();
@@ -128,8 +128,8 @@ pub fn resolv_conf(model: &PodModel, settings: &DnsSettings) -> ResolvConf {
     conf
 }
 
-/// (host name, fully qualified name if the pod has a subdomain). The domain is `cluster.local` unless the
-/// caller replaces it: see [`hosts_file`], which takes it as an argument.
+/// Returns the pod's hostname and, if it has a subdomain, `SUBDOMAIN.NAMESPACE.svc`. With `setHostnameAsFQDN`, the
+/// hostname always ends in `cluster.local`; [`hosts_file`] takes the actual cluster domain as an argument.
 pub fn hostname(model: &PodModel, node_name: &str) -> (String, Option<String>) {
     let spec = model.pod.spec.as_ref();
     if let Some(name) = spec.and_then(|s| s.hostname_override.clone()) {

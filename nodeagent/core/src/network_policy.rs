@@ -1,4 +1,4 @@
-//! NetworkPolicies as rules for the pods of one node.
+//! Translates NetworkPolicies into nftables rules for the pods of one node.
 //!
 //! Invariants:
 //! - The addresses of this node's pods come from the container runtime, never from their status.
@@ -38,11 +38,11 @@ pub const TABLE: &str = "trireme-policies";
 pub struct PolicyInput {
     pub node_name: String,
     pub families: Vec<Family>,
-    /// The bridge that connects all pods of the node. `None` with a network plugin of the cluster's own choice.
+    /// The bridge that connects the node's pods. `None` if the cluster uses a third-party CNI plugin.
     pub bridge: Option<&'static str>,
-    /// The name servers that pods may always ask, if they run on the node itself.
+    /// The node-local name servers, which pods may always reach.
     pub dns: Vec<IpAddr>,
-    /// If two of them have the same address, the first one owns it.
+    /// The sandboxes on this node. If two have the same address, the first one owns it.
     pub local: Vec<LocalPod>,
     pub policies: Vec<Arc<NetworkPolicy>>,
     /// The pods of the cluster. Those of this node are ignored.
@@ -62,13 +62,13 @@ pub struct LocalPod {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PolicyPlan {
-    /// The transaction for `nft`. It doesn't depend on what the kernel has.
+    /// The transaction for `nft`. It doesn't depend on the kernel's current rules.
     pub text: String,
-    /// The policies that allow nothing, by `namespace/name`.
+    /// The rejected policies by `namespace/name`. They isolate their pods and allow nothing.
     pub rejected: BTreeMap<String, PolicyError>,
 }
 
-/// Why a policy allows nothing.
+/// Why a policy is rejected. It then isolates its pods and allows no traffic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PolicyError {
     #[error("it has an invalid {0}")]
@@ -79,7 +79,7 @@ pub enum PolicyError {
     TooSlow(usize),
 }
 
-/// The rules that make the policies hold on this node.
+/// Generates the rules that enforce the policies on this node.
 pub fn plan(input: &PolicyInput) -> PolicyPlan {
     let mut plan = PolicyPlan::default();
     if input.policies.is_empty() {
@@ -114,8 +114,8 @@ fn replacement(family: &str, chains: &str) -> String {
     )
 }
 
-/// Rules that pass a packet to the verdict for its `field`. During a commit, the old map can be empty while its rule
-/// still runs. The second rule drops what the map misses then.
+/// Generates rules that look up a packet's `field` in a verdict map. During a commit, the old map can be empty while
+/// its rule still runs; a second rule drops the packets that the map misses then.
 fn dispatch(field: &str, verdicts: &BTreeMap<String, String>) -> String {
     if verdicts.is_empty() {
         return String::new();

@@ -18,7 +18,7 @@ pub struct ObservedSandbox {
     pub attempt: u32,
     pub ready: bool,
     pub created_at: Timestamp,
-    /// Empty for host-network pods.
+    /// The sandbox's IP addresses. Empty for host-network pods.
     pub ips: Vec<String>,
 }
 
@@ -28,7 +28,7 @@ pub struct ObservedContainer {
     pub id: String,
     pub sandbox_id: String,
     pub name: String,
-    /// Counts from 0; the same number as the restart count.
+    /// The attempt number. It starts at 0 and equals the restart count.
     pub attempt: u32,
     pub state: ContainerState,
     pub created_at: Timestamp,
@@ -45,7 +45,7 @@ pub struct ObservedContainer {
 
 impl ObservedContainer {
     pub fn is_running(&self) -> bool {
-        // Unknown counts as running: it must be stopped before anything else takes its place.
+        // A container in an unknown state counts as running, because it must be stopped before it is replaced.
         matches!(self.state, ContainerState::Running | ContainerState::Unknown)
     }
 }
@@ -64,7 +64,7 @@ impl PodObservation {
             .max_by_key(|s| (s.attempt, s.created_at, s.id.clone()))
     }
 
-    /// The newest sandbox, if it can hold containers.
+    /// Returns the newest sandbox if it is ready.
     pub fn ready_sandbox(&self) -> Option<&ObservedSandbox> {
         self.latest_sandbox().filter(|s| s.ready)
     }
@@ -81,7 +81,7 @@ impl PodObservation {
             .max_by_key(|c| (c.attempt, c.created_at))
     }
 
-    /// The newest finished attempt older than the newest one.
+    /// Returns the most recent exited attempt before the latest one.
     pub fn previous(&self, name: &str) -> Option<&ObservedContainer> {
         let latest = self.latest(name)?;
         self.attempts(name)

@@ -1,4 +1,4 @@
-//! A pod as the agent reads it: its containers of all kinds in one list, with their restart rules.
+//! The agent's view of a pod: all its containers in one list, with their restart rules.
 
 use crate::limits::MAX_GRACE_SECONDS;
 use k8s_openapi::api::core::v1::{Container, EphemeralContainer, Pod, ResourceRequirements};
@@ -6,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The action of a restart rule that is about all containers of the pod.
+/// The action of a restart rule that restarts all containers of the pod.
 const RESTART_ALL: &str = "RestartAllContainers";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,7 +34,7 @@ pub struct PodContainer {
     pub target: Option<String>,
 }
 
-/// A pod and what was read out of it once, instead of at every plan.
+/// A pod with values that are derived from it once, instead of in every plan.
 #[derive(Debug, Clone)]
 pub struct PodModel {
     pub pod: Arc<Pod>,
@@ -51,8 +51,8 @@ impl PodContainer {
         &self.spec.name
     }
 
-    /// Changes when the running container no longer fits its spec. Upstream hashes name and image only,
-    /// because nothing else of a container may change (kuberuntime `HashContainer`).
+    /// Returns a hash that changes when the container must be recreated. Like upstream's `HashContainer`, it covers
+    /// only the name and the image.
     pub fn hash(&self) -> String {
         let image = self.spec.image.as_deref().unwrap_or_default();
         let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
@@ -158,7 +158,7 @@ impl PodModel {
         }
     }
 
-    /// The resources of the pod as a whole.
+    /// Returns the pod-level resources (`spec.resources`).
     pub fn own_resources(&self) -> Option<&ResourceRequirements> {
         self.pod.spec.as_ref()?.resources.as_ref()
     }
@@ -201,7 +201,7 @@ impl PodModel {
         self.pod.metadata.deletion_timestamp.is_some()
     }
 
-    /// Seconds between the request to stop and the kill: of the deletion, else of the spec.
+    /// Returns the termination grace period: that of the deletion if there is one, otherwise that of the spec.
     pub fn grace_period_seconds(&self) -> i64 {
         self.pod
             .metadata
@@ -216,7 +216,7 @@ impl PodModel {
             .clamp(0, MAX_GRACE_SECONDS)
     }
 
-    /// The phase that the API server has, `Pending` when none.
+    /// Returns the phase in the pod's stored status, or `Pending` if it has none.
     pub fn api_phase(&self) -> &str {
         self.pod
             .status
@@ -230,8 +230,8 @@ impl PodModel {
     }
 }
 
-/// A container without its own limit has the pod's, which programs in it can then read. Source: `GetLimits` in
-/// `pkg/kubelet/util/util.go` of Kubernetes 1.36.
+/// Gives a container the pod-level limits for resources that it doesn't limit itself, so that programs in it can read
+/// them. Source: `GetLimits` in `pkg/kubelet/util/util.go` of Kubernetes 1.36.
 fn inherit_limits(container: &mut Container, pod: Option<&BTreeMap<String, Quantity>>) {
     for name in ["cpu", "memory"] {
         if let Some(limit) = pod.and_then(|limits| limits.get(name)) {

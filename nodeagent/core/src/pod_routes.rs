@@ -1,8 +1,9 @@
-//! How a machine reaches the pods of every node: straight over a common link, through an overlay, or through WireGuard.
+//! Plans a machine's routes to the pods of every node: directly over a shared link, through a VXLAN overlay, or
+//! through WireGuard.
 //!
-//! - A node that can't be reached is left out with its reason; it never costs the routes to others.
-//! - Nothing is negotiated: a node's place in the overlay follows from its address alone, so a machine that is no
-//!   node (an API server) takes part as well.
+//! - An unreachable node is skipped and reported with a reason. It never affects the routes to other nodes.
+//! - Nothing is negotiated: a node's identity in the overlay is derived from its address alone. So a machine that
+//!   isn't a node, such as an API server, can take part too.
 
 mod devices;
 mod links;
@@ -28,7 +29,7 @@ pub const OVERLAY: &str = "trireme-pods";
 pub const TUNNEL: &str = "trireme-wg";
 /// The overlay's VXLAN network identifier.
 pub const OVERLAY_ID: u32 = 177;
-/// The port of VXLAN in Linux and in flannel; IANA's 4789 is often taken by the network's own.
+/// The default VXLAN port of Linux and flannel. IANA's 4789 is often used by the underlying network.
 pub const OVERLAY_PORT: u16 = 8472;
 
 /// The machine that the routes are for.
@@ -38,26 +39,26 @@ pub struct RouteOrigin {
     pub node_name: Option<String>,
     pub address: Ipv4Addr,
     pub uplink: Uplink,
-    /// The ranges of all pods of the cluster, one for each family.
+    /// The cluster's pod CIDRs, one for each family.
     pub cluster: Vec<IpNet>,
 }
 
-/// What carries packets to another node.
+/// How packets are transported to another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Carrier {
-    /// A link that both machines are on.
+    /// Direct routing over a link that both machines share.
     Link,
     Overlay,
     WireGuard,
 }
 
-/// The way to one node's pods.
+/// The route to one node's pods.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PodRoute {
     pub node: String,
     pub node_address: Ipv4Addr,
     pub carrier: Carrier,
-    /// The range of its pods' IPv6 addresses. They are never reached over a link, so that nodes need no IPv6 addresses.
+    /// The node's IPv6 pod CIDR. It is always reached through a tunnel, so that nodes need no IPv6 addresses.
     pub range_v6: Option<Ipv6Net>,
 }
 
@@ -73,14 +74,14 @@ impl PodRoute {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PodRoutes {
-    /// The range of this node's own pods.
+    /// This node's IPv4 pod CIDR.
     pub own: Option<Ipv4Net>,
     pub own_v6: Option<Ipv6Net>,
-    /// The routes to other nodes by the range of their pods.
+    /// The routes to other nodes, by their pod CIDR.
     pub others: BTreeMap<Ipv4Net, PodRoute>,
     /// Nodes whose pods can't be reached, with the reason.
     pub unreachable: BTreeMap<String, String>,
-    /// The other machines. `None` in a cluster that doesn't encrypt.
+    /// The WireGuard peers. `None` if the cluster doesn't encrypt pod traffic.
     pub peers: Option<BTreeMap<PublicKey, Peer>>,
 }
 
@@ -89,13 +90,14 @@ impl PodRoutes {
         self.others.values().any(PodRoute::uses_overlay)
     }
 
-    /// The ranges of this node's own pods.
+    /// Returns this node's pod CIDRs.
     pub fn own_ranges(&self) -> Vec<IpNet> {
         let (four, six) = (self.own.map(IpNet::V4), self.own_v6.map(IpNet::V6));
         four.into_iter().chain(six).collect()
     }
 
-    /// The MTU of pods. Those that use the overlay learn its smaller one by ICMP, so that others keep the whole link.
+    /// Returns the MTU for pods. It ignores the overlay, whose smaller MTU pods discover through ICMP, so that direct
+    /// traffic can use the link's full MTU.
     pub fn pod_mtu(&self, origin: &RouteOrigin) -> u32 {
         let carrier = match self.peers {
             Some(_) => Carrier::WireGuard,
@@ -106,14 +108,14 @@ impl PodRoutes {
 }
 
 impl RouteOrigin {
-    /// The room that a carrier leaves in a packet of the machine's link.
+    /// Returns the link's MTU minus the carrier's encapsulation overhead.
     pub fn mtu(&self, carrier: Carrier) -> u32 {
         let headers = match carrier {
             Carrier::Link => 0,
             Carrier::Overlay => 50,
             Carrier::WireGuard => 60,
         };
-        // The kernel turns IPv6 off on a smaller device. The outer packets are fragmented instead.
+        // The kernel disables IPv6 on a device with an MTU below 1280. The outer packets are fragmented instead.
         let has_v6 = self.cluster.iter().any(|range| range.addr().is_ipv6());
         let least = if has_v6 { 1280 } else { 576 };
         self.uplink.mtu.saturating_sub(headers).max(least)
@@ -146,7 +148,7 @@ pub fn plan(nodes: &[Arc<Node>], origin: &RouteOrigin) -> PodRoutes {
         let addresses = node.status.iter().flat_map(|s| s.addresses.iter().flatten());
         let mut internal = addresses.filter(|a| a.type_ == "InternalIP");
         let Some(address) = internal.find_map(|a| a.address.parse::<Ipv4Addr>().ok()) else {
-            // A node that has just registered: its status follows.
+            // The node has just registered and has no address in its status yet.
             continue;
         };
         if is_here(address) {

@@ -1,8 +1,8 @@
-//! Probes: what to ask, how often, and when an answer counts.
+//! The settings, targets and thresholds of probes.
 //!
-//! Follows kubelet `pkg/kubelet/prober/worker.go`: a result counts after `successThreshold` or
-//! `failureThreshold` equal answers in a row; readiness starts as failed, liveness as passed, startup as
-//! unknown, and the other two wait for startup.
+//! Follows kubelet `pkg/kubelet/prober/worker.go`: a result counts after `successThreshold` or `failureThreshold`
+//! equal outcomes in a row; readiness starts as failed, liveness as passed, startup as unknown, and the other two
+//! wait for startup.
 
 use crate::container::expand;
 use crate::limits::{Budget, TooLarge};
@@ -14,7 +14,8 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A probe's command stays in memory while its container runs. This is Linux's limit for one argument.
+/// Limits the variables in a probe's command, which stays in memory while its container runs. This is Linux's limit
+/// for one argument.
 const MAX_VARIABLE_BYTES: usize = 128 << 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,7 +34,7 @@ impl ProbeKind {
         }
     }
 
-    /// Its name in the message of `Unhealthy` events.
+    /// Returns the probe's name as it appears in `Unhealthy` events.
     pub fn title(self) -> &'static str {
         match self {
             Self::Startup => "Startup",
@@ -43,7 +44,7 @@ impl ProbeKind {
     }
 }
 
-/// The answer to one probe.
+/// The outcome of one run of a probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ProbeOutcome {
     Success,
@@ -51,7 +52,7 @@ pub enum ProbeOutcome {
     Warning(String),
     /// The probe failed, with the reason.
     Failure(String),
-    /// The probe could not be asked; changes nothing.
+    /// The probe couldn't be run. This counts as neither success nor failure.
     Unknown(String),
 }
 
@@ -86,7 +87,7 @@ pub fn probe_settings(probe: &Probe) -> ProbeSettings {
     }
 }
 
-/// Counts equal answers in a row.
+/// Counts consecutive equal outcomes of a probe.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ProbeTracker {
     last: Option<bool>,
@@ -94,7 +95,7 @@ pub struct ProbeTracker {
 }
 
 impl ProbeTracker {
-    /// The new result, when this answer settles one.
+    /// Records an outcome. Returns the probe's result once the success or failure threshold is reached.
     pub fn record(&mut self, outcome: &ProbeOutcome, settings: &ProbeSettings) -> Option<bool> {
         let success = match outcome {
             ProbeOutcome::Success | ProbeOutcome::Warning(_) => true,
@@ -122,7 +123,7 @@ pub enum HandlerTarget {
     Exec(Vec<String>),
     Http {
         https: bool,
-        /// `None`: the pod's address.
+        /// The host to connect to. `None` means the pod's IP.
         host: Option<String>,
         port: u16,
         path: String,
@@ -139,12 +140,12 @@ pub enum HandlerTarget {
     Sleep(Duration),
     /// The container has no such port.
     NoPort(String),
-    /// The command can't be run.
+    /// The command is too large after its variables are expanded.
     TooLarge(TooLarge),
 }
 
 impl HandlerTarget {
-    /// Replaces `$(NAME)` in a probe's command by the container's variables of plain values.
+    /// Expands `$(NAME)` in a probe's command, using the container's variables that have literal values.
     #[must_use]
     pub fn with_variables(self, container: &PodContainer) -> Self {
         let Self::Exec(command) = self else { return self };
@@ -161,7 +162,7 @@ impl HandlerTarget {
     }
 }
 
-/// Actions of probes and hooks in one shape.
+/// A common view of the actions of probes and lifecycle hooks.
 pub trait Handler {
     fn exec(&self) -> Option<&ExecAction>;
     fn http_get(&self) -> Option<&HTTPGetAction>;
@@ -204,7 +205,7 @@ impl Handler for LifecycleHandler {
     }
 }
 
-/// `None`: no action.
+/// Resolves the action of a probe or hook. Returns `None` if it has no valid action.
 pub fn handler_target(handler: &impl Handler, container: &PodContainer) -> Option<HandlerTarget> {
     if let Some(exec) = handler.exec() {
         return Some(HandlerTarget::Exec(exec.command.clone().unwrap_or_default()));
@@ -257,7 +258,7 @@ pub fn handler_target(handler: &impl Handler, container: &PodContainer) -> Optio
     Some(HandlerTarget::Sleep(Duration::from_secs(seconds)))
 }
 
-/// A number, or the name of one of the container's ports.
+/// Resolves a port that is given as a number or as the name of a container port.
 pub fn resolve_port(port: &IntOrString, container: &PodContainer) -> Option<u16> {
     match port {
         IntOrString::Int(number) => u16::try_from(*number).ok().filter(|p| *p > 0),

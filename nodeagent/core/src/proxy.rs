@@ -1,4 +1,4 @@
-//! The service proxy as data: generates the nftables rules from Services and EndpointSlices.
+//! The service proxy without I/O: generates nftables rules from Services and EndpointSlices.
 //!
 //! The number of chains doesn't depend on the number of Services: there is one for each *count* of endpoints, and
 //! Services and endpoints are map elements. (With a chain for each endpoint, loading takes more than linear time.) A

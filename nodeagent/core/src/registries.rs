@@ -11,9 +11,9 @@ use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-/// Stands for all registries without an entry of their own.
+/// The wildcard for all registries without an entry of their own.
 const ANY: &str = "*";
-/// containerd's name for the same.
+/// containerd's directory for registries without an entry of their own.
 const DEFAULT_DIR: &str = "_default";
 const DOCKER_HUB_HOST: &str = "registry-1.docker.io";
 
@@ -24,7 +24,7 @@ pub struct RegistriesError {
     problem: String,
 }
 
-/// The file as it is written.
+/// The contents of `registries.yaml`, before validation.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RegistriesFile {
@@ -72,11 +72,11 @@ struct Proxy {
     no_proxy: Vec<String>,
 }
 
-/// Checked settings. They have no `Debug`, because the URL of a proxy may hold a password.
+/// Validated registry settings. They don't implement `Debug`, because the URL of a proxy may hold a password.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Registries {
     mirrors: BTreeMap<String, Mirrors>,
-    /// Both by the host that is connected to.
+    /// TLS settings by the host that is connected to. `auth` has the same keys.
     tls: BTreeMap<String, Tls>,
     auth: BTreeMap<String, RegistryAuth>,
     proxy: Proxy,
@@ -85,7 +85,7 @@ pub struct Registries {
 #[derive(Clone, Default, PartialEq, Eq)]
 struct Mirrors {
     endpoints: Vec<Endpoint>,
-    /// The registry itself is never asked.
+    /// Whether only the mirrors are used, without falling back to the registry itself.
     are_final: bool,
 }
 
@@ -98,7 +98,8 @@ struct Endpoint {
 }
 
 impl Registries {
-    /// `flags` are the mirrors of `--registry-mirror`. They replace the file's mirrors of the same registry.
+    /// Validates the file and merges it with `flags`, the mirrors of `--registry-mirror`. These replace the file's
+    /// mirrors of the same registry.
     ///
     /// # Errors
     /// When a host, URL or path is malformed.
@@ -133,18 +134,20 @@ impl Registries {
         !self.mirrors.is_empty() || !self.tls.is_empty() || self.proxy != Proxy::default()
     }
 
-    /// The certificates and keys that the settings name.
+    /// Returns the paths of all certificates and keys that the settings refer to.
     pub fn files(&self) -> impl Iterator<Item = &String> {
         self.tls.values().flat_map(Tls::files)
     }
 
-    /// The node's credentials for the hosts that are asked for an image, in their order.
+    /// Returns the node's credentials for the mirrors and the registry of an image, in the order in which these are
+    /// tried.
     pub fn credentials(&self, image: &str) -> Vec<RegistryAuth> {
         let hosts = self.endpoints(registry_of(image)).into_iter();
         hosts.filter_map(|e| self.auth.get(&e.host).cloned()).collect()
     }
 
-    /// Variables for containerd. If there are any, they replace all of the agent's own proxy variables.
+    /// Returns the proxy environment variables for containerd. If there are any, they replace all that it would
+    /// inherit from the agent.
     pub fn proxy_variables(&self) -> Vec<(&'static str, String)> {
         if self.proxy == Proxy::default() {
             return Vec::new();
@@ -157,7 +160,7 @@ impl Registries {
         ]
     }
 
-    /// The text of `hosts.toml` by the name of its folder.
+    /// Returns the contents of each `hosts.toml`, by the name of its directory.
     pub fn hosts_files(&self) -> BTreeMap<String, String> {
         let hosts = self.tls.keys().map(|host| match host.as_str() {
             DOCKER_HUB_HOST => DOCKER_HUB,
@@ -171,7 +174,7 @@ impl Registries {
         names.into_iter().map(file).collect()
     }
 
-    /// The top of the file describes the last host to ask.
+    /// Generates a registry's `hosts.toml`. Its top-level keys describe the host that is tried last.
     fn hosts_file(&self, registry: &str) -> String {
         let mut endpoints = self.endpoints(registry);
         let last = endpoints.pop().expect("there is a mirror or the registry itself");
@@ -209,7 +212,7 @@ impl Registries {
         text
     }
 
-    /// The hosts that are asked for a registry's images, in order. There is at least one.
+    /// Returns the hosts to try for a registry's images, in order. There is at least one.
     fn endpoints(&self, registry: &str) -> Vec<Endpoint> {
         let mirrors = self.mirrors.get(registry).or_else(|| self.mirrors.get(ANY));
         let mut mirrors = mirrors.cloned().unwrap_or_default();
@@ -228,7 +231,7 @@ impl Registries {
     ) -> Result<(), String> {
         let name = if name == DEFAULT_DIR { ANY } else { name };
         check_name(name)?;
-        // TOML refuses a table that is there twice.
+        // TOML doesn't allow duplicate tables.
         let mut seen = BTreeSet::new();
         endpoints.retain(|endpoint| seen.insert(endpoint.url.clone()));
         self.mirrors
@@ -272,7 +275,7 @@ impl Registries {
 }
 
 impl Endpoint {
-    /// Errors don't quote the URL, because it may hold a password.
+    /// Parses a mirror's URL. Errors don't quote it, because it may hold a password.
     fn parse(url: &str) -> Result<Self, String> {
         let (scheme, rest) = url.split_once("://").unwrap_or(("https", url));
         let rest = rest.trim_end_matches('/');
@@ -323,7 +326,7 @@ impl Proxy {
     }
 }
 
-/// A text as a string in TOML, whose escapes include those of JSON.
+/// Quotes `text` as a TOML string. TOML's escapes include those of JSON.
 pub fn toml_string(text: &str) -> String {
     let json = serde_json::Value::from(text).to_string();
     json.replace('\u{7f}', "\\u007f")
@@ -350,7 +353,7 @@ fn check_name(name: &str) -> Result<(), String> {
     Err("expected a host like registry.example.com:5000, without a scheme or path, or `*`".to_owned())
 }
 
-/// A name or address with an optional port. It is safe as the name of a folder.
+/// Whether `text` is a host name or IP address with an optional port. Such a text is safe as a directory name.
 fn is_host(text: &str) -> bool {
     let with_port = text.rsplit_once(':').filter(|_| !text.ends_with(']'));
     let (host, port) = with_port.unwrap_or((text, "443"));

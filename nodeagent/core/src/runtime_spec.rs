@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Labels that the agent puts on everything it makes; after a restart they are how it knows its own.
+/// Labels that the agent puts on all sandboxes and containers, so that it can find them again after a restart.
 pub mod label {
     pub const POD_NAME: &str = "io.kubernetes.pod.name";
     pub const POD_NAMESPACE: &str = "io.kubernetes.pod.namespace";
@@ -25,9 +25,9 @@ pub enum NamespaceMode {
     /// Shared by the containers of the pod.
     #[default]
     Pod,
-    /// Of the container alone (process ids only).
+    /// Private to the container. This applies only to the PID namespace.
     Container,
-    /// The node's.
+    /// Shared with the node.
     Node,
 }
 
@@ -36,22 +36,23 @@ pub struct Namespaces {
     pub network: NamespaceMode,
     pub pid: NamespaceMode,
     pub ipc: NamespaceMode,
-    /// The container whose process namespace is joined, by runtime id.
+    /// The container whose process namespace is joined, by runtime ID.
     pub pid_target: Option<String>,
-    /// The users and groups of the node that those of the pod are, from 0 on. `None`: they are the same.
+    /// The host IDs to which the pod's user namespace is mapped. `None` if the pod uses the host's user namespace.
     pub users: Option<UserRange>,
 }
 
-/// Consecutive users, and groups of the same numbers, that one pod has for itself.
+/// A range of host UIDs and GIDs that is reserved for one pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UserRange {
     pub first: u32,
 }
 
 impl UserRange {
-    /// The number of ids that images may use.
+    /// The number of IDs that images may use.
     pub const LENGTH: u32 = 1 << 16;
-    /// Leaves out the node's own users, and the last number, which means "none".
+    /// The exclusive upper bound of range indexes. The last range is unusable, because it contains the invalid ID
+    /// `u32::MAX`.
     const MAX: u32 = u32::MAX / Self::LENGTH;
 
     /// The lowest free range.
@@ -63,7 +64,7 @@ impl UserRange {
     }
 }
 
-/// Of seccomp or AppArmor.
+/// A seccomp or AppArmor profile.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum SecurityProfile {
     #[default]
@@ -87,7 +88,7 @@ pub struct SandboxConfig {
     pub namespace: String,
     pub uid: String,
     pub attempt: u32,
-    /// Empty with the host's network: the runtime refuses a name it may not set.
+    /// Empty for host-network pods, for which the runtime rejects a hostname.
     pub hostname: String,
     pub log_directory: String,
     pub dns_servers: Vec<String>,
@@ -103,7 +104,7 @@ pub struct SandboxConfig {
     pub run_as_user: Option<i64>,
     pub run_as_group: Option<i64>,
     pub supplemental_groups: Vec<i64>,
-    /// Ignores groups that the image gives its user.
+    /// Whether the groups that the image defines for its user are ignored (`supplementalGroupsPolicy: Strict`).
     pub strict_groups: bool,
     pub seccomp: SecurityProfile,
     pub runtime_handler: String,
@@ -127,12 +128,12 @@ pub struct Mount {
     pub propagation: MountPropagation,
 }
 
-/// A device file of the node in a container: a disk without a file system, or what a device plugin offers.
+/// A device node that is passed into a container: a raw block volume, or a device of a plugin.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Device {
     pub host_path: String,
     pub container_path: String,
-    /// Any of `r`, `w` and `m` (make the file).
+    /// The cgroup permissions: any of `r` (read), `w` (write) and `m` (mknod).
     pub permissions: String,
 }
 
@@ -155,20 +156,20 @@ pub struct SecurityContext {
     pub run_as_user_name: String,
     pub run_as_group: Option<i64>,
     pub supplemental_groups: Vec<i64>,
-    /// Ignores groups that the image gives its user.
+    /// Whether the groups that the image defines for its user are ignored (`supplementalGroupsPolicy: Strict`).
     pub strict_groups: bool,
     pub read_only_root: bool,
     pub no_new_privileges: bool,
     pub capabilities: CapabilitySet,
     pub seccomp: SecurityProfile,
-    /// `None`: the runtime's own choice.
+    /// `None` leaves the choice to the runtime.
     pub app_armor: Option<SecurityProfile>,
     /// Empty lists mean that nothing is masked (`procMount: Unmasked`).
     pub masked_paths: Vec<String>,
     pub readonly_paths: Vec<String>,
 }
 
-/// Zero means no limit.
+/// The cgroup settings of a container or pod. A limit of zero means no limit.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LinuxResources {
     pub cpu_shares: i64,
@@ -177,7 +178,7 @@ pub struct LinuxResources {
     pub cpu_period_us: i64,
     pub memory_limit_bytes: i64,
     pub oom_score_adj: i64,
-    /// When memory runs out, all processes of the container are killed, not one.
+    /// Whether an OOM kill takes all processes of the container (`memory.oom.group`), instead of one.
     pub oom_kills_all: bool,
 }
 
@@ -187,7 +188,7 @@ pub struct ContainerConfig {
     pub attempt: u32,
     /// The runtime's reference to the image, from a pull or look-up.
     pub image: String,
-    /// The name of the image in the pod.
+    /// The image's name as written in the pod's spec.
     pub image_name: String,
     pub command: Vec<String>,
     pub args: Vec<String>,

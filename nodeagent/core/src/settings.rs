@@ -15,7 +15,7 @@ pub use thresholds::{Headroom, Signal, Thresholds};
 
 use quantity::Quantity;
 
-/// Why an entry is refused.
+/// Why an entry of a flag's value is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{entry}`: {problem}")]
 pub struct SettingError {
@@ -37,7 +37,7 @@ fn each<T: AsRef<str>>(
     })
 }
 
-/// `form` is what the entry should look like.
+/// Splits `entry` at `separator`. `form` describes the expected syntax in the error.
 fn pair<'a>(entry: &'a str, separator: char, form: &str) -> Result<(&'a str, &'a str), String> {
     let parts = entry.split_once(separator);
     let (key, value) = parts.ok_or_else(|| format!("expected {form}"))?;

@@ -21,11 +21,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StatusInputs {
     pub host_ips: Vec<String>,
-    /// The runtime's scheme in container ids: `containerd` in `containerd://…`.
+    /// The runtime's scheme in container IDs: `containerd` in `containerd://…`.
     pub runtime_name: String,
 }
 
-/// The whole status; what the agent does not own is taken over from the API server's.
+/// Computes the pod's status. Fields that the agent doesn't own are copied from the stored status.
 pub(crate) fn pod_status(
     model: &PodModel,
     observed: &PodObservation,
@@ -55,14 +55,14 @@ pub(crate) fn pod_status(
     let still = observed.containers.iter().any(|c| c.is_running()) || !state.starting.is_empty();
     let restarting = !terminating && restarts_all(model, observed);
     let phase = if model.api_phase_is_terminal() {
-        // A pod never leaves a final phase.
+        // A pod never leaves a terminal phase.
         model.api_phase()
     } else if restarting {
         model.api_phase()
     } else if state.cause.as_ref().is_some_and(|c| c.reason != SHUT_DOWN) {
         "Failed"
     } else {
-        // Without a cause, a pod that stopped with the machine starts again with it.
+        // A pod that a node shutdown stopped without terminating it will restart after the next boot.
         let ended =
             terminating && !still && (state.shutdown_grace_seconds.is_none() || state.cause.is_some());
         phase::phase(model, &init, &regular, ended)
@@ -88,9 +88,9 @@ pub(crate) fn pod_status(
         now,
     );
     let cause = state.cause.as_ref();
-    // A pod that was rejected has no statuses of containers, as upstream. kubectl would show those instead of the reason.
+    // A rejected pod has no container statuses, as upstream. kubectl would show them instead of the reason.
     let was_admitted = cause.is_none() || api.container_statuses.is_some() || !observed.containers.is_empty();
-    // The actual resources of a pod that has requests as a whole.
+    // The pod-level resources that are actually applied.
     let actual = state.pod_resources.clone();
     let actual = actual.unwrap_or_else(|| model.own_resources().cloned());
     PodStatus {
@@ -127,8 +127,8 @@ pub(crate) fn pod_status(
     }
 }
 
-/// Whether a container, or the pod as a whole, doesn't have the resources of its spec yet, with the reason if this
-/// failed.
+/// Returns `Some` while a container or the pod's cgroup doesn't have the resources of its spec yet. The inner value
+/// is the last error, if any.
 fn resizing(model: &PodModel, observed: &PodObservation, state: &PodState) -> Option<Option<String>> {
     let running = observed.containers.iter().filter(|c| c.is_running());
     let mut behind = running.filter(|c| {

@@ -1,4 +1,4 @@
-//! The contents of each volume of a pod.
+//! Plans the contents of each volume of a pod.
 //!
 //! Follows kubelet `pkg/volume/{configmap,secret,downwardapi,projected}` of Kubernetes 1.36.
 
@@ -20,11 +20,11 @@ use k8s_openapi::api::core::v1::{
 use std::collections::BTreeMap;
 
 const DEFAULT_MODE: i32 = 0o644;
-/// Upstream's default life of a projected token, and its lower bound.
+/// The default lifetime of a projected service account token, as upstream.
 const TOKEN_SECONDS: i64 = 3600;
 /// The limit for the files of one volume. A ConfigMap or Secret has at most 1 MiB.
 const MAX_VOLUME_BYTES: usize = 32 << 20;
-/// What a file or directory counts besides its contents.
+/// The size that is charged for a file or directory in addition to its contents.
 const INODE_BYTES: usize = 512;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,12 +32,12 @@ pub struct FileEntry {
     pub data: Vec<u8>,
     /// Permission bits.
     pub mode: u32,
-    /// `None`: root.
+    /// The UID of the file's owner. `None` means root.
     pub owner: Option<u32>,
 }
 
 impl FileEntry {
-    /// What the file counts against limits, with the directories in its `path`.
+    /// Returns the size that the file counts against limits, including the directories in its `path`.
     pub fn size(&self, path: &str) -> usize {
         self.data.len() + path.split('/').count() * INODE_BYTES
     }
@@ -50,7 +50,7 @@ pub struct TokenProjection {
     pub audience: Option<String>,
     pub expiration_seconds: i64,
     pub mode: u32,
-    /// The one user that all containers run as, if they do.
+    /// The UID that all containers run as, if they have the same one.
     pub owner: Option<u32>,
 }
 
@@ -88,23 +88,23 @@ pub enum VolumePlan {
     },
     HostPath {
         path: String,
-        /// `DirectoryOrCreate`, `File`, … or empty for no check.
+        /// The hostPath type, such as `DirectoryOrCreate` or `File`. Empty means no check.
         kind: String,
     },
-    /// Files by path relative to the volume, swapped in as a whole.
+    /// Files by their path relative to the volume. They are replaced atomically.
     Files {
         files: BTreeMap<String, FileEntry>,
         tokens: Vec<TokenProjection>,
-        /// Contents that may be secret are never written to a disk.
+        /// Whether the volume is a tmpfs, so that secrets are never written to disk.
         in_memory: bool,
     },
     Claim {
         name: String,
         read_only: bool,
     },
-    /// A folder of another machine.
+    /// An NFS export.
     Nfs(NfsShare),
-    /// A driver makes it for the pod.
+    /// An inline ephemeral volume, which a CSI driver creates for the pod.
     Csi(Box<CsiVolume>),
     /// The files of a container image.
     Image {
@@ -154,8 +154,10 @@ impl Files {
     }
 }
 
+/// Determines what a volume of the pod consists of.
+///
 /// # Errors
-/// A source that is missing and not optional, a bad path, a volume type that the agent does not know.
+/// When a required source is missing, a path is invalid, or the volume type isn't supported.
 pub fn volume_plan(
     model: &PodModel,
     volume: &Volume,
@@ -263,8 +265,8 @@ pub fn volume_plan(
     })
 }
 
-/// A token is for its owner, or the volume's group, alone where there is one; else all must be able to read it.
-/// Follows `pkg/volume/projected`, `collectData`.
+/// Returns the mode of a token file: 0600 if the pod has a common user or an `fsGroup`, otherwise the volume's mode,
+/// so that any user can read it. Follows `collectData` in `pkg/volume/projected`.
 fn token_mode(model: &PodModel, owner: Option<u32>, mode: i32) -> i32 {
     let security = pod_security(model);
     let has_group = security.is_some_and(|security| security.fs_group.is_some());
@@ -351,7 +353,7 @@ fn project(
         }
         return Ok(());
     };
-    // Keys that are left out cost time too.
+    // Charge for all keys, because even those that aren't projected take time to process.
     files.budget.spend(data.keys().map(|key| key.len()).sum())?;
     for item in items {
         check_path(&item.path)?;
@@ -391,7 +393,7 @@ fn downward(
     Ok(())
 }
 
-/// Relative, and never upwards.
+/// Checks that a path is relative and doesn't contain `..`.
 fn check_path(path: &str) -> Result<(), VolumeError> {
     let bad = path.is_empty()
         || path.starts_with('/')

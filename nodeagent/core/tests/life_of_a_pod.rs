@@ -1,4 +1,5 @@
-//! Stories: a pod, a pretended runtime that does as it is told, and what the plan asks for on the way.
+//! Scenarios for the pod state machine: a pod, a fake runtime that executes every action, and the actions that are
+//! planned.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodStatus, ResourceRequirements};
@@ -9,7 +10,7 @@ use nodeagent_core::{
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// One pod on a node whose runtime obeys at once, so that stories are about the plan alone.
+/// One pod on a node whose runtime executes actions at once, so that scenarios test only the plan.
 struct Story {
     pod: Value,
     observed: PodObservation,
@@ -52,7 +53,7 @@ impl Story {
         plan
     }
 
-    /// Does what the plan asks until it asks for nothing; gives what was asked as short words.
+    /// Executes the planned actions until there are none. Returns them as short descriptions.
     fn settle(&mut self) -> Vec<String> {
         let mut said = Vec::new();
         for _ in 0..30 {
@@ -281,10 +282,10 @@ fn init_containers_run_one_after_the_other_and_sidecars_stay() {
     story.exit("i2-0", 0);
     assert_eq!(story.settle(), ["start c 0"]);
     assert_eq!((story.phase(), story.condition("Ready")), ("Running", "True"));
-    // The sidecar restarts for itself; init containers do not run again.
+    // The sidecar restarts alone; init containers don't run again.
     story.exit("side-0", 0);
     assert_eq!(story.settle(), ["start side 1"]);
-    // At the end it goes last, with what is left of the grace period.
+    // On deletion, the sidecar stops last, with what is left of the grace period.
     story.pod["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:30Z");
     story.pod["metadata"]["deletionGracePeriodSeconds"] = json!(30);
     let actions = story.step().actions;
@@ -482,7 +483,7 @@ fn containers_start_one_after_the_other() {
     assert_eq!(starts(&story.step()), ["app"]);
 }
 
-/// The runtime keeps the name and number of a container that an agent created and died before it started it.
+/// The runtime reserves the name and attempt of a container even if the agent died before starting it.
 #[test]
 fn a_container_that_was_never_started_is_followed_by_the_next_attempt() {
     let mut story = Story::new(one(json!({})));
@@ -505,7 +506,7 @@ fn an_agent_that_starts_again_believes_what_was_said_of_a_container_that_still_r
     story.state = PodState::default();
     story.settle();
     assert_eq!(story.condition("Ready"), "True");
-    // Another container has to prove itself anew.
+    // A restarted container must pass its probes again.
     story.exit("c-0", 1);
     story.settle();
     assert_eq!(story.condition("Ready"), "False");
@@ -540,7 +541,7 @@ fn a_resize_is_told_as_under_way_until_it_is_done() {
         Some(ResourceRequirements::default()),
         "not before it has them"
     );
-    // The kernel refused: it is tried again later.
+    // A resize that the kernel rejected is retried later.
     story.state.resizing.clear();
     let retry_at = story.now + SignedDuration::from_secs(15);
     let waiting = Waiting {
@@ -591,7 +592,7 @@ fn a_resize_without_room_waits() {
     assert_eq!(story.condition("PodResizePending"), "absent");
 }
 
-/// Its own policy counts before the pod's.
+/// A container's restart policy takes precedence over the pod's.
 #[test]
 fn an_init_container_that_may_not_restart_fails_the_pod() {
     let mut story = Story::new(one(
@@ -610,7 +611,7 @@ fn a_pod_rests_while_its_machine_is_down_and_goes_on_after() {
     story.state.shut_down(&story.model(), 35);
     assert_eq!(story.settle(), ["stop c-0 35", "stop sandbox s0"]);
     assert_eq!((story.phase(), story.condition("Ready")), ("Running", "False"));
-    // The agent that starts with the machine remembers nothing.
+    // After the reboot, the agent starts with an empty state.
     story.state = PodState::default();
     let actions = story.settle();
     assert!(actions.contains(&"start c 1".to_owned()), "{actions:?}");
@@ -672,13 +673,13 @@ fn a_container_can_make_the_whole_pod_start_over() {
     assert_eq!(story.condition("AllContainersRestarting"), "False");
 
     story.exit("main-0", 42);
-    // The one that asked for it goes last.
+    // The container that triggered the restart is removed last.
     let first = story.step();
     assert_eq!(story.condition("AllContainersRestarting"), "True");
     assert_eq!(story.phase(), "Running");
     let said: Vec<String> = first.actions.into_iter().map(|a| story.perform(a)).collect();
     assert_eq!(said, ["remove i-0", "stop other-0 0"]);
-    // Also for an agent that remembers nothing.
+    // This also holds for an agent that has lost its state.
     story.state = PodState::default();
     assert_eq!(story.settle(), ["remove other-0", "remove main-0", "start i 1"]);
     assert_eq!(story.condition("AllContainersRestarting"), "False");
@@ -692,7 +693,7 @@ fn a_container_can_make_the_whole_pod_start_over() {
     let statuses = story.status.container_statuses.clone().unwrap_or_default();
     assert!(statuses.iter().all(|status| status.restart_count == 1));
 
-    // As soon the next times: nothing has crashed.
+    // Further restarts are just as quick, because they don't count as crashes.
     for attempt in 1..5 {
         story.exit(&format!("main-{attempt}"), 42);
         let said = story.settle();
@@ -701,7 +702,7 @@ fn a_container_can_make_the_whole_pod_start_over() {
         story.exit(&format!("i-{}", attempt + 1), 0);
         story.settle();
     }
-    // Nor does a crash after that wait for longer than a first one.
+    // A later crash has the back-off of a first crash.
     story.pod["spec"]["restartPolicy"] = json!("Always");
     story.exit("other-5", 1);
     assert_eq!(story.settle(), ["start other 6"]);

@@ -13,9 +13,9 @@ const READ_TIMEOUT: Duration = Duration::from_secs(75);
 /// Longest header line that is read.
 const LINE_LIMIT: u64 = 16 << 10;
 
-/// Serves in the background.
+/// Starts an HTTP server on a background thread.
 pub fn listen(port: u16) -> io::Result<()> {
-    // Both families where the kernel has them.
+    // Listen on both address families if the kernel supports IPv6.
     let listener = TcpListener::bind(("::", port)).or_else(|_| TcpListener::bind(("0.0.0.0", port)))?;
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
@@ -30,7 +30,7 @@ pub fn announce_close() {
     CLOSING.store(true, Ordering::Relaxed);
 }
 
-/// Number of requests so far, without those of probes.
+/// Returns the number of requests so far, excluding those to `/healthz`.
 pub fn requests() -> u64 {
     REQUESTS.load(Ordering::Relaxed)
 }
@@ -96,7 +96,7 @@ fn line(reader: &mut BufReader<TcpStream>) -> io::Result<String> {
     Ok(line.trim_end().to_owned())
 }
 
-/// Status line and body of `GET http://host[:port]/path`.
+/// Sends `GET` to `http://host[:port]/path`, and returns the status line and the body.
 pub fn get(url: &str) -> io::Result<(String, String)> {
     let rest = url.strip_prefix("http://").unwrap_or(url);
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));

@@ -5,8 +5,8 @@
 //! - `hello wait` does nothing until it is stopped.
 //! - everything else is a small tool for looking around in a pod (see `tools.rs`), also as `sh`.
 //!
-//! It stops cleanly: after SIGTERM it answers until requests stop coming, because the nodes learn a little
-//! later than the container that it is leaving, then it ends with code 0.
+//! It stops cleanly: after SIGTERM it keeps serving until requests stop coming, because nodes remove the endpoint
+//! with a short delay. Then it exits with code 0.
 
 mod http;
 mod resolver;
@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 /// A stopping server ends after this time without a request; `$DRAIN_MS` overrides it.
 const DRAIN: Duration = Duration::from_millis(2000);
-/// It ends after this time even if requests still come.
+/// A stopping server exits after this time even if requests still come.
 const LONGEST_DRAIN: Duration = Duration::from_secs(15);
 
 fn main() -> ExitCode {

@@ -1,5 +1,5 @@
-//! A name's IPv4 address by /etc/hosts and /etc/resolv.conf. A static program can't use the C library's
-//! resolver, which loads its parts at run time.
+//! Resolves a name to an IPv4 address with `/etc/hosts` and `/etc/resolv.conf`. A static program can't use the C
+//! library's resolver, which loads modules at run time.
 
 use std::io::{self, Error, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
@@ -8,7 +8,7 @@ use std::time::Duration;
 const TYPE_A: u16 = 1;
 const CLASS_IN: u16 = 1;
 
-/// The address of `name`, tried with the search domains as `options ndots` asks.
+/// Resolves `name`, applying the search domains according to `options ndots`.
 pub fn resolve(name: &str) -> io::Result<IpAddr> {
     if let Ok(address) = name.parse() {
         return Ok(address);
@@ -57,7 +57,7 @@ fn query(server: &str, name: &str) -> io::Result<IpAddr> {
     socket.connect((server.parse::<IpAddr>().map_err(Error::other)?, 53))?;
     let id = std::process::id() as u16;
     let mut question = Vec::new();
-    // Recursion desired, one question.
+    // The header: recursion desired, and one question.
     for word in [id, 0x0100, 1, 0, 0, 0] {
         question.extend(word.to_be_bytes());
     }
@@ -81,10 +81,10 @@ fn query(server: &str, name: &str) -> io::Result<IpAddr> {
     }
 }
 
-/// The first A record after the header and the one question, which end at `at`.
+/// Returns the first A record of a response. `at` is the offset after the question.
 fn first_address(answer: &[u8], mut at: usize) -> Option<IpAddr> {
     for _ in 0..number(answer, 6)? {
-        // The owner's name: labels, or a pointer that ends it.
+        // Skip the record's name, which ends with an empty label or a compression pointer.
         loop {
             match *answer.get(at)? {
                 0 => break at += 1,

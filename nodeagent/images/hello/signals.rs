@@ -25,7 +25,8 @@ pub enum Signal {
     Child,
 }
 
-/// Keeps the signals for [`Signals::wait`]; to be called before any thread is started, which inherits it.
+/// Blocks the signals so that [`Signals::wait`] receives them. Call it before starting any thread, because threads
+/// inherit the mask.
 pub fn block() -> Signals {
     let mut set = Signals([0; 16]);
     for signal in [SIGINT, SIGTERM, SIGCHLD] {
@@ -43,7 +44,7 @@ impl Signals {
     }
 }
 
-/// Collects every ended child, adopted ones too.
+/// Reaps all exited children, including adopted orphans.
 pub fn reap() {
     while waitpid(-1, None, WNOHANG) > 0 {}
 }

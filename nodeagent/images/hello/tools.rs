@@ -19,7 +19,7 @@ pub fn run(words: &[&str]) -> ExitCode {
     }
 }
 
-/// `sh -c LINE`: commands separated by `;` or `&&`; ends with the last one's code.
+/// Implements `sh -c LINE`: runs commands separated by `;` or `&&`, and returns the last exit code.
 pub fn run_line(line: &str) -> ExitCode {
     let mut code = ExitCode::SUCCESS;
     for command in line.replace("&&", ";").split([';', '\n']) {

@@ -10,13 +10,13 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use std::io::Write as _;
 
-/// Compiled from `hello` by the build script; a static program.
+/// The static program that the build script compiles from `hello/`.
 const HELLO_PROGRAM: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/hello"));
-/// Where each image has the program.
+/// The path of the program inside each image.
 pub const PROGRAM_PATH: &str = "hello";
 /// The image of every pod's sandbox.
 pub const PAUSE: &str = "localhost/trireme/pause:1";
-/// Two versions that differ in what they answer, so that a rolling update can be watched.
+/// Two versions with different responses, so that a rolling update can be observed.
 const HELLO: [(&str, &str); 2] = [
     ("docker.io/trireme/hello:1", "1"),
     ("docker.io/trireme/hello:2", "2"),
@@ -27,7 +27,7 @@ struct Image<'a> {
     name: &'a str,
     entrypoint: &'a [&'a str],
     environment: &'a [String],
-    /// As in `80/tcp`.
+    /// The exposed port, such as `80/tcp`.
     port: Option<&'a str>,
     stop_signal: Option<&'a str>,
 }
@@ -42,7 +42,7 @@ pub fn builtin_names() -> Vec<&'static str> {
 /// All built-in images as one archive: pause and hello.
 ///
 /// # Errors
-/// When packing fails, which means that memory is out.
+/// When packing fails, which can only happen if memory runs out.
 pub fn builtin() -> anyhow::Result<Vec<u8>> {
     let versions =
         HELLO.map(|(name, version)| (name, [format!("HELLO_VERSION={version}"), "PATH=/bin".to_owned()]));
@@ -105,7 +105,7 @@ fn archive(images: &[Image<'_>]) -> anyhow::Result<Vec<u8>> {
     Ok(tar.into_inner()?)
 }
 
-/// The root file system: the program, under the names that users try.
+/// Builds the root file system: the program, and links to it as `/bin/hello` and `/bin/sh`.
 fn layer() -> anyhow::Result<Vec<u8>> {
     let mut tar = tar::Builder::new(Vec::new());
     for dir in ["bin/", "etc/", "tmp/"] {
@@ -140,7 +140,7 @@ fn config(image: &Image<'_>, layer: &[u8]) -> Value {
     })
 }
 
-/// The platform's name in OCI's words.
+/// Returns the OCI name of this CPU architecture.
 fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -154,7 +154,7 @@ fn append(tar: &mut tar::Builder<Vec<u8>>, path: &str, content: &[u8], mode: u32
     Ok(tar.append_data(&mut header, path, content)?)
 }
 
-/// Without time and owner, so that the same content has the same digest.
+/// Builds a tar header without a time or owner, so that equal content has an equal digest.
 fn header(kind: tar::EntryType, size: u64, mode: u32) -> tar::Header {
     let mut header = tar::Header::new_ustar();
     header.set_entry_type(kind);

@@ -2,7 +2,7 @@
 //!
 //! `cargo bench -p nodeagent-server`, as root: it makes a network namespace of its own for the rules.
 
-// Real processes on a real clock are what is measured.
+// The benchmark measures real processes on the real clock.
 #![allow(clippy::disallowed_methods)]
 
 use k8s_openapi::api::core::v1::Service;
@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 const SERVICES: usize = 5000;
 const ENDPOINTS: usize = 5;
-/// One pod in so many is on this node.
+/// One pod in `NODES` is on this node.
 const NODES: usize = 250;
 const LOADS: usize = 7;
 const CHANGES: usize = 50;
@@ -34,7 +34,7 @@ impl Namespace {
         Self(name)
     }
 
-    /// This thread, and those that it starts, are in it from now on.
+    /// Moves this thread, and the threads that it starts, into the namespace.
     fn enter(&self) {
         let namespace = File::open(format!("/run/netns/{}", self.0)).expect("a namespace");
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).expect("entered");
@@ -76,7 +76,7 @@ fn slice(index: usize, round: usize) -> Arc<EndpointSlice> {
     Arc::new(serde_json::from_value(slice).expect("a slice"))
 }
 
-/// Median and longest.
+/// Formats the median and the maximum.
 fn summary(mut times: Vec<Duration>) -> String {
     times.sort();
     let milliseconds = |time: Duration| time.as_secs_f64() * 1000.0;

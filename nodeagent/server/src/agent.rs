@@ -1,4 +1,4 @@
-//! The agent as a whole: its identity, its watches, and its endpoints.
+//! Starts the node agent: obtains its credentials, then runs its watches, background tasks and endpoints.
 
 use crate::NodeAgentConfig;
 use crate::cluster_dns;
@@ -38,17 +38,17 @@ use tokio_util::sync::CancellationToken;
 
 const RUNTIME_POLL: Duration = Duration::from_millis(200);
 
-/// What ends pods in order.
+/// The handles that a graceful node shutdown needs.
 type Running = (Arc<Context>, Arc<PodManager>);
 
-/// The kubelet's part of a node.
+/// The node agent, which takes the role of the kubelet.
 pub struct NodeAgent {
     config: NodeAgentConfig,
     env: Env,
     runtime: Arc<dyn Runtime>,
     host: Arc<dyn NodeHost>,
     service_rules: Option<Arc<dyn RulesetSink>>,
-    /// Set on a real machine, whose network the agent keeps in order and where it answers cluster DNS.
+    /// Set on a real machine, where the agent also maintains the host network and serves cluster DNS.
     machine_network: Option<Nft>,
     images: watch::Receiver<Preload>,
     registries: watch::Receiver<Registries>,
@@ -73,28 +73,28 @@ impl NodeAgent {
         }
     }
 
-    /// Waits for images that are being imported before it reports them as missing.
+    /// Makes the agent wait for the import of preloaded images before it reports an image as missing.
     #[must_use]
     pub(crate) fn with_preload(mut self, images: watch::Receiver<Preload>) -> Self {
         self.images = images;
         self
     }
 
-    /// Pulls with the node's credentials in these settings.
+    /// Makes the agent pull images with the node's credentials from `registries`.
     #[must_use]
     pub(crate) fn with_registries(mut self, registries: watch::Receiver<Registries>) -> Self {
         self.registries = registries;
         self
     }
 
-    /// Also carries Services on this node, by rules that go to `sink`.
+    /// Enables the service proxy and NetworkPolicies, whose rules are written to `sink`.
     #[must_use]
     pub fn with_service_rules(mut self, sink: Arc<dyn RulesetSink>) -> Self {
         self.service_rules = Some(sink);
         self
     }
 
-    /// Also looks after the network of the real machine: rules, the kernel's settings, the firewall and cluster DNS.
+    /// Makes the agent manage the machine's network: nftables rules, sysctls, the firewall and cluster DNS.
     #[must_use]
     pub(crate) fn with_machine_network(mut self) -> Self {
         let nft = Nft::default();
@@ -102,18 +102,19 @@ impl NodeAgent {
         self.with_service_rules(Arc::new(nft))
     }
 
-    /// Joins the cluster and runs its pods until cancelled; pods keep running after. Boxed, so that the machine code
-    /// of it all is made in this crate, and not again in every program and test that runs one.
+    /// Joins the cluster and runs the node's pods until cancelled. Pods keep running afterwards.
+    ///
+    /// The future is boxed, so that its code is generated once in this crate and not in every caller.
     ///
     /// # Errors
-    /// When the node has no way to prove who it is, or its endpoints cannot be served.
+    /// When the node has no credentials, or its endpoints can't be served.
     pub fn run(self, cancel: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
         Box::pin(self.live(cancel))
     }
 
     async fn live(self, cancel: CancellationToken) -> anyhow::Result<()> {
         let (started, running) = watch::channel(None);
-        // Everything works on while the pods of a machine that shuts down end.
+        // All tasks keep running while pods are terminated for a node shutdown.
         let leave = async {
             cancel.cancelled().await;
             let running: Option<Running> = running.borrow().clone();
@@ -144,7 +145,7 @@ impl NodeAgent {
             registries,
         } = self;
         host.prepare().await.context("preparing the machine")?;
-        // Names of the runtime are in every status: nothing is said before it is known.
+        // Every status contains the runtime's name, so wait for the runtime before reporting anything.
         let health = loop {
             match runtime.health().await {
                 Ok(health) => break health,
@@ -226,7 +227,8 @@ impl NodeAgent {
                 Ok(())
             });
         }
-        // Before the node is registered: pods that run here need Services and DNS while no API server answers, too.
+        // Start these before the node is registered: running pods need Services and DNS even while no API server
+        // responds.
         let slices: Informer<EndpointSlice> = Informer::all(Api::all(client.clone()), &env);
         if let Some(sink) = service_rules.clone() {
             let proxy = network_rules::proxy_services(Arc::clone(&context), slices.store().clone(), sink);
@@ -247,12 +249,12 @@ impl NodeAgent {
                 cluster_dns::serve(Arc::clone(&context), slices.clone(), cancel.clone())
             }));
         }
-        // Also keeps the informer for the others.
+        // This task also keeps the EndpointSlice informer alive for the others.
         let input = (Arc::clone(&context), servers, Arc::new(slices));
         tasks.spawn(supervised("server list", input, |(context, servers, slices)| {
             watch_api_servers(context, servers, slices)
         }));
-        // Before pods start: they may wait for the devices.
+        // Start the plugin registry before any pod, because pods may wait for devices.
         tasks.spawn(supervised(
             "device plugin registry",
             Arc::clone(&context),
@@ -270,7 +272,7 @@ impl NodeAgent {
         let pods = Informer::new(Api::all(client.clone()), selection.fields(&bound), &env);
         let mirrors = pods.store().clone();
         let statics = Store::empty();
-        // Before any pod starts, because this closes the gate.
+        // Install the NetworkPolicy gate before any pod can start.
         if let Some(sink) = service_rules {
             let own = OwnPods {
                 bound: pods.store().clone(),
@@ -278,7 +280,7 @@ impl NodeAgent {
             };
             tasks.spawn(forever(network_policy::enforce(Arc::clone(&context), sink, own)));
         }
-        // Before the node is registered as well: an API server may be one of its static pods.
+        // Read static pods before the node is registered, because the API server may be one of them.
         tasks.spawn(supervised(
             "manifest reader",
             (running(), statics.clone()),
@@ -346,7 +348,7 @@ impl NodeAgent {
     }
 }
 
-/// Asks whichever API servers the cluster has, and writes them down for the next start.
+/// Keeps the client's list of API servers in sync with the cluster, and saves it for the next start.
 async fn watch_api_servers(context: Arc<Context>, servers: Servers, slices: Arc<Informer<EndpointSlice>>) {
     let (learned, mut list) = watch::channel(Vec::new());
     let keep = async {

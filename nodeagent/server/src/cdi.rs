@@ -4,10 +4,10 @@ use crate::context::Context;
 use nodeagent_core::{CdiSpec, ContainerConfig, add_devices, supports_cdi};
 use std::path::Path;
 
-/// Where drivers put their CDI specifications; the first that has a device counts.
+/// The directories of CDI specifications. The first one that defines a device takes precedence.
 const SPECIFICATIONS: [&str; 2] = ["/var/run/cdi", "/etc/cdi"];
 
-/// Gives a container these devices. `ids` are like `example.com/gpu=0`.
+/// Adds CDI devices to a container's configuration. `ids` have the form `example.com/gpu=0`.
 ///
 /// # Errors
 /// When the runtime can't add them.
@@ -45,7 +45,7 @@ async fn specification(context: &Context, path: &Path) -> Option<CdiSpec> {
         return None;
     }
     let text = context.host.read_file(path).await.ok()?;
-    // JSON is YAML too.
+    // The YAML parser also reads JSON.
     let read = yaml::from_slice(&text);
     if let Err(error) = &read {
         tracing::warn!(%error, "{} is no CDI specification", path.display());

@@ -17,13 +17,13 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 const NAMESPACE: &str = "kube-system";
-/// The name that it had for kube-dns, and has on GKE.
+/// The name of the ConfigMap with upstream name servers, as used by kube-dns and GKE.
 const CONFIG_MAP: &str = "kube-dns";
 
-/// Serves until cancelled.
+/// Serves cluster DNS until cancelled.
 ///
 /// # Errors
-/// When an address can't be made the node's own, or listened on.
+/// When an address can't be assigned to the node, or listened on.
 pub(crate) async fn serve(
     context: Arc<Context>,
     slices: Store<EndpointSlice>,

@@ -16,43 +16,43 @@ pub struct NodeAgentConfig {
     pub node_ip: IpAddr,
     /// `host:port` of each API server.
     pub api_servers: Vec<String>,
-    /// The cluster's authority. `None` speaks plain HTTP in both directions, for simulations.
+    /// The cluster's CA certificates. `None` means plain HTTP in both directions, for simulations.
     pub ca_pem: Option<String>,
     /// Authenticates the node before it has its own certificate.
     pub bootstrap_token: Option<String>,
-    /// A bearer token that speaks for the node, in simulations without certificates.
+    /// A bearer token that authenticates the node in simulations without certificates.
     pub token: Option<String>,
-    /// A client certificate (`system:node:<name>`) given from outside; nothing is requested then.
+    /// An externally provided client certificate for `system:node:<name>`. If it is set, the agent requests none.
     pub identity: Option<Identity>,
-    /// Folder for data that survives a reboot: certificates under `pki/`, pods, images, logs.
+    /// The directory for data that survives a reboot: certificates under `pki/`, pods, images and logs.
     pub data_dir: PathBuf,
-    /// Folder for data that doesn't: sockets, runtime state, network leases.
+    /// The directory for data that doesn't survive a reboot: sockets, runtime state and IP address leases.
     pub run_dir: PathBuf,
-    /// Folder in which storage drivers register and mount their volumes. They expect upstream's name.
+    /// The directory in which CSI drivers register and mount their volumes. They expect the kubelet's path.
     pub kubelet_dir: PathBuf,
-    /// Folder for logs of pods, in `pods` and `containers`. Log collectors look in `/var/log`.
+    /// The directory for pod logs, which go into `pods` and `containers`. Log collectors expect `/var/log`.
     pub logs_dir: PathBuf,
     /// `host:port` of the HTTPS endpoints.
     pub listen: String,
-    /// Common names and groups that may use the HTTPS endpoints; anyone else gets 403.
+    /// Certificate common names, and below groups, that may use the HTTPS endpoints without an access review.
     pub allowed_names: Vec<String>,
     pub allowed_groups: Vec<String>,
-    /// Whom pods ask.
+    /// The name servers that are written to the `resolv.conf` of pods.
     pub cluster_dns: Vec<String>,
-    /// Addresses at which the agent answers DNS itself, unless a Service there has endpoints.
+    /// Addresses at which the agent serves DNS itself, unless a Service with that address has endpoints.
     pub own_dns: Vec<String>,
     pub cluster_domain: String,
-    /// Folder with manifests of static pods.
+    /// The directory with the manifests of static pods.
     pub static_pods: Option<PathBuf>,
     /// How long pods may take to end when the machine shuts down.
     pub shutdown_grace: Duration,
-    /// The part of it that critical pods get, after all others.
+    /// The part of `shutdown_grace` that is reserved for critical pods, which stop last.
     pub shutdown_grace_of_critical: Duration,
-    /// Every pod of the cluster; what leaves it is masqueraded by the proxy.
+    /// The cluster's pod CIDR. The service proxy masquerades traffic that leaves it.
     pub cluster_cidr: String,
-    /// Every Service of the cluster; packets to one that doesn't exist never leave the node.
+    /// The cluster's Service CIDR. Packets to unallocated addresses in it never leave the node.
     pub service_cidr: String,
-    /// The same for IPv6, in a cluster with both families.
+    /// The IPv6 pod CIDR of a dual-stack cluster.
     pub cluster_cidr_v6: Option<Ipv6Net>,
     pub service_cidr_v6: Option<Ipv6Net>,
     /// Whether packets of pods travel between machines through WireGuard.
@@ -63,18 +63,19 @@ pub struct NodeAgentConfig {
     pub taints: Vec<Taint>,
     /// A cloud controller manager initialises the node and writes its addresses.
     pub has_cloud_provider: bool,
-    /// The machine's id in its cloud.
+    /// The machine's ID in its cloud.
     pub provider_id: Option<String>,
-    /// What is kept back from pods for the system and for Trireme together.
+    /// The resources that are reserved for the system and for Trireme together, and aren't allocatable.
     pub reserved: NodeResources,
     pub eviction: Thresholds,
-    /// How often the thresholds are checked.
+    /// How often the eviction thresholds are checked.
     pub eviction_interval: Duration,
-    /// How often the node's Lease is renewed: a quarter of its duration (upstream's `nodeLeaseDurationSeconds`, there
-    /// 40 s). Detection takes about four times this long, and 5,000 nodes make 1,667 small writes a second at 3 s, 500
-    /// at upstream's 10 s.
+    /// How often the node's Lease is renewed. The Lease lasts four times as long (upstream's
+    /// `nodeLeaseDurationSeconds` is 40 s), which is about the time to detect a lost node. With 5,000 nodes, 3 s
+    /// means 1,667 small writes a second, and upstream's 10 s means 500.
     pub lease_renewal: Duration,
-    /// How often the node's status is computed (`nodeStatusUpdateFrequency`); it is written when it changed or after 5 minutes.
+    /// How often the node's status is computed (`nodeStatusUpdateFrequency`); it is written when it changed or after
+    /// 5 minutes.
     pub status_interval: Duration,
     /// Interval between checks of the containers' state.
     pub observe_interval: Duration,
@@ -82,13 +83,13 @@ pub struct NodeAgentConfig {
     pub volume_refresh: Duration,
     /// The root of the node's cgroups: an absolute path, different for each node on a machine.
     pub cgroup_root: String,
-    /// A runtime that tells its own driver overrides this one.
+    /// The cgroup driver. It is overridden if the runtime reports its own.
     pub cgroup_driver: CgroupDriver,
     pub containerd: ContainerdConfig,
     /// Set if the machine's own runtime is used instead of a private containerd.
     pub external_runtime: Option<ExternalRuntime>,
     pub registries: RegistrySources,
-    /// Set if pods are connected by a network plugin of the cluster's own choice, such as Calico, and not by this agent.
+    /// Set if a third-party CNI plugin, such as Calico, provides the pod network instead of this agent.
     pub network_plugin: Option<NetworkPlugin>,
 }
 
@@ -108,14 +109,14 @@ impl Default for NetworkPlugin {
     }
 }
 
-/// The private container runtime.
+/// The settings of the containerd that the agent starts for itself.
 #[derive(Debug, Clone)]
 pub struct ContainerdConfig {
     pub program: PathBuf,
     pub cni_bin_dir: PathBuf,
-    /// The image that holds a pod's namespaces; never pulled.
+    /// The sandbox image, which holds a pod's namespaces. It is never pulled.
     pub pause_image: String,
-    /// Those beside runc.
+    /// Additional runtime handlers besides runc.
     pub handlers: Vec<RuntimeHandler>,
 }
 
@@ -174,7 +175,7 @@ impl NodeAgentConfig {
         Family::ALL.into_iter().filter(has).collect()
     }
 
-    /// The ranges of all pods, one for each family.
+    /// Returns the cluster's pod CIDRs, one for each family.
     pub fn pod_ranges(&self) -> Vec<IpNet> {
         let four = self.cluster_cidr.parse().into_iter();
         four.chain(self.cluster_cidr_v6.map(IpNet::V6)).collect()
@@ -188,12 +189,12 @@ impl NodeAgentConfig {
         self.data_dir.join("pods")
     }
 
-    /// Archives of images that every start of the agent imports.
+    /// The directory of image archives, which the agent imports at every start.
     pub fn images_dir(&self) -> PathBuf {
         self.data_dir.join("images")
     }
 
-    /// Folders of provisioned volumes, each named after its PersistentVolume.
+    /// The directory of locally provisioned volumes. Each subdirectory is named after its PersistentVolume.
     pub fn volumes_dir(&self) -> PathBuf {
         self.data_dir.join("volumes")
     }

@@ -29,7 +29,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-/// Its name in the CRI.
+/// The name that containerd reports through the CRI.
 pub(crate) const NAME: &str = "containerd";
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -51,7 +51,8 @@ pub(crate) struct Containerd {
 }
 
 impl Containerd {
-    /// Writes the configuration; starts nothing. `may_lower_scores`: the agent can protect processes from the OOM killer.
+    /// Writes containerd's configuration without starting it. `may_lower_scores` tells whether the agent may lower
+    /// OOM scores.
     ///
     /// # Errors
     /// When files cannot be written.
@@ -67,7 +68,7 @@ impl Containerd {
             copy_standard_plugins(&config.containerd.cni_bin_dir, &plugin.bin_dir)?;
         }
         fs::write(&config_file, configuration::text(config, may_lower_scores))?;
-        // Earlier releases let it grow there, in memory.
+        // Earlier releases wrote an unbounded log to this file, which is in memory.
         let _ = fs::remove_file(config.run_dir.join("containerd.log"));
         Ok(Self {
             program: config.containerd.program.clone(),
@@ -79,7 +80,8 @@ impl Containerd {
         })
     }
 
-    /// Keeps it running until cancelled. `ready` is called once, when it serves for the first time.
+    /// Runs containerd until cancelled, and restarts it if it exits. `ready` is called once, when it first serves the
+    /// CRI.
     ///
     /// # Errors
     /// When it cannot be started at all.
@@ -128,12 +130,12 @@ impl Containerd {
         let mut child = command
             .arg("--config")
             .arg(&self.config_file)
-            // It would report its own readiness and end as the agent's.
+            // Otherwise systemd would take containerd's readiness and stop notifications for the agent's.
             .env_remove("NOTIFY_SOCKET")
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
-            // A process group of its own, so that a signal to the agent's group doesn't stop it first.
+            // Use a separate process group, so that a signal to the agent's group doesn't stop containerd first.
             .process_group(0)
             .spawn()?;
         let log = child.stderr.take().expect("it is piped");
@@ -168,7 +170,7 @@ impl Containerd {
         }
     }
 
-    /// One that an agent left behind when it was killed.
+    /// Stops a containerd that was left running when an earlier agent was killed.
     async fn stop_predecessor(&self) {
         let Some(pid) = fs::read_to_string(&self.pid_file)
             .ok()
@@ -190,7 +192,7 @@ impl Containerd {
         }
     }
 
-    /// The process id may be someone else's by now: only one with our configuration is ours.
+    /// Whether the process runs with our configuration file. The PID alone may have been reused.
     fn is_ours(&self, pid: u32) -> bool {
         let Ok(words) = fs::read(format!("/proc/{pid}/cmdline")) else {
             return false;
@@ -205,7 +207,7 @@ async fn forward(log: ChildStderr) -> String {
     let (mut lines, mut last) = (BufReader::new(log).split(b'\n'), String::new());
     while let Ok(Some(line)) = lines.next_segment().await {
         last = String::from_utf8_lossy(&line).into_owned();
-        // Its shims ignore the configured level. It warns of each container that ends, so its levels say little.
+        // Lower the levels: shims ignore the configured one, and containerd warns about every container that exits.
         if last.split(' ').nth(1) == Some("level=info") {
             tracing::debug!("containerd: {last}");
         } else {
@@ -215,14 +217,14 @@ async fn forward(log: ChildStderr) -> String {
     last
 }
 
-/// Network plugins use these, and expect them beside their own. Copies, because installers write over files with the same
-/// names.
+/// Copies the standard CNI plugins next to a third-party plugin, which expects them there. Links won't do, because
+/// installers overwrite files with these names.
 fn copy_standard_plugins(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for plugin in STANDARD_PLUGINS {
         let (source, target) = (from.join(plugin), to.join(plugin));
         if source.exists() && !target.exists() {
-            // Complete or not there at all.
+            // Copy to a temporary name first, so that a plugin never appears half written.
             let partial = to.join(format!(".{plugin}.partial"));
             fs::copy(source, &partial)?;
             fs::rename(partial, target)?;
@@ -236,14 +238,14 @@ async fn stop(child: &mut Child) {
         signal(pid, rustix::process::Signal::TERM);
     }
     if tokio::time::timeout(STOP_TIMEOUT, child.wait()).await.is_err() {
-        // It ends either way; the error would be that it already did.
+        // This only fails if the process has already exited.
         let _ = child.kill().await;
     }
 }
 
 fn signal(pid: u32, signal: rustix::process::Signal) {
     if let Some(pid) = i32::try_from(pid).ok().and_then(rustix::process::Pid::from_raw) {
-        // Gone already is as good.
+        // The process may already have exited.
         let _ = rustix::process::kill_process(pid, signal);
     }
 }

@@ -26,11 +26,11 @@ use support::Env;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-/// Pulls at once: a registry and a disk serve few better than many.
+/// The maximum number of concurrent pulls. More would only compete for the registry and the disk.
 const PARALLEL_PULLS: usize = 4;
-/// Events quote a pod's spec and output, and thousands of them are remembered. Longer messages are cut.
+/// Longer event messages are truncated, because they may quote a pod's spec or output, and thousands are cached.
 const MAX_EVENT_BYTES: usize = 4096;
-/// The kernel keeps pods from this much memory even without a reservation, because eviction may come too late.
+/// The pods' cgroup limit leaves at least this much memory to the system, because eviction may come too late.
 const MIN_RESERVED_MEMORY_BYTES: i64 = 100 << 20;
 
 pub(crate) struct Context {
@@ -43,25 +43,25 @@ pub(crate) struct Context {
     pub objects: Objects,
     pub services: Store<Service>,
     pub host_facts: HostFacts,
-    /// Follows the machine's name servers.
+    /// The DNS settings, which are updated when the machine's name servers change.
     pub dns: watch::Sender<DnsSettings>,
     pub runtime_name: String,
     pub pulls: Semaphore,
     pub image_records: ImageRecords,
-    /// Held while a pod gets its own range of users.
+    /// Held while a range of user IDs is assigned to a pod.
     pub user_ranges: tokio::sync::Mutex<()>,
     pub probes: ProbeCounts,
     pub drivers: Drivers,
     pub device_claims: DeviceClaims,
     pub device_plugins: DevicePlugins,
-    /// Something that the node's status says has changed.
+    /// Notified when the node's status should be recomputed at once.
     pub status_due: Notify,
-    /// The attached volumes that the cluster knows to be in use here.
+    /// The `volumesInUse` of the last node status that was written.
     pub volumes_reported: watch::Sender<Vec<String>>,
-    /// The machine goes down: the node takes no more pods.
+    /// Cancelled when the machine shuts down. The node then reports that it isn't ready.
     pub shutting_down: CancellationToken,
     pub network_rules: NetworkRules,
-    /// The node's zone according to the cluster.
+    /// The zone label of the Node object.
     pub zone: watch::Sender<Option<String>>,
     /// The progress of importing images that need no registry.
     pub images: watch::Receiver<Preload>,
@@ -69,14 +69,14 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    /// Semaphore for `Context::pulls`.
+    /// Creates the semaphore that limits concurrent image pulls.
     pub fn pull_permits() -> Semaphore {
         Semaphore::new(PARALLEL_PULLS)
     }
 
-    /// Waits until the import has made this much progress.
+    /// Waits until the image import has reached the stage `wanted`.
     pub async fn preloaded(&self, wanted: Preload) {
-        // An import that was broken off brings nothing more.
+        // If the import task has ended, there is nothing more to wait for.
         let _ = self.images.clone().wait_for(|present| *present >= wanted).await;
     }
 
@@ -107,7 +107,7 @@ impl Context {
         }
     }
 
-    /// The limits of all pods together.
+    /// Returns the cgroup limits for all pods together.
     pub fn pod_limits(&self) -> NodeResources {
         let mut reserved = self.config.reserved;
         reserved.memory_bytes = reserved.memory_bytes.max(MIN_RESERVED_MEMORY_BYTES);
@@ -149,18 +149,18 @@ impl Context {
         capacity
     }
 
-    /// `<pods>/<uid>`
+    /// Returns the pod's data directory, `<pods>/<uid>`.
     pub fn pod_dir(&self, uid: &str) -> PathBuf {
         self.config.pods_dir().join(uid)
     }
 
-    /// `<logs>/<namespace>_<name>_<uid>`
+    /// Returns the pod's log directory, `<logs>/pods/<namespace>_<name>_<uid>`.
     pub fn log_dir(&self, model: &PodModel) -> PathBuf {
         let name = format!("{}_{}_{}", model.namespace, model.name, model.uid);
         self.config.logs_dir.join("pods").join(name)
     }
 
-    /// Tells something about a pod, or one of its containers.
+    /// Records an event for a pod or one of its containers.
     pub fn event(
         &self,
         model: &PodModel,
@@ -186,7 +186,7 @@ impl Context {
     pub fn node_event(&self, kind: EventKind, reason: &str, message: String) {
         let mut object = Node::default().object_ref(&());
         object.name = Some(self.config.node_name.clone());
-        // Upstream's nodes have their name for a UID in events.
+        // The kubelet uses the node's name as its UID in events.
         object.uid = Some(self.config.node_name.clone());
         self.recorder.event(object, kind, reason, message);
     }

@@ -1,4 +1,4 @@
-//! Storage drivers on this node. Each one is a separate program, mostly in a pod, that serves the CSI on a socket.
+//! The CSI drivers on this node. Each is a separate program, usually in a pod, that serves a unix socket.
 
 mod driver;
 mod registration;
@@ -9,7 +9,7 @@ pub(crate) use registration::watch_plugins;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The drivers that have introduced themselves.
+/// The registered CSI drivers.
 #[derive(Default)]
 pub(crate) struct Drivers {
     by_name: Mutex<BTreeMap<String, Driver>>,
@@ -33,7 +33,8 @@ impl Drivers {
         self.locked().remove(name);
     }
 
-    /// Held while a volume is mounted or unmounted, because all pods of the node share the staged volume.
+    /// Returns the lock to hold while a volume is mounted or unmounted, because all pods of the node share the staged
+    /// volume.
     pub fn lock_for(&self, volume: &str) -> Arc<tokio::sync::Mutex<()>> {
         let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
         locks.retain(|_, lock| Arc::strong_count(lock) > 1);

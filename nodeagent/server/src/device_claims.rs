@@ -1,4 +1,4 @@
-//! Device claims: prepared by their drivers before a pod starts, and released after it has ended.
+//! Has DRA drivers prepare a pod's ResourceClaims before it starts, and unprepare them after it has terminated.
 //!
 //! A claim is recorded before its driver is called, so that nothing stays prepared if the agent dies.
 
@@ -20,7 +20,7 @@ const FILE: &str = "device-claims.json";
 #[derive(Default)]
 pub(crate) struct DeviceClaims {
     drivers: Mutex<BTreeMap<String, DeviceDriver>>,
-    /// `None` until it has been read.
+    /// The checkpoint of prepared claims. `None` until it has been read from disk.
     table: tokio::sync::Mutex<Option<ClaimTable>>,
     locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
 }
@@ -47,7 +47,7 @@ impl DeviceClaims {
         self.drivers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Must be held while a claim is prepared or released.
+    /// Returns the lock to hold while a claim is prepared or unprepared.
     fn lock_for(&self, claim: &str) -> Arc<tokio::sync::Mutex<()>> {
         let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
         locks.retain(|_, lock| Arc::strong_count(lock) > 1);
@@ -76,7 +76,7 @@ impl DeviceClaims {
         Ok(result)
     }
 
-    /// Has the drivers prepare all claims of a pod. Fine when they are.
+    /// Has the drivers prepare all claims of a pod. Claims that are already prepared are skipped.
     ///
     /// # Errors
     /// When a claim can't be used now.
@@ -114,10 +114,10 @@ impl DeviceClaims {
         Ok(())
     }
 
-    /// Gives back the claims of a pod that has ended, save those that others use.
+    /// Unprepares the claims of a terminated pod, except those that other pods use.
     ///
     /// # Errors
-    /// When a driver doesn't take one back now.
+    /// When a driver is unavailable or fails.
     pub async fn release(&self, context: &Context, pod: &str) -> Result<(), String> {
         for uid in self.with_table(context, |table| table.leave(pod)).await? {
             let lock = self.lock_for(&uid);
@@ -140,16 +140,16 @@ impl DeviceClaims {
         Ok(())
     }
 
-    /// The pods that have claims here.
+    /// Returns the UIDs of the pods that have prepared claims on this node.
     pub async fn pods(&self, context: &Context) -> Vec<String> {
         let pods = |table: &mut ClaimTable| table.pods().into_iter().map(str::to_owned).collect();
         self.with_table(context, pods).await.unwrap_or_default()
     }
 
-    /// The devices that a container names, by their CDI ids.
+    /// Returns the CDI IDs of the devices that a container claims.
     ///
     /// # Errors
-    /// When they aren't prepared.
+    /// When a claim isn't prepared.
     pub async fn cdi_ids(
         &self,
         context: &Context,
@@ -160,10 +160,10 @@ impl DeviceClaims {
         self.with_table(context, ids).await?
     }
 
-    /// The devices that a container names.
+    /// Returns the devices that a container claims.
     ///
     /// # Errors
-    /// When they aren't prepared.
+    /// When a claim isn't prepared.
     pub async fn devices(
         &self,
         context: &Context,

@@ -1,11 +1,12 @@
 //! Classic device plugins: each offers the devices of one resource, such as `example.com/gpu`, to containers.
 //!
-//! - A plugin registers on the agent's socket, or by its own in `plugins_registry`, and sends a list of its devices whenever
-//!   one changes. A new agent has a new socket, which makes plugins register again.
-//! - Devices of a plugin that is gone count as broken. After five minutes the node has none of them.
-//! - What containers have is written down before they are made, so a new agent knows it.
+//! - A plugin registers on the agent's socket, or by its own in `plugins_registry`, and sends a list of its devices
+//!   whenever one changes. A new agent has a new socket, which makes plugins register again.
+//! - Devices of a plugin that is gone count as unhealthy. After five minutes, they are removed from the node's
+//!   capacity.
+//! - Allocations are checkpointed before containers are created, so they survive a restart of the agent.
 //!
-//! Follows kubelet `pkg/kubelet/cm/devicemanager` (1.36). Other than there, a pod waits for a plugin that may come back,
+//! Follows kubelet `pkg/kubelet/cm/devicemanager` (1.36). Unlike there, a pod waits for a plugin that may come back,
 //! instead of failing: after a reboot, pods often start before the plugins of their devices.
 
 mod offers;
@@ -30,31 +31,31 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::mpsc;
 
 const FILE: &str = "device-plugins.json";
-/// Plugins that have registered and aren't followed yet.
+/// The capacity of the queue of registered plugins whose devices aren't watched yet.
 const BACKLOG: usize = 16;
 
-/// Why a pod has no devices.
+/// Why devices couldn't be allocated to a pod.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum AllocationError {
-    /// It may get them later.
+    /// The allocation may succeed later.
     Retryable(String),
-    /// It can't run here.
+    /// The pod can't run on this node.
     Final(String),
 }
 
 pub(crate) struct DevicePlugins {
     state: Mutex<State>,
-    /// To be held by whoever writes the file.
+    /// Held while the checkpoint is written.
     writing: tokio::sync::Mutex<()>,
-    /// To be held by whoever has devices of a resource prepared.
+    /// One lock per resource, held while its devices are allocated.
     locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
     registrations: mpsc::Sender<Registered>,
-    /// Held by [`run`].
+    /// The queue of new registrations. [`run`] holds the lock.
     registered: tokio::sync::Mutex<mpsc::Receiver<Registered>>,
 }
 
 impl DevicePlugins {
-    /// Knows what an earlier agent gave to containers.
+    /// Restores the allocations of an earlier agent from the checkpoint.
     pub async fn load(host: &dyn NodeHost, data_dir: &Path) -> Self {
         let text = host.read_file(&data_dir.join(FILE)).await;
         let table = text.ok().map(|text| {
@@ -90,15 +91,15 @@ impl DevicePlugins {
         written.map_err(|error| format!("devices can't be written down: {error}"))
     }
 
-    /// Resources of plugins, with how many devices there are, and how many of them work.
+    /// Returns the total and the healthy number of devices for each resource.
     pub fn amounts(&self) -> BTreeMap<String, (usize, usize)> {
         self.locked().offers.amounts()
     }
 
-    /// Gives the containers of a pod their devices. Fine when they have them.
+    /// Allocates devices to the containers of a pod. Existing allocations are kept.
     ///
     /// # Errors
-    /// When there are none, or the plugin refuses.
+    /// When too few devices are available, or the plugin fails.
     pub async fn allocate(&self, context: &Context, model: &PodModel) -> Result<(), AllocationError> {
         let needs = {
             let state = self.locked();
@@ -138,12 +139,12 @@ impl DevicePlugins {
         self.write(context).await.map_err(AllocationError::Retryable)
     }
 
-    /// Adds the devices of a container to its configuration, and gives those that the runtime adds by their CDI ids.
+    /// Adds a container's devices to its configuration. Returns the CDI IDs that remain to be applied.
     pub fn add_to(&self, pod: &str, config: &mut ContainerConfig) -> Vec<String> {
         self.locked().table.add_to(pod, config)
     }
 
-    /// To be called before each start of a container.
+    /// Calls `PreStartContainer` on the plugins that require it. This must precede each start of a container.
     ///
     /// # Errors
     /// When a plugin can't make its devices ready.
@@ -163,10 +164,10 @@ impl DevicePlugins {
         Ok(())
     }
 
-    /// Takes back the devices of a pod that has ended.
+    /// Releases the devices of a terminated pod.
     ///
     /// # Errors
-    /// When this can't be written down.
+    /// When the checkpoint can't be written.
     pub async fn release(&self, context: &Context, pod: &str) -> Result<(), String> {
         let had_some = self.locked().table.release(pod);
         if had_some {
@@ -175,7 +176,8 @@ impl DevicePlugins {
         Ok(())
     }
 
-    /// Takes back the devices of all pods but these, and forgets plugins that don't come back.
+    /// Releases the devices of all pods for which `is_here` is false, and forgets plugins that have been gone for too
+    /// long.
     pub async fn tidy(&self, context: &Context, is_here: impl Fn(&str) -> bool) {
         let is_new = self.locked().tidy(is_here);
         if is_new && let Err(error) = self.write(context).await {
@@ -183,7 +185,7 @@ impl DevicePlugins {
         }
     }
 
-    /// The devices of regular containers, by container, and whether they work.
+    /// Returns the health of the devices of each regular container.
     pub fn health(&self, model: &PodModel) -> BTreeMap<String, Vec<ResourceStatus>> {
         self.locked().health(model)
     }
@@ -198,12 +200,12 @@ impl DevicePlugins {
         self.locked().of_container(pod, container)
     }
 
-    /// All devices that work.
+    /// Returns all healthy devices.
     pub fn allocatable(&self) -> Vec<ContainerDevices> {
         self.locked().offers.allocatable()
     }
 
-    /// Takes in a new list of a plugin.
+    /// Handles a new device list from a plugin's `ListAndWatch` stream.
     async fn listed(&self, context: &Context, from: &Registered, devices: Vec<proto::device_plugin::Device>) {
         let is_new = self.locked().listed(from, devices);
         context.status_due.notify_one();

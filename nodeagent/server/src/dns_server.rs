@@ -1,12 +1,12 @@
-//! Cluster DNS on the node: answers for the cluster from memory, everything else from the node's own resolvers or those
-//! that the cluster names.
+//! The node-local cluster DNS server. It answers cluster names from memory, and forwards all others to the node's
+//! resolvers or to those configured for the cluster.
 //!
-//! Every node serves the cluster DNS address itself, so that a name costs no hop and no other node's failure matters.
+//! Every node serves the cluster DNS address itself, so a lookup needs no network hop and doesn't depend on other
+//! nodes.
 //!
 //! Invariants:
-//! - Until Services and endpoints are known, a question about the cluster is refused, not denied: "no such name" would
-//!   be believed and kept.
-//! - A resolver that doesn't answer is left alone for a while: its silence mustn't slow every question.
+//! - Until Services and endpoints are synced, cluster names get SERVFAIL and not NXDOMAIN, which clients would cache.
+//! - An unresponsive resolver is skipped for a while, so that it doesn't slow down every query.
 
 mod records;
 mod tcp;
@@ -31,9 +31,9 @@ pub const DNS_PORT: u16 = 53;
 /// Listen addresses and upstream resolvers.
 #[derive(Debug, Clone)]
 pub struct DnsServerConfig {
-    /// Addresses to serve on; they must be the node's own.
+    /// The addresses to listen on. They must be assigned to the node.
     pub listen: Vec<SocketAddr>,
-    /// Such as `cluster.local`.
+    /// The cluster domain, such as `cluster.local`.
     pub domain: String,
     /// The node's own resolvers, in the order in which they are asked.
     pub upstreams: Vec<SocketAddr>,
@@ -68,7 +68,7 @@ pub struct DnsServer {
     _informers: Option<(Informer<Service>, Informer<EndpointSlice>)>,
 }
 
-/// Changes whom a running server asks about names that aren't the cluster's.
+/// A handle for changing the upstream resolvers of a running server.
 #[derive(Clone)]
 pub struct Forwarder(Arc<Shared>);
 
@@ -101,7 +101,7 @@ impl DnsServer {
         server
     }
 
-    /// Over copies that others use too.
+    /// Creates a server that reads from existing informer caches.
     pub fn over(
         config: DnsServerConfig,
         services: Store<Service>,
@@ -152,7 +152,7 @@ impl DnsServer {
 }
 
 impl Shared {
-    /// The response to a query. `None` if there is none.
+    /// Returns the response to a query, or `None` if the message must be ignored.
     async fn handle(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let over_udp = transport == Transport::Udp;
         let outcome = {

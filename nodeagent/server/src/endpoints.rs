@@ -42,7 +42,7 @@ pub(crate) struct Endpoints {
     access: access::Access,
 }
 
-/// Serves until cancelled.
+/// Serves the node's HTTPS endpoints until cancelled.
 pub(crate) async fn serve(
     context: Arc<Context>,
     pods: Arc<PodManager>,
@@ -51,7 +51,7 @@ pub(crate) async fn serve(
     let listen = context.config.listen.clone();
     let listener = loop {
         match context.env.net.listen(&listen).await {
-            // The node's status tells that its address is missing.
+            // Wait for the address to appear. Meanwhile, the node's status reports that it is missing.
             Err(error) if error.kind() == ErrorKind::AddrNotAvailable => sleep(ADDRESS_RETRY).await,
             result => break result.with_context(|| format!("listening on {listen}"))?,
         }

@@ -7,7 +7,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Endpoint, Uri};
 use tonic_prost::ProstCodec;
 
-/// A real response has two bytes.
+/// The limit for a response. A valid one has only two bytes.
 const MAX_RESPONSE_BYTES: usize = 10 << 10;
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -18,13 +18,15 @@ struct HealthCheckRequest {
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct HealthCheckResponse {
-    /// 1 is serving.
+    /// The serving status. 1 means `SERVING`.
     #[prost(int32, tag = "1")]
     status: i32,
 }
 
+/// Checks the health of `service` over `stream`.
+///
 /// # Errors
-/// Every status except "serving", as a message.
+/// When the call fails, or the status isn't `SERVING`.
 pub(crate) async fn check(stream: BoxedIo, service: &str) -> Result<(), String> {
     let mut stream = Some(stream);
     let connector = tower::service_fn(move |_: Uri| {

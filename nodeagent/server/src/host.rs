@@ -1,6 +1,6 @@
-//! The machine behind a trait: files, mounts, cgroups, routes, namespaces.
+//! Abstracts the machine: files, mounts, cgroups, routes and namespaces.
 //!
-//! Two implementations: [`LinuxHost`] does it, [`FakeHost`] remembers it, for simulations and tests.
+//! [`LinuxHost`] is the real implementation. [`FakeHost`] keeps everything in memory, for simulations and tests.
 
 mod atomic_files;
 mod cgroups;
@@ -46,7 +46,7 @@ pub struct HostFacts {
     pub boot_id: String,
     pub kernel_version: String,
     pub os_image: String,
-    /// Go's name: `amd64`, `arm64`.
+    /// The CPU architecture under Go's name, such as `amd64` or `arm64`.
     pub architecture: String,
     pub has_cgroup_v2: bool,
     /// The kernel and the runtime can confine containers by AppArmor profiles.
@@ -69,7 +69,7 @@ impl HostFacts {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HostLoad {
     pub memory_available_bytes: i64,
-    /// The file systems of the agent's data and of the runtime's.
+    /// The file system that holds the agent's data (`nodefs`).
     pub node_disk: DiskLoad,
     pub image_disk: DiskLoad,
     /// CPU time of all processors since the machine was started.
@@ -77,18 +77,18 @@ pub struct HostLoad {
     pub pids: Headroom,
 }
 
-/// The state of a file system.
+/// The usage of a file system.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DiskLoad {
     pub device: u64,
-    /// In bytes.
+    /// The available and total space, in bytes.
     pub space: Headroom,
-    /// Including what is reserved for root; the rest is used.
+    /// The free space, including the blocks that are reserved for root.
     pub free_bytes: i64,
     pub inodes: Headroom,
 }
 
-/// What some files take of a file system.
+/// The disk space and inodes that a set of files uses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DiskUsage {
     pub bytes: i64,
@@ -104,14 +104,14 @@ impl std::iter::Sum for DiskUsage {
     }
 }
 
-/// What the processes in a cgroup use.
+/// The resource usage of a cgroup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct GroupUsage {
     pub working_set_bytes: i64,
     pub processes: i64,
 }
 
-/// How an `emptyDir` is made.
+/// The options for creating an `emptyDir` volume.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct EmptyDirOptions {
     pub memory: bool,
@@ -119,25 +119,25 @@ pub struct EmptyDirOptions {
     pub group: Option<i64>,
 }
 
-/// Whom the files of a volume are given to.
+/// How `fsGroup` is applied to a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ownership {
     pub group: i64,
-    /// Leaves the files alone where the volume's own folder is as it should be.
+    /// Skips the volume if its root directory already has the right group and mode (`OnRootMismatch`).
     pub only_if_root_differs: bool,
 }
 
 /// A part of a file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FilePart {
-    /// Another one for each file, whatever its name becomes.
+    /// The file's inode number, which identifies it across renames.
     pub file: u64,
     /// The size of the whole file.
     pub file_bytes: usize,
     pub data: Vec<u8>,
 }
 
-/// The name of a file after this number of rotations.
+/// Returns the path of a log file after it has been rotated `times` times.
 pub(crate) fn rotated(path: &Path, times: usize) -> PathBuf {
     if times == 0 {
         return path.to_owned();
@@ -165,16 +165,16 @@ pub trait NodeHost: Send + Sync + 'static {
     async fn is_shutting_down(&self) -> bool {
         false
     }
-    /// Once at start: shared mounts under the pods directory, kernel modules.
+    /// Prepares the machine once at startup: sets up shared mounts and loads kernel modules.
     async fn prepare(&self) -> io::Result<()>;
 
-    /// The pods of this node get an address from each of `ranges`, which are of different families.
+    /// Configures the CNI network, so that each pod gets an address from each of `ranges`, one per family.
     async fn configure_pod_network(&self, ranges: &[IpNet], mtu: u32) -> io::Result<()>;
     fn route_table(&self) -> &dyn RouteTable;
 
-    /// Creates parents; replaces the file.
+    /// Writes a file in place, and creates its parent directories.
     async fn write_file(&self, path: &Path, data: &[u8], mode: u32) -> io::Result<()>;
-    /// As [`NodeHost::write_file`], for the agent alone to read. A crash leaves the old file or the new one.
+    /// Replaces a file atomically and durably. Only the agent can read it.
     async fn replace_file(&self, path: &Path, data: &[u8]) -> io::Result<()>;
     async fn read_file(&self, path: &Path) -> io::Result<Vec<u8>>;
     /// Reads at most `max` bytes from `offset` on. Empty if the file is shorter.
@@ -184,12 +184,13 @@ pub trait NodeHost: Send + Sync + 'static {
         let size = self.read_part(path, 0, 0).await?.file_bytes;
         Ok(self.read_part(path, size.saturating_sub(max), max).await?.data)
     }
-    /// Moves a file larger than `max_bytes` aside, keeping `keep` files in all; see [`rotated`]. True when it was moved.
+    /// Rotates a file that is larger than `max_bytes`, keeping `keep` files in total; see [`rotated`]. Returns
+    /// whether it did.
     async fn rotate_file(&self, path: &Path, max_bytes: u64, keep: usize) -> io::Result<bool>;
-    /// Makes `link` lead to `target`, with the directories above both.
+    /// Creates a symbolic link to `target`, and the parent directories of both paths.
     async fn link(&self, target: &Path, link: &Path) -> io::Result<()>;
     async fn create_directory(&self, path: &Path) -> io::Result<()>;
-    /// Makes the directory hold exactly `files`, seen by readers all at once. `version` names the new set.
+    /// Atomically replaces the directory's contents with `files`. `version` names the new set of files.
     async fn swap_files(
         &self,
         directory: &Path,
@@ -197,44 +198,45 @@ pub trait NodeHost: Send + Sync + 'static {
         group: Option<i64>,
         version: &str,
     ) -> io::Result<()>;
-    /// Mounts a folder of another machine, unless it is mounted.
+    /// Mounts an NFS share, unless `path` is already a mount point.
     async fn mount_nfs(&self, share: &NfsShare, path: &Path) -> io::Result<()>;
-    /// Puts a file system in memory at `path`, unless files were written there without one. True when there is one.
+    /// Mounts a tmpfs at `path`, unless files were already written there without one. Returns whether `path` is a
+    /// tmpfs.
     async fn mount_memory(&self, path: &Path) -> io::Result<bool>;
-    /// Fine when it is there: then nothing about it changes.
+    /// Creates an `emptyDir` volume. An existing one is left unchanged.
     async fn empty_directory(&self, path: &Path, options: EmptyDirOptions) -> io::Result<()>;
     /// Whether a volume that was set up still exists. Volumes in memory don't survive a reboot.
     async fn volume_exists(&self, path: &Path, in_memory: bool) -> bool;
-    /// A folder that any user may write to. Fine when it is there.
+    /// Creates a world-writable directory for a volume. An existing one is left unchanged.
     async fn create_volume_dir(&self, path: &Path) -> io::Result<()>;
-    /// Lets a group read and write everything below `path`, and what will be made there.
+    /// Gives a group read and write access to everything below `path`, including future files.
     async fn apply_fs_group(&self, path: &Path, ownership: Ownership) -> io::Result<()>;
-    /// What all files below take, or nothing if there is no such directory.
+    /// Returns the disk usage of everything below `path`, or zero if it doesn't exist.
     async fn directory_usage(&self, path: &Path) -> DiskUsage;
     /// The names in a directory. Empty if there is no such directory.
     async fn list_directory(&self, path: &Path) -> io::Result<Vec<String>>;
     /// The sockets in a directory, each with a number that changes when the socket is created again.
     async fn sockets(&self, directory: &Path) -> io::Result<BTreeMap<String, u64>>;
-    /// Makes a directory for sockets, and removes those that are there. False on a machine without sockets.
+    /// Creates a directory for sockets, and removes any sockets in it. Returns false on a fake host without sockets.
     async fn clear_sockets(&self, directory: &Path) -> io::Result<bool>;
-    /// Checks, or makes, what a hostPath volume of this type needs.
+    /// Checks that `path` has the hostPath type `kind`, and creates it for the `OrCreate` types.
     async fn check_host_path(&self, path: &Path, kind: &str) -> io::Result<()>;
-    /// A path that stays at `sub_path` inside `volume`, whatever links there are.
+    /// Bind-mounts `sub_path` of `volume` at `target`. Symbolic links can't escape the volume.
     async fn bind_sub_path(&self, volume: &Path, sub_path: &str, target: &Path) -> io::Result<PathBuf>;
-    /// A file of at most `max` bytes inside `volume`, whatever links there are.
+    /// Reads a file of at most `max` bytes in `volume`. Symbolic links can't escape the volume.
     async fn read_in_volume(&self, volume: &Path, path: &str, max: usize) -> io::Result<Vec<u8>>;
-    /// Unmounts and removes everything below, and the directory itself. Fine when it is gone.
+    /// Unmounts and removes a directory with everything below it. Succeeds if it doesn't exist.
     async fn remove_tree(&self, path: &Path) -> io::Result<()>;
 
     async fn create_pod_cgroup(&self, cgroups: &PodCgroups, resources: &LinuxResources) -> io::Result<()>;
-    /// Divides processor time among the classes of pods.
+    /// Sets the CPU shares of the QoS classes' cgroups.
     async fn set_cpu_shares(&self, cgroup_root: &str, shares: ClassShares) -> io::Result<()>;
 
     /// Limits all pods together. An amount of 0 is no limit.
     async fn limit_pods(&self, cgroup_root: &str, room: NodeResources) -> io::Result<()>;
     /// The UIDs of the pods that have a cgroup.
     async fn pod_cgroups(&self, cgroup_root: &str) -> BTreeSet<String>;
-    /// Nothing if there is no such cgroup.
+    /// Returns the usage of a cgroup, or zero if it doesn't exist.
     async fn group_usage(&self, group: &str) -> GroupUsage;
     async fn remove_pod_cgroup(&self, cgroups: &PodCgroups) -> io::Result<()>;
 

@@ -1,4 +1,4 @@
-//! Pulls images, and keeps [`ImageAccess`] on disk: which of them are private, and for whom.
+//! Pulls images, and persists the [`ImageAccess`] records of which images are private and who may use them.
 
 use crate::context::Context;
 use crate::runtime::{ImageInfo, Result, RuntimeError};
@@ -23,9 +23,9 @@ pub(crate) struct ImageRecords(Mutex<State>);
 struct State {
     is_loaded: bool,
     access: ImageAccess,
-    /// What the file contains. `None` if that isn't known.
+    /// The records as they are on disk. `None` if the last write may have failed.
     saved: Option<ImageAccess>,
-    /// The reference of a pull is dead once it has ended or was cancelled.
+    /// The pulls in progress. A pull's weak reference is dead once it has finished or was cancelled.
     running: BTreeMap<PullId, Weak<()>>,
 }
 
@@ -79,7 +79,7 @@ impl ImageRecords {
             .await
         {
             Ok(id) => Ok(pulled(context, &id, reference).await?),
-            // The image may have arrived. `tidy` finds out.
+            // The pull may have succeeded, so keep its record for `tidy` to resolve.
             Err(error @ (RuntimeError::Unavailable(_) | RuntimeError::TimedOut)) => return Err(error),
             Err(error) => Err(error),
         };
@@ -106,14 +106,14 @@ impl ImageRecords {
         state.save(context).await
     }
 
-    /// The ids of the adopted images.
+    /// Returns the IDs of the images that the agent pulled into a shared runtime.
     pub async fn own(&self, context: &Context) -> Result<BTreeSet<String>> {
         Ok(self.state(context).await?.access.own().clone())
     }
 
     /// See [`ImageAccess::tidy`].
     pub async fn tidy(&self, context: &Context) -> Result<()> {
-        // The list is taken under the lock, so that it has the image of every record.
+        // List the images under the lock, so that no record is newer than the list.
         let mut state = self.state(context).await?;
         let State { access, running, .. } = &mut *state;
         running.retain(|_, pull| pull.strong_count() > 0);

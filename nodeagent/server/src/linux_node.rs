@@ -1,4 +1,4 @@
-//! A whole node on this machine: the agent on Linux, with its private containerd or the machine's runtime.
+//! Runs a node on this Linux machine: the agent, with its own containerd or the machine's runtime.
 
 use crate::containerd::{self, Containerd, Preload};
 use crate::host::{LinuxHost, protect_directories};
@@ -13,13 +13,14 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// The kubelet's: the kernel kills any pod before the agent or its containerd.
+/// The kubelet's value, which makes the kernel OOM-kill any pod before the agent or its containerd.
 const OOM_SCORE_ADJUSTMENT: &str = "-999";
 
-/// Runs in the network namespace that the process was started in.
+/// Runs a node in this process's network namespace until cancelled. The future is boxed like that of
+/// [`NodeAgent::run`].
 ///
 /// # Errors
-/// When the settings for registries are invalid, containerd cannot be started, or as [`NodeAgent::run`], boxed as that.
+/// When the registry settings are invalid, containerd can't be started, or [`NodeAgent::run`] fails.
 pub fn run_on_linux(
     config: NodeAgentConfig,
     env: Env,
@@ -49,7 +50,7 @@ async fn live(config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> a
     let runtime = CriRuntime::new(&config.runtime_socket());
     let ready = Arc::new(Notify::new());
     let (images, preloading) = preload(&config, &runtime, Arc::clone(&ready));
-    // The runtime outlives the agent's work and is stopped after it.
+    // containerd has its own token, so that it is stopped only after the agent has finished.
     let supervised = CancellationToken::new();
     let stop = supervised.clone();
     let mut supervisor = tokio::spawn(async move {

@@ -32,7 +32,7 @@ use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep};
 use watches::Watches;
 
-/// Changes that arrive within this time are applied together. Requests don't wait for it.
+/// Changes that arrive within this time are applied together. Requests from starting containers skip the delay.
 const DEBOUNCE: Duration = Duration::from_millis(200);
 const RETRY_FIRST: Duration = Duration::from_millis(200);
 /// If the cluster's pods can't be listed for this long, the node isn't ready.
@@ -45,7 +45,8 @@ pub(crate) struct OwnPods {
     pub statics: Store<Pod>,
 }
 
-/// Closes the gate at once. The future enforces policies until dropped, and leaves its rules in the kernel.
+/// Installs the gate that holds containers back, and returns a future that enforces policies until dropped. Its rules
+/// stay in the kernel afterwards.
 pub(crate) fn enforce(
     context: Arc<Context>,
     sink: Arc<dyn RulesetSink>,
@@ -78,7 +79,7 @@ struct Writer {
     sandboxes: Sandboxes,
     scopes: Scopes,
     rejections: RejectionEvents,
-    /// The last transaction.
+    /// The last transaction that was generated for the kernel.
     written: String,
     table_state: TableState,
 }
@@ -189,12 +190,13 @@ impl Writer {
         Ok(())
     }
 
-    /// Static pods can't wait for an API server, because they may be one. Returns the requests that must wait.
+    /// Admits static pods while no API server responds, because they may include the API server. Returns the requests
+    /// that must wait.
     async fn admit_static_pods(&mut self, requests: Vec<Request>) -> Vec<Request> {
         let mut waiting = Vec::new();
         for request in requests {
             let response = match &request.static_pod {
-                // Its rules were written before its first container.
+                // The sandbox's rules were written before its first container started.
                 Some(_) if !request.is_first => Ok(()),
                 Some(pod) if !self.scopes.may_select(pod) => {
                     self.table_state = TableState::Lost;

@@ -16,30 +16,30 @@ use tokio::time::Instant;
 
 /// How often the writers check that `nft` works and their tables still exist.
 pub(crate) const RECHECK: Duration = Duration::from_secs(10);
-/// How long the node's first status waits for the rules.
+/// How long the node's first status update waits for the rules to be written.
 const FIRST_WRITE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Rules {
     NetworkPolicies,
     Services,
-    /// The kernel's settings and the machine's firewall.
+    /// The sysctls and the firewall rules that let the machine forward pod traffic.
     Forwarding,
     PodRoutes,
 }
 
-/// What a writer knows about its table in the kernel. Less knowledge sorts first.
+/// What a writer knows about its table in the kernel. The variants are ordered from least to most certain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum TableState {
-    /// It must be written in full.
+    /// The table must be rewritten in full.
     Lost,
     Doubtful,
-    /// It was there at this time.
+    /// The table was confirmed to exist at this time.
     Present(Instant),
 }
 
 impl TableState {
-    /// Tries a transaction that fails without the table, if it is time for that.
+    /// If a check is due, applies `probe`, a transaction that fails only if the table is gone.
     pub async fn check(&mut self, sink: &dyn RulesetSink, probe: &str) {
         let is_due = match self {
             Self::Lost => false,
@@ -60,7 +60,7 @@ enum State {
     Failed(String),
 }
 
-/// Stays empty in an agent that writes no rules, as in simulations.
+/// The state of each group of network rules. It stays empty in an agent that writes no rules, as in simulations.
 #[derive(Default)]
 pub(crate) struct NetworkRules {
     states: watch::Sender<BTreeMap<Rules, State>>,
@@ -68,7 +68,7 @@ pub(crate) struct NetworkRules {
 }
 
 impl NetworkRules {
-    /// Why the node isn't ready.
+    /// Returns why the network rules keep the node from being ready, if they do.
     pub fn problem(&self) -> Option<String> {
         self.states
             .borrow()
@@ -106,7 +106,8 @@ impl Rules {
         context.node_event(EventKind::Warning, "NetworkRulesRefused", message);
     }
 
-    /// What is known about these rules after an interference. A certain one is reported.
+    /// Returns the table's state after another program may have changed it. A certain change is logged and reported
+    /// as an event.
     pub fn after(self, context: &Context, interference: Interference) -> TableState {
         if interference == Interference::Possible {
             return TableState::Doubtful;
@@ -117,7 +118,7 @@ impl Rules {
         TableState::Lost
     }
 
-    /// Returns whether the state has changed.
+    /// Records the state of these rules. Returns whether it has changed.
     fn set(self, context: &Context, state: &State) -> bool {
         let states = &context.network_rules.states;
         let changed =
@@ -134,7 +135,8 @@ impl Rules {
 pub(crate) struct RejectionEvents(BTreeSet<(String, Option<String>)>);
 
 impl RejectionEvents {
-    /// `rejected` has all refused objects by `namespace/name`, each with the reason.
+    /// Emits an event for each newly rejected object. `rejected` lists all of them by `namespace/name`, each with the
+    /// reason.
     pub fn report<K: Resource<DynamicType = ()>>(
         &mut self,
         context: &Context,

@@ -16,13 +16,13 @@ use tokio::time::Instant;
 use k8s_openapi::api::authentication::v1::TokenRequest;
 use k8s_openapi::api::core::v1::ServiceAccount;
 
-/// How old an answer may be. Pods of one node that start together share one request; a change is seen
-/// soon enough (upstream: up to a minute).
+/// How long an object is cached. Pods that start together share one request, and changes still show up quickly
+/// (upstream allows up to a minute).
 const FRESH: Duration = Duration::from_secs(5);
 
 type Key = (String, String);
 
-/// When it was asked for, and what the answer was.
+/// The time of a request, and the object that it returned.
 type Entry<K> = (Instant, Option<Arc<K>>);
 
 struct Cache<K>(Mutex<BTreeMap<Key, Entry<K>>>);
@@ -57,7 +57,7 @@ impl Objects {
         self.cached(&self.secrets, namespace, name).await
     }
 
-    /// The claim and the volume that it is bound to, if it is.
+    /// Fetches a PVC and, if it is bound, its PersistentVolume.
     pub async fn claim(
         &self,
         namespace: &str,

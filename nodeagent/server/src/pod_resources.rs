@@ -1,7 +1,8 @@
-//! Tells monitoring which containers have which devices, on `pod-resources/kubelet.sock`.
+//! Serves the PodResources API on `pod-resources/kubelet.sock`, which tells monitoring agents which containers have
+//! which devices.
 //!
-//! Follows kubelet `pkg/kubelet/apis/podresources` (1.36). Containers have no processors and no memory for themselves, so
-//! there are none in the answers. Clients of the first version (`v1alpha1`) are served too: its messages have fewer fields.
+//! Follows kubelet `pkg/kubelet/apis/podresources` (1.36). Containers never get exclusive CPUs or memory, so the
+//! responses list none. Clients of the first version (`v1alpha1`) are served too: its messages have fewer fields.
 
 use crate::context::Context;
 use crate::device_plugins::ContainerDevices;
@@ -21,7 +22,7 @@ use tonic::body::Body;
 use tonic::{Request, Response, Status};
 use tower::Service as _;
 
-/// Until dropped.
+/// Serves the PodResources API until dropped.
 pub(crate) async fn serve(context: Arc<Context>, pods: Arc<PodManager>) {
     let dir = context.config.kubelet_dir.join("pod-resources");
     let lister = PodResourcesListerServer::new(Lister {
@@ -80,7 +81,7 @@ fn devices(devices: ContainerDevices) -> Devices {
     }
 }
 
-/// One entry for each claim.
+/// Groups devices by their ResourceClaim.
 fn dynamic(devices: Vec<ClaimedDevice>) -> Vec<DynamicResource> {
     let mut claims: Vec<DynamicResource> = Vec::new();
     for device in devices {

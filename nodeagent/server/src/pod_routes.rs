@@ -1,4 +1,4 @@
-//! The way to pods for a machine that runs an API server: it proxies to them, and calls webhooks in them.
+//! Maintains routes to pods on a machine that runs an API server, which proxies to pods and calls webhooks in them.
 //!
 //! An agent on the same machine sets the same routes; the two don't disturb each other.
 
@@ -20,25 +20,26 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) const FENCE_TABLE: &str = "trireme-fence";
-/// How often the table is looked for. Notifications would make the large transactions of an agent here expensive.
+/// How often to check that the table exists. Subscribing to notifications instead would slow down the large
+/// transactions of an agent on this machine.
 const FENCE_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a failure, which is usually a missing permission.
 const AFTER_FAILURE: Duration = Duration::from_secs(10);
 
-/// The start of the routes, and the addresses of the cluster.
+/// The machine's address and the cluster's networks, for routing to pods.
 #[derive(Debug, Clone)]
 pub struct PodRoutesConfig {
     /// The machine's address in the nodes' network.
     pub address: Ipv4Addr,
-    /// The ranges of all pods, one for each family.
+    /// The cluster's pod CIDRs, one for each family.
     pub pod_ranges: Vec<IpNet>,
     pub service_cidr: Ipv4Net,
     /// Whether packets of pods travel between machines through WireGuard.
     pub encrypts_pods: bool,
 }
 
-/// Keeps routes to every node's pods until cancelled. Packets to pods and Services that no route leads to are refused
-/// meanwhile, instead of leaving by the default route.
+/// Maintains routes to every node's pods until cancelled. Meanwhile, packets to pod and Service addresses without a
+/// route are rejected, instead of leaving by the default route.
 ///
 /// Without permission to change routes, this logs a warning. The rest of the process continues.
 pub async fn keep_pod_routes(client: Client, env: Env, config: PodRoutesConfig, cancel: CancellationToken) {
@@ -50,16 +51,16 @@ pub async fn keep_pod_routes(client: Client, env: Env, config: PodRoutesConfig, 
         () = panics::supervise("route writer", || follow(&client, &env, &config)) => {}
     }
     let gone = format!("add table ip {FENCE_TABLE}\ndelete table ip {FENCE_TABLE}\n");
-    // It may never have been there.
+    // Errors are ignored, because the table may never have been created.
     let _ = nft.apply(&gone).await;
-    // An agent on this machine still needs the refusal.
+    // Keep the `unreachable` routes if an agent on this machine still needs them.
     if nft.has_table(nodeagent_core::PROXY_TABLE).await != Ok(true) {
         KernelRoutes::allow_unknown(&config.pod_ranges).await;
     }
 }
 
 async fn follow(client: &Client, env: &Env, config: &PodRoutesConfig) {
-    // Nothing leaves while the first list is on its way.
+    // Reject packets to pods until the Nodes are listed, so that none leaves by the default route.
     KernelRoutes::reject_unknown(&config.pod_ranges).await;
     let settings = RouteSettings {
         node_name: None,
@@ -109,7 +110,8 @@ async fn reconcile_fence(nft: &Nft, services: Ipv4Net) {
     }
 }
 
-/// After address translation, packets that are still addressed to a Service have no destination.
+/// Returns rules that reject packets still addressed to a Service after address translation, because they have no
+/// destination.
 fn fence(services: Ipv4Net) -> String {
     let refuse = format!("ip daddr {services} fib daddr type != local reject");
     format!(

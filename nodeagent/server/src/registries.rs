@@ -1,4 +1,4 @@
-//! Reads the node's `registries.yaml`, and follows its changes.
+//! Reads the node's `registries.yaml`, and reloads it when it changes.
 
 use crate::NodeAgentConfig;
 use nodeagent_core::{Registries, RegistriesError, RegistriesFile};
@@ -16,7 +16,7 @@ const CHECK: Duration = Duration::from_secs(1);
 pub struct RegistrySources {
     /// A `registries.yaml`, which need not exist.
     pub file: Option<PathBuf>,
-    /// Host of an image name (`docker.io`, or `_default`) → base address of its only source.
+    /// Maps a registry host, such as `docker.io` or `_default`, to the URL of the mirror that replaces it.
     pub mirrors: BTreeMap<String, String>,
 }
 
@@ -38,7 +38,7 @@ pub enum RegistrySettingsError {
 }
 
 impl RegistrySources {
-    /// `is_external`: the agent doesn't configure the runtime.
+    /// Loads and validates the settings. `is_external` means that the agent doesn't configure the runtime.
     ///
     /// # Errors
     /// When the file or one that it names is unreadable or invalid, or a setting would have no effect.
@@ -71,7 +71,7 @@ impl RegistrySources {
     }
 }
 
-/// Keeps `current` as the file has it, until dropped. While the file is invalid, the last valid settings stay.
+/// Reloads the file into `current` until dropped. While the file is invalid, the last valid settings stay.
 pub(crate) async fn follow(config: &NodeAgentConfig, current: &watch::Sender<Registries>) {
     let mut reported = None;
     loop {

@@ -1,7 +1,7 @@
 //! The container runtime behind a trait with the CRI's verbs.
 //!
-//! Two implementations: [`CriRuntime`] speaks to containerd or another runtime, [`FakeRuntime`] keeps everything in memory and
-//! obeys a seed, for simulations and tests.
+//! Two implementations: [`CriRuntime`] speaks to containerd or another runtime, [`FakeRuntime`] keeps everything in
+//! memory and obeys a seed, for simulations and tests.
 
 mod convert;
 mod cri;
@@ -38,7 +38,7 @@ pub type Result<T> = std::result::Result<T, RuntimeError>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RuntimeHealth {
-    /// e.g. `containerd`
+    /// The runtime's name, such as `containerd`.
     pub name: String,
     pub version: String,
     pub network_ready: bool,
@@ -46,7 +46,7 @@ pub struct RuntimeHealth {
     pub message: String,
     /// The handlers that run containers, by the name that RuntimeClasses use. The default handler has an empty name.
     pub handlers: BTreeMap<String, HandlerFeatures>,
-    /// Whether it can ignore groups that an image gives its user.
+    /// Whether the runtime supports `supplementalGroupsPolicy: Strict`.
     pub strict_groups: bool,
 }
 
@@ -57,12 +57,12 @@ pub struct HandlerFeatures {
     pub recursive_read_only_mounts: bool,
 }
 
-/// One pod in the overview: enough to see that something changed.
+/// A summary of one pod in the runtime, with enough detail to detect a change.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PodSummary {
     pub namespace: String,
     pub name: String,
-    /// (id, ready) of sandboxes, (id, state) of containers, ordered by id.
+    /// Whether each sandbox is ready, by ID.
     pub sandboxes: BTreeMap<String, bool>,
     pub containers: BTreeMap<String, ContainerState>,
 }
@@ -84,7 +84,7 @@ pub struct ExecOutput {
     pub exit_code: i32,
 }
 
-/// The streams of a session.
+/// Which streams an exec or attach session has.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StreamOptions {
     pub stdin: bool,
@@ -113,16 +113,16 @@ pub struct ContainerUsage {
 pub trait Runtime: Send + Sync + 'static {
     async fn health(&self) -> Result<RuntimeHealth>;
 
-    /// All pods that the agent ever made here, by UID.
+    /// Returns a summary of each of the agent's pods in the runtime, by UID.
     async fn list_pods(&self) -> Result<BTreeMap<String, PodSummary>>;
-    /// Everything about one pod.
+    /// Returns the status of all sandboxes and containers of one pod.
     async fn observe(&self, pod_uid: &str) -> Result<PodObservation>;
 
     async fn run_sandbox(&self, config: &SandboxConfig) -> Result<String>;
-    /// Kills what is left in it. Fine when it is stopped already or gone.
+    /// Stops a sandbox and kills its remaining containers. Succeeds if it is already stopped or gone.
     async fn stop_sandbox(&self, id: &str) -> Result<()>;
     async fn remove_sandbox(&self, id: &str) -> Result<()>;
-    /// A process of the sandbox, by which its network namespace can be entered.
+    /// Returns the PID of a process in the sandbox, through which its network namespace can be entered.
     async fn sandbox_pid(&self, id: &str) -> Result<u32>;
 
     async fn create_container(
@@ -132,7 +132,7 @@ pub trait Runtime: Send + Sync + 'static {
         sandbox: &SandboxConfig,
     ) -> Result<String>;
     async fn start_container(&self, id: &str) -> Result<()>;
-    /// Asks to stop, kills after `grace_seconds`. Fine when it is stopped already or gone.
+    /// Stops a container, and kills it after `grace_seconds`. Succeeds if it is already stopped or gone.
     async fn stop_container(&self, id: &str, grace_seconds: i64) -> Result<()>;
     async fn remove_container(&self, id: &str) -> Result<()>;
     async fn update_resources(&self, id: &str, resources: &LinuxResources) -> Result<()>;
@@ -141,16 +141,17 @@ pub trait Runtime: Send + Sync + 'static {
     async fn reopen_log(&self, id: &str) -> Result<()>;
 
     async fn exec(&self, id: &str, command: &[String], timeout: Duration) -> Result<ExecOutput>;
-    /// The address of a streaming session that waits to be taken up.
+    /// Prepares an exec session, and returns its URL on the runtime's streaming server.
     async fn exec_url(&self, id: &str, command: &[String], options: &StreamOptions) -> Result<String>;
     async fn attach_url(&self, id: &str, options: &StreamOptions) -> Result<String>;
 
     async fn image(&self, name: &str) -> Result<Option<ImageInfo>>;
-    /// The image's id.
+    /// Pulls an image, and returns its ID.
     async fn pull_image(&self, name: &str, auth: Option<RegistryAuth>) -> Result<String>;
     async fn list_images(&self) -> Result<Vec<ImageInfo>>;
     async fn remove_image(&self, id: &str) -> Result<()>;
-    /// Shows the files of an image in a folder, read-only. Fine when they are there. The image has to be kept as long.
+    /// Mounts an image's files read-only at `dir`, unless they are mounted. The image must be kept for as long as it
+    /// is mounted.
     async fn mount_image(&self, id: &str, dir: &Path) -> Result<()>;
 
     async fn usage(&self) -> Result<Vec<ContainerUsage>>;

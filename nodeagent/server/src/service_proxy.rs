@@ -1,9 +1,9 @@
-//! Keeps the kernel's ruleset equal to the plan: watches Services and EndpointSlices, applies the difference.
+//! The service proxy: watches Services and EndpointSlices, and keeps the kernel's rules in sync with them.
 //!
 //! Invariants:
 //! - The first write replaces the whole table; later ones are single transactions of what changed.
 //! - A transaction that fails changed nothing: the next attempt writes the whole table again.
-//! - A single change is applied at once; those that follow it closely wait for each other.
+//! - A single change is applied at once; those that follow it closely are batched.
 //! - A table that another program has changed is written again at once.
 //! - When the proxy stops, its rules stay, so traffic continues while an agent restarts.
 
@@ -30,18 +30,20 @@ use std::time::Duration;
 use support::Backoff;
 use tokio::time::Instant;
 
-/// Time between two transactions: what changes in between is applied together.
+/// The minimum time between two transactions. Changes in between are applied together.
 const DEBOUNCE: Duration = Duration::from_millis(20);
 const RETRY_FIRST: Duration = Duration::from_millis(200);
 
-/// Takes a transaction in the syntax of `nft -f`, all or nothing.
+/// Applies nftables transactions atomically.
 #[async_trait]
 pub trait RulesetSink: Send + Sync + 'static {
+    /// Applies a transaction in the syntax of `nft -f`.
+    ///
     /// # Errors
-    /// The error message of the kernel, or of the tool that talks to it.
+    /// When the kernel or `nft` rejects it.
     async fn apply(&self, transaction: &str) -> Result<(), String>;
 
-    /// Makes a change, all of it or nothing.
+    /// Applies an incremental change atomically.
     ///
     /// # Errors
     /// As [`apply`](Self::apply).
@@ -49,20 +51,21 @@ pub trait RulesetSink: Send + Sync + 'static {
         self.apply(&change.text).await
     }
 
-    /// Returns when another program has changed these rules since it last returned, or may have. Cancel safe.
+    /// Waits until another program has changed these rules, or may have, since the last call. This method is cancel
+    /// safe.
     async fn interference(&self, _watched: Watched) -> Interference {
         std::future::pending().await
     }
 
-    /// Ends UDP flows to endpoints that the ruleset no longer has.
+    /// Deletes the conntrack entries of UDP flows to endpoints that the ruleset no longer has.
     ///
     /// # Errors
-    /// What the tool that talks to the kernel said.
+    /// When `conntrack` fails.
     async fn end_stale_flows(&self, _ruleset: &Ruleset) -> Result<(), String> {
         Ok(())
     }
 
-    /// Forgets all connections from and to `address`.
+    /// Deletes the conntrack entries of all connections from and to `address`.
     ///
     /// # Errors
     /// As [`apply`](Self::apply).
@@ -78,7 +81,7 @@ pub trait RulesetSink: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Makes packets between two ports of a bridge pass the rules.
+    /// Makes packets between two ports of a bridge pass through netfilter.
     ///
     /// # Errors
     /// When the kernel can't do this.
@@ -89,7 +92,7 @@ pub trait RulesetSink: Send + Sync + 'static {
 
 pub(crate) struct ServiceProxy {
     context: Arc<Context>,
-    /// One for each family that the cluster has.
+    /// One table for each address family of the cluster.
     tables: Vec<Table>,
     slices: Store<EndpointSlice>,
     sink: Arc<dyn RulesetSink>,
@@ -122,7 +125,7 @@ impl ServiceProxy {
         }
     }
 
-    /// Runs until dropped.
+    /// Keeps the rules in sync with Services and EndpointSlices, until dropped.
     pub async fn run(mut self) {
         let context = Arc::clone(&self.context);
         let mut service_changes = context.services.subscribe();

@@ -1,9 +1,9 @@
-//! When the machine shuts down, its pods end in order: with their preStop hooks and grace periods, critical ones
-//! last.
+//! Graceful node shutdown: stops pods with their preStop hooks and grace periods, critical ones last.
 //!
-//! If only the agent stops, pods keep running. It asks systemd which of the two is happening. The agent's unit delays
-//! the shutdown until all pods have ended, so that no inhibitor is needed. Pods with `restartPolicy: Always`
-//! continue when the machine is back, unless the cluster has replaced them by then. Others end for good, as disrupted.
+//! If only the agent stops, pods keep running. The agent asks systemd which of the two is happening. The agent's unit
+//! delays the shutdown until all pods have ended, so that no inhibitor is needed. Pods with `restartPolicy: Always`
+//! continue when the machine is back, unless the cluster has replaced them by then. Others end for good, as
+//! disrupted.
 
 use crate::context::Context;
 use crate::pod::{PodManager, PodView};
@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const POLL: Duration = Duration::from_millis(100);
-/// Time for the runtime to execute requests. Containers get at least 2 s each, whatever their grace period is.
+/// Extra time for the runtime to stop containers, which get at least 2 s whatever their grace period is.
 const MARGIN: Duration = Duration::from_secs(3);
 
 /// Ends the pods if the machine shuts down; otherwise leaves them alone.
@@ -49,7 +49,7 @@ pub(crate) async fn end_pods(context: &Context, pods: &Arc<PodManager>) {
     }
 }
 
-/// Whether the pod has ended for good, and the API server doesn't know yet.
+/// Whether the shutdown has terminated the pod, and the API server doesn't have its final status yet.
 fn is_unreported(view: &PodView) -> bool {
     let is_in_api = view.model.pod.metadata.resource_version.is_some();
     is_in_api && view.status.reason.as_deref() == Some(SHUT_DOWN) && !view.model.api_phase_is_terminal()

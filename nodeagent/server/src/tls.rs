@@ -1,4 +1,4 @@
-//! TLS to pods that prove nothing: HTTPS probes check an answer, not a certificate (as upstream's).
+//! TLS without certificate verification, for HTTPS probes. Upstream doesn't verify their certificates either.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, ring};

@@ -5,7 +5,7 @@ use std::path::Path;
 use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint, Uri};
 
-/// Connects at the first request, and again after a failure.
+/// Creates a channel that connects at the first request, and reconnects after a failure.
 pub(crate) fn unix_channel(socket: &Path) -> Channel {
     let socket = socket.to_owned();
     let connector = tower::service_fn(move |_: Uri| {

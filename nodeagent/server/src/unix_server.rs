@@ -19,12 +19,12 @@ use tonic::body::Body;
 use tonic::codegen::Service;
 use tower::ServiceExt as _;
 
-/// Bytes on their way between a client and the service.
+/// The size of the buffer between a client's connection and the service.
 const BUFFER: usize = 16 << 10;
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Serves `kubelet.sock` in a folder until dropped. Other sockets there are removed first: their programs take that for
-/// the sign of a new agent.
+/// Serves `kubelet.sock` in `dir` until dropped. Other sockets there are removed first, which tells their plugins to
+/// register again.
 pub(crate) async fn serve<S>(context: &Context, dir: &Path, service: S)
 where
     S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible>,
@@ -67,7 +67,7 @@ where
         let service = service_fn(move |request: http::Request<Incoming>| {
             service.clone().oneshot(request.map(Body::new))
         });
-        // tonic's own server starts its tasks without a boundary for panics.
+        // Use hyper directly, because tonic's server spawns tasks whose panics we can't contain.
         let served = http2::Builder::new(EXECUTOR).serve_connection(TokioIo::new(near), service);
         panics::spawn("connection", served);
     }

@@ -78,7 +78,7 @@ fn run_in_a_namespace(test: &str) {
     );
 }
 
-/// A test that failed leaves a runtime, pods and mounts behind: all in its namespace, its cgroup, its folder.
+/// Cleans up the runtime, pods and mounts that a failed test has left in its namespace, cgroup and directory.
 fn end_leftovers(name: &str) {
     let mut pids = String::from_utf8(
         Command::new("ip")
@@ -171,7 +171,7 @@ impl World {
         .await;
     }
 
-    /// Without a registry: an archive in the agent's folder, before the agent starts.
+    /// Provides images without a registry, by writing an archive into the agent's directory before it starts.
     fn images(&self) {
         let dir = self.config.images_dir();
         std::fs::create_dir_all(&dir).expect("a folder");
@@ -437,7 +437,7 @@ async fn volumes_are_set_up_and_kept_current_each_by_itself() {
         status["containerStatuses"][0]["containerID"]
     );
 
-    // A folder with data is removed only when it isn't in use.
+    // A directory with data is removed only when it isn't in use.
     let node = "127.0.0.1:10250";
     let refused = streams::delete(node, "/volumes/pv-1").await;
     assert!(refused.starts_with("HTTP/1.1 409"), "{refused}");
@@ -456,7 +456,7 @@ async fn volumes_are_set_up_and_kept_current_each_by_itself() {
     agent.await.expect("a task").expect("a clean end");
 }
 
-/// What a provisioner and the binder leave: a claim with a volume whose folder doesn't exist yet.
+/// Creates a bound PVC and its volume as the provisioner would. The volume's directory doesn't exist yet.
 fn provisioned_claim(world: &World) {
     let claim = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
         "metadata": {"name": "data", "namespace": "default", "uid": "claim"}, "spec": {"volumeName": "pv-1"},
@@ -511,7 +511,7 @@ async fn host_users_false_has_the_outcome_that_fits_the_installed_runtime() {
             .lines()
             .map(|line| line.split_whitespace().collect())
             .collect();
-        // After time, stream and flag: first inside, first outside, how many.
+        // After the time, stream and flag, a line has the first ID inside, the first ID outside, and the count.
         for map in &fields[..2] {
             assert_eq!(map[3..], ["0", "65536", "65536"], "{log}");
         }

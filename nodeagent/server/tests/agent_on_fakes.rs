@@ -289,7 +289,7 @@ async fn a_node_that_was_called_unknown_says_at_once_that_it_is_ready() {
     agent.await.expect("a task").expect("a clean end");
 }
 
-/// A registry that never answers once kept deleted pods for half an hour.
+/// A hung image pull must not delay the deletion of its pod.
 #[tokio::test]
 async fn a_deletion_does_not_wait_for_a_pull() {
     let mut world = World::new().await;
@@ -329,7 +329,7 @@ async fn what_the_node_cannot_enforce_is_refused_with_an_event() {
     .await;
 }
 
-/// A kernel that takes no rules.
+/// A kernel that rejects all rules.
 struct Refusing;
 
 #[async_trait::async_trait]

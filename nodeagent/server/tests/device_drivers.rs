@@ -93,7 +93,7 @@ async fn a_claim_is_prepared_for_its_pods_and_given_back_after_the_last() {
     // A new agent knows what is prepared.
     let (host, runtime) = node.stop().await;
     let node = Node::start(&address, dir.path(), host, runtime);
-    // Not reserved for it yet.
+    // The claim isn't reserved for this pod yet.
     start_pod(&api, "b");
     eventually("it to be told that it may not use the claim", || {
         told("pod b (b) is not allowed to use ResourceClaim shared")

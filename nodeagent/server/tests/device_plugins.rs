@@ -29,7 +29,7 @@ fn path(pod: &str) -> String {
     format!("/api/v1/namespaces/default/pods/{pod}")
 }
 
-/// Its container has the same name.
+/// Creates a pod whose only container has the pod's name and requests `gpus` devices.
 fn start_pod(api: &FakeApi, name: &str, gpus: usize) {
     let resources = json!({"limits": {GPU: gpus.to_string()}, "requests": {GPU: gpus.to_string()}});
     let spec = json!({"nodeName": "n1", "containers": [{"name": name, "image": "busybox:1", "resources": resources}]});
@@ -44,7 +44,7 @@ fn status(api: &FakeApi, path: &str) -> Value {
     api.get(path).unwrap_or_default()["status"].clone()
 }
 
-/// (capacity, allocatable)
+/// Returns the node's capacity and allocatable amount of the resource.
 fn amounts(api: &FakeApi) -> (Value, Value) {
     let status = status(api, "/api/v1/nodes/n1");
     (
@@ -132,7 +132,7 @@ async fn containers_get_devices_of_a_plugin_and_keep_them_over_restarts() {
     .await;
     plugin.set_healthy("g1", true);
 
-    // A new agent knows who has what. It has no devices until the plugin registers again.
+    // A restarted agent restores the allocations, but has no devices until the plugin registers again.
     let (host, runtime) = node.stop().await;
     assert!(!is_served());
     let node = Node::start(&address, dir.path(), host, runtime);

@@ -1,8 +1,9 @@
 //! Routes to pods with the real kernel: machines in two subnets with a router between them that knows no pods.
 //!
-//! Needs root, iproute2, nftables, curl and busybox-static, and wireguard-tools with wireguard-go or the kernel's module; says so when something is missing.
+//! Needs root, iproute2, nftables, curl and busybox-static, and wireguard-tools with wireguard-go or the kernel's
+//! module; says so when something is missing.
 
-// Real processes and packets: real time.
+// These tests use real processes and packets, and so the real clock.
 #![allow(clippy::disallowed_methods)]
 
 // Other tests use the rest of it.
@@ -80,10 +81,10 @@ impl World {
             run(&format!("ip -n {machine} addr add {address}/24 dev eth0"));
             run(&format!("ip -n {machine} link set eth0 up"));
             run(&format!("ip -n {machine} route add default via {subnet}.0.254"));
-            // As hardened machines have it.
+            // Use strict reverse path filtering, as hardened machines do.
             set(&machine, "net.ipv4.conf.all.rp_filter=1");
             if let Some(pods) = pods {
-                // A pod is an address here.
+                // An address on the loopback device stands in for a pod.
                 run(&format!("ip -n {machine} addr add {pods}.5/32 dev lo"));
             }
         }

@@ -2,7 +2,7 @@
 //!
 //! Needs root, iproute2, nftables and busybox-static; says so when something is missing.
 
-// Real processes and packets: real time.
+// These tests use real processes and packets, and so the real clock.
 #![allow(clippy::disallowed_methods)]
 
 #[path = "network/odd_objects.rs"]
@@ -45,7 +45,8 @@ impl World {
         };
         for namespace in &world.names {
             run(&format!("ip netns add {namespace}"));
-            // A link can't ask for IPv6 neighbours until its own address is known to be unique, a second or two after it is up.
+            // A link can't ask for IPv6 neighbours until its own address is known to be unique, a second or two after
+            // it is up.
             run(&format!(
                 "nsenter --net=/run/netns/{namespace} sysctl -qw net.ipv6.conf.default.accept_dad=0"
             ));
@@ -353,7 +354,7 @@ fn a_client_with_affinity_stays_while_other_endpoints_come_and_go() {
         world.apply(&rules.full());
         let answer = || world.get(P1, target);
         assert_eq!(answer().as_deref(), Some("two"));
-        // It leaves when its endpoint does.
+        // The client moves to another endpoint when its own is removed.
         for (endpoints, wanted) in [(&[one, two][..], "two"), (&[one], "one"), (&[two, one], "one")] {
             let new = slice(endpoints);
             rules.set_slice("ns/web-1", Some(&known), Some(Arc::clone(&new)));

@@ -121,7 +121,7 @@ async fn a_volume_is_staged_once_and_mounted_for_each_pod() {
             "unstage v1",
         ]
     );
-    // One that the driver makes for the pod, and has unmade already when it's asked to.
+    // An inline ephemeral volume, which the driver has already deleted when it is asked to unpublish it.
     let rules = json!({"metadata": {"name": "example.com"}, "spec": {"volumeLifecycleModes": ["Ephemeral"]}});
     api.put("/apis/storage.k8s.io/v1/csidrivers/example.com", rules);
     driver.forget();

@@ -22,7 +22,7 @@ pub(crate) fn needs_app_armor(pod: &Pod) -> bool {
     named || annotations.any(|(key, value)| key.starts_with(PREFIX) && value != "unconfined")
 }
 
-/// `None` leaves the choice to the runtime, which has its own default profile for containers.
+/// Returns the container's AppArmor profile. `None` leaves the choice to the runtime, which has a default profile.
 pub(super) fn app_armor(pod: &Pod, container: &Container) -> Result<Option<SecurityProfile>, ConfigError> {
     let own = container.security_context.as_ref();
     if let Some(profile) = own.and_then(|own| own.app_armor_profile.as_ref()) {

@@ -20,11 +20,11 @@ use crate::volumes::is_read_only;
 use k8s_openapi::api::core::v1::VolumeDevice;
 use std::collections::BTreeMap;
 
-/// Properties of the node that are part of configurations.
+/// Properties of the node that sandbox and container configurations depend on.
 #[derive(Debug, Clone, Default)]
 pub struct NodeInfo {
     pub memory_bytes: i64,
-    /// Absolute, e.g. `/node1`; see `PodCgroups`.
+    /// The absolute path of the node's root cgroup, such as `/node1`; see `PodCgroups`.
     pub cgroup_root: String,
     pub cgroup_driver: CgroupDriver,
     pub has_cgroup_v2: bool,
@@ -32,22 +32,22 @@ pub struct NodeInfo {
     pub masked_paths: Vec<String>,
 }
 
-/// Host paths for the mounts of one container, made ready beforehand.
+/// Host paths for the mounts of one container, which the caller has already prepared.
 #[derive(Debug, Clone, Default)]
 pub struct VolumePaths {
-    /// By volume name.
+    /// Host paths by volume name.
     pub volumes: BTreeMap<String, String>,
-    /// Sub-path mounts, already resolved on the host: by index in `volumeMounts`.
+    /// Resolved host paths of `subPath` mounts, by index in `volumeMounts`.
     pub sub_paths: BTreeMap<usize, String>,
     pub hosts_file: Option<String>,
     pub termination_log: Option<String>,
-    /// The image's reference from a pull or look-up, and the user in the image.
+    /// The runtime's reference to the image. The next two fields hold the image's default user.
     pub image_ref: String,
     pub image_uid: Option<i64>,
     pub image_user: String,
-    /// Whether the runtime supports mounts that are read-only including everything mounted below.
+    /// Whether the runtime supports recursive read-only mounts.
     pub recursive_read_only: bool,
-    /// The runtime id of the container that an ephemeral container targets.
+    /// The runtime ID of the container that an ephemeral container targets.
     pub target_id: Option<String>,
 }
 
@@ -118,7 +118,7 @@ pub fn sandbox_config(
             SecurityProfile::Unconfined
         } else {
             match seccomp(security.seccomp_profile.as_ref()) {
-                // The pause process needs no exception from the default.
+                // The pause process doesn't need a custom profile.
                 SecurityProfile::Localhost(_) => SecurityProfile::RuntimeDefault,
                 profile => profile,
             }
@@ -127,6 +127,8 @@ pub fn sandbox_config(
     }
 }
 
+/// Builds the runtime's configuration for one attempt of a container.
+///
 /// # Errors
 /// See [`ConfigError`].
 pub fn container_config(
@@ -185,13 +187,13 @@ pub fn linux_resources(model: &PodModel, container: &PodContainer, facts: &NodeI
     let class = effective_class(container, qos_class(&model.pod));
     let critical = is_critical(&model.pod);
     LinuxResources {
-        // Version 1 has no such setting, and the runtime refuses it there.
+        // cgroup v1 has no `memory.oom.group`, and the runtime rejects the setting there.
         oom_kills_all: facts.has_cgroup_v2,
         ..container_resources(&container.spec, class, critical, facts.memory_bytes)
     }
 }
 
-/// Ephemeral containers have no resources of their own and are the first to go.
+/// Ephemeral containers request no resources, so in a Burstable pod they are the first to be OOM-killed.
 fn effective_class(container: &PodContainer, class: QosClass) -> QosClass {
     if container.kind == ContainerKind::Ephemeral && class == QosClass::Burstable {
         QosClass::BestEffort
@@ -229,7 +231,7 @@ fn annotations(model: &PodModel, container: &PodContainer, attempt: u32) -> BTre
     ])
 }
 
-/// `fsGroup` and `supplementalGroups`.
+/// Returns the pod's `fsGroup` and `supplementalGroups`.
 fn pod_groups(model: &PodModel) -> Vec<i64> {
     let security = model.pod.spec.as_ref().and_then(|s| s.security_context.as_ref());
     security
@@ -263,7 +265,7 @@ fn namespaces(model: &PodModel, target: Option<String>) -> Namespaces {
     }
 }
 
-/// Volumes without a file system.
+/// Returns the container's raw block volumes (`volumeDevices`).
 fn devices(
     model: &PodModel,
     container: &PodContainer,
@@ -344,7 +346,7 @@ fn mounts(
             },
         });
     }
-    // Pods with the host's network get a managed file too; the runtime would copy the host's.
+    // Host-network pods get a managed hosts file too; otherwise the runtime would copy the host's.
     if let (false, Some(hosts)) = (has_hosts, &paths.hosts_file) {
         mounts.push(Mount {
             host_path: hosts.clone(),

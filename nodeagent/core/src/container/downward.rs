@@ -8,8 +8,8 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use quantity::{milli, whole};
 use std::collections::BTreeMap;
 
-/// The value of a field path. `pod_ips` and `host_ips` are given apart, because the API server may not
-/// know them yet.
+/// Resolves a `fieldRef` path. `pod_ips` and `host_ips` are passed separately, because the pod's status may not have
+/// them yet.
 ///
 /// # Errors
 /// A path that is not supported.
@@ -48,8 +48,8 @@ pub fn field_value(
     })
 }
 
-/// The value of a resource field, in multiples of its divisor, rounded up; without a limit of its own a container has
-/// the node's allocatable. Follows `pkg/api/v1/resource/helpers.go`, `ExtractContainerResourceValue`.
+/// Resolves a `resourceFieldRef` in multiples of its divisor, rounded up. A missing limit defaults to the node's
+/// allocatable amount. Follows `ExtractContainerResourceValue` in `pkg/api/v1/resource/helpers.go`.
 pub(crate) fn resource_value(
     model: &PodModel,
     selector: &ResourceFieldSelector,
@@ -91,7 +91,7 @@ fn subscript(path: &str) -> Option<(&str, &str)> {
     Some((list, key))
 }
 
-/// One `key="value"` a line, the value with Go's escapes (fieldpath `FormatMap`).
+/// Formats a map as one `key="value"` per line, with Go's escapes (`FormatMap` in package fieldpath).
 fn pairs(map: Option<&BTreeMap<String, String>>) -> String {
     let lines: Vec<String> = map
         .into_iter()

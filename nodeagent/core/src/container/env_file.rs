@@ -1,8 +1,8 @@
-//! Files with environment variables that a container left for others (`fileKeyRef`): lines of `NAME='value'`.
+//! Parses the env files that `fileKeyRef` refers to. Each line has the form `NAME='value'`.
 //!
 //! Follows `pkg/kubelet/util/env` of Kubernetes 1.36.
 
-/// An error in a file, with its line.
+/// A syntax error in an env file, with its line number.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {problem}")]
 pub struct EnvFileError {
@@ -10,10 +10,10 @@ pub struct EnvFileError {
     problem: &'static str,
 }
 
-/// The value of a variable, which may have several lines. `None` when the file doesn't have it, or has it empty.
+/// Returns the value of a variable, which may span several lines. `None` if it is missing or empty.
 ///
 /// # Errors
-/// When a line before the variable isn't of the form.
+/// When a line up to and including the variable is malformed.
 pub(super) fn value_of(file: &str, name: &str) -> Result<Option<String>, EnvFileError> {
     let mut lines = file.lines().enumerate();
     while let Some((index, line)) = lines.next() {

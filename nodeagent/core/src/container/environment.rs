@@ -10,13 +10,13 @@ use k8s_openapi::api::core::v1::{ConfigMap, EnvVarSource, FileKeySelector, Secre
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use std::collections::BTreeMap;
 
-/// An env file is searched once for each variable that refers to it.
+/// Limits the total bytes scanned, because an env file is searched once for each variable that refers to it.
 const MAX_SEARCHED_BYTES: usize = 64 << 20;
 
-/// Everything that environment variables are made from, fetched beforehand.
+/// The objects and values that environment variables refer to. The caller fetches them in advance.
 #[derive(Debug, Clone, Default)]
 pub struct EnvironmentSources {
-    /// All ConfigMaps by name, from the pod's namespace.
+    /// The referenced ConfigMaps of the pod's namespace, by name.
     pub config_maps: BTreeMap<String, ConfigMap>,
     pub secrets: BTreeMap<String, Secret>,
     /// See [`service_environment`].
@@ -28,10 +28,10 @@ pub struct EnvironmentSources {
     pub allocatable: BTreeMap<String, Quantity>,
 }
 
-/// The container's variables in the order in which they were first named.
+/// Returns the container's environment variables in the order of their first definition.
 ///
 /// # Errors
-/// A reference that is not optional and not there, a field that does not exist, or variables that are too large.
+/// When a required reference is missing, a field doesn't exist, or the variables are too large.
 pub fn environment(
     model: &PodModel,
     container: &PodContainer,
@@ -191,8 +191,8 @@ fn keyed(
     Ok(value)
 }
 
-/// `<NAME>_SERVICE_HOST` and friends for the services that a pod of `namespace` sees: `kubernetes` of the
-/// default namespace always, its own namespace's with service links (`pkg/kubelet/envvars`).
+/// Returns `<NAME>_SERVICE_HOST` and the related variables for a pod in `namespace`. The Service `default/kubernetes`
+/// is always included, and the Services of `namespace` if `links` is set. Follows `pkg/kubelet/envvars`.
 pub fn service_environment<'a>(
     services: impl Iterator<Item = &'a Service>,
     namespace: &str,

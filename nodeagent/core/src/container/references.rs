@@ -1,10 +1,10 @@
-//! The ConfigMaps and Secrets that a pod names, so that the shell can fetch them beforehand.
+//! Collects the ConfigMaps and Secrets that a pod refers to, so that the caller can fetch them in advance.
 
 use crate::pod_model::{PodContainer, PodModel};
 use k8s_openapi::api::core::v1::Volume;
 use std::collections::BTreeSet;
 
-/// Names in the pod's namespace: what its environment is made of, and its credentials for registries.
+/// The names of the objects that a pod needs for its environment variables and image pulls.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct References {
     pub environment_config_maps: BTreeSet<String>,
@@ -37,7 +37,7 @@ pub fn volume_references(volume: &Volume) -> VolumeReferences {
     }
 }
 
-/// The volumes and files that define variables of the container.
+/// Returns the volume name and path of each env file that the container refers to.
 pub fn environment_files(container: &PodContainer) -> BTreeSet<(String, String)> {
     let variables = container.spec.env.iter().flatten();
     let files = variables.filter_map(|variable| variable.value_from.as_ref()?.file_key_ref.as_ref());

@@ -1,4 +1,4 @@
-//! Quality of service, cgroup limits and the order in which the kernel kills when memory runs out.
+//! QoS classes, cgroup limits and OOM score adjustments.
 //!
 //! Follows kubelet `pkg/apis/core/v1/helper/qos`, `pkg/kubelet/cm/helpers_linux.go`, `pkg/kubelet/qos/policy.go`.
 
@@ -8,7 +8,7 @@ use quantity::{milli, whole};
 
 const CPU_PERIOD_US: i64 = 100_000;
 const MIN_QUOTA_US: i64 = 1_000;
-/// The kernel refuses more (`MAX_BW` in `kernel/sched/sched.h`).
+/// The largest CPU quota that the kernel accepts (`MAX_BW` in `kernel/sched/sched.h`).
 const MAX_QUOTA_US: i64 = (1 << 44) - 1;
 const MIN_SHARES: i64 = 2;
 const MAX_SHARES: i64 = 262_144;
@@ -32,7 +32,7 @@ impl QosClass {
     }
 }
 
-/// The place of a pod's processes in the cgroup tree: absolute paths, separate for every node on a machine.
+/// The absolute cgroup paths of a pod. Each node on a machine has its own root.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PodCgroups {
     /// `/<node>/kubepods[/burstable|/besteffort]`
@@ -54,8 +54,8 @@ impl PodCgroups {
     }
 }
 
-/// The class follows from requests and limits of cpu and memory: the pod's own where it has some, else those of all
-/// its containers.
+/// Derives the QoS class from CPU and memory requests and limits: the pod-level ones if set, otherwise those of all
+/// containers.
 pub fn qos_class(pod: &Pod) -> QosClass {
     let Some(spec) = &pod.spec else {
         return QosClass::BestEffort;
@@ -77,7 +77,7 @@ pub fn qos_class(pod: &Pod) -> QosClass {
             let request = requested(resources, resource);
             let limit = limited(resources, resource);
             any |= positive(request) || positive(limit);
-            // A limit without a request sets the request too.
+            // A missing request defaults to the limit.
             let equal = match (request, limit) {
                 (_, None) => false,
                 (None, Some(_)) => true,
@@ -93,7 +93,7 @@ pub fn qos_class(pod: &Pod) -> QosClass {
     }
 }
 
-/// Limits of one container. `node_memory_bytes` scales the kill order of burstable pods.
+/// Computes the cgroup limits of one container. `node_memory_bytes` scales the OOM score of Burstable pods.
 pub(super) fn container_resources(
     container: &Container,
     class: QosClass,
@@ -129,7 +129,8 @@ fn has_amounts(resources: &ResourceRequirements) -> bool {
         .any(|name| requested(Some(resources), name).is_some() || limited(Some(resources), name).is_some())
 }
 
-/// Limits of the pod as a whole: its own; else sums over containers, and only where every container has the limit.
+/// Computes the limits of the pod's cgroup. Pod-level resources take precedence. Otherwise a limit is the sum over
+/// the containers, and applies only if every container sets it.
 pub fn cgroup_resources(pod: &Pod) -> LinuxResources {
     let Some(spec) = &pod.spec else {
         return LinuxResources::default();
@@ -183,9 +184,8 @@ pub fn cgroup_resources(pod: &Pod) -> LinuxResources {
     }
 }
 
-/// The shares of CPU time of the classes of pods. Guaranteed pods are beside the groups of the other classes, each
-/// with its own requests. So the other classes get what is left, and pods without requests get almost nothing on a
-/// busy machine.
+/// The CPU shares of the Burstable and BestEffort cgroups. Guaranteed pods are siblings of these cgroups and have
+/// shares according to their own requests. BestEffort pods get almost no CPU time on a busy machine.
 ///
 /// Follows kubelet `pkg/kubelet/cm/qos_container_manager_linux.go`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -194,7 +194,7 @@ pub struct ClassShares {
     pub best_effort: i64,
 }
 
-/// `pods`: those of this node that have not ended.
+/// Computes the CPU shares of the QoS classes from the node's active `pods`.
 pub fn class_shares<'a>(pods: impl Iterator<Item = &'a Pod>) -> ClassShares {
     let burstable = pods.filter(|pod| qos_class(pod) == QosClass::Burstable);
     let requested = burstable.map(|pod| cgroup_resources(pod).cpu_shares);
@@ -204,12 +204,12 @@ pub fn class_shares<'a>(pods: impl Iterator<Item = &'a Pod>) -> ClassShares {
     }
 }
 
-/// The sum of amounts; what is too much for one counts as the most there is.
+/// Sums amounts, saturating on overflow.
 pub(crate) fn saturating_sum(amounts: impl Iterator<Item = i64>) -> i64 {
     amounts.fold(0, i64::saturating_add)
 }
 
-/// The share of a busy machine's CPU time that this request stands for.
+/// Converts a CPU request in millicores to cgroup CPU shares.
 pub fn cpu_shares(milli_cpu: i64) -> i64 {
     (milli_cpu.saturating_mul(1024) / 1000).clamp(MIN_SHARES, MAX_SHARES)
 }
@@ -235,7 +235,7 @@ mod tests {
     use k8s_openapi::api::core::v1::Pod;
     use serde_json::json;
 
-    /// Four busy pods without requests once took half of the processors from a pod that had requested them.
+    /// Busy pods without requests must not take CPU time from a pod that has requested it.
     #[test]
     fn pods_without_requests_get_what_the_others_leave() {
         let pod = |resources: serde_json::Value| -> Pod {

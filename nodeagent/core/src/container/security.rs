@@ -30,16 +30,16 @@ const READ_ONLY: [&str; 5] = [
     "/proc/sysrq-trigger",
 ];
 
-/// The folder for profiles of the type `Localhost`, as in kubelet.
+/// The directory of seccomp profiles of type `Localhost`, as in the kubelet.
 const SECCOMP_ROOT: &str = "/var/lib/kubelet/seccomp";
 
-/// The user that an image runs as when the pod names none: numeric, or a name.
+/// The image's default user, as a UID or a name. It applies if the pod specifies none.
 pub(super) struct ImageUser<'a> {
     pub uid: Option<i64>,
     pub name: &'a str,
 }
 
-/// `supplementalGroupsPolicy: Strict`
+/// Whether the pod sets `supplementalGroupsPolicy: Strict`.
 pub fn has_strict_groups(model: &PodModel) -> bool {
     let security = model.pod.spec.as_ref().and_then(|s| s.security_context.as_ref());
     let policy = security.and_then(|s| s.supplemental_groups_policy.as_deref());
@@ -83,7 +83,7 @@ pub(super) fn security_context(
             (None, name) => return Err(ConfigError::UserNotNumeric(name.to_owned())),
         }
     }
-    // The runtime refuses a group without a user: the image's is filled in, else root.
+    // The runtime rejects a group without a user, so default to the image's user, or else to root.
     let (run_as_user, run_as_user_name) = match (run_as_user, run_as_group, image_user) {
         (None, Some(_), ImageUser { uid: None, name: "" }) => (Some(0), String::new()),
         (None, Some(_), user) => (user.uid, user.uid.map_or(user.name, |_| "").to_owned()),

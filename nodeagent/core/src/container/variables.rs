@@ -1,11 +1,12 @@
-//! Variables, and `$(NAME)` references to them. Follows `third_party/forked/golang/expansion` of Kubernetes 1.36.
+//! Collects environment variables and expands `$(NAME)` references. Follows `third_party/forked/golang/expansion` of
+//! Kubernetes 1.36.
 
 use crate::limits::{Budget, TooLarge};
 use std::collections::BTreeMap;
 
 /// The limit for a container's variables, and for its arguments. By default, Linux allows 2 MiB for both together.
 pub(super) const MAX_PROCESS_BYTES: usize = 4 << 20;
-/// What Linux counts for a variable besides its name and value: a pointer, `=` and the final zero.
+/// The bytes that Linux counts for a variable besides its name and value: a pointer, `=` and the final NUL.
 const OVERHEAD_BYTES: usize = 10;
 
 /// A container's variables. Values that are replaced count against the limit too, which bounds the work.
@@ -63,7 +64,7 @@ pub fn expand<'a>(
     budget: &mut Budget,
     mut lookup: impl FnMut(&str) -> Option<&'a str>,
 ) -> Result<String, TooLarge> {
-    // No reference starts after the last `)`. To search there again for each `$(` would take quadratic time.
+    // No reference starts after the last `)`. Searching there again for each `$(` would take quadratic time.
     let (mut rest, end) = text.split_at(text.rfind(')').map_or(0, |at| at + 1));
     let mut result = String::with_capacity(text.len());
     while let Some((before, after)) = rest.split_once('$') {

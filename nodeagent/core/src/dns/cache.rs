@@ -1,22 +1,22 @@
-//! Answers of the node's resolvers, kept as long as they may be: a busy node asks the same few names again and again.
+//! Caches the responses of upstream resolvers, because a busy node looks up the same few names again and again.
 //!
 //! Invariants:
-//! - An answer is given only to the question that it was the answer to, options included: what one client takes may be
-//!   too large for another.
-//! - Times to live count down while an answer is kept, as they do in a resolver.
-//! - Failures and truncated answers are never kept.
+//! - A cached response is used only for an identical query, including its EDNS options: a response that one client
+//!   accepts may be too large for another.
+//! - TTLs count down while a response is cached, as they do in a resolver.
+//! - Failures and truncated responses are never cached.
 
 use super::wire::{RecordTtl, number, question_end, records};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The maximum number of answers. Beyond it, the one that expires first is removed. As in CoreDNS, whose names are
-/// mostly shorter.
+/// The maximum number of cached responses, similar to CoreDNS's. When it is reached, the one that expires first is
+/// evicted.
 const MAX_ENTRIES: usize = 10_000;
-/// The longest time that an answer is kept: the default of CoreDNS in clusters.
+/// The longest time that a response is cached. This is the default of CoreDNS in clusters.
 const MAX_SECONDS: u32 = 30;
 
-/// Larger exchanges are rare and aren't kept, so that a full cache has tens of megabytes.
+/// Larger query and response pairs are rare and aren't cached, which bounds the cache to tens of megabytes.
 const MAX_EXCHANGE_BYTES: usize = 2048;
 const TRUNCATED: u8 = 0x02;
 const CODE: u8 = 0x0f;
@@ -27,7 +27,7 @@ const NXDOMAIN: u8 = 3;
 #[derive(Debug, Default)]
 pub struct DnsCache {
     responses: BTreeMap<Vec<u8>, Entry>,
-    /// The answers in the order in which they expire.
+    /// The cache keys in the order in which they expire.
     expiry: BTreeSet<(Duration, Vec<u8>)>,
 }
 
@@ -40,7 +40,7 @@ struct Entry {
 }
 
 impl DnsCache {
-    /// The kept answer to `query`, as a resolver would give it at `now`.
+    /// Returns the cached response to `query`, with its TTLs reduced by its age.
     pub fn get(&self, query: &[u8], now: Duration) -> Option<Vec<u8>> {
         let entry = self.responses.get(&key(query)?)?;
         if now >= entry.until {
@@ -54,14 +54,14 @@ impl DnsCache {
                 .get_mut(record.ttl_at..record.ttl_at + 4)?
                 .copy_from_slice(&left);
         }
-        // The response has the client's id and spelling of the name, because some clients check both.
+        // The response has the client's ID and spelling of the name, because some clients check both.
         let end = question_end(query)?;
         response.get_mut(..2)?.copy_from_slice(query.get(..2)?);
         response.get_mut(12..end)?.copy_from_slice(query.get(12..end)?);
         Some(response)
     }
 
-    /// Keeps `response`, if it may be kept.
+    /// Caches `response` if it is cacheable.
     pub fn put(&mut self, query: &[u8], response: &[u8], now: Duration) {
         let Some((key, ttls, seconds)) = cacheable(query, response) else {
             return;
@@ -91,7 +91,7 @@ impl DnsCache {
     }
 }
 
-/// The query without its id, its first name in lower case.
+/// Builds the cache key: the query without its ID, and with the queried name in lower case.
 fn key(query: &[u8]) -> Option<Vec<u8>> {
     let end = question_end(query)?;
     let mut key = query.get(2..)?.to_vec();
@@ -108,7 +108,7 @@ fn cacheable(query: &[u8], response: &[u8]) -> Option<(Vec<u8>, Vec<RecordTtl>, 
     if flags & TRUNCATED != 0 || !matches!(code, NO_ERROR | NXDOMAIN) {
         return None;
     }
-    // An answer to something else, or one that spells the question in another way.
+    // Don't cache a response whose question differs from the query's.
     let end = question_end(query)?;
     let asked = query.get(12..end + 4)?;
     if !response.get(12..end + 4)?.eq_ignore_ascii_case(asked) {
@@ -172,7 +172,7 @@ mod tests {
         let entry = Message::from_vec(&entry).expect("a message");
         assert_eq!((entry.metadata.id, entry.answers[0].ttl), (9, 15));
         assert_eq!(cache.get(&second, at(120)), None);
-        // Whatever its time to live is, it is requested again after half a minute.
+        // Whatever its TTL, a response expires from the cache after 30 s.
         cache.put(&bytes(&first), &bytes(&response(&first, 3600)), at(200));
         assert!(cache.get(&second, at(229)).is_some());
         assert_eq!(cache.get(&second, at(230)), None);

@@ -1,5 +1,5 @@
-//! Selects the name servers for names outside of the cluster: those in the ConfigMap `kube-system/kube-dns`, in the format
-//! of kube-dns and GKE (`stubDomains`, `upstreamNameservers`), or else the node's own.
+//! Selects the name servers for names outside of the cluster: those in the ConfigMap `kube-system/kube-dns`, in the
+//! format of kube-dns and GKE (`stubDomains`, `upstreamNameservers`), or else the node's own.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -11,13 +11,13 @@ const UPSTREAM_NAMESERVERS: &str = "upstreamNameservers";
 /// Resolvers by domain.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Forwarding {
-    /// Labels of a domain, outermost first, to its resolvers.
+    /// Resolvers by stub domain. A key holds the domain's labels in reverse order.
     stubs: BTreeMap<Vec<String>, Vec<SocketAddr>>,
-    /// For all others; none: the node's own.
+    /// The resolvers for all other domains. If it is empty, the node's own are used.
     upstreams: Vec<SocketAddr>,
 }
 
-/// Why a ConfigMap can't be followed.
+/// Why the `kube-dns` ConfigMap is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ForwardingError {
     #[error("{field}: not a JSON object such as {{\"example.com\": [\"192.0.2.53\"]}}")]
@@ -29,8 +29,10 @@ pub enum ForwardingError {
 }
 
 impl Forwarding {
+    /// Parses the data of the `kube-dns` ConfigMap.
+    ///
     /// # Errors
-    /// When a field isn't what kube-dns takes.
+    /// When a field isn't in the format of kube-dns.
     pub fn parse(data: &BTreeMap<String, String>) -> Result<Self, ForwardingError> {
         let text = |field: &str| data.get(field).filter(|text| !text.trim().is_empty());
         let mut forwarding = Self::default();
@@ -53,8 +55,8 @@ impl Forwarding {
         Ok(forwarding)
     }
 
-    /// The resolvers for a name, its labels innermost first: those of the longest domain that it is in. Empty: the node's
-    /// own.
+    /// Returns the resolvers of the longest matching stub domain, or else the upstream ones. An empty result means
+    /// the node's own. `name` holds the labels from left to right.
     pub fn resolvers(&self, name: &[String]) -> &[SocketAddr] {
         let name: Vec<&String> = name.iter().rev().collect();
         let covers = |domain: &[String]| {

@@ -1,18 +1,18 @@
-//! Looks up names.
+//! Looks up names in the cluster's DNS zone.
 
 use super::zone::{DnsZone, PortRecord, ServiceRecords};
 use std::cmp::Ordering;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The version of the specification, answered as text under `dns-version`.
+/// The version of the DNS specification, served as the TXT record `dns-version`.
 const SPECIFICATION: &str = "1.1.0";
 
-/// The meaning of a name.
+/// The result of looking up a name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Lookup {
     Addresses(Vec<IpAddr>),
     Alias(String),
-    /// Targets by full name (without the last dot), each with its addresses.
+    /// SRV targets by fully qualified name (without the final dot), each with its addresses.
     Locations(Vec<Location>),
     Names(Vec<String>),
     Text(String),
@@ -20,7 +20,7 @@ pub(super) enum Lookup {
     NoData,
     /// There is no such name in the cluster.
     NxDomain,
-    /// Not the cluster's.
+    /// The name is outside the cluster's zone.
     OutOfZone,
 }
 
@@ -32,7 +32,7 @@ pub(super) struct Location {
 }
 
 impl DnsZone {
-    /// `labels` in lower case, innermost first, without the root.
+    /// Looks up a name. `labels` are in lower case, from left to right, without the root.
     pub(super) fn find(&self, labels: &[&str]) -> Lookup {
         if let Some(address) = reversed_address(labels) {
             return self.find_pointer(address);
@@ -138,7 +138,7 @@ impl DnsZone {
         Lookup::Locations(locations)
     }
 
-    /// Pointers are rare: a walk over the Services costs less than keeping an index of every address.
+    /// PTR queries are rare, so scanning the Services is cheaper than maintaining an index of all addresses.
     fn find_pointer(&self, address: IpAddr) -> Lookup {
         let domain = self.domain.join(".");
         for (namespace, services) in &self.services {
@@ -171,7 +171,7 @@ impl DnsZone {
 
 fn some_addresses(addresses: Vec<IpAddr>) -> Lookup {
     if addresses.is_empty() {
-        // A headless Service without ready endpoints: CoreDNS says that there is no such name.
+        // CoreDNS returns NXDOMAIN for a headless Service without ready endpoints.
         return Lookup::NxDomain;
     }
     Lookup::Addresses(addresses)

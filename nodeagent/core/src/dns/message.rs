@@ -7,7 +7,7 @@ use hickory_proto::rr::rdata::{A, AAAA, CNAME, PTR, SOA, SRV, TXT};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use std::net::IpAddr;
 
-/// Seconds that clients may keep a record (CoreDNS: 5).
+/// The TTL of all records in seconds, as in CoreDNS.
 const TTL: u32 = 5;
 /// The largest UDP response that we send or accept: a size that is never fragmented.
 pub const MAX_UDP_MESSAGE: u16 = 1232;
@@ -18,18 +18,18 @@ const PLAIN_UDP_MESSAGE: usize = 512;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DnsOutcome {
     Reply(Vec<u8>),
-    /// Not ours: ask the node's own resolvers, and hand their answer back as it is.
+    /// The name is outside the cluster: forward the query upstream and return the response unchanged.
     Forward,
-    /// The answer is an alias of a name that isn't ours: ask the node's resolvers `query`, then [`finish_chase`].
+    /// The name is a CNAME for an external name: send `query` upstream, then call [`finish_chase`].
     Chase {
         query: Vec<u8>,
         reply: Vec<u8>,
     },
-    /// Not a query: it gets no answer, so that two servers can't keep answering each other.
+    /// The message isn't a query. It gets no response, so that two servers can't answer each other in a loop.
     Ignore,
 }
 
-/// Answers `query`. `over_udp` limits the size to what the client takes.
+/// Answers `query` from the zone. With `over_udp`, the response is limited to the size that the client accepts.
 pub fn respond(zone: &DnsZone, query: &[u8], over_udp: bool) -> DnsOutcome {
     let Ok(request) = Message::from_vec(query) else {
         return malformed(query);
@@ -67,7 +67,8 @@ pub fn respond(zone: &DnsZone, query: &[u8], over_udp: bool) -> DnsOutcome {
     finish(reply, code, &request, over_udp)
 }
 
-/// Completes an alias with the response of the node's resolvers for its target. `None` if they don't answer.
+/// Appends the upstream resolver's records for a CNAME's target to `reply`. `answer` is `None` if no resolver
+/// responded.
 pub fn finish_chase(reply: &[u8], answer: Option<&[u8]>) -> Vec<u8> {
     let (Ok(mut whole), Some(Ok(answer))) = (Message::from_vec(reply), answer.map(Message::from_vec)) else {
         return reply.to_vec();
@@ -77,7 +78,7 @@ pub fn finish_chase(reply: &[u8], answer: Option<&[u8]>) -> Vec<u8> {
     whole.to_vec().unwrap_or_else(|_| reply.to_vec())
 }
 
-/// The answer if no resolver is configured.
+/// Builds a SERVFAIL response to `query`.
 pub fn server_failure(query: &[u8]) -> Option<Vec<u8>> {
     let request = Message::from_vec(query).ok()?;
     let mut reply = reply_to(&request);
@@ -86,7 +87,7 @@ pub fn server_failure(query: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn malformed(query: &[u8]) -> DnsOutcome {
-    // Only something that has an id can be answered.
+    // A message too short to contain an ID can't be answered.
     let [high, low, flags, ..] = query else {
         return DnsOutcome::Ignore;
     };
@@ -162,7 +163,7 @@ fn answer(reply: &mut Message, question: &Query, found: &Lookup, id: u16) -> Res
                 .extend(targets.map(|target| Record::from_rdata(name.clone(), TTL, RData::PTR(PTR(target)))));
         }
         Lookup::Locations(locations) if matches!(kind, RecordType::SRV | RecordType::ANY) => {
-            // As CoreDNS does: equal shares of a hundred.
+            // All targets get an equal share of a total weight of 100, as in CoreDNS.
             let weight = u16::try_from(100 / locations.len().max(1)).unwrap_or(1).max(1);
             for location in locations {
                 let Some(target) = full_name(&location.target) else {
@@ -178,7 +179,7 @@ fn answer(reply: &mut Message, question: &Query, found: &Lookup, id: u16) -> Res
         Lookup::NxDomain => return ResponseCode::NXDomain,
         _ => {}
     }
-    // Another first answer for each query: most clients take the first.
+    // Rotate the records for each query, because most clients use only the first.
     if !answers.is_empty() {
         let first = usize::from(id) % answers.len();
         answers.rotate_left(first);
@@ -208,7 +209,7 @@ fn alias(
     let labels: Vec<&str> = text.split('.').collect();
     match zone.find(&labels) {
         Lookup::OutOfZone => {}
-        // An alias of an alias is given as it is: following further could go round in circles.
+        // A CNAME that points to another CNAME isn't followed further, because the chain could loop.
         found => {
             let next = Query::query(target_name, question.query_type());
             let code = answer(&mut reply, &next, &found, request.metadata.id);
@@ -234,7 +235,7 @@ fn address_record(name: &Name, address: IpAddr, kind: RecordType) -> Option<Reco
     Some(Record::from_rdata(name.clone(), TTL, data))
 }
 
-/// How long "no" may be kept, for resolvers that ask.
+/// Builds the zone's SOA record, which tells resolvers how long to cache a negative response.
 fn authority(zone: &DnsZone) -> Option<Record> {
     let domain = zone.domain.join(".");
     let soa = SOA::new(

@@ -1,23 +1,23 @@
-//! Reads parts of a DNS message without decoding all of it: the name in the question, and the positions of the times
-//! to live. Source: RFC 1035, section 4.
+//! Reads parts of a DNS message without decoding all of it: the name in the question, and the offsets of the TTLs.
+//! Source: RFC 1035, section 4.
 
 const HEADER: usize = 12;
-/// A name that continues elsewhere in the message.
+/// Marks a compression pointer: the name continues elsewhere in the message.
 const POINTER: u8 = 0xc0;
 const SOA: u16 = 6;
 const OPT: u16 = 41;
 
-/// A record's place in a message.
+/// The TTL of a record, and its offset in the message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct RecordTtl {
-    /// Offset of the 32 bits of its time to live.
+    /// The offset of the 32-bit TTL field.
     pub(super) ttl_at: usize,
     pub(super) ttl: u32,
-    /// How long a negative answer may be cached, if the record contains this.
+    /// For an SOA record, how long a negative response may be cached.
     pub(super) negative_ttl: Option<u32>,
 }
 
-/// The labels of the first question, in lower case, innermost first.
+/// Returns the labels of the first question's name, in lower case and from left to right.
 pub fn question_name(query: &[u8]) -> Option<Vec<String>> {
     let mut labels = Vec::new();
     let mut at = HEADER;
@@ -45,7 +45,7 @@ pub(super) fn number(message: &[u8], at: usize) -> Option<u16> {
     Some(u16::from_be_bytes(bytes.try_into().ok()?))
 }
 
-/// All records but those of EDNS, which have no time to live. `None` when the message is broken.
+/// Returns the TTLs of all records except EDNS ones, which have none. `None` if the message is malformed.
 pub(super) fn records(message: &[u8]) -> Option<Vec<RecordTtl>> {
     let (questions, count) = (
         number(message, 4)?,
@@ -69,7 +69,7 @@ pub(super) fn records(message: &[u8]) -> Option<Vec<RecordTtl>> {
             ttls.push(RecordTtl {
                 ttl_at: fixed + 4,
                 ttl,
-                // The last field of a start of authority. Source: RFC 2308, section 5.
+                // MINIMUM is the last field of an SOA record. Source: RFC 2308, section 5.
                 negative_ttl: (kind == SOA && length >= 20)
                     .then(|| long(message, at - 4))
                     .flatten()

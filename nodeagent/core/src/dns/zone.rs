@@ -9,9 +9,9 @@ use std::sync::Arc;
 /// The zone of one cluster. Keys are `namespace/name`.
 #[derive(Debug, Clone, Default)]
 pub struct DnsZone {
-    /// Labels of the cluster domain, lower case, outermost last: `["cluster", "local"]`.
+    /// The labels of the cluster domain in lower case, such as `["cluster", "local"]`.
     pub(super) domain: Vec<String>,
-    /// By namespace, then name.
+    /// The records of Services by namespace, then name.
     pub(super) services: BTreeMap<String, BTreeMap<String, ServiceRecords>>,
     slices: BTreeMap<String, SliceRecords>,
     by_service: BTreeMap<String, BTreeSet<String>>,
@@ -19,7 +19,7 @@ pub struct DnsZone {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct ServiceRecords {
-    /// Empty when headless.
+    /// The cluster IPs. Empty for a headless Service.
     pub(super) addresses: Vec<IpAddr>,
     pub(super) external_name: Option<String>,
     pub(super) ports: Vec<PortRecord>,
@@ -28,7 +28,7 @@ pub(super) struct ServiceRecords {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct PortRecord {
     pub(super) name: String,
-    /// Lower case.
+    /// The protocol in lower case.
     pub(super) protocol: String,
     pub(super) port: u16,
 }
@@ -43,9 +43,9 @@ struct SliceRecords {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct EndpointRecord {
     pub(super) address: IpAddr,
-    /// Its label below the Service: a host name, or its address with dashes.
+    /// The endpoint's DNS label below the Service's name: its hostname, or its address with dashes.
     pub(super) label: String,
-    /// Sorted, and shared by all addresses of a slice, which may have thousands of both.
+    /// The sorted ports. All endpoints of a slice share them, because a slice may have thousands of both.
     pub(super) ports: Arc<[PortRecord]>,
 }
 
@@ -75,7 +75,7 @@ impl DnsZone {
         };
         let external = spec.type_.as_deref() == Some("ExternalName");
         let records = ServiceRecords {
-            // "None" is no address.
+            // The cluster IP "None" of a headless Service doesn't parse and is skipped.
             addresses: addresses.iter().filter_map(|ip| ip.parse().ok()).collect(),
             external_name: spec.external_name.filter(|_| external),
             ports: spec
@@ -120,7 +120,8 @@ impl DnsZone {
         let ports: Arc<[PortRecord]> = ports.into();
         let mut addresses = BTreeSet::new();
         for endpoint in slice.endpoints.iter().flatten() {
-            // Unknown counts as ready. Services that publish unready addresses have them marked as ready.
+            // An unset condition counts as ready. With `publishNotReadyAddresses`, endpoints are already marked as
+            // ready.
             let ready = endpoint
                 .conditions
                 .as_ref()
@@ -166,7 +167,7 @@ impl DnsZone {
         }
     }
 
-    /// The ready endpoints of a Service, each once however many slices name it.
+    /// Returns the ready endpoints of a Service, without duplicates across slices.
     pub(super) fn endpoints(&self, namespace: &str, service: &str) -> Vec<&EndpointRecord> {
         let keys = self.by_service.get(&format!("{namespace}/{service}"));
         let all: BTreeSet<&EndpointRecord> = keys
@@ -183,11 +184,11 @@ impl DnsZone {
     }
 }
 
-/// An address as a label: `10-0-0-1`.
+/// Formats an address as a DNS label, such as `10-0-0-1`.
 pub(super) fn dashed(address: IpAddr) -> String {
     match address {
         IpAddr::V4(address) => address.to_string().replace('.', "-"),
-        // Written in full, so that no label starts or ends with a dash.
+        // The address isn't abbreviated, so that no label starts or ends with a dash.
         IpAddr::V6(address) => address.segments().map(|segment| format!("{segment:x}")).join("-"),
     }
 }

@@ -5,22 +5,22 @@ use jiff::{SignedDuration, Timestamp};
 
 const INITIAL_SECONDS: i64 = 10;
 const MAX_SECONDS: i64 = 300;
-/// A container that ran this long starts over with no delay.
+/// The back-off is reset after a container has run for this long.
 const RESET_AFTER: SignedDuration = SignedDuration::from_mins(10);
 
-/// How long a container that ended must wait: nothing after its first end, then 10 s doubling to 300 s.
+/// The restart delay of a container: none after its first exit, then 10 s, doubling up to 300 s.
 ///
-/// After an agent restart the level is taken from the attempt number, which lives in the runtime.
+/// After a restart of the agent, the level is recovered from the attempt number, which the runtime stores.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CrashBackoff {
     counted: Option<String>,
     level: u32,
-    /// The pod has started over since the attempt that was counted last.
+    /// Whether the whole pod was restarted after the last counted attempt.
     is_new: bool,
 }
 
 impl CrashBackoff {
-    /// Counts an attempt that ended, once.
+    /// Counts an exited attempt. Repeated calls for the same attempt have no effect.
     pub fn note(&mut self, container: &ObservedContainer) {
         if container.state != ContainerState::Exited || self.counted.as_deref() == Some(&container.id) {
             return;
@@ -39,7 +39,7 @@ impl CrashBackoff {
         self.counted = Some(container.id.clone());
     }
 
-    /// The pod starts over, and this container with it: its next end is its first.
+    /// Resets the back-off because the whole pod restarts. The container's next exit counts as its first.
     pub fn start_over(&mut self, container: &ObservedContainer) {
         self.counted = Some(container.id.clone());
         self.level = 0;
@@ -49,14 +49,14 @@ impl CrashBackoff {
     pub fn delay(&self) -> SignedDuration {
         match self.level.checked_sub(1) {
             None => SignedDuration::ZERO,
-            // 2^5 × 10 s is past the maximum already.
+            // Five doublings already exceed the maximum delay.
             Some(doublings) => {
                 SignedDuration::from_secs((INITIAL_SECONDS << doublings.min(5)).min(MAX_SECONDS))
             }
         }
     }
 
-    /// When the container that ended may start again. At once if the clock has been set back before its end.
+    /// Returns when the exited container may restart, or `now` if the clock has been set back to well before its exit.
     pub fn until(&self, container: &ObservedContainer, now: Timestamp) -> Timestamp {
         let from = container.finished_at.unwrap_or(container.created_at);
         if from.duration_since(now).as_secs() > MAX_SECONDS {

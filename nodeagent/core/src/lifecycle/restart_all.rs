@@ -11,12 +11,12 @@ use crate::observation::{ContainerState, ObservedContainer, PodObservation};
 use crate::pod_model::{ContainerKind, PodModel};
 use jiff::Timestamp;
 
-/// Whether containers must be removed now.
+/// Whether a container's exit has triggered a restart of the whole pod.
 pub(crate) fn is_due(model: &PodModel, observed: &PodObservation) -> bool {
     triggers(model, observed).next().is_some()
 }
 
-/// True while containers are taken away; nothing may start then.
+/// Plans the removal of all containers. Returns true while it is in progress; no container may start then.
 pub(super) fn plan(
     model: &PodModel,
     observed: &PodObservation,
@@ -52,7 +52,7 @@ pub(super) fn plan(
     true
 }
 
-/// Containers whose newest attempt ended in a way that makes the pod start over.
+/// Returns the containers whose latest exit triggers a restart of the whole pod.
 fn triggers<'a>(
     model: &'a PodModel,
     observed: &'a PodObservation,

@@ -1,4 +1,4 @@
-//! A pod that should run: sandbox, init containers in order, sidecars, then all the others.
+//! Plans the start of a pod: its sandbox, then init containers and sidecars in order, then the other containers.
 
 use super::{Action, PodState, StopCause, WHOLE_POD, Wake, restart_all};
 use crate::container::{limited, requested};
@@ -8,7 +8,7 @@ use crate::pod_model::{ContainerKind, PodContainer, PodModel};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::ResourceRequirements;
 
-/// Dead attempts kept for `kubectl logs --previous` and `lastState`.
+/// The number of exited attempts that are kept for `kubectl logs --previous` and `lastState`.
 const DEAD_ATTEMPTS_KEPT: usize = 1;
 
 pub(super) fn plan(
@@ -42,7 +42,7 @@ pub(super) fn plan(
     step.remove_leftovers();
 }
 
-/// Without a ready sandbox nothing may run: containers of the lost one are stopped, then a new one is made.
+/// Stops the containers of a lost sandbox, then creates a new sandbox.
 fn replace_sandbox(
     model: &PodModel,
     observed: &PodObservation,
@@ -105,7 +105,7 @@ impl Step<'_> {
         }
     }
 
-    /// Runs the init sequence. True when regular containers may start.
+    /// Runs the init containers and sidecars in order. Returns true when regular containers may start.
     fn initialize(&mut self) -> bool {
         let past_init = self
             .model
@@ -138,8 +138,9 @@ impl Step<'_> {
         true
     }
 
-    /// Regular containers once initialized, each when the one before it has started, postStart hook included: a proxy
-    /// that is listed first is there for the others. Ephemeral ones at any time.
+    /// Starts regular containers after initialization, and ephemeral ones at any time. Each regular container waits
+    /// until the previous one has started and run its postStart hook, so that a proxy listed first is ready for the
+    /// others.
     fn start_others(&mut self, initialized: bool) {
         let model = self.model;
         let mut may_start = initialized;
@@ -184,7 +185,7 @@ impl Step<'_> {
             self.wake.at(waiting.retry_at, self.now);
             return;
         }
-        // Also after one that was created and never started: the runtime keeps its name and number.
+        // A container that was created but never started counts too, because the runtime reserves its name and attempt.
         let last = self.observed.latest(name).map(|c| c.attempt);
         let last = last.or_else(|| self.state.last_attempt(self.model, name));
         let attempt = last.map_or(0, |last| last + 1);
@@ -196,7 +197,7 @@ impl Step<'_> {
         });
     }
 
-    /// A sidecar lets the next container start when its startup probe passed (or it has none).
+    /// Whether a sidecar counts as started, which requires its startup probe, if any, to have passed.
     fn is_started(&self, container: &PodContainer, running: &ObservedContainer) -> bool {
         if self.state.starting.contains(container.name()) {
             return false;
@@ -242,7 +243,7 @@ impl Step<'_> {
         self.resize_pod();
     }
 
-    /// After its containers, each of which makes room for itself.
+    /// Resizes the pod's cgroup once no container is being resized. A container's resize adjusts that cgroup itself.
     fn resize_pod(&mut self) {
         let wanted = self.model.own_resources();
         let has = self.state.pod_resources.as_ref();
@@ -259,7 +260,7 @@ impl Step<'_> {
         self.actions.push(Action::ResizePod);
     }
 
-    /// Removes all but the newest dead attempts, those that never started, and old sandboxes.
+    /// Removes old exited attempts, attempts that never started, and old sandboxes.
     fn remove_leftovers(&mut self) {
         for container in &self.model.containers {
             let latest = self.observed.latest(container.name()).map(|c| c.id.clone());
@@ -291,7 +292,7 @@ impl Step<'_> {
             }
         }
         for old in self.observed.sandboxes.iter().filter(|s| s.id != self.sandbox.id) {
-            // Removing a sandbox removes its containers; those that are still shown stay.
+            // Removing a sandbox removes its containers, so keep it while it has any.
             let in_use = self.observed.containers.iter().any(|c| c.sandbox_id == old.id);
             if !in_use && self.state.busy.insert(old.id.clone()) {
                 self.actions.push(Action::RemoveSandbox { id: old.id.clone() });
@@ -300,7 +301,7 @@ impl Step<'_> {
     }
 }
 
-/// Asks for a stop unless one with the same or an earlier kill time is in flight.
+/// Plans to stop a container, unless a stop with the same or an earlier deadline is already in flight.
 pub(super) fn stop(
     model: &PodModel,
     state: &mut PodState,
@@ -330,7 +331,7 @@ pub(super) fn stop_within(
     let kill_at = now
         .checked_add(SignedDuration::from_secs(grace_seconds))
         .unwrap_or(Timestamp::MAX);
-    // Sooner by whole seconds only: the remaining grace of a sidecar is counted in seconds.
+    // Ignore differences of up to a second, because a sidecar's remaining grace period is in whole seconds.
     let sooner = |at: &Timestamp| at.duration_since(kill_at) > SignedDuration::from_secs(1);
     if state.stopping.get(&container.id).is_some_and(|at| !sooner(at)) {
         return;
@@ -344,7 +345,7 @@ pub(super) fn stop_within(
     });
 }
 
-/// `resizePolicy`: whether one of the amounts that changed takes effect only in a new container.
+/// Whether the container's `resizePolicy` requires a restart for one of the changed resources.
 fn wants_restart(container: &PodContainer, has: Option<&ResourceRequirements>) -> bool {
     let wants = container.spec.resources.as_ref();
     let mut policies = container.spec.resize_policy.iter().flatten();

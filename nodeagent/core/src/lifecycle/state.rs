@@ -1,4 +1,4 @@
-//! What the agent knows about a pod that the runtime does not: work in flight, failures, probe results.
+//! The state of a pod that only the agent has, and not the runtime: actions in flight, failures and probe results.
 
 use super::CrashBackoff;
 use crate::admission::ResizePending;
@@ -8,14 +8,14 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStatus, ResourceRequirements, ResourceStatus};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Stands for the pod itself where containers are named by their runtime ids.
+/// The key for the pod itself in collections that are keyed by container ID.
 pub const WHOLE_POD: &str = "pod";
-/// The reason in the status of a pod that has ended with its machine.
+/// The status reason of a pod that was terminated by a node shutdown.
 pub const SHUT_DOWN: &str = "Terminated";
-/// No failure delays the next attempt longer. A later time means that the clock has been set back.
+/// The longest possible retry delay. A retry time further ahead means that the clock has been set back.
 const MAX_WAIT: SignedDuration = SignedDuration::from_mins(6);
 
-/// Why a container does not run yet: the last failure to start it.
+/// The last failure of an operation, and when to retry it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Waiting {
     pub reason: String,
@@ -29,23 +29,23 @@ pub struct TrackedContainer {
     pub last_attempt: Option<u32>,
     pub waiting: Option<Waiting>,
     pub crash: CrashBackoff,
-    /// The runtime id that the probe results below belong to.
+    /// The runtime ID that the probe results below belong to.
     pub probed_id: String,
     pub startup: Option<bool>,
     pub ready: Option<bool>,
     pub live: Option<bool>,
-    /// The contents of the termination message file, by runtime id.
+    /// The contents of the termination message file, by runtime ID.
     pub termination_messages: BTreeMap<String, String>,
 }
 
-/// Why a whole pod stops for good without being deleted.
+/// Why the node terminates a pod that hasn't been deleted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TerminationCause {
     pub reason: String,
     pub message: String,
-    /// The node stops it for its own sake. Jobs may count that differently.
+    /// Whether the node, and not the pod, is the cause. Jobs may count disruptions differently from failures.
     pub is_disruption: bool,
-    /// `None`: the pod's own.
+    /// Overrides the pod's termination grace period.
     pub grace_seconds: Option<i64>,
 }
 
@@ -54,36 +54,37 @@ pub struct PodState {
     pub containers: BTreeMap<String, TrackedContainer>,
     /// Names of containers whose start (pull, create, start, postStart) is in flight.
     pub starting: BTreeSet<String>,
-    /// Runtime ids of containers being stopped, with the time of the kill.
+    /// Runtime IDs of the containers that are being stopped, each with the time at which it will be killed.
     pub stopping: BTreeMap<String, Timestamp>,
-    /// Runtime ids of sidecars whose preStop hook was asked for, and whether it has ended.
+    /// Runtime IDs of the sidecars whose preStop hook was started, each with whether the hook has finished.
     pub hooks: BTreeMap<String, bool>,
-    /// Runtime ids of sandboxes and containers being removed or stopped, and `"sandbox"` while one is made.
+    /// Runtime IDs of the sandboxes and containers that are being removed or stopped. It also holds `"sandbox"` while
+    /// a sandbox is being created.
     pub busy: BTreeSet<String>,
-    /// The last failure to make volumes or a sandbox.
+    /// The last failure to set up the volumes or to create the sandbox.
     pub sandbox_waiting: Option<Waiting>,
     pub cause: Option<TerminationCause>,
-    /// The machine shuts down: containers stop within this number of seconds, and start again with it.
+    /// Set during a node shutdown: containers must stop within this many seconds, and restart after the next boot.
     pub shutdown_grace_seconds: Option<i64>,
-    /// The volumes of a pod that has ended were released, or are being.
+    /// Whether the release of the terminated pod's volumes has been started.
     pub released: bool,
     /// The pod object is gone from the API server, or was never there.
     pub removed: bool,
     pub terminating_since: Option<Timestamp>,
     pub start_time: Option<Timestamp>,
     pub finalizing: bool,
-    /// The resources of running containers by runtime id. A container that is seen for the first time has those of
-    /// its spec.
+    /// The actual resources of running containers, by runtime ID. A newly observed container is assumed to match its
+    /// spec.
     pub resources: BTreeMap<String, Option<ResourceRequirements>>,
-    /// The pod's own resources, as its cgroup has them; `None` while nothing of it runs.
+    /// The pod-level resources that are applied to the pod's cgroup. `None` while no container runs.
     pub pod_resources: Option<Option<ResourceRequirements>>,
-    /// Runtime ids of containers that are being given other resources, and [`WHOLE_POD`].
+    /// Runtime IDs of the containers that are being resized, and [`WHOLE_POD`] while the pod's cgroup is.
     pub resizing: BTreeSet<String>,
-    /// Why the pod can't have what its spec asks for now.
+    /// Why the requested resize can't be applied now.
     pub resize_pending: Option<ResizePending>,
-    /// The devices of regular containers, and whether they work.
+    /// The health of the allocated devices, by the name of the regular container.
     pub devices: BTreeMap<String, Vec<ResourceStatus>>,
-    /// By runtime id, why a container doesn't have its new resources yet.
+    /// The last failure to resize each container, by runtime ID.
     pub resize_waiting: BTreeMap<String, Waiting>,
 }
 
@@ -92,8 +93,8 @@ impl PodState {
         self.containers.entry(name.to_owned()).or_default()
     }
 
-    /// The machine shuts down. A pod that runs to completion ends for good, as disrupted; others start again with the
-    /// machine. Follows `killPods` in kubelet `pkg/kubelet/nodeshutdown`.
+    /// Handles a node shutdown. A pod with `restartPolicy: Always` restarts after the next boot; any other pod is
+    /// terminated as disrupted. Follows `killPods` in kubelet `pkg/kubelet/nodeshutdown`.
     pub fn shut_down(&mut self, model: &PodModel, grace_seconds: i64) {
         self.shutdown_grace_seconds = Some(grace_seconds);
         if model.restart_policy != RestartPolicy::Always && !self.is_terminating(model) {
@@ -106,7 +107,8 @@ impl PodState {
         }
     }
 
-    /// Probe results of the attempt with this runtime id: (started, ready, live), `None` while unknown.
+    /// Returns the startup, readiness and liveness results of the container with this runtime ID. Unknown results are
+    /// `None`.
     pub fn probes(&self, name: &str, id: &str) -> (Option<bool>, Option<bool>, Option<bool>) {
         match self.containers.get(name) {
             Some(c) if c.probed_id == id => (c.startup, c.ready, c.live),
@@ -114,7 +116,8 @@ impl PodState {
         }
     }
 
-    /// The newest attempt of a container that the runtime has no more: what this agent saw, or an earlier one reported.
+    /// Returns the last attempt number of a container that is gone from the runtime, from this state or else from the
+    /// pod's status.
     pub fn last_attempt(&self, model: &PodModel, name: &str) -> Option<u32> {
         let seen = self.containers.get(name).and_then(|m| m.last_attempt);
         seen.or_else(|| {
@@ -123,7 +126,7 @@ impl PodState {
             let is_waiting = reported.state.as_ref().is_some_and(|s| s.waiting.is_some());
             match reported.container_id {
                 Some(_) => Some(count),
-                // The number of the next attempt.
+                // A waiting container without an ID reports the number of its next attempt.
                 None if is_waiting => count.checked_sub(1),
                 None => None,
             }
@@ -135,7 +138,7 @@ impl PodState {
         self.terminating_since.is_some() || model.is_deleted() || self.removed
     }
 
-    /// When the pod has run for its `activeDeadlineSeconds`.
+    /// Returns the time at which the pod exceeds its `activeDeadlineSeconds`.
     pub fn active_deadline(&self, model: &PodModel) -> Option<Timestamp> {
         let seconds = model.pod.spec.as_ref()?.active_deadline_seconds?;
         self.start_time?
@@ -143,7 +146,7 @@ impl PodState {
             .ok()
     }
 
-    /// Takes in what is new since the last plan.
+    /// Updates the state from the latest spec and observation.
     pub(super) fn note(&mut self, model: &PodModel, observed: &PodObservation, now: Timestamp) {
         if self.start_time.is_none() {
             let known = model
@@ -189,7 +192,7 @@ impl PodState {
             let own = || model.own_resources().cloned();
             self.pod_resources.get_or_insert_with(own);
         } else {
-            // The next sandbox creates its cgroup again, or the next container updates it.
+            // The next sandbox recreates the pod's cgroup, or the next container updates it.
             self.pod_resources = None;
         }
         for running in observed.containers.iter().filter(|c| c.is_running()) {
@@ -225,7 +228,7 @@ impl PodState {
         self.is_complete(model, observed)
     }
 
-    /// Every regular container ended and none starts again, or an init container failed for good.
+    /// Whether all regular containers have exited and won't restart, or an init container has failed permanently.
     fn is_complete(&self, model: &PodModel, observed: &PodObservation) -> bool {
         let failed_init = model.of_kind(ContainerKind::Init).any(|init| {
             observed.latest(init.name()).is_some_and(|c| {
@@ -249,8 +252,8 @@ impl PodState {
     }
 }
 
-/// What an earlier agent reported about the same container: whether it passed its startup and readiness probes. If
-/// so, it stays in Services until a probe fails. Follows `prober_manager.go` of Kubernetes 1.36.
+/// Recovers the startup and readiness results of a container from the pod's status after the agent restarts. A ready
+/// container thus stays in its Services until a probe fails. Follows `prober_manager.go` of Kubernetes 1.36.
 fn reported(model: &PodModel, name: &str, id: &str) -> (Option<bool>, Option<bool>) {
     let same = |reported: Option<&str>| {
         let id_only = reported.and_then(|text| text.split_once("://")).map(|(_, id)| id);

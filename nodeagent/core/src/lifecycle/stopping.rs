@@ -1,5 +1,5 @@
-//! A pod on its way out: containers first, sidecars last and in reverse order, then sandboxes, then all
-//! that is left of it when it was deleted.
+//! Plans the termination of a pod: containers first, then sidecars in reverse order, then sandboxes. If the pod was
+//! deleted, everything else is removed afterwards.
 
 use super::starting::stop_within;
 use super::{Action, PodState, StopCause};
@@ -7,7 +7,7 @@ use crate::observation::{ObservedContainer, PodObservation};
 use crate::pod_model::{ContainerKind, PodModel};
 use jiff::Timestamp;
 
-/// True when nothing of the pod runs any more.
+/// Plans the next step of the termination. Returns true when nothing of the pod runs any more.
 pub(super) fn plan(
     model: &PodModel,
     observed: &PodObservation,
@@ -60,7 +60,7 @@ fn stop_some(
             .container(&c.name)
             .is_some_and(|s| s.kind == ContainerKind::Sidecar)
     };
-    // Their hooks run concurrently with those of the others, as upstream.
+    // The preStop hooks of sidecars run concurrently with those of the other containers, as upstream.
     for sidecar in running.iter().filter(|c| is_sidecar(c) && has_hook(model, c)) {
         if grace > 0 && !state.hooks.contains_key(&sidecar.id) {
             state.hooks.insert(sidecar.id.clone(), false);
@@ -74,12 +74,12 @@ fn stop_some(
     let mut mains = running.iter().filter(|c| !is_sidecar(c)).peekable();
     if mains.peek().is_some() {
         for container in mains {
-            // A deletion with a shorter grace than the stop in flight stops it sooner.
+            // A repeated deletion with a shorter grace period moves the deadline forward.
             stop_within(state, container, StopCause::PodStops, grace, now, actions);
         }
         return;
     }
-    // The grace period is one for the whole pod: sidecars get what the others left.
+    // The whole pod shares one grace period, so sidecars get the time that the other containers left.
     let since = state.terminating_since.unwrap_or(now);
     let left = (grace - now.duration_since(since).as_secs()).max(0);
     let order = |name: &str| model.containers.iter().position(|c| c.name() == name);

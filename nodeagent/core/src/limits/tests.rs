@@ -36,7 +36,7 @@ fn config(container: Value) -> Result<ContainerConfig, ConfigError> {
     )
 }
 
-/// `Vn` has 2^n bytes.
+/// Defines variables that double in size: `Vn` has 2^n bytes.
 fn doubling(last: usize) -> Vec<Value> {
     let double = |n: usize| json!({"name": format!("V{}", n + 1), "value": format!("$(V{n})$(V{n})")});
     std::iter::once(json!({"name": "V0", "value": "x"}))

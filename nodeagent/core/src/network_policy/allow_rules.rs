@@ -25,7 +25,7 @@ struct Ports<'a> {
     names: BTreeSet<&'a str>,
 }
 
-/// A part of a rule. The default matches every packet.
+/// A match expression of an nftables rule. The default matches every packet.
 #[derive(Default)]
 struct Condition {
     text: String,
@@ -55,7 +55,7 @@ impl AllowRules<'_> {
             .collect()
     }
 
-    /// An empty list of peers or ports means any.
+    /// Generates the nftables rules for one policy rule. An empty list of peers or ports matches everything.
     fn rule(
         &self,
         peers: &[NetworkPolicyPeer],
@@ -86,7 +86,7 @@ impl AllowRules<'_> {
         rules.collect()
     }
 
-    /// At most two alternatives for each protocol, however many ports there are.
+    /// Returns the alternative port matches: at most two per protocol, however many ports there are.
     fn port_conditions(
         &self,
         ports: &[NetworkPolicyPort],
@@ -103,7 +103,7 @@ impl AllowRules<'_> {
             if names.is_empty() {
                 continue;
             }
-            // A name means a port of the destination.
+            // A named port refers to a container port of the destination pod.
             let destinations = match self.direction {
                 Direction::Ingress => self.selected.to_vec(),
                 Direction::Egress => self.peers.at(peers, meter)?,
@@ -130,7 +130,7 @@ impl AllowRules<'_> {
 }
 
 impl Condition {
-    /// `None` if nothing can match.
+    /// Builds a match for any of `elements`. Returns `None` if there are none.
     fn one_of(field: &str, elements: &[String]) -> Option<Self> {
         match elements {
             [single] => Some(Self {

@@ -13,12 +13,12 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::IpAddr;
 
-/// A pod's link to a bridge.
+/// The veth pair that connects a pod to a bridge.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BridgePort {
-    /// The name of the node's end.
+    /// The name of the host-side interface.
     name: String,
-    /// The MAC address of the pod's end.
+    /// The MAC address of the pod-side interface.
     mac: String,
 }
 
@@ -41,7 +41,7 @@ struct Interface {
 }
 
 impl BridgePort {
-    /// `None` unless both are well-formed.
+    /// Returns `None` if the interface name or the MAC address is malformed.
     pub fn new(name: &str, mac: &str) -> Option<Self> {
         let is_plain = name
             .bytes()
@@ -54,13 +54,13 @@ impl BridgePort {
         })
     }
 
-    /// The name of the node's end.
+    /// Returns the name of the host-side interface.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Reads a file of libcni's result cache. `None` unless it is a result of the plugin `bridge`, which lists the bridge
-    /// and then both ends of the link.
+    /// Parses a file of libcni's result cache. Returns `None` unless it comes from the `bridge` plugin, which lists
+    /// the bridge and then both ends of the veth pair.
     pub fn from_cni_cache(file: &[u8]) -> Option<Self> {
         let entry: CacheEntry = serde_json::from_slice(file).ok()?;
         let [bridge, node, pod] = entry.result.interfaces.first_chunk()?;
@@ -100,7 +100,7 @@ pub(super) fn table(selection: &Selection<'_>) -> String {
         return String::new();
     }
     let (senders, receivers) = (dispatch("iifname", &senders), dispatch("oifname", &receivers));
-    // Both run before `br_netfilter` passes the packet to connection tracking and the other tables.
+    // Both chains run before `br_netfilter` passes the packet to connection tracking and the other tables.
     let _ = writeln!(
         chains,
         "chain prerouting {{\ntype filter hook prerouting priority -300; policy accept;\n{senders}}}\n\
@@ -115,7 +115,7 @@ fn sendable(port: &BridgePort, addresses: &[IpAddr]) -> String {
         IpAddr::V4(own) => {
             format!("ether type ip ip saddr {own} accept\nether type arp arp saddr ip {own} accept\n")
         }
-        // The raw field is the address that an advertisement claims.
+        // `@th,64,128` is the target address of a neighbour advertisement.
         IpAddr::V6(own) => format!(
             "ether type ip6 icmpv6 type nd-neighbor-advert @th,64,128 != {:#x} drop\n\
              ether type ip6 ip6 saddr {own} accept\n\

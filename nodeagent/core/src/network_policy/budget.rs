@@ -1,12 +1,13 @@
 //! Limits on what policies expand to on one node, for each address family.
 //!
-//! An entry is one range of addresses or ports. Rules and sets count for more, by the time that `nft` needs for them.
+//! An entry is one range of addresses or ports. Rules and sets count as several entries, in proportion to the time
+//! that `nft` needs for them.
 
 use super::PolicyError;
 
 pub(super) const JUMP: usize = 2;
 pub(super) const RULE: usize = 20;
-/// The kernel needs quadratic time in the number of sets.
+/// A set is expensive, because the kernel's load time is quadratic in the number of sets.
 pub(super) const SET: usize = 200;
 
 /// The limits of one namespace. One policy may use half, so that it can't block the others.
@@ -14,18 +15,18 @@ const ENTRIES: usize = 200_000;
 const COMPARISONS: usize = 10_000_000;
 /// Entries that each namespace gets, whatever other namespaces use.
 const RESERVED_ENTRIES: usize = 5_000;
-/// Further entries come from this pool.
+/// The pool that all namespaces share for entries beyond their reservation.
 const SHARED_ENTRIES: usize = 400_000;
 
-/// What a node has left.
+/// The remaining budget of a node.
 pub(super) struct Budget {
     shared: usize,
-    /// The use of the current namespace.
+    /// The entries that the current namespace has used.
     entries: usize,
     comparisons: usize,
 }
 
-/// What one policy may use, and has used.
+/// The limits of one policy, and its usage so far.
 pub(super) struct Meter {
     entries: usize,
     max_entries: usize,
@@ -50,7 +51,7 @@ impl Budget {
         };
     }
 
-    /// Expands one policy. A refused policy uses no entries, but the comparisons that it made still count.
+    /// Expands one policy. A rejected policy uses no entries, but the comparisons that it made still count.
     pub fn spend<T>(
         &mut self,
         expand: impl FnOnce(&mut Meter) -> Result<T, PolicyError>,

@@ -1,4 +1,4 @@
-//! The addresses that the peers of a policy's rule stand for, in one family.
+//! Resolves the peers of a NetworkPolicy rule to addresses of one family.
 
 use super::budget::Meter;
 use super::selection::{matches, namespace};
@@ -78,7 +78,7 @@ impl<'a> Peers<'a> {
         Ok(ranges.into_iter().collect())
     }
 
-    /// The pods at `addresses`, or all pods.
+    /// Returns the pods whose address is in `addresses`, or all pods if it is `None`.
     pub fn at(&self, addresses: Option<&Ranges>, meter: &mut Meter) -> Result<Vec<Member<'a>>, PolicyError> {
         meter.add_comparisons(self.by_namespace.values().map(Vec::len).sum())?;
         let all = self.by_namespace.values().flatten().copied();
@@ -87,7 +87,8 @@ impl<'a> Peers<'a> {
             .collect())
     }
 
-    /// A block without its exceptions. `None` if any part is invalid, because ignoring an exception would allow it.
+    /// Returns the ranges of an `ipBlock` minus its exceptions. `None` if any part is invalid, because ignoring an
+    /// exception would allow its traffic.
     fn block(&self, block: &IPBlock) -> Option<Vec<Range>> {
         let whole: IpNet = block.cidr.parse().ok()?;
         let exceptions = block.except.iter().flatten().map(|text| {
@@ -107,7 +108,7 @@ pub(super) fn member(local: &LocalPod, family: Family) -> Option<Member<'_>> {
     Some((*address, local.pod.as_deref()?))
 }
 
-/// Pods that have ended or use the node's network have no address of their own.
+/// Returns the pod's IP from its status. Terminated and host-network pods have none of their own.
 fn reported_address(pod: &Pod, family: Family) -> Option<IpAddr> {
     let status = pod.status.as_ref()?;
     let has_ended = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
@@ -123,7 +124,7 @@ fn reported_address(pod: &Pod, family: Family) -> Option<IpAddr> {
     addresses.find(|address| family.has(*address))
 }
 
-/// The comparisons that a selector needs for one object.
+/// Estimates the number of comparisons that a selector needs for one object.
 fn terms(selector: &LabelSelector) -> usize {
     let expressions = selector.match_expressions.iter().flatten();
     let values = expressions.map(|expression| expression.values.as_ref().map_or(0, Vec::len).max(1));

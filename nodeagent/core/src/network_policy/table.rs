@@ -1,4 +1,5 @@
-//! The table of one address family. A hook leads to the chain of a pod, and that to one chain for each of its policies.
+//! Generates the policy table of one address family. Each hook jumps to a chain per pod, which jumps to a chain per
+//! policy.
 
 use super::allow_rules::AllowRules;
 use super::budget::{Budget, JUMP};
@@ -33,7 +34,7 @@ pub fn exemption_rules(addresses: &[IpAddr]) -> String {
     text
 }
 
-/// Numbered chains by their rules, so that equal ones are written once.
+/// Deduplicates chains: those with identical rules share a number and are written once.
 #[derive(Default)]
 struct Chains {
     numbers: BTreeMap<String, usize>,
@@ -148,7 +149,7 @@ fn hooks(input: &PolicyInput, family: Family) -> String {
     if family == Family::V6 {
         always.push_str("icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } ip6 hoplimit 255 accept\n");
     }
-    // A node would unpack these packets, and trust the source address inside.
+    // Block forged overlay packets, because a node would decapsulate them and trust the inner source address.
     let overlay = input.bridge.map_or_else(String::new, |bridge| {
         let packet = format!("udp dport {OVERLAY_PORT} @th,96,24 {OVERLAY_ID}");
         format!("{packet} iifname \"{bridge}\" drop\n{packet} ct status dnat drop\n")

@@ -9,17 +9,18 @@ use ipnet::IpNet;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Commands that bring the overlay and the WireGuard device in line. The latter must exist if the plan needs it.
+/// Returns the `ip` commands that update the overlay and WireGuard devices. The WireGuard device must already exist
+/// if the plan needs it.
 pub fn device_changes(origin: &RouteOrigin, plan: &PodRoutes, links: &Links) -> Vec<String> {
     let mut commands = Vec::new();
     let own = hardware_address(origin.address);
     let mut overlay = links.get(OVERLAY);
-    // With another hardware address, it was made for an address that the machine no longer has.
+    // A device with another MAC address was created for an IP address that the machine no longer has.
     if overlay.is_some_and(|link| plan.peers.is_some() || link.hardware_address != own) {
         commands.push(format!("link del {OVERLAY}"));
         overlay = None;
     }
-    // Packets from the node itself have these source addresses, so that replies return the same way.
+    // The node's own packets use these source addresses, so that replies return through the same tunnel.
     let addresses = plan.own_ranges().into_iter().map(|range| range.network().into());
     let addresses: Vec<IpNet> = addresses.collect();
     if plan.uses_overlay() {
@@ -43,8 +44,8 @@ pub fn device_changes(origin: &RouteOrigin, plan: &PodRoutes, links: &Links) -> 
     commands
 }
 
-/// Commands that connect running pods to their bridge again. `ports` are the devices that the CNI plugin made for them.
-/// Without pods, the bridge is left to the plugin.
+/// Commands that connect running pods to their bridge again. `ports` are the devices that the CNI plugin created for
+/// them. Without pods, the bridge is left to the plugin.
 pub fn bridge_repairs(ranges: &[IpNet], ports: &[String], links: &Links) -> Vec<String> {
     let ports: Vec<&Link> = ports.iter().filter_map(|name| links.get(name)).collect();
     if ports.is_empty() {
@@ -86,17 +87,17 @@ fn configure(name: &str, link: Option<&Link>, mtu: Option<u32>, addresses: &[IpN
     commands
 }
 
-/// Commands for the overlay's neighbours.
+/// Commands that update the overlay's neighbour and forwarding tables.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct NeighbourChanges {
-    /// For `ip`: the hardware address of each gateway.
+    /// Commands for `ip` that set the MAC address of each gateway.
     pub gateways: Vec<String>,
-    /// For `bridge`: the machine behind each hardware address.
+    /// Commands for `bridge` that map each MAC address to its machine.
     pub machines: Vec<String>,
 }
 
-/// `gateways` is the output of `ip neighbour show dev OVERLAY nud permanent`, `machines` that of
-/// `bridge fdb show dev OVERLAY`.
+/// Compares the overlay's tables with the plan. `gateways` is the output of
+/// `ip neighbour show dev OVERLAY nud permanent`, and `machines` that of `bridge fdb show dev OVERLAY`.
 pub fn neighbour_changes(plan: &PodRoutes, gateways: &str, machines: &str) -> NeighbourChanges {
     let (mut wanted_gateways, mut wanted_machines) = (BTreeSet::new(), BTreeSet::new());
     for route in plan.others.values().filter(|route| route.uses_overlay()) {
@@ -131,12 +132,13 @@ pub fn neighbour_changes(plan: &PodRoutes, gateways: &str, machines: &str) -> Ne
     }
 }
 
-/// A node's link-local address in the overlay. No device needs it, because packets are sent to the hardware address.
+/// Derives a node's link-local gateway address in the overlay. It isn't assigned to any device, because packets are
+/// sent to the MAC address.
 pub(super) fn gateway_v6(address: Ipv4Addr) -> Ipv6Addr {
     Ipv6Addr::from_bits((0xfe80 << 112) | u128::from(address.to_bits()))
 }
 
-/// Locally administered, and one for each IPv4 address.
+/// Derives a unique, locally administered MAC address from an IPv4 address.
 fn hardware_address(address: Ipv4Addr) -> String {
     let [a, b, c, d] = address.octets();
     format!("02:74:{a:02x}:{b:02x}:{c:02x}:{d:02x}")

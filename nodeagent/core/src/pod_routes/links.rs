@@ -6,7 +6,7 @@ use serde::Deserialize;
 use std::net::{IpAddr, Ipv4Addr};
 
 const ETHERNET_MTU: u32 = 1500;
-/// Devices whose subnets hold no nodes.
+/// Devices that never lead directly to other nodes.
 const INNER: [&str; 4] = ["lo", POD_BRIDGE, OVERLAY, TUNNEL];
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -21,7 +21,7 @@ pub struct Link {
     pub mtu: u32,
     #[serde(rename = "address")]
     pub hardware_address: String,
-    /// The bridge of which this is a port.
+    /// The bridge that this device is attached to.
     pub master: Option<String>,
     flags: Vec<String>,
     addr_info: Vec<Address>,
@@ -42,7 +42,7 @@ pub struct Uplink {
     /// The device that has the machine's address.
     pub device: Option<String>,
     pub mtu: u32,
-    /// The addresses of all devices with their subnets, without those of pods.
+    /// The addresses and subnets of all devices, except the loopback and those of the pod network.
     pub subnets: Vec<Ipv4Net>,
 }
 
@@ -65,7 +65,8 @@ impl Links {
         self.0.iter().any(|link| link.master.as_deref() == Some(bridge))
     }
 
-    /// If no outer device has `address`, as with NAT or an address on the loopback, packets may take any of them.
+    /// Describes the uplink that has `address`. If no external device has it, as with NAT or a loopback address,
+    /// packets may use any device, so the smallest MTU applies.
     pub fn uplink(&self, address: Ipv4Addr) -> Uplink {
         let outer = || self.0.iter().filter(|link| !INNER.contains(&link.name.as_str()));
         let own = outer().find(|link| link.subnets().any(|subnet| subnet.addr() == address));
@@ -84,7 +85,7 @@ impl Link {
         self.flags.iter().any(|flag| flag == "UP")
     }
 
-    /// Its addresses with their subnets, without link-local ones.
+    /// Returns the device's addresses with their prefix lengths, except IPv6 link-local ones.
     pub fn addresses(&self) -> impl Iterator<Item = IpNet> {
         let is_automatic =
             |address: &Address| address.scope == "link" && address.local.is_some_and(|local| local.is_ipv6());
@@ -95,7 +96,7 @@ impl Link {
         set.filter_map(Address::net)
     }
 
-    /// Its addresses that have this label.
+    /// Returns the device's addresses that have this label.
     pub fn labelled(&self, label: &str) -> Vec<IpNet> {
         let marked = self.addr_info.iter().filter(|address| address.label == label);
         marked.filter_map(Address::net).collect()

@@ -1,6 +1,6 @@
 //! The difference between the kernel's routes and the plan, as input for `ip -batch`.
 //!
-//! A packet to a pod that no route leads to is refused on this machine. It never leaves by the default route.
+//! A packet to a pod address without a route is rejected on this machine. It never leaves by the default route.
 
 use super::devices::gateway_v6;
 use super::{Carrier, OVERLAY, PodRoutes, RouteOrigin, TUNNEL};
@@ -8,10 +8,11 @@ use ipnet::{IpNet, Ipv4Net};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-/// Marks our routes in the kernel's tables, so that we remove no one else's. Unassigned by the kernel and by routing
-/// daemons.
+/// The protocol number that marks our routes, so that we never remove others. Neither the kernel nor routing daemons
+/// use it.
 pub const ROUTE_PROTOCOL: u8 = 177;
-/// The table that leads from pods to other machines through WireGuard, and the priority of its rule.
+/// The routing table for traffic from pods to other machines through WireGuard. It is also the priority of the
+/// table's rule.
 pub const TUNNEL_TABLE: u8 = 177;
 
 /// Commands for `ip`, each with the node that it is for.
@@ -39,8 +40,8 @@ struct Route {
     source: Option<Ipv4Addr>,
 }
 
-/// `routes` is the output of `ip route show table all proto 177` for both families, and `rules` that of
-/// `ip rule show table 177`.
+/// Compares the kernel's routes and rules with the plan. `routes` is the output of
+/// `ip route show table all proto 177` for both families, and `rules` that of `ip rule show table 177`.
 pub fn route_changes(origin: &RouteOrigin, plan: &PodRoutes, routes: &str, rules: &str) -> RouteChanges {
     let present: BTreeSet<Route> = routes.lines().filter_map(Route::parse).collect();
     let wanted = wanted(origin, plan);
@@ -64,7 +65,8 @@ pub fn route_changes(origin: &RouteOrigin, plan: &PodRoutes, routes: &str, rules
     changes
 }
 
-/// The ranges of all pods, according to the same `routes`.
+/// Returns the destinations of our `unreachable` routes, which are the cluster's pod CIDRs. `routes` is as for
+/// [`route_changes`].
 pub fn unreachable_ranges(routes: &str) -> Vec<IpNet> {
     let unreachable = routes.lines().filter_map(Route::parse);
     let unreachable = unreachable.filter(|route| route.target == Target::Unreachable);
@@ -79,7 +81,7 @@ fn wanted<'a>(origin: &RouteOrigin, plan: &'a PodRoutes) -> BTreeMap<Route, Opti
         source: None,
     };
     let mut wanted = BTreeMap::new();
-    // A machine without pods has no address on a tunnel, and the kernel would take one of any device.
+    // A machine without pods has no address on the tunnel, so the kernel would pick an arbitrary source address.
     let is_local = origin.uplink.device.is_some();
     let source = (plan.own.is_none() && is_local).then_some(origin.address);
     for (range, route) in &plan.others {
@@ -103,7 +105,7 @@ fn wanted<'a>(origin: &RouteOrigin, plan: &'a PodRoutes) -> BTreeMap<Route, Opti
         let table = Table::Tunnel;
         wanted.insert(Route { table, ..route }, None);
     }
-    // In a cluster with room for one node, the refusal would replace the route to its pods.
+    // If one node's pod CIDR is the whole cluster CIDR, the `unreachable` route would replace the route to its pods.
     let taken: BTreeSet<IpNet> = wanted
         .keys()
         .map(|route| route.range)
@@ -116,7 +118,7 @@ fn wanted<'a>(origin: &RouteOrigin, plan: &'a PodRoutes) -> BTreeMap<Route, Opti
 }
 
 impl Route {
-    /// The kernel has one of our routes for each of these.
+    /// Identifies a route: the kernel holds at most one of ours for each table and destination.
     fn key(&self) -> (Table, IpNet) {
         (self.table, self.range)
     }
@@ -158,7 +160,7 @@ impl Route {
     }
 }
 
-/// A single address is shown without its length.
+/// Parses a destination. `ip` prints a single address without a prefix length.
 fn range(text: &str) -> Option<IpNet> {
     let single = || text.parse::<IpAddr>().ok().map(IpNet::from);
     text.parse().ok().or_else(single)

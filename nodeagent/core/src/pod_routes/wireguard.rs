@@ -38,7 +38,7 @@ impl fmt::Display for PublicKey {
     }
 }
 
-/// Another machine of the cluster.
+/// A WireGuard peer: another machine of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
     pub address: Ipv4Addr,
@@ -62,7 +62,7 @@ pub fn encrypt(
         .iter()
         .filter_map(|node| Some((node.metadata.name.as_deref()?, node)));
     let nodes: BTreeMap<&str, &Arc<Node>> = nodes.collect();
-    // A machine has one key. If two nodes have its address, the older one is left over.
+    // A machine has only one key. If two Nodes have its address, the older one is stale.
     let mut routes: Vec<_> = plan.others.values().collect();
     routes.sort_by_key(|route| Some(&nodes.get(route.node.as_str())?.metadata.creation_timestamp));
     let published = routes.iter().filter_map(|route| {
@@ -121,7 +121,7 @@ impl TunnelState {
         }
     }
 
-    /// Groups of arguments for `wg set DEVICE`. Peers that are right keep their sessions.
+    /// Returns groups of arguments for `wg set DEVICE`. Unchanged peers are left alone and keep their sessions.
     pub fn changes(&self, wanted: &BTreeMap<PublicKey, Peer>) -> Vec<String> {
         let mut changes = Vec::new();
         if self.port != Some(WIREGUARD_PORT) {
@@ -129,7 +129,7 @@ impl TunnelState {
         }
         let stale = self.peers.keys().filter(|key| !wanted.contains_key(key));
         changes.extend(stale.map(|key| format!("peer {key} remove")));
-        // The kernel ignores a peer with the device's own key, so it would be missing for ever.
+        // The kernel ignores a peer with the device's own key, so it would be added again on every pass.
         for (key, peer) in wanted.iter().filter(|(key, _)| Some(**key) != self.key) {
             let allowed = peer.allowed();
             if self.peers.get(key) != Some(&allowed) {

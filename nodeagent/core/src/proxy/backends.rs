@@ -21,9 +21,9 @@ pub(super) struct Backends {
     /// The ready endpoints that are intended for this node, or else for its zone. If it is empty, any endpoint can be
     /// used.
     hinted: BTreeSet<Backend>,
-    /// Still serve, though they are ending.
+    /// Endpoints that are terminating but still serving.
     terminating: BTreeSet<Backend>,
-    /// On this node, or on one that isn't known.
+    /// The addresses of endpoints on this node or on an unknown node.
     may_be_here: BTreeSet<IpAddr>,
 }
 
@@ -102,7 +102,7 @@ impl Backends {
         self.ready.is_empty() && self.terminating.is_empty()
     }
 
-    /// All that answer, whether new clients are sent to them or not.
+    /// Returns all serving endpoints, whether or not new connections are sent to them.
     pub(super) fn serving(&self) -> BTreeSet<(IpAddr, u16)> {
         let all = self.ready.union(&self.terminating);
         all.map(|backend| (backend.address, backend.port)).collect()
@@ -113,8 +113,8 @@ impl Backends {
     }
 }
 
-/// Endpoints whose hints name this place. Hints count only when every ready endpoint has some. Source:
-/// `pkg/proxy/topology.go` (1.36).
+/// Collects the endpoints whose topology hints name this node or zone. Hints apply only if every ready endpoint has
+/// some. Source: `pkg/proxy/topology.go` (1.36).
 struct HintedBackends {
     all_have_hints: bool,
     here: BTreeSet<Backend>,

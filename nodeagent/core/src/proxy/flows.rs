@@ -1,8 +1,8 @@
 //! UDP flows that the kernel still sends to endpoints that are gone.
 //!
 //! A client that keeps its source port keeps its connection tracking entry, and with it the endpoint that was chosen
-//! once. Follows `pkg/proxy/conntrack/cleanup.go` of Kubernetes 1.36, but flows also end when no endpoint is left, or no
-//! Service: clients are refused then, instead of sending into the void.
+//! once. Follows `pkg/proxy/conntrack/cleanup.go` of Kubernetes 1.36, but flows also end when no endpoint is left, or
+//! the Service is gone, so that clients get an error instead of silence.
 
 use super::ruleset::Ruleset;
 use crate::family::Family;
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::str::FromStr;
 
-/// Flows from any client to one frontend that answers from `backend`.
+/// The conntrack entries from any client to one frontend that are translated to `backend`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StaleFlow {
     pub destination: IpAddr,
@@ -37,13 +37,13 @@ impl UdpEndpoints {
         }
     }
 
-    /// The frontends as they are when nothing is behind them.
+    /// Returns the same frontends without any endpoints.
     pub(super) fn without_endpoints(self) -> Self {
         let frontends = self.0.into_keys();
         Self(frontends.map(|frontend| (frontend, BTreeSet::new())).collect())
     }
 
-    /// Whether a flow to `frontend` that `backend` answers should end.
+    /// Whether the conntrack entry of a flow from `frontend` to `backend` should be deleted.
     fn is_stale(&self, frontend: (IpAddr, u16), backend: (IpAddr, u16)) -> bool {
         let (address, port) = frontend;
         let behind = self.0.get(&(Some(address), port));
@@ -51,7 +51,7 @@ impl UdpEndpoints {
             return false;
         };
         if endpoints.is_empty() {
-            // One that was sent nowhere else is about something that the node itself serves there.
+            // A flow without address translation goes to a server on the node itself, and stays.
             return frontend != backend;
         }
         !endpoints.contains(&backend)
@@ -59,7 +59,7 @@ impl UdpEndpoints {
 }
 
 impl Ruleset {
-    /// The family as `conntrack -f` has it.
+    /// Returns the family's name as `conntrack -f` expects it.
     pub fn flow_family(&self) -> &'static str {
         match self.family() {
             Family::V4 => "ipv4",
@@ -67,11 +67,12 @@ impl Ruleset {
         }
     }
 
-    /// `listing` is what `conntrack -L -p udp` prints of this family.
+    /// Returns the UDP flows to endpoints that are gone. `listing` is the output of `conntrack -L -p udp` for this
+    /// family.
     pub fn stale_flows(&self, listing: &str) -> BTreeSet<StaleFlow> {
         let endpoints = self.udp_endpoints();
         let flows = listing.lines().filter_map(|line| {
-            // The first occurrence is the destination of the request, the second one that of the reply.
+            // Each field appears twice: first for the original direction, then for the reply.
             let destination = (nth(line, "dst=", 0)?, nth(line, "dport=", 0)?);
             let backend = (nth(line, "src=", 1)?, nth(line, "sport=", 1)?);
             endpoints.is_stale(destination, backend).then_some(StaleFlow {

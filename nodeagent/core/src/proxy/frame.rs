@@ -1,4 +1,4 @@
-//! The table with its hooks, and the maps and sets that are always there.
+//! The fixed part of the proxy's table: its hooks, and the maps and sets that always exist.
 
 use super::part::{
     ALLOWED, DROPPED, DROPPED_PORTS, HAIRPIN, INSIDE_NODE_PORTS, INSIDE_SERVICES, LIMITED, NODE_PORTS,

@@ -78,7 +78,7 @@ fn add_port(
         Choice::ClientAffinity(seconds.clamp(1, MAX_AFFINITY_SECONDS).unsigned_abs())
     };
     let choice = if stays { remembered() } else { Choice::Random };
-    // Only a client on this node can be sent to itself here.
+    // Hairpin traffic, where a client is sent to itself, can only involve endpoints on this node.
     for address in backends.may_be_here() {
         part.insert(HAIRPIN, format!("{address} . {address}"), String::new());
     }
@@ -116,7 +116,7 @@ fn add_port(
         choice,
         masquerade: !external_local,
     };
-    // The local policy is for clients outside; pods and the node itself are sent to any endpoint.
+    // `externalTrafficPolicy: Local` applies only to external clients. Pods and the node itself can reach any endpoint.
     let all = backends.for_policy(false);
     let inside = |by| Structure {
         by,
@@ -202,7 +202,7 @@ fn add_endpoints(part: &mut Part, dispatch: &str, frontend: &str, structure: Str
             part.insert(&map, format!("{destination} . {index}"), endpoint);
             continue;
         };
-        // Two endpoints with one mark would be one to their clients.
+        // Marks must be unique, because session affinity identifies an endpoint by its mark.
         let mark = (0..MARKS)
             .map(|n| mark(*backend, n))
             .find(|mark| marks.insert(*mark));
@@ -255,7 +255,7 @@ fn limit_sources(
     part.insert(allowed, destination, ranges.addresses(settings.family).join(" "));
 }
 
-/// The key of a frontend in maps and sets for its protocol.
+/// Removes the protocol from a frontend's key, for maps and sets that are specific to one protocol.
 fn without_protocol(frontend: &str, protocol: &str) -> String {
     frontend.replacen(&format!("{protocol} . "), "", 1)
 }
@@ -265,7 +265,7 @@ fn cluster_addresses(spec: &ServiceSpec) -> BTreeSet<IpAddr> {
         return BTreeSet::new();
     }
     let listed = spec.cluster_ips.iter().flatten();
-    // "None", of a headless Service, is no address.
+    // The cluster IP "None" of a headless Service doesn't parse and is skipped.
     listed
         .chain(spec.cluster_ip.iter())
         .filter_map(|address| address.parse().ok())
@@ -278,7 +278,7 @@ fn external_addresses(service: &Service, spec: &ServiceSpec) -> BTreeSet<IpAddr>
     own.chain(balancer_addresses(service)).collect()
 }
 
-/// Addresses that a load balancer leads here as they are.
+/// Returns the load balancer IPs whose traffic arrives with its destination unchanged (all except `ipMode: Proxy`).
 fn balancer_addresses(service: &Service) -> BTreeSet<IpAddr> {
     let balancer = service.status.as_ref().and_then(|s| s.load_balancer.as_ref());
     let ingress = balancer.into_iter().flat_map(|b| b.ingress.iter().flatten());
@@ -288,7 +288,7 @@ fn balancer_addresses(service: &Service) -> BTreeSet<IpAddr> {
     virtual_ones.filter_map(|address| address.parse().ok()).collect()
 }
 
-/// The UDP ports of a Service with the endpoints that serve behind them.
+/// Returns the UDP frontends of a Service, each with its serving endpoints.
 pub(super) fn udp_endpoints<'a>(
     settings: &ProxySettings,
     service: &Service,

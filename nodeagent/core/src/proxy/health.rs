@@ -8,16 +8,16 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The answer at one Service's `healthCheckNodePort`.
+/// The data served at a Service's `healthCheckNodePort`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HealthCheck {
     pub namespace: String,
     pub name: String,
-    /// Endpoints on this node that are ready.
+    /// The number of ready endpoints on this node.
     pub local_endpoints: usize,
 }
 
-/// By port.
+/// Returns the health checks of all Services, by `healthCheckNodePort`.
 pub fn health_checks(
     services: &[Arc<Service>],
     slices: &[Arc<EndpointSlice>],
@@ -31,7 +31,7 @@ pub fn health_checks(
     with_port
         .map(|(port, service)| {
             let meta = &service.metadata;
-            // With two families, each endpoint is in one slice of each.
+            // A dual-stack endpoint appears in one slice per family, so count only the primary family.
             let families = service.spec.iter().flat_map(|s| s.ip_families.iter().flatten());
             let family = families.map(String::as_str).next().unwrap_or("IPv4");
             let own = slices.iter().filter(|slice| {

@@ -13,9 +13,9 @@ const NAMESPACE_ENTRIES: usize = 500_000;
 const CLUSTER_ENTRIES: usize = 1_000_000;
 /// Each endpoint of a port with session affinity needs one of 16,383 marks.
 const AFFINITY_ENDPOINTS: usize = 10_000;
-/// The kernel needs this much longer to add a source range than to add an endpoint.
+/// The cost of one source range in entries, by how much longer the kernel takes to add it than an endpoint.
 const SOURCE_RANGE_ENTRIES: usize = 20;
-/// Matching this many ports of slices takes as long as one entry.
+/// Matching this many EndpointSlice ports costs as much as one entry.
 const PORTS_PER_ENTRY: usize = 1_000;
 
 /// Why a Service has no rules.
@@ -31,7 +31,7 @@ pub enum ServiceLimitError {
     ClusterFull,
 }
 
-/// The sizes of the Services that aren't small, by `namespace/name`.
+/// The entry counts of the Services above `SMALL_ENTRIES`, by `namespace/name`.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Sizes(BTreeMap<Arc<str>, Result<usize, ServiceLimitError>>);
 
@@ -48,7 +48,7 @@ impl Sizes {
         };
     }
 
-    /// The largest Services are refused first.
+    /// Returns the Services that exceed a limit. The largest ones are rejected first.
     pub fn rejected(&self) -> BTreeMap<Arc<str>, ServiceLimitError> {
         let mut sizes = Vec::from_iter(&self.0);
         sizes.sort_by_key(|(_, size)| size.ok());

@@ -1,10 +1,10 @@
-//! Changes of elements as the messages that `nft` would send for them.
+//! Encodes changes of map and set elements as the netlink messages that `nft` would send.
 //!
-//! A program for each change costs a node several milliseconds of processor time, and `nft` waits for the kernel to
-//! clean up behind a change that has long taken effect. Maps, chains and rules are left to `nft`, as are ranges.
+//! Running `nft` for each change costs several milliseconds of CPU time, and it waits for the kernel's cleanup long
+//! after the change has taken effect. Maps, chains, rules and ranges are still left to `nft`.
 //!
-//! Keys are parts of four bytes, or sixteen, each filled up with zeros. Addresses and ports are in network order,
-//! numbers of the kernel's own in that of the machine.
+//! A key consists of parts of four or sixteen bytes, each padded with zeros. Addresses and ports are in network byte
+//! order; indexes and marks are in host byte order.
 //!
 //! Source: `include/uapi/linux/netfilter/nf_tables.h` and `nfnetlink.h` of Linux.
 
@@ -26,7 +26,7 @@ const CREATE: u16 = 0x400;
 const NESTED: u16 = 0x8000;
 const VERDICT_GOTO: i32 = -4;
 
-/// Sequence number of the last change, which is acknowledged when all were carried out.
+/// The sequence number of a batch's last change. Its acknowledgement means that the whole batch succeeded.
 const LAST: u32 = u32::MAX;
 /// Longer batches are left to `nft`: they are rare, and don't fit into a socket's usual buffer.
 const MAX_BYTES: usize = 60_000;
@@ -49,12 +49,12 @@ impl Messages {
         messages
     }
 
-    /// `None` when it takes `nft` to do it.
+    /// Appends the deletion of elements. Returns `None` if only `nft` can make this change.
     pub(super) fn delete(self, map: &str, keys: &[&str]) -> Option<Self> {
         self.elements(map, DELETE_ELEMENTS, REQUEST, keys.iter().map(|key| (*key, "")))
     }
 
-    /// `None` when it takes `nft` to do it.
+    /// Appends the addition of elements. Returns `None` if only `nft` can make this change.
     pub(super) fn add<'a>(
         self,
         map: &str,
@@ -64,7 +64,7 @@ impl Messages {
         self.elements(map, NEW_ELEMENTS, REQUEST | CREATE, elements)
     }
 
-    /// All of it is carried out, or none.
+    /// Ends the batch and returns its bytes. The kernel applies it atomically.
     pub(super) fn finish(mut self) -> Vec<u8> {
         let (flags, sequence) = (self.last + 6, self.last + 8);
         let current = u16::from_ne_bytes([self.bytes[flags], self.bytes[flags + 1]]);
@@ -135,8 +135,8 @@ impl Messages {
     }
 }
 
-/// The kernel's response to [`RulesetChange::messages`](super::RulesetChange): the error number of the first message
-/// that it refused, or 0 if all were executed. `None` if `bytes` contain neither.
+/// Parses the kernel's response to [`RulesetChange::messages`](super::RulesetChange). Returns the errno of the first
+/// rejected message, 0 if all succeeded, or `None` if `bytes` contain neither result.
 pub fn netlink_outcome(bytes: &[u8]) -> Option<i32> {
     const ERROR: u16 = 2;
     let mut rest = bytes;
@@ -148,7 +148,7 @@ pub fn netlink_outcome(bytes: &[u8]) -> Option<i32> {
             if code != 0 {
                 return Some(code.saturating_neg());
             }
-            // The header of the message that this is about follows.
+            // The error code is followed by the header of the acknowledged message.
             if word(rest, 20 + 8) == Some(LAST) {
                 done = Some(0);
             }
@@ -168,14 +168,14 @@ fn attribute<T>(bytes: &mut Vec<u8>, kind: u16, value: impl FnOnce(&mut Vec<u8>)
     bytes.extend([0; 2]);
     bytes.extend(kind.to_ne_bytes());
     let result = value(bytes);
-    // A batch that is too long for this is not sent.
+    // A batch whose attribute length overflows exceeds `MAX_BYTES` and is never sent.
     let length = u16::try_from(bytes.len() - start).unwrap_or(u16::MAX);
     bytes[start..start + 2].copy_from_slice(&length.to_ne_bytes());
     fill(bytes, start);
     result
 }
 
-/// Zeros up to the next multiple of four bytes after `start`.
+/// Pads with zeros up to the next multiple of four bytes after `start`.
 fn fill(bytes: &mut Vec<u8>, start: usize) {
     let length = (bytes.len() - start).next_multiple_of(4);
     bytes.resize(start + length, 0);
@@ -186,7 +186,7 @@ fn text(bytes: &mut Vec<u8>, text: &str) {
     bytes.push(0);
 }
 
-/// `goto CHAIN`, an address and a port, or a mark.
+/// Encodes an element's value: `goto CHAIN`, an address and a port, or a mark.
 fn data(bytes: &mut Vec<u8>, value: &str) -> Option<()> {
     let Some(chain) = value.strip_prefix("goto ") else {
         return attribute(bytes, 1, |bytes| parts(bytes, value, false));
@@ -198,7 +198,7 @@ fn data(bytes: &mut Vec<u8>, value: &str) -> Option<()> {
     Some(())
 }
 
-/// `A . B . C`. With `counts`, the last is a number of the kernel's own, not a port.
+/// Encodes a concatenation such as `A . B . C`. With `counts`, the last part is an index and not a port.
 fn parts(bytes: &mut Vec<u8>, key: &str, counts: bool) -> Option<()> {
     let start = bytes.len();
     let mut words = key.split(" . ").peekable();
@@ -232,7 +232,8 @@ mod tests {
     use super::{LAST, Messages, netlink_outcome};
     use crate::family::Family;
 
-    /// As `strace -v -e trace=sendmsg nft delete element ...` shows it, but for flags and number, on a machine whose byte order is little-endian.
+    /// The expected bytes come from `strace -v -e trace=sendmsg nft delete element ...` on a little-endian machine,
+    /// apart from the flags and the sequence number.
     #[test]
     #[cfg(target_endian = "little")]
     fn an_element_is_written_as_nft_writes_it() {
@@ -249,7 +250,7 @@ mod tests {
         expected.extend(b"\x0c\0\x02\0tcp_ep5\0");
         expected.extend(b"\x1c\0\x03\x80\x18\0\x01\x80\x14\0\x01\x80\x10\0\x01\0");
         expected.extend([10, 96, 0, 78, 0, 80, 0, 0, 3, 0, 0, 0]);
-        // The length stands first.
+        // A message starts with its length.
         expected[0] = u8::try_from(expected.len()).expect("short");
         assert_eq!(delete, expected);
     }

@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const SERVICES: &str = "services";
 pub(super) const NODE_PORTS: &str = "nodeports";
-/// The same for clients inside, where they are sent elsewhere than those outside.
+/// The dispatch maps for clients inside the cluster, for Services that route them differently from external ones.
 pub(super) const INSIDE_SERVICES: &str = "inside_services";
 pub(super) const INSIDE_NODE_PORTS: &str = "inside_nodeports";
-/// Frontends that only some clients may use.
+/// The set of frontends that have `loadBalancerSourceRanges`.
 pub(super) const LIMITED: &str = "limited";
-/// Those clients. There is one set for each protocol: in a set with ranges, nft 1.0.6 writes the protocol in a way that
-/// Linux 7 refuses.
+/// The sets of allowed source ranges. There is one for each protocol, because in a set with ranges, nft 1.0.6 encodes
+/// the protocol in a way that Linux 7 rejects.
 pub(super) const ALLOWED: [(&str, &str); 3] = [
     ("tcp", "allowed_tcp"),
     ("udp", "allowed_udp"),
@@ -24,8 +24,8 @@ pub(super) const REJECTED_PORTS: &str = "rejected_ports";
 pub(super) const DROPPED: &str = "dropped";
 pub(super) const DROPPED_PORTS: &str = "dropped_ports";
 
-/// The kernel's elements for one key and value. All source ranges of a frontend are one value, so that the ranges of two
-/// Services with the same frontend are never mixed. The kernel would refuse them if they overlapped.
+/// Expands one key and value into the kernel's elements. All source ranges of a frontend form one value, so that the
+/// ranges of two Services with the same frontend are never mixed. The kernel would reject them if they overlapped.
 pub(super) fn kernel_elements<'a>(
     map: &str,
     key: &'a str,

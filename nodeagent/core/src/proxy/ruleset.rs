@@ -19,34 +19,34 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 pub(super) const SERVICE_NAME: &str = "kubernetes.io/service-name";
-/// Elements in one `add element` statement: keeps lines, and nft's parser stack, short.
+/// The maximum number of elements in one statement. It keeps lines and nft's parser stack short.
 const BATCH: usize = 200;
 /// Unused chains stay, because they may be needed again. Beyond this number they are removed.
 const MAX_UNUSED_CHAINS: usize = 256;
 
-/// `namespace/name`.
+/// The `namespace/name` of a Service.
 type ServiceKey = Arc<str>;
 
 /// A Service and its endpoints.
 #[derive(Debug, Clone, Default)]
 struct Inputs {
     service: Option<Arc<Service>>,
-    /// By `namespace/name` of the slice.
+    /// The Service's EndpointSlices by `namespace/name`.
     slices: BTreeMap<String, Arc<EndpointSlice>>,
 }
 
 #[derive(Debug, Clone, Default)]
 struct TrackedService {
     now: Inputs,
-    /// The objects from which its elements were generated.
+    /// The versions of the objects from which the current elements were generated.
     merged: Inputs,
 }
 
-/// The values that Services require for an element, nearly always a single one. Pods can be behind several Services,
-/// and external addresses can clash. The last Service by name wins.
+/// The values that Services require for an element, usually just one. Pods can be behind several Services, and
+/// external addresses can clash. The last Service by name wins.
 type Claims = Vec<(ServiceKey, String)>;
 
-/// Touched elements by map or set, each with the value that it had.
+/// The changed elements by map or set, each with its previous value.
 type Touched = BTreeMap<String, BTreeMap<String, Option<String>>>;
 
 /// The rules that should be in the kernel.
@@ -56,13 +56,13 @@ pub struct Ruleset {
     services: BTreeMap<ServiceKey, TrackedService>,
     /// Services whose objects changed since the last merge.
     changed: BTreeSet<ServiceKey>,
-    /// The zone of the last merge.
+    /// The node's zone at the time of the last merge.
     merged_zone: Option<String>,
     /// The structures in the kernel, each with the number of Services that use it.
     structures: BTreeMap<Structure, usize>,
     sizes: Sizes,
     rejected: BTreeMap<ServiceKey, ServiceLimitError>,
-    /// UDP frontends that went with the last merge.
+    /// The UDP frontends whose endpoints changed in the last merge, which may have removed them altogether.
     left: UdpEndpoints,
     elements: BTreeMap<String, BTreeMap<String, Claims>>,
 }
@@ -71,9 +71,9 @@ pub struct Ruleset {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RulesetChange {
     pub text: String,
-    /// The same for the kernel itself; `None` when it takes `nft` to write it.
+    /// The same transaction as netlink messages. `None` if only `nft` can apply it.
     pub messages: Option<Vec<u8>>,
-    /// UDP flows may have to be ended; see [`Ruleset::stale_flows`].
+    /// Whether conntrack entries may have become stale; see [`Ruleset::stale_flows`].
     pub changes_udp_endpoints: bool,
 }
 
@@ -91,7 +91,7 @@ impl Ruleset {
         self.tracked(key).now.service = service;
     }
 
-    /// Takes in one EndpointSlice as it was and as it is. `key` is its `namespace/name`.
+    /// Updates an EndpointSlice, given its old and new versions. `key` is its `namespace/name`.
     pub fn set_slice(&mut self, key: &str, old: Option<&EndpointSlice>, new: Option<Arc<EndpointSlice>>) {
         if let Some(service) = old.and_then(|old| self.service_of(old)) {
             self.tracked(&service).now.slices.remove(key);
@@ -101,7 +101,7 @@ impl Ruleset {
         }
     }
 
-    /// Takes in the zone of the node.
+    /// Sets the node's zone, which topology hints refer to.
     pub fn set_zone(&mut self, zone: Option<String>) {
         if self.settings.zone != zone {
             self.settings.zone = zone;
@@ -140,7 +140,7 @@ impl Ruleset {
             let now = |key: &String| now.and_then(|now| now.get(key)).map(value);
             let differs = |(key, old): &(&String, &Option<String>)| now(key) != old.as_deref();
             let differing = elements.iter().filter(differs);
-            // Deletions first, in all maps: an element whose value changes is deleted and added again.
+            // Deletions in all maps come first, because a changed element is deleted and then added again.
             let gone = differing
                 .clone()
                 .filter_map(|(key, old)| Some((key, old.as_ref()?)));
@@ -210,7 +210,7 @@ impl Ruleset {
         self.services.entry(key).or_default()
     }
 
-    /// `None` for a slice that isn't for these rules.
+    /// Returns the key of the slice's Service. `None` if it has no Service or belongs to the other address family.
     fn service_of(&self, slice: &EndpointSlice) -> Option<String> {
         let name = slice.metadata.labels.as_ref()?.get(SERVICE_NAME)?;
         let namespace = slice.metadata.namespace.as_deref().unwrap_or_default();
@@ -228,7 +228,8 @@ impl Ruleset {
         unused
     }
 
-    /// A change of one Service can make room for another, or take it away. That one counts as changed too.
+    /// Rechecks the size limits. A change of one Service can move another across a limit, which then counts as
+    /// changed too.
     fn apply_limits(&mut self) {
         for key in &self.changed {
             if let Some(TrackedService { now, .. }) = self.services.get(key) {
@@ -299,7 +300,7 @@ impl Ruleset {
         (touched, changes_udp_endpoints)
     }
 
-    /// Changes who claims one element, and keeps in `touched` what it was.
+    /// Applies `change` to the claims on one element, and records its previous value in `touched`.
     fn touch(&mut self, touched: &mut Touched, map: &str, key: &str, change: impl FnOnce(&mut Claims)) {
         if !touched.contains_key(map) {
             touched.insert(map.to_owned(), BTreeMap::new());

@@ -4,18 +4,19 @@ use crate::family::Family;
 use ipnet::IpNet;
 use std::net::IpAddr;
 
-/// The node and its cluster, as the rules of one family see them.
+/// The settings of the node and the cluster for the rules of one address family.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ProxySettings {
-    /// The family that the rules are for; both have rules of their own.
+    /// The address family. Each family has its own ruleset.
     pub family: Family,
     pub node_name: String,
     /// The node's `topology.kubernetes.io/zone`.
     pub zone: Option<String>,
-    /// Addresses of all pods of the cluster; traffic from them to elsewhere leaves as the node's own.
+    /// The cluster's pod CIDR. Traffic from it to other destinations is masqueraded.
     pub cluster_cidr: Option<IpNet>,
-    /// Addresses of all Services; packets to unused ones are rejected on the node.
+    /// The cluster's Service CIDR. Packets to unallocated addresses in it are rejected on the node.
     pub service_cidr: Option<IpNet>,
-    /// Addresses that this node answers at itself, cluster DNS: a Service there counts only while it has endpoints.
+    /// Addresses that the node serves itself, namely cluster DNS. A Service with such an address takes over only
+    /// while it has endpoints.
     pub served_locally: Vec<IpAddr>,
 }

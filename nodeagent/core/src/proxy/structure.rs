@@ -1,14 +1,15 @@
-//! The fixed shapes: one map and one chain for each number of endpoints and way of choosing among them.
+//! The chains and maps that Services share: one for each combination of protocol, endpoint count and selection method.
 
 use crate::family::Family;
 use std::fmt::Write as _;
 
-/// Marks connections whose source must become the node's: their clients are outside of the cluster.
+/// Marks connections that must be masqueraded, because their clients are outside the cluster.
 pub(crate) const MASQUERADE_MARK: u32 = 0x4000;
-/// Clients that one affinity map remembers; the oldest are forgotten first.
+/// The capacity of a session affinity map. Entries leave it when they time out.
 const AFFINITY_CLIENTS: usize = 65_535;
 
-/// The same on all nodes, and whenever rules are written.
+/// The seed for hashing IPv6 clients. It is fixed, so that hashes are the same on all nodes and after rules are
+/// rewritten.
 const CLIENT_SEED: u32 = 0x7472_6972;
 
 /// The fields by which the packet's destination is matched.
@@ -23,17 +24,18 @@ pub(super) enum Match {
 /// How an endpoint is chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Choice {
-    /// One for each connection.
+    /// Each connection goes to a random endpoint.
     Random,
     /// The client keeps its endpoint for this number of seconds.
     ClientAffinity(u32),
 }
 
-/// How one endpoint is chosen among `endpoints`.
+/// Identifies a shared chain that selects one of `endpoints` endpoints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Structure {
     pub(super) by: Match,
-    /// In the notation of nftables. Without it, keys are shorter, and nft needs most of its time to read them.
+    /// The protocol in nftables syntax. Having it here keeps it out of the map keys, which nft spends most of its
+    /// time parsing.
     pub(super) protocol: &'static str,
     pub(super) endpoints: usize,
     pub(super) choice: Choice,
@@ -63,7 +65,7 @@ impl Structure {
         };
         match self.choice {
             Choice::Random => format!("{protocol}_{by}{endpoints}"),
-            // Keyed by the endpoint's mark, which doesn't depend on the number of endpoints.
+            // This map is keyed by the endpoint's mark, which doesn't depend on the number of endpoints.
             Choice::ClientAffinity(_) => format!("{protocol}_{by}mark"),
         }
     }
@@ -85,7 +87,7 @@ impl Structure {
         }
     }
 
-    /// Statements that add the structure to `table`; sent once for each.
+    /// Returns the statements that add this chain and its maps to `table`. They are sent once for each structure.
     pub(super) fn definition(self, table: &str, family: Family) -> String {
         let ip = family.header();
         let mut out = String::new();
@@ -95,13 +97,12 @@ impl Structure {
             self.destination(ip),
             self.endpoints,
         );
-        // nft wants to read here what the way to the chain has matched already. It must be the protocol of the maps, or nft
-        // refuses more rules with them.
+        // nft requires a protocol match here, although the dispatch has already matched it. It must be the protocol
+        // of the maps, or nft rejects further rules that use them.
         let protocol = self.protocol;
         let to = format!("meta l4proto {protocol} dnat {ip} to");
-        // Writing to a String can't fail.
         let choices = self.choice_map();
-        // The key of an endpoint in addition to the frontend.
+        // The expression that, together with the frontend, forms the key of an endpoint.
         let index = match self.choice {
             Choice::Random => format!("numgen random mod {count}"),
             Choice::ClientAffinity(_) => "meta mark".to_owned(),
@@ -140,7 +141,8 @@ impl Structure {
             Match::Address => format!("{ip} saddr . {ip} daddr . {protocol} dport"),
             Match::NodePort => format!("{ip} saddr . {protocol} dport"),
         };
-        // nft 1.0.6 can't update a map with two IPv6 addresses in its key: there, clients are known by 32 bits of a hash.
+        // nft 1.0.6 can't update a map with two IPv6 addresses in its key, so IPv6 clients are identified by a 32-bit
+        // hash.
         let (client, kind) = match family {
             Family::V4 => (client.clone(), client),
             Family::V6 => (
@@ -152,14 +154,14 @@ impl Structure {
             rule(format!("meta mark set {client}"));
         }
         let remember = format!("update @{clients} {{ {client} timeout {seconds}s : meta mark }}");
-        // Its time begins again with each connection.
+        // Each new connection refreshes the client's affinity timeout.
         rule(format!("meta mark set {kind} map @{clients} {remember}"));
         rule(format!("{to} {destination} . meta mark map @{map}"));
-        // The endpoint is gone, or the client is new.
+        // The remaining rules apply if the client is new or its endpoint is gone.
         rule(format!(
             "meta mark set {destination} . numgen random mod {count} map @{choices}"
         ));
-        // `update` alone would leave the old endpoint with the client.
+        // `update` alone would keep the client mapped to the old endpoint.
         rule(format!("delete @{clients} {{ {client} : meta mark }}"));
         rule(remember);
         rule(format!("{to} {destination} . meta mark map @{map}"));

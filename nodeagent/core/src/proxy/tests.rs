@@ -108,7 +108,7 @@ fn the_local_policy_keeps_the_source_and_never_leaves_the_node() {
     );
     let elsewhere = ruleset(&service(spec), &slice(&[("10.244.2.2", "n2", true)]));
     assert_eq!(element(&elsewhere, "dropped_ports", "tcp . 30080"), Some(""));
-    // Pods and the node itself are sent on all the same.
+    // Pods and the node itself still reach the remote endpoints.
     assert_eq!(
         element(&elsewhere, "inside_nodeports", "tcp . 30080"),
         Some("goto tcp_port1_m")
@@ -136,7 +136,7 @@ fn a_change_of_one_endpoint_is_a_change_of_its_elements() {
         change.contains("add element ip trireme-proxy tcp_ep1 { 10.96.0.5 . 80 . 0 : 10.244.1.3 . 8080 }")
     );
     assert!(!change.contains("add map"), "{change}");
-    // The same again, as after a new list.
+    // Setting the same slice again, as after a relist, changes nothing.
     rules.set_slice("ns/web-0", Some(&slices[1]), Some(Arc::clone(&slices[1])));
     assert_eq!(rules.change(), None);
 }
@@ -195,7 +195,7 @@ fn a_ruleset_that_followed_changes_equals_a_new_one() {
     }
 }
 
-/// What `nft` would do: the elements that are there after the text. Panics where the kernel would refuse.
+/// Applies a transaction to the set of elements in `kernel`, as `nft` would. Panics where the kernel would reject it.
 fn apply(kernel: &mut BTreeSet<String>, text: &str) {
     for line in text.lines() {
         let Some((verb, rest)) = line.split_once(" element ip trireme-proxy ") else {
@@ -288,7 +288,7 @@ fn endpoints_that_are_meant_for_this_node_or_zone_are_preferred_while_there_are_
     assert_eq!(chosen(zones("b", "c")), [first, second], "none is for this zone");
     let nodes = ["n1", "n2"].map(|node| json!({"forNodes": [{"name": node}], "forZones": [{"name": "a"}]}));
     assert_eq!(chosen(nodes), [first]);
-    // Some have no hints: they are being written, or can't be.
+    // Hints are ignored while some endpoints have none.
     assert_eq!(
         chosen([json!({"forZones": [{"name": "a"}]}), json!({})]),
         [first, second]

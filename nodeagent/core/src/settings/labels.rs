@@ -29,7 +29,7 @@ const OWN_LABELS: [&str; 10] = [
 /// Reads entries like `disk=ssd`.
 ///
 /// # Errors
-/// When one is no label, or one that a node may not give itself.
+/// When an entry isn't a valid label, or is one that a node may not set on itself.
 pub fn node_labels<T: AsRef<str>>(entries: &[T]) -> Result<BTreeMap<String, String>, SettingError> {
     let mut labels = BTreeMap::new();
     each(entries, |entry| {
@@ -52,7 +52,7 @@ pub fn node_labels<T: AsRef<str>>(entries: &[T]) -> Result<BTreeMap<String, Stri
 /// Reads entries like `dedicated=db:NoSchedule` and `spot:NoExecute`.
 ///
 /// # Errors
-/// When one is no taint, or two have the same key and effect.
+/// When an entry isn't a valid taint, or two have the same key and effect.
 pub fn node_taints<T: AsRef<str>>(entries: &[T]) -> Result<Vec<Taint>, SettingError> {
     let mut taints: Vec<Taint> = Vec::new();
     each(entries, |entry| {

@@ -1,10 +1,10 @@
-//! `--system-reserved` and `--kube-reserved`, and what they leave for pods.
+//! Parses `--system-reserved` and `--kube-reserved`, and computes the node's allocatable resources.
 //!
 //! Follows `parseResourceList` in `cmd/kubelet/app` and `pkg/kubelet/cm/node_container_manager_linux.go` (1.36).
 
 use super::{SettingError, Signal, Thresholds, each, pair, quantity};
 
-/// Amounts of what a node has or reserves.
+/// A node's capacity, or the part of it that is reserved.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct NodeResources {
     pub cpu_milli: i64,
@@ -17,7 +17,7 @@ impl NodeResources {
     /// Reads entries like `cpu=500m` and `memory=1Gi`.
     ///
     /// # Errors
-    /// When one has an unknown resource or no quantity.
+    /// When an entry has an unknown resource or an invalid quantity.
     pub fn parse<T: AsRef<str>>(entries: &[T]) -> Result<Self, SettingError> {
         let mut all = Self::default();
         each(entries, |entry| {
@@ -39,13 +39,13 @@ impl NodeResources {
         self.combined(other, i64::saturating_add)
     }
 
-    /// Stops at zero.
+    /// Subtracts each resource, saturating at zero.
     #[must_use]
     pub fn minus(self, other: Self) -> Self {
         self.combined(other, |a, b| a.saturating_sub(b).max(0))
     }
 
-    /// What pods may request of this capacity.
+    /// Returns this capacity minus the reservations and the eviction thresholds.
     #[must_use]
     pub fn allocatable(self, reserved: Self, eviction: &Thresholds) -> Self {
         self.minus(reserved).minus(Self {
@@ -55,7 +55,7 @@ impl NodeResources {
         })
     }
 
-    /// The first resource of this capacity of which pods would get nothing. A capacity of 0 is unknown.
+    /// Returns the first resource of which nothing would be allocatable. A capacity of 0 means unknown, and is skipped.
     pub fn exhausted_by(self, reserved: Self, eviction: &Thresholds) -> Option<&'static str> {
         let left = self.allocatable(reserved, eviction);
         let amounts = [

@@ -5,8 +5,8 @@
 use super::{SettingError, each, pair, quantity};
 use std::collections::BTreeMap;
 
-/// Upstream has 10 % for `nodefs` and 15 % for `imagefs`, which would keep large, well filled disks out. It has no
-/// threshold for processes.
+/// The default thresholds. Upstream's 10 % for `nodefs` and 15 % for `imagefs` would make large, well-filled disks
+/// unusable. Upstream has no threshold for PIDs.
 const DEFAULTS: [&str; 6] = [
     "memory.available<100Mi",
     "nodefs.available<5%",
@@ -16,7 +16,7 @@ const DEFAULTS: [&str; 6] = [
     "pid.available<10%",
 ];
 
-/// What is watched, in the order in which shortages are handled.
+/// The eviction signals, in the order in which shortages are handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Signal {
     Memory,
@@ -27,7 +27,8 @@ pub enum Signal {
     Pids,
 }
 
-/// The state of a signal. A capacity of 0 means that there is no such limit: btrfs, for one, doesn't count inodes.
+/// The observed value of an eviction signal. A capacity of 0 means that there is no limit; btrfs, for example,
+/// doesn't count inodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Headroom {
     pub available: i64,
@@ -40,7 +41,7 @@ pub struct Thresholds(BTreeMap<Signal, Threshold>);
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Threshold {
     Amount(i64),
-    /// With upstream's precision, so that a node has the same allocatable amounts.
+    /// A fraction of the capacity. It is an `f32` as upstream, so that allocatable amounts are identical.
     Share(f32),
 }
 
@@ -90,7 +91,7 @@ impl Thresholds {
     /// Reads entries like `memory.available<500Mi` and `nodefs.available<10%`. Other signals have no threshold.
     ///
     /// # Errors
-    /// When one has an unknown signal, or neither a positive quantity nor a percentage.
+    /// When an entry has an unknown signal, or neither a positive quantity nor a percentage.
     pub fn parse<T: AsRef<str>>(entries: &[T]) -> Result<Self, SettingError> {
         let mut all = BTreeMap::new();
         each(entries, |entry| {
@@ -104,7 +105,7 @@ impl Thresholds {
         Ok(Self(all))
     }
 
-    /// How much of this capacity must stay available.
+    /// Returns the amount of `capacity` that must stay available for a signal.
     pub fn minimum(&self, signal: Signal, capacity: i64) -> i64 {
         match self.0.get(&signal) {
             None => 0,
@@ -121,7 +122,7 @@ impl Thresholds {
 impl Threshold {
     fn parse(text: &str) -> Result<Self, String> {
         match text.strip_suffix('%') {
-            // Upstream's second way to turn a signal off.
+            // Upstream treats 100% like 0%: both disable the signal.
             Some("100") => Ok(Self::Share(0.0)),
             Some(number) => match number.parse::<f32>() {
                 Ok(percent) if (0.0..=100.0).contains(&percent) => Ok(Self::Share(percent / 100.0)),

@@ -11,13 +11,13 @@ pub(super) struct Inputs<'a> {
     pub init: &'a [ContainerStatus],
     pub regular: &'a [ContainerStatus],
     pub phase: &'a str,
-    /// A resize is under way, with what went wrong.
+    /// `Some` while a resize is in progress. The inner value is the last error, if any.
     pub resizing: Option<Option<String>>,
-    /// All containers are taken away, to start again.
+    /// Whether all containers are being removed for a restart of the whole pod.
     pub restarting: bool,
     pub resize_pending: Option<&'a ResizePending>,
     pub sandbox_ready: bool,
-    /// Why the node stops the pod for its own sake.
+    /// The message of the `DisruptionTarget` condition, if the node is terminating the pod.
     pub disruption: Option<&'a str>,
 }
 
@@ -27,7 +27,7 @@ struct ConditionValue {
     message: Option<String>,
 }
 
-/// There at any time.
+/// The conditions that every pod has.
 const ALWAYS: [&str; 4] = [
     "PodReadyToStartContainers",
     "Initialized",
@@ -35,13 +35,13 @@ const ALWAYS: [&str; 4] = [
     "ContainersReady",
 ];
 
-/// There only while it is so.
+/// The two resize conditions, which are present only while they are true.
 const RESIZING: &str = "PodResizeInProgress";
 const PENDING: &str = "PodResizePending";
 /// The condition of pods that can be restarted as a whole.
 const RESTARTING_ALL: &str = "AllContainersRestarting";
 
-/// Written by the component that disrupts the pod, which isn't always the agent.
+/// This condition is set by whichever component disrupts the pod, not only by the agent.
 const DISRUPTED: &str = "DisruptionTarget";
 
 /// Whether the condition belongs to the agent. If the agent no longer reports it, it is removed.
@@ -166,7 +166,7 @@ fn initialized(inputs: &Inputs<'_>) -> ConditionValue {
             message: None,
         };
     }
-    // Once a regular container was there, initialization is over.
+    // Initialization is over once any regular container has started.
     let past = inputs.regular.iter().any(|s| {
         s.started == Some(true)
             || s.state

@@ -11,10 +11,10 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-/// The end of a container that was taken away because its pod starts over, and why it waits after that.
+/// The termination and waiting reason of a container that was removed for a restart of the whole pod.
 pub(super) const RESTARTING_ALL: &str = "RestartingAllContainers";
 
-/// Bytes that the termination messages of one pod may have together.
+/// The limit for all termination messages of one pod together, in bytes.
 const MAX_MESSAGES: usize = 12 << 10;
 
 pub(super) struct Builder<'a> {
@@ -110,7 +110,7 @@ impl Builder<'_> {
         if let Some(old) = &old
             && old.state.as_ref().is_some_and(|s| s.terminated.is_some())
         {
-            // The runtime lost it (a node that rebooted): what was reported stays.
+            // The runtime has lost the container, for example in a reboot, so keep the reported status.
             return ContainerStatus {
                 ready: container.kind == ContainerKind::Init && old.ready,
                 ..old.clone()
@@ -165,7 +165,7 @@ impl Builder<'_> {
         })
     }
 
-    /// Why a container that ended does not run again yet.
+    /// Returns the waiting reason and message of a stopped container whose restart is delayed.
     fn restart_delay_reason(
         &self,
         container: &PodContainer,
@@ -243,7 +243,7 @@ impl Builder<'_> {
         format!("{}://{}", self.inputs.runtime_name, container.id)
     }
 
-    /// The status of a container about which nothing else is known.
+    /// Returns the default waiting reason of a container that hasn't started yet.
     fn waiting_reason(&self) -> &'static str {
         if self.model.init_sequence().next().is_some() {
             "PodInitializing"
@@ -304,7 +304,7 @@ fn to_i32(attempt: u32) -> i32 {
     i32::try_from(attempt).unwrap_or(i32::MAX)
 }
 
-/// As Go prints a duration of whole seconds: `10s`, `1m20s`, `5m0s`.
+/// Formats whole seconds as Go does: `10s`, `1m20s`, `5m0s`.
 fn short_duration(seconds: i64) -> String {
     if seconds < 60 {
         format!("{seconds}s")

@@ -1,4 +1,4 @@
-//! The pod's phase.
+//! Computes the pod's phase from its container statuses.
 
 use super::containers::RESTARTING_ALL;
 use crate::pod_model::{ContainerKind, PodContainer, PodModel};
@@ -14,7 +14,7 @@ struct Tally {
     restarting: usize,
 }
 
-/// `stopped`: nothing of the pod runs or will run again.
+/// Computes the pod's phase. `stopped` means that no container runs or will run again.
 pub(super) fn phase(
     model: &PodModel,
     init: &[ContainerStatus],
@@ -93,7 +93,7 @@ pub(super) fn phase(
     }
 }
 
-/// Whether a container is restarted after it ended like this.
+/// Whether a container is restarted after the termination `end`.
 fn restarts(model: &PodModel, container: &PodContainer, end: &ContainerStateTerminated) -> bool {
     end.reason.as_deref() == Some(RESTARTING_ALL)
         || container.restarts_after(end.exit_code, model.restart_policy)

@@ -17,6 +17,8 @@ pub enum BindingError {
     OtherClaim { claim: String, volume: String },
 }
 
+/// Checks that the claim and its PersistentVolume are bound to each other and usable by the pod.
+///
 /// # Errors
 /// When the pod's `volume` must not be mounted through this claim.
 pub fn check_binding(

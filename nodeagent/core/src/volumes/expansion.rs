@@ -1,14 +1,15 @@
-//! Volumes that have grown while they are mounted, and the claims that don't know it yet.
+//! Online volume expansion: detects a PersistentVolume that is larger than its PVC's status says, and updates that
+//! status.
 //!
 //! Follows kubelet `pkg/volume/util/operationexecutor/node_expander.go` (1.36).
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 
 const STORAGE: &str = "storage";
-/// Conditions of a claim until its file system has the new size.
+/// The conditions that a PVC has until its file system is resized.
 const PENDING: [&str; 2] = ["FileSystemResizePending", "Resizing"];
 
-/// Bytes of the volume, if they are more than its claim has.
+/// Returns the volume's size in bytes if it exceeds the capacity in the PVC's status.
 pub fn growth(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Option<i64> {
     let has = claim.status.as_ref()?.capacity.as_ref()?.get(STORAGE)?;
     let wanted = volume.spec.as_ref()?.capacity.as_ref()?.get(STORAGE)?;
@@ -16,7 +17,7 @@ pub fn growth(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Optio
     (bytes > quantity::whole(&has.0)).then_some(bytes)
 }
 
-/// The claim once its file system is as large as the volume.
+/// Returns the PVC with the status that it has after a successful expansion.
 pub fn expanded(mut claim: PersistentVolumeClaim, volume: &PersistentVolume) -> PersistentVolumeClaim {
     let status = claim.status.get_or_insert_default();
     let capacity = volume.spec.as_ref().and_then(|spec| spec.capacity.as_ref());

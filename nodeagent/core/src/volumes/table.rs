@@ -1,8 +1,8 @@
-//! The volumes of one pod, each by itself: which there should be, which are there, which come next.
+//! Tracks the state of each volume of a pod: whether it is mounted, and when to retry if it isn't.
 //!
 //! - A volume that can't be set up or updated reports its problem and doesn't delay others.
-//! - The shell records the volumes and restores them with [`VolumeTable::restored`], so that a restarted agent continues
-//!   with the volumes of running pods.
+//! - The caller persists the volumes and restores them with [`VolumeTable::restored`], so that a restarted agent
+//!   continues with the volumes of running pods.
 
 use crate::pod_model::PodModel;
 use jiff::{SignedDuration, Timestamp};
@@ -14,12 +14,12 @@ use std::collections::BTreeMap;
 const RETRY_FIRST: SignedDuration = SignedDuration::from_secs(1);
 const RETRY_MAX: SignedDuration = SignedDuration::from_secs(30);
 
-/// A volume that is there. Its form on disk: fields are only added, each with a default.
+/// A volume that is set up. This type is stored on disk, so fields may only be added, each with a default.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MountedVolume {
     pub path: String,
-    /// A separate file system that doesn't survive a reboot: in memory, or from an image.
+    /// Whether the volume is a separate mount, such as a tmpfs or an image, which doesn't survive a reboot.
     #[serde(default)]
     pub in_memory: bool,
 }
@@ -34,7 +34,7 @@ struct VolumeState {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct VolumeTable {
-    /// By volume name.
+    /// The state of each volume, by name.
     states: BTreeMap<String, VolumeState>,
 }
 
@@ -58,9 +58,9 @@ impl VolumeTable {
             .collect()
     }
 
-    /// Volumes to set up now: those that aren't there, unless they failed just before.
+    /// Returns the volumes to set up now: those that aren't mounted and aren't waiting for a retry.
     pub fn to_set_up<'a>(&self, model: &'a PodModel, now: Timestamp) -> Vec<&'a Volume> {
-        // A later time means that the clock has been set back.
+        // A retry time beyond the maximum delay means that the clock has been set back.
         let is_soon = |at: Timestamp| at > now && at.duration_since(now) <= RETRY_MAX;
         let waits = |volume: &Volume| {
             let state = self.states.get(&volume.name);
@@ -69,7 +69,7 @@ impl VolumeTable {
         volumes(model).filter(|volume| !waits(volume)).collect()
     }
 
-    /// Volumes whose files follow objects of the API.
+    /// Returns the mounted volumes whose files must be kept in sync with API objects.
     pub fn to_refresh<'a>(&self, model: &'a PodModel) -> Vec<&'a Volume> {
         let is_there = |volume: &Volume| {
             let state = self.states.get(&volume.name);
@@ -88,7 +88,7 @@ impl VolumeTable {
         self.states.insert(name.to_owned(), state);
     }
 
-    /// Records why a volume is missing or outdated. True if this wasn't reported yet.
+    /// Records why a volume is missing or outdated. Returns true if this problem wasn't reported yet.
     pub fn failed(&mut self, name: &str, problem: &str, now: Timestamp) -> bool {
         let state = self.states.entry(name.to_owned()).or_default();
         let delay = (RETRY_FIRST * (1 << state.failures.min(5))).min(RETRY_MAX);
@@ -99,7 +99,7 @@ impl VolumeTable {
         is_new
     }
 
-    /// Why the pod can't start yet: a volume that isn't there, and when it is tried again.
+    /// Returns the problem and the retry time of a volume that isn't mounted yet. `None` if all are mounted.
     pub fn missing(&self, model: &PodModel) -> Option<(String, Timestamp)> {
         let missing = volumes(model).filter_map(|volume| {
             let state = self.states.get(&volume.name).cloned().unwrap_or_default();
@@ -168,7 +168,7 @@ mod tests {
         assert_eq!(problem, "configmap \"a\" not found");
         assert!(table.to_set_up(&model, now).is_empty());
         assert_eq!(names(&table.to_set_up(&model, retry_at)), ["a"]);
-        // Meanwhile the others are kept current.
+        // Meanwhile, the other volumes are still refreshed.
         assert_eq!(names(&table.to_refresh(&model)), ["b"]);
         assert!(
             !table.failed("a", "configmap \"a\" not found", now),

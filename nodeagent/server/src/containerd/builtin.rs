@@ -8,7 +8,7 @@ use std::path::Path;
 
 const ELF: &[u8] = b"\x7fELF";
 
-/// Imports them unless they are all there. Returns whether it did.
+/// Imports the built-in images if any is missing. Returns whether it imported them.
 pub(super) async fn restore(runtime: &CriRuntime) -> io::Result<bool> {
     let mut is_complete = true;
     for name in builtin_names() {
@@ -21,8 +21,9 @@ pub(super) async fn restore(runtime: &CriRuntime) -> io::Result<bool> {
     Ok(!is_complete)
 }
 
-/// Removes them if a power loss has damaged their unpacked files, which containerd doesn't sync. Sandboxes and their
-/// containers go too: they keep those files in use, and none of them can be running. `dir` is a free mount point.
+/// Removes the built-in images if a power loss has damaged their unpacked files, which containerd doesn't sync.
+/// Sandboxes and containers are removed too: they keep those files in use, and none of them can be running. `dir` is
+/// an unused mount point.
 pub(super) async fn discard_damaged(runtime: &CriRuntime, dir: &Path) -> io::Result<()> {
     if runtime.image(PAUSE).await.map_err(io::Error::other)?.is_none() {
         return Ok(());
@@ -51,8 +52,8 @@ pub(super) async fn discard_damaged(runtime: &CriRuntime, dir: &Path) -> io::Res
     Ok(())
 }
 
-/// Whether a 64-bit ELF file has its start and its end, the table of sections. The program can't be compared with our
-/// own, because another release may have imported it.
+/// Whether a 64-bit ELF file has both its header and its section table, which is at the end. The program can't be
+/// compared with our own, because another release may have imported it.
 fn is_whole(program: &[u8]) -> bool {
     let number = |at: usize, bytes: usize| {
         let digits = program.get(at..at + bytes)?.iter().rev();

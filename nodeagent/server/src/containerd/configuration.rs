@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 const RUNTIMES: &str = r#"plugins."io.containerd.grpc.v1.cri".containerd.runtimes"#;
 
-/// `may_lower_scores`: the agent has the right to protect processes from the OOM killer.
+/// Generates containerd's configuration. `may_lower_scores` tells whether the agent may lower OOM scores.
 pub(super) fn text(config: &NodeAgentConfig, may_lower_scores: bool) -> String {
     let run = &config.run_dir;
     let own = &config.containerd;
@@ -110,7 +110,7 @@ pub(super) fn hosts_dir(config: &NodeAgentConfig) -> PathBuf {
     config.run_dir.join("certs.d")
 }
 
-/// Makes the folder hold exactly these registries. containerd reads it at each pull.
+/// Writes a `hosts.toml` for each registry and removes all others. containerd reads them at each pull.
 pub(super) fn write_hosts(dir: &Path, registries: &Registries) -> io::Result<()> {
     let files = registries.hosts_files();
     fs::create_dir_all(dir)?;

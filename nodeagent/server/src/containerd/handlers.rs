@@ -1,4 +1,4 @@
-//! Further handlers of the private containerd, which RuntimeClasses name.
+//! Additional runtime handlers of the agent's containerd, which RuntimeClasses refer to.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ pub(crate) const DEFAULT: &str = "runc";
 const SHIM: &str = "containerd-shim-";
 const MAX_NAME: usize = 63;
 
-/// `NAME=PROGRAM`, or `NAME` if the program has that name too.
+/// A runtime handler, parsed from `NAME=PROGRAM`, or from `NAME` if the program has the same name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuntimeHandler {
     pub name: String,
@@ -57,6 +57,8 @@ impl FromStr for RuntimeHandler {
 }
 
 impl RuntimeHandler {
+    /// Checks that the handler's program is installed.
+    ///
     /// # Errors
     /// When there is no such executable.
     pub fn check(&self) -> Result<(), HandlerError> {
@@ -65,7 +67,7 @@ impl RuntimeHandler {
             found.is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
         };
         let dirs = std::env::var_os("PATH").unwrap_or_default();
-        // An absolute path replaces the folder.
+        // If the program's path is absolute, `join` ignores the directory.
         let mut paths = std::env::split_paths(&dirs).map(|dir| dir.join(&self.program));
         if paths.any(is_executable) {
             return Ok(());
@@ -77,7 +79,8 @@ impl RuntimeHandler {
         &self.program
     }
 
-    /// `io.containerd.runsc.v1` for `containerd-shim-runsc-v1`. `None` if the program is no shim.
+    /// Returns the runtime type of a shim, such as `io.containerd.runsc.v1` for `containerd-shim-runsc-v1`. `None`
+    /// for other programs.
     pub(super) fn shim_type(&self) -> Option<String> {
         let name = self.program.file_name()?.to_str()?;
         let (runtime, version) = name.strip_prefix(SHIM)?.rsplit_once('-')?;

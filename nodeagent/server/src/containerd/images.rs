@@ -1,5 +1,5 @@
-//! Images that need no registry: the built-in ones, and archives in the agent's `images` folder.
-//! Images as folders, which the CRI offers only since containerd 2.
+//! Imports images without a registry: the built-in ones, and archives in the agent's `images` directory. Also mounts
+//! images as volumes, which the CRI supports only since containerd 2.
 
 use super::builtin;
 use crate::NodeAgentConfig;
@@ -16,23 +16,24 @@ use tokio::time::{Instant, sleep};
 
 /// containerd's namespace for images and containers of the CRI.
 const NAMESPACE: &str = "k8s.io";
-/// What compressed files start with.
+/// The magic number of gzip files.
 const GZIP: [u8; 2] = [0x1f, 0x8b];
 const RETRY: Duration = Duration::from_secs(2);
-/// How often the built-in images are looked for.
+/// How often to check that the built-in images still exist.
 const RECHECK: Duration = Duration::from_secs(5);
 
-/// How much is imported.
+/// The progress of importing preloaded images.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Preload {
     Nothing,
-    /// The pause image is there: sandboxes can be made.
+    /// The pause image is imported, so sandboxes can be created.
     BuiltIn,
     Complete,
 }
 
-/// Imports the built-in images unless they are there, then every archive in the agent's folder, in the order of their
-/// names. An archive that can't be imported is logged and left out. Then keeps the built-in images, until dropped.
+/// Imports the built-in images if they are missing, then every archive in the `images` directory, ordered by name. An
+/// archive that fails is logged and skipped. Afterwards, restores the built-in images whenever they disappear, until
+/// dropped.
 pub(crate) async fn preload(
     config: &NodeAgentConfig,
     runtime: &CriRuntime,
@@ -98,7 +99,7 @@ fn archives(dir: &Path) -> Vec<PathBuf> {
         .flatten()
         .map(|entry| entry.path())
         .filter(|path| {
-            // One that is being written has a hidden name.
+            // Skip hidden files, which are archives that are still being written.
             let name = path.file_name().map(|name| name.to_string_lossy());
             path.is_file() && !name.is_some_and(|name| name.starts_with('.'))
         })
@@ -110,7 +111,7 @@ fn archives(dir: &Path) -> Vec<PathBuf> {
 /// Imports an OCI or Docker archive into the runtime's image store.
 ///
 /// # Errors
-/// When `ctr` cannot be run or refuses the archive.
+/// When `ctr` cannot be run or rejects the archive.
 pub async fn import_image(socket: &Path, archive: &Path) -> io::Result<()> {
     import_archive(socket, archive).await.map(drop)
 }
@@ -131,7 +132,7 @@ pub(crate) async fn import_archive(socket: &Path, archive: &Path) -> io::Result<
 /// Imports from a file, or from `input` if `source` is `-`. Returns the output of `ctr`.
 pub(super) async fn import(socket: &Path, source: &str, input: Vec<u8>) -> io::Result<String> {
     let version = ctr(socket, &["--version"], Vec::new()).await?;
-    // From version 2 on, containerd imports the archive itself and doesn't report the names of the images.
+    // Without `--local`, containerd 2 imports the archive in the daemon and doesn't report the names of the images.
     let words: &[&str] = if is_before_2(&version) {
         &["images", "import", source]
     } else {
@@ -140,7 +141,7 @@ pub(super) async fn import(socket: &Path, source: &str, input: Vec<u8>) -> io::R
     ctr(socket, words, input).await
 }
 
-/// `ctr github.com/containerd/containerd 1.6.20~ds1 …`
+/// Whether the output of `ctr --version`, such as `ctr github.com/containerd/containerd 1.6.20~ds1`, names version 1.
 fn is_before_2(version: &str) -> bool {
     let mut words = version.split_whitespace().skip(2);
     words
@@ -148,7 +149,7 @@ fn is_before_2(version: &str) -> bool {
         .is_some_and(|number| number.trim_start_matches('v').starts_with("1."))
 }
 
-/// Shows the files of an image, read-only. They stay as long as the image does and the folder is mounted.
+/// Mounts an image's files read-only at `dir`. The image must be kept for as long as it is mounted.
 pub(crate) async fn mount_image(socket: &Path, image: &str, dir: &Path) -> io::Result<()> {
     let words = ["images", "mount", image, &dir.to_string_lossy()];
     ctr(socket, &words, Vec::new()).await.map(drop)
@@ -173,7 +174,7 @@ fn unpack(archive: &Path) -> io::Result<Option<PathBuf>> {
     Ok(Some(target))
 }
 
-/// `unpacking docker.io/x:1 (sha256:…)...done`
+/// Extracts image names from lines such as `unpacking docker.io/x:1 (sha256:…)...done`.
 fn imported(output: &str) -> Vec<String> {
     let names = output.lines().filter_map(|line| line.strip_prefix("unpacking "));
     names

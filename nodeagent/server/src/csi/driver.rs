@@ -1,4 +1,4 @@
-//! One driver, and what it is asked for.
+//! The gRPC client for the node service of one CSI driver.
 
 use crate::unix_channel::unix_channel;
 use k8s_openapi::api::storage::v1::{CSINodeDriver, VolumeNodeResources};
@@ -16,13 +16,13 @@ use std::path::Path;
 use std::time::Duration;
 use tonic::transport::Channel;
 
-/// For one request (kubelet: `csiTimeout`). Formatting a large disk takes its time; the next try finds it done.
+/// The timeout of one request (kubelet: `csiTimeout`). If formatting a large disk takes longer, a retry finds it done.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Clone)]
 pub(crate) struct Driver {
     node: NodeClient<Channel>,
-    /// How the cluster knows it on this node.
+    /// The driver's entry in the CSINode object.
     pub listed: CSINodeDriver,
     /// The node's location in the driver's topology.
     pub topology: BTreeMap<String, String>,
@@ -30,10 +30,10 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    /// Asks the driver behind `socket` about this node.
+    /// Connects to the driver at `socket`, and queries its node information and capabilities.
     ///
     /// # Errors
-    /// What the driver said, or why it didn't answer.
+    /// When the driver returns an error or doesn't respond.
     pub async fn connect(name: &str, socket: &Path) -> Result<Self, String> {
         let mut node = NodeClient::new(unix_channel(socket));
         let info = node.node_get_info(with_timeout(NodeGetInfoRequest {})).await;
@@ -52,7 +52,7 @@ impl Driver {
             .segments
             .into_iter()
             .collect();
-        // 0 leaves it to the node.
+        // 0 means that the driver sets no limit.
         let most = i32::try_from(info.max_volumes_per_node).unwrap_or(i32::MAX);
         Ok(Self {
             node,
@@ -71,18 +71,18 @@ impl Driver {
         &self.listed.name
     }
 
-    /// Whether a volume is mounted once for the node before it is mounted for pods.
+    /// Whether the driver stages volumes, that is, mounts them once for the node before publishing them to pods.
     pub fn stages(&self) -> bool {
         self.capabilities
             .contains(&(rpc::Type::StageUnstageVolume as i32))
     }
 
-    /// Whether the driver changes the group of files to the pod's.
+    /// Whether the driver applies `fsGroup` itself (`VOLUME_MOUNT_GROUP`).
     pub fn applies_fs_group(&self) -> bool {
         self.capabilities.contains(&(rpc::Type::VolumeMountGroup as i32))
     }
 
-    /// How the volume is to be used.
+    /// Builds the access mode and access type with which the volume is requested.
     pub fn capability(&self, volume: &CsiVolume, group: Option<i64>) -> VolumeCapability {
         let tells_pods_apart = self
             .capabilities
@@ -120,7 +120,7 @@ impl Driver {
         done.map(drop).map_err(rpc_error)
     }
 
-    /// Whether a volume that has grown needs an operation on the node.
+    /// Whether the driver supports `NodeExpandVolume`.
     pub fn expands(&self) -> bool {
         self.capabilities.contains(&(rpc::Type::ExpandVolume as i32))
     }
@@ -153,7 +153,8 @@ impl Driver {
     }
 }
 
-/// A driver that doesn't know the volume has nothing to take back: it did so before, and we, or it, died over the answer.
+/// Treats `NotFound` as success: the driver has already released the volume, and its earlier response was lost in a
+/// crash.
 fn ignore_not_found(done: Result<(), tonic::Status>) -> Result<(), String> {
     match done {
         Err(status) if status.code() == tonic::Code::NotFound => Ok(()),

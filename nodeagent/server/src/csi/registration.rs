@@ -1,6 +1,5 @@
-//! How drivers become known: by a socket in `plugins_registry`, on which they say who they are. The cluster learns of
-//! storage drivers by the node's CSINode, and of the places that they tell apart by labels of the node. Device drivers tell
-//! it of their devices themselves.
+//! The plugin watcher: registers the drivers that put a socket into `plugins_registry`. CSI drivers are published in
+//! the node's CSINode, and their topology as node labels. DRA drivers publish their devices themselves.
 //!
 //! Follows kubelet `pkg/kubelet/pluginmanager` and `pkg/volume/csi/nodeinfomanager` (1.36).
 
@@ -21,17 +20,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
-/// The service that device drivers must have, as they list it.
+/// The gRPC service that DRA drivers must list among their supported versions.
 const DRA: &str = "v1.DRAPlugin";
 const CHECK: Duration = Duration::from_secs(1);
-/// Delay before a plugin that was refused or didn't answer is asked again.
+/// The delay before retrying a plugin that was rejected or didn't respond.
 const RETRY: Duration = Duration::from_secs(10);
-/// A plugin that doesn't answer within this time no longer delays the others.
+/// The timeout of a registration call, so that an unresponsive plugin doesn't block the others.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// How often the cluster's own list is compared: a node that was deleted and came back has none.
+/// How often the CSINode is checked. It is missing after the Node has been deleted and registered again.
 const COMPARE: Duration = Duration::from_secs(60);
 
-/// The state of a socket.
+/// The registration state of a plugin's socket.
 enum Plugin {
     Registered { socket_id: u64, driver: Name },
     Rejected { socket_id: u64, until: Instant },
@@ -41,7 +40,7 @@ enum Plugin {
 enum Name {
     Storage(String),
     Devices(String),
-    /// What a device plugin offers. It's followed by its connection, and not by its socket.
+    /// The resource of a device plugin. Its presence is tracked through its connection, not its socket.
     Resource(String),
 }
 
@@ -60,7 +59,7 @@ impl Plugin {
     }
 }
 
-/// Follows plugins until dropped.
+/// Registers and deregisters plugins as their sockets come and go, until dropped.
 pub(crate) async fn watch_plugins(context: Arc<Context>) {
     let dir = context.config.kubelet_dir.join("plugins_registry");
     let mut plugins: BTreeMap<String, Plugin> = BTreeMap::new();
@@ -144,7 +143,7 @@ pub(crate) async fn watch_plugins(context: Arc<Context>) {
     }
 }
 
-/// The name of the driver behind a socket, which is ready then.
+/// Registers the plugin at `socket`, and returns its kind and name.
 async fn register(context: &Context, socket: &Path) -> Result<Name, String> {
     let mut plugin = RegistrationClient::new(unix_channel(socket));
     let info = timeout(TIMEOUT, plugin.get_info(InfoRequest {})).await;

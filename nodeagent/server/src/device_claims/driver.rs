@@ -1,4 +1,4 @@
-//! One driver, and what it is asked for.
+//! The gRPC client for one DRA driver.
 
 use crate::unix_channel::unix_channel;
 use nodeagent_core::PreparedDevice;
@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 use tonic::transport::Channel;
 
-/// For one request (kubelet: `PluginClientTimeout`).
+/// The timeout of one request (kubelet: `PluginClientTimeout`).
 const TIMEOUT: Duration = Duration::from_secs(45);
 
 #[derive(Clone)]
@@ -29,7 +29,7 @@ impl DeviceDriver {
         &self.name
     }
 
-    /// Makes the devices of a claim ready for containers. Fine when they are.
+    /// Calls `NodePrepareResources` for a claim. The call is idempotent.
     pub async fn prepare(
         &self,
         namespace: &str,
@@ -64,7 +64,7 @@ impl DeviceDriver {
         Ok(devices.collect())
     }
 
-    /// Undoes [`DeviceDriver::prepare`]. Fine when it never happened.
+    /// Undoes [`DeviceDriver::prepare`]. Succeeds if the claim was never prepared.
     pub async fn unprepare(&self, namespace: &str, name: &str, uid: &str) -> Result<(), String> {
         let request = NodeUnprepareResourcesRequest {
             claims: vec![claim(namespace, name, uid)],

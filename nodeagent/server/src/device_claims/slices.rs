@@ -1,5 +1,4 @@
-//! The devices of this node that are published in the cluster. If a driver is gone, its devices are withdrawn, so
-//! that no pod is scheduled for them.
+//! Deletes the ResourceSlices of DRA drivers that have left this node, so that no pod is scheduled for their devices.
 
 use crate::context::Context;
 use k8s_openapi::api::resource::v1::ResourceSlice;
@@ -9,14 +8,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A driver that is replaced by another version is back within this time (kubelet: `wipingDelay`).
+/// How long a driver may be absent, as during an upgrade, before its slices are deleted (kubelet: `wipingDelay`).
 const WIPING_DELAY: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_secs(10);
 
-/// Drivers that have published devices and aren't there.
+/// Tracks the drivers that have ResourceSlices but aren't registered.
 #[derive(Default)]
 pub(crate) struct SliceCleanup {
-    /// When their devices are taken back.
+    /// The time at which each driver's slices are deleted.
     until: BTreeMap<String, Instant>,
     knows_published: bool,
     retry_at: Option<Instant>,
@@ -32,13 +31,13 @@ impl SliceCleanup {
         self.until.remove(driver);
     }
 
-    /// Withdraws devices that are due. `is_registered` returns whether a driver is registered.
+    /// Deletes the ResourceSlices of drivers that have been absent for too long.
     pub async fn remove_due(&mut self, context: &Context, is_registered: impl Fn(&str) -> bool) {
         if self.retry_at.is_some_and(|at| Instant::now() < at) {
             return;
         }
         if !self.knows_published {
-            // Published before this agent started.
+            // Find the slices that were published before this agent started.
             match published(context).await {
                 Ok(drivers) => {
                     self.knows_published = true;

@@ -1,4 +1,4 @@
-//! What plugins offer now, and what containers have of it.
+//! The devices that plugins currently advertise, and their allocation to containers.
 
 use super::AllocationError;
 use super::plugin::Plugin;
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A plugin that is replaced by another version is back within this time (`endpointStopGracePeriod`).
+/// How long a plugin may be absent, as during an upgrade, before its devices are dropped (`endpointStopGracePeriod`).
 const STOP_GRACE_PERIOD: Duration = Duration::from_secs(300);
 const HEALTHY: &str = "Healthy";
 const UNKNOWN: &str = "Unknown";
@@ -30,12 +30,12 @@ pub(super) struct State {
     pub affected: BTreeSet<String>,
 }
 
-/// By resource.
+/// The advertised devices by resource name.
 #[derive(Default)]
 pub(super) struct Offers(BTreeMap<String, Offer>);
 
 struct Offer {
-    /// Of the registration that it comes from. A later one is greater.
+    /// The sequence number of the plugin's registration. Later registrations have greater numbers.
     number: u64,
     source: Source,
     devices: BTreeMap<String, DeviceState>,
@@ -84,7 +84,7 @@ impl Offers {
         self.0.contains_key(resource)
     }
 
-    /// A plugin that is there, with its devices that work.
+    /// Returns the registered plugin of a resource, with its healthy devices.
     pub fn plugin(&self, resource: &str) -> Result<(Plugin, BTreeSet<String>), AllocationError> {
         let offer = self.0.get(resource).filter(|offer| !offer.has_expired());
         let offer = offer.ok_or_else(|| {
@@ -123,7 +123,7 @@ impl Offers {
         all.collect()
     }
 
-    /// Devices of a resource, put together by their NUMA nodes.
+    /// Groups devices of a resource by their NUMA nodes.
     fn by_node(&self, resource: &str, ids: &BTreeSet<String>) -> Vec<ContainerDevices> {
         let offer = self.0.get(resource);
         let mut nodes: BTreeMap<Vec<i64>, Vec<String>> = BTreeMap::new();
@@ -151,7 +151,7 @@ impl State {
         }
     }
 
-    /// True when the resource is a new one.
+    /// Stores a plugin's device list. Returns true if the resource is new.
     pub fn listed(&mut self, from: &Registered, devices: Vec<Device>) -> bool {
         let offer = self
             .offers
@@ -181,7 +181,7 @@ impl State {
         self.table.serve(&from.resource)
     }
 
-    /// False when another plugin has taken its place.
+    /// Marks a plugin as disconnected. Returns false if another plugin has already replaced it.
     pub fn gone(&mut self, from: &Registered) -> bool {
         let offer = self.offers.0.get_mut(&from.resource);
         let Some(offer) = offer.filter(|offer| offer.number == from.number) else {
@@ -192,10 +192,10 @@ impl State {
         true
     }
 
-    /// False when nothing was to be done.
+    /// Drops the allocations of unknown pods, and expired resources. Returns whether the checkpoint has changed.
     pub fn tidy(&mut self, is_here: impl Fn(&str) -> bool) -> bool {
         let mut is_new = self.table.retain(is_here);
-        // They stay among the offers, for the node to say that there are none.
+        // Expired resources stay in `offers`, so that the node reports a capacity of 0 for them.
         let expired = self.offers.0.iter().filter(|(_, offer)| offer.has_expired());
         for (resource, _) in expired {
             is_new |= self.table.forget(resource);

@@ -1,4 +1,4 @@
-//! One plugin, and what it is asked for.
+//! The gRPC client for one device plugin.
 
 use super::AllocationError;
 use crate::unix_channel::unix_channel;
@@ -15,9 +15,10 @@ use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
-/// For what a plugin should know at once.
+/// The timeout of calls that only query the plugin.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// For getting devices ready, which may mean a reset (kubelet: 30 s for PreStartContainer, no limit for Allocate).
+/// The timeout of calls that prepare devices, which may involve a reset. The kubelet allows 30 s for
+/// `PreStartContainer` and has no limit for `Allocate`.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
@@ -27,7 +28,7 @@ pub(super) struct Plugin {
 }
 
 impl Plugin {
-    /// Asks the plugin behind a socket how it wants to be used.
+    /// Connects to the plugin at `socket` and queries its options.
     pub async fn connect(socket: &Path) -> Result<Self, Status> {
         let mut client = DevicePluginClient::new(unix_channel(socket));
         let options = client
@@ -39,13 +40,13 @@ impl Plugin {
         })
     }
 
-    /// Its devices, and again all of them whenever one changes.
+    /// Calls `ListAndWatch`, which streams the full device list whenever a device changes.
     pub async fn devices(&self) -> Result<Streaming<ListAndWatchResponse>, Status> {
         let lists = self.client.clone().list_and_watch(Empty {}).await?;
         Ok(lists.into_inner())
     }
 
-    /// The devices that the plugin would take; none when it doesn't care.
+    /// Returns the plugin's preferred devices. Empty if it has no preference.
     pub async fn preferred(
         &self,
         choice: &DeviceChoice,
@@ -79,7 +80,7 @@ impl Plugin {
             .unwrap_or_default())
     }
 
-    /// Has devices prepared for a container.
+    /// Calls `Allocate`, and returns the changes that the devices need in the container's configuration.
     pub async fn allocate(&self, ids: &BTreeSet<String>) -> Result<DeviceEdits, AllocationError> {
         let request = AllocateRequest {
             container_requests: vec![ContainerAllocateRequest {
@@ -99,7 +100,7 @@ impl Plugin {
         Ok(edits(container))
     }
 
-    /// Has the devices of a container made ready for its next start, if the plugin wants that.
+    /// Calls `PreStartContainer` if the plugin requires it.
     pub async fn pre_start(&self, ids: &BTreeSet<String>) -> Result<(), String> {
         if !self.options.pre_start_required {
             return Ok(());
@@ -146,7 +147,7 @@ fn edits(container: ContainerAllocateResponse) -> DeviceEdits {
     }
 }
 
-/// A plugin that isn't there may come back. What it says itself is final.
+/// Classifies a gRPC error: an unavailable plugin may come back, but any other error is final.
 fn allocation_error(what: &str, status: &Status) -> AllocationError {
     let text = format!("{what}{}", text(status));
     match status.code() {
@@ -155,7 +156,7 @@ fn allocation_error(what: &str, status: &Status) -> AllocationError {
     }
 }
 
-/// As Go prints it.
+/// Formats a gRPC status as grpc-go does.
 fn text(status: &Status) -> String {
     format!(
         "rpc error: code = {:?} desc = {}",

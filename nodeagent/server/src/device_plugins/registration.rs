@@ -1,4 +1,4 @@
-//! How device plugins become known, and how long they are there.
+//! Registers device plugins, and watches their devices until they disconnect.
 
 use super::DevicePlugins;
 use super::plugin::Plugin;
@@ -18,13 +18,13 @@ const VERSION: &str = "v1beta1";
 
 /// A plugin that has registered.
 pub(super) struct Registered {
-    /// Greater than those of earlier ones.
+    /// The sequence number. Later registrations have greater numbers.
     pub number: u64,
     pub resource: String,
     pub plugin: Plugin,
 }
 
-/// Serves the socket on which plugins register, and follows their devices. Until dropped.
+/// Serves the registration socket and watches the devices of each registered plugin, until dropped.
 pub(crate) async fn run(context: Arc<Context>) {
     let mut registered = context.device_plugins.registered.lock().await;
     let watch_all = async {
@@ -69,10 +69,10 @@ async fn watch_devices(context: &Context, from: &Registered) {
 }
 
 impl DevicePlugins {
-    /// Takes in the plugin behind a socket.
+    /// Registers the plugin at `socket`.
     ///
     /// # Errors
-    /// When it can't be used.
+    /// When its version or resource name is invalid, or it can't be reached.
     pub async fn register(&self, versions: &[String], resource: &str, socket: &Path) -> Result<(), Status> {
         static REGISTRATIONS: AtomicU64 = AtomicU64::new(1);
         if !versions.iter().any(|version| version == VERSION) {

@@ -1,4 +1,4 @@
-//! Keeping the zone current.
+//! Keeps the DNS zone in sync with Services and EndpointSlices.
 
 use super::Shared;
 use k8s_openapi::api::core::v1::Service;
@@ -28,7 +28,7 @@ pub(super) async fn sync_zone(
     }
 }
 
-/// A panic affects the records of one object until its next change.
+/// Applies one change to the zone. A panic affects only that object's records, until its next change.
 fn update(shared: &Shared, change: impl FnOnce(&mut DnsZone)) {
     let mut zone = shared.zone.write().unwrap_or_else(PoisonError::into_inner);
     let _logged = panics::contain("DNS update", || change(&mut zone));

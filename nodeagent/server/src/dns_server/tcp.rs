@@ -1,4 +1,4 @@
-//! Questions over a connection, each with its length in front.
+//! DNS over TCP, where each message is prefixed with its length.
 
 use super::Shared;
 use super::upstream::Transport;
@@ -10,9 +10,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-/// Connections at once; further ones wait in the kernel's backlog.
+/// The maximum number of concurrent connections. Further ones wait in the kernel's backlog.
 const MAX_CONNECTIONS: usize = 128;
-/// A client without a question for this long is gone.
+/// A connection that is idle for this long is closed.
 const IDLE: Duration = Duration::from_secs(10);
 
 pub(super) async fn serve(listener: Box<dyn Listener>, shared: Arc<Shared>) {

@@ -1,4 +1,4 @@
-//! Real sockets on loopback: the cluster's names, forwarded ones, and silence upstream.
+//! Tests with real sockets on loopback: cluster names, forwarded names, and unresponsive resolvers.
 
 use super::upstream::{Transport, Upstream};
 use super::{DnsServerConfig, Shared, follow, tcp, udp};
@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// A question for the address of `name`, with id 7.
+/// Builds a query for the address of `name`, with ID 7.
 fn query(name: &str) -> Vec<u8> {
     let mut bytes = vec![0, 7, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
     for label in name.split('.') {
@@ -140,7 +140,7 @@ async fn other_names_are_asked_of_the_resolver_that_answers_and_fail_clearly_wit
         (&answer[..2], answer[2] & 0x80, code(&answer)),
         (&[0, 7][..], 0x80, 0)
     );
-    // The silent one isn't waited for again.
+    // The unresponsive resolver is skipped the second time.
     let question = query("example.com");
     let again = first.shared.upstream.forward(&question, Transport::Udp);
     assert!(timeout(DEADLINE, again).await.expect("in time").is_some());
@@ -149,7 +149,7 @@ async fn other_names_are_asked_of_the_resolver_that_answers_and_fail_clearly_wit
     assert_eq!(code(&ask(alone.address, "example.com").await), 2);
 }
 
-/// A resolver that knows one address for every name, and how often it was asked.
+/// Starts a resolver that returns `address` for every name. Also returns its query counter.
 async fn resolver(address: [u8; 4]) -> (SocketAddr, Arc<AtomicUsize>) {
     let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
     let (local, asked) = (

@@ -1,4 +1,4 @@
-//! Questions in one datagram.
+//! DNS over UDP.
 
 use super::Shared;
 use super::upstream::Transport;
@@ -7,13 +7,13 @@ use std::sync::Arc;
 use tokio::net::UdpSocket;
 use tokio::sync::Semaphore;
 
-/// Number of concurrent queries. Only forwarded ones take time. If this many wait for silent resolvers, further ones
-/// are dropped, and clients repeat them.
+/// The maximum number of concurrent queries. Only forwarded ones take time. Further queries are dropped, and clients
+/// retry them.
 const MAX_QUERIES: usize = 512;
-/// Larger than any question.
+/// The size of the receive buffer, which is larger than any query.
 const BUFFER: usize = 4096;
 
-/// Simulated networks carry TCP alone: this one is always real.
+/// Binds a real socket, because simulated networks support only TCP.
 pub(super) async fn bind(address: SocketAddr) -> std::io::Result<UdpSocket> {
     UdpSocket::bind(address).await
 }
@@ -26,7 +26,7 @@ pub(super) async fn serve(socket: UdpSocket, shared: Arc<Shared>) {
         let (length, client) = match socket.recv_from(&mut buffer).await {
             Ok(received) => received,
             Err(error) => {
-                // A client that is gone already shows up here as an error of the next read.
+                // A client that has already gone causes an error in the next read.
                 tracing::debug!(%error, "DNS read failed");
                 tokio::task::yield_now().await;
                 continue;
@@ -39,7 +39,7 @@ pub(super) async fn serve(socket: UdpSocket, shared: Arc<Shared>) {
         let (socket, shared) = (Arc::clone(&socket), Arc::clone(&shared));
         support::panics::spawn("DNS query", async move {
             if let Some(response) = shared.handle(&query, Transport::Udp).await {
-                // The client asks again if this is lost.
+                // The client retries if the response is lost.
                 let _ = socket.send_to(&response, client).await;
             }
             drop(permit);

@@ -1,5 +1,5 @@
-//! Everything that isn't the cluster's: asked of the node's own resolvers, or of those that the cluster names for a
-//! domain, and remembered for a while.
+//! Forwards queries for external names to the node's resolvers or to those configured for a domain, and caches the
+//! responses.
 
 use super::tcp::{read_message, write_message};
 use nodeagent_core::{DnsCache, Forwarding, question_name};
@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout};
 
 /// How long one resolver may take. Clients give up after 5 s, and there may be a second one to ask.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a silent resolver is left alone.
+/// How long an unresponsive resolver is skipped.
 const PAUSE: Duration = Duration::from_secs(5);
 /// A query for the root's name servers without recursion, to which a resolver responds at once.
 const HEALTH_QUERY: [u8; 17] = [0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1];
@@ -34,10 +34,10 @@ pub(super) struct Upstream {
     /// Addresses of this server, to which it must not forward.
     own: Vec<SocketAddr>,
     forwarding: RwLock<Forwarding>,
-    /// Answers over TCP are larger than those over UDP.
+    /// Each transport has its own cache, because TCP responses can be too large for UDP.
     udp_cache: Mutex<DnsCache>,
     tcp_cache: Mutex<DnsCache>,
-    /// Resolvers that didn't answer, and until when they aren't asked.
+    /// Unresponsive resolvers, each with the time until which it is skipped.
     silent: Mutex<BTreeMap<SocketAddr, Instant>>,
     started: Instant,
     env: Env,
@@ -63,7 +63,7 @@ impl Upstream {
         self.clear_caches();
     }
 
-    /// The same for the node's own resolvers.
+    /// Replaces the node's own resolvers, and clears the caches.
     pub(super) fn set_defaults(&self, resolvers: Vec<SocketAddr>) {
         *self.defaults.write().unwrap_or_else(PoisonError::into_inner) = resolvers;
         self.clear_caches();
@@ -75,7 +75,7 @@ impl Upstream {
         }
     }
 
-    /// The first answer of the resolvers that answer; `None` when none does.
+    /// Returns a cached response, or that of the first resolver that responds. `None` if none does.
     pub(super) async fn forward(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let cache = match transport {
             Transport::Udp => &self.udp_cache,
@@ -114,7 +114,7 @@ impl Upstream {
                 Err(_) => io::ErrorKind::TimedOut.into(),
             };
             tracing::debug!(%server, error = %failure, "resolver doesn't answer");
-            // One pod that asks for a slow domain must not take the resolver from all others.
+            // Check the resolver's health first, so that one pod's slow domain doesn't disable it for all pods.
             if let Ok(Ok(_)) = timeout(HEALTH_TIMEOUT, self.over_udp(server, &HEALTH_QUERY)).await {
                 continue;
             }
@@ -146,7 +146,7 @@ impl Upstream {
         silent.get(&server).is_some_and(|until| Instant::now() < *until)
     }
 
-    /// Uses a new port and id for each question, so that answers can't be forged by guessing.
+    /// Queries a resolver over UDP. Each query has a new port and ID, so that responses can't be forged by guessing.
     async fn over_udp(&self, server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
         let [high, low, ..] = query else {
             return Err(io::ErrorKind::InvalidInput.into());

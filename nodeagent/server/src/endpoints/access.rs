@@ -1,8 +1,8 @@
-//! Access to the endpoints: API servers by their certificate, all other clients according to the cluster's RBAC rules.
+//! Authenticates and authorizes requests: API servers by their certificate, and all other clients through the API
+//! server.
 //!
-//! A bearer token is shown to the API server (`TokenReview`), and what its owner wants is asked there too
-//! (`SubjectAccessReview` on `nodes/NAME/…`), as kubelet `pkg/kubelet/server/auth.go` does. Answers are kept for a
-//! while, also over a short absence of the API server.
+//! A bearer token is checked with a `TokenReview`, and the request with a `SubjectAccessReview` on `nodes/NAME/…`, as
+//! in kubelet `pkg/kubelet/server/auth.go`. Results are cached, which also bridges a short outage of the API server.
 
 use super::response::{self, Response};
 use crate::context::Context;
@@ -17,14 +17,14 @@ use std::time::Duration;
 use support::tls::PeerIdentity;
 use tokio::time::Instant;
 
-/// How long answers hold (kubelet: 2 min, 5 min and 30 s).
+/// How long review results are cached. The values are the kubelet's.
 const TOKEN_TTL: Duration = Duration::from_secs(120);
 const ALLOW_TTL: Duration = Duration::from_secs(300);
 const DENY_TTL: Duration = Duration::from_secs(30);
-/// Kept answers; beyond it those that ended are dropped, then all.
+/// The capacity of a cache. When it is full, expired entries are dropped, or all entries if none has expired.
 const MAX_ENTRIES: usize = 1024;
 
-/// Answers with the end of their time.
+/// A cache whose entries expire.
 struct TtlCache<K, V>(Mutex<BTreeMap<K, (V, Instant)>>);
 
 impl<K, V> Default for TtlCache<K, V> {
@@ -53,7 +53,7 @@ impl<K: Ord, V: Clone> TtlCache<K, V> {
     }
 }
 
-/// Name and groups, verb, part of the node.
+/// The key of an authorization decision: user name, groups, verb and subresource.
 type AccessKey = (String, Vec<String>, &'static str, &'static str);
 
 #[derive(Default)]
@@ -64,7 +64,7 @@ pub(super) struct Access {
 }
 
 impl Access {
-    /// `Err` is the refusal to send.
+    /// Authenticates and authorizes a request. `Err` holds the response that rejects it.
     pub async fn check<B>(
         &self,
         context: &Context,
@@ -73,7 +73,7 @@ impl Access {
     ) -> Result<(), Response> {
         let config = &context.config;
         if config.ca_pem.is_none() {
-            // Without an authority, there are no identities. This is a simulation.
+            // Only simulations run without a CA, and they have no identities.
             return Ok(());
         }
         if let Some(identity) = identity {
@@ -204,7 +204,7 @@ fn verb(method: &Method) -> &'static str {
     }
 }
 
-/// The parts of the node of which one is enough.
+/// Returns the node subresources for a path. Permission for any one of them is enough.
 fn subresources(path: &str) -> &'static [&'static str] {
     let first = path.trim_matches('/').split('/').next().unwrap_or_default();
     match first {

@@ -1,7 +1,7 @@
 //! `POST /images/import`: imports an image archive into this node's runtime.
 //!
-//! It is kept in the `images` folder, so that the images are there again when the runtime's store is lost. `GET
-//! /images/archives` lists those that are kept.
+//! The archive is saved in the `images` directory, so that its images are restored if the runtime's store is lost.
+//! `GET /images/archives` lists the saved archives.
 
 use super::Endpoints;
 use super::response::{self, Response};
@@ -19,7 +19,7 @@ use tokio::io::AsyncWriteExt as _;
 
 static UPLOADS: AtomicU64 = AtomicU64::new(0);
 
-/// The names of the imported images as a JSON list.
+/// Imports the uploaded archive, and responds with the names of its images as a JSON list.
 pub(super) async fn import(endpoints: &Endpoints, body: Incoming) -> Response {
     let config = &endpoints.context.config;
     let name = &endpoints.context.runtime_name;
@@ -42,15 +42,14 @@ pub(super) async fn import(endpoints: &Endpoints, body: Incoming) -> Response {
             Err(error) => response::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
         },
         Err(error) => {
-            // It would fail again at each start.
+            // Don't keep an invalid archive, because its import would fail again at each start.
             let _ = fs::remove_file(&archive).await;
             response::text(StatusCode::BAD_REQUEST, error.to_string())
         }
     }
 }
 
-/// A loaded image is for all pods, even if one of them has pulled it with credentials before. It is on
-/// the disk when the client hears of it.
+/// Syncs the imported images to disk, and opens them to all pods, even if one was pulled with credentials before.
 async fn publish(context: &Context, names: &[String]) -> anyhow::Result<()> {
     sync_images(&context.config).await?;
     for name in names {
@@ -61,7 +60,7 @@ async fn publish(context: &Context, names: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The names of the archives that are kept, each its digest and `.tar`, as a JSON list.
+/// Responds with the file names of the saved archives, `DIGEST.tar`, as a JSON list.
 pub(super) async fn archives(endpoints: &Endpoints) -> Response {
     let mut names = Vec::new();
     if let Ok(mut entries) = fs::read_dir(endpoints.context.config.images_dir()).await {
@@ -76,7 +75,7 @@ pub(super) async fn archives(endpoints: &Endpoints) -> Response {
     response::json(&names)
 }
 
-/// Under its digest: the same archive is kept once.
+/// Saves an upload under its digest, so that identical archives are stored once.
 async fn receive(dir: &Path, upload: u64, mut body: Incoming) -> io::Result<PathBuf> {
     fs::create_dir_all(dir).await?;
     let fresh = dir.join(format!(".upload-{upload}"));

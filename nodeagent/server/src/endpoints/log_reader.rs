@@ -1,25 +1,25 @@
-//! Reads a log that grows and is rotated meanwhile: every whole line once, in order.
+//! Reads a log that may grow and be rotated meanwhile. Each complete line is returned once, in order.
 
 use crate::host::{NodeHost, rotated};
 use nodeagent_core::tail_offset;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Bytes that are read at once. The runtime splits lines into entries of 16 KiB.
+/// The maximum number of bytes per read. The runtime splits lines into entries of 16 KiB.
 const MAX_READ: usize = 128 << 10;
-/// The number of rotated files that are kept, with a reserve.
+/// The number of rotated files to search, which is one more than are kept.
 const OLDER: usize = 5;
 
 pub(super) struct LogReader {
     host: Arc<dyn NodeHost>,
     path: PathBuf,
-    /// The file that is being read, whatever its name is by now.
+    /// The inode of the file that is being read. It stays the same when the file is rotated.
     file: u64,
     offset: usize,
 }
 
 impl LogReader {
-    /// Goes on at `offset` of `file`.
+    /// Creates a reader that starts at `offset` of the file with the inode `file`.
     pub fn new(host: Arc<dyn NodeHost>, path: PathBuf, file: u64, offset: usize) -> Self {
         Self {
             host,
@@ -39,7 +39,7 @@ impl LogReader {
             let Some(data) = self.read_from(start).await else {
                 return;
             };
-            // The first entry may begin earlier. It is read with the next part.
+            // The first entry may begin before this chunk, so it is left to the next read.
             let first_end = data.iter().position(|byte| *byte == b'\n').map(|at| at + 1);
             let skipped = first_end
                 .filter(|end| start > 0 && *end < data.len())
@@ -79,7 +79,7 @@ impl LogReader {
             if !lines.is_empty() || age == 0 {
                 return lines;
             }
-            // The runtime writes to the old file until the newer one is there: what came before that is read first.
+            // The runtime writes to the old file until the new one exists, so drain the old file before switching.
             let newer = self.host.read_part(&rotated(&self.path, age - 1), 0, 0).await;
             let Ok(newer) = newer else { return Vec::new() };
             let last = self.lines_of(age).await.unwrap_or_default();
@@ -89,14 +89,14 @@ impl LogReader {
             }
             return last;
         }
-        // Removed before it was read to its end.
+        // The file was removed before it was read to its end, so continue with the newest one.
         if let Ok(newest) = self.host.read_part(&self.path, 0, 0).await {
             (self.file, self.offset) = (newest.file, 0);
         }
         Vec::new()
     }
 
-    /// `None`: another file has that name now.
+    /// Reads the next lines from the log that was rotated `age` times. `None` if that isn't the current file any more.
     async fn lines_of(&mut self, age: usize) -> Option<Vec<u8>> {
         let path = rotated(&self.path, age);
         let part = self.host.read_part(&path, self.offset, MAX_READ).await.ok()?;
@@ -105,7 +105,7 @@ impl LogReader {
         }
         let mut lines = part.data;
         let end = lines.iter().rposition(|byte| *byte == b'\n');
-        // A full part without a line end is no entry of the runtime. It is passed on, so that reading continues.
+        // A full chunk without a newline isn't a valid entry. Pass it on anyway, so that reading continues.
         if end.is_some() || lines.len() < MAX_READ {
             lines.truncate(end.map_or(0, |at| at + 1));
         }

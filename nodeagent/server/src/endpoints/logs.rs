@@ -19,7 +19,7 @@ use tokio::time::sleep;
 
 /// How often a followed log is checked.
 const POLL: Duration = Duration::from_millis(200);
-/// Pieces that wait for a slow reader.
+/// The number of chunks that are buffered for a slow client.
 const BACKLOG: usize = 1;
 
 pub(super) async fn handle(
@@ -69,12 +69,12 @@ pub(super) async fn handle(
         path,
         sender,
     };
-    // Ends when the client disconnects or the log is complete. The response outlives this call.
+    // The task ends when the client disconnects or the log is complete. The response outlives this call.
     support::panics::spawn("stream", log.send(options, query.flag(&["follow"])));
     response::stream(receiver)
 }
 
-/// The id of the container in `lastState`: while a container waits to be started again, that is the newest.
+/// Returns the ID of the container in `lastState`. While a container waits for a restart, this is its newest attempt.
 fn last_ended<'a>(status: &'a PodStatus, container: &str) -> Option<&'a str> {
     let found = statuses(status).find(|s| s.name == container)?;
     let ended = found.last_state.as_ref()?.terminated.as_ref()?;
@@ -109,7 +109,7 @@ fn options(query: &Query, now: Timestamp) -> Result<LogOptions, String> {
     }
     let since = match number::<i64>(query, "sinceSeconds")? {
         Some(..=0) => return Err("sinceSeconds: must be greater than 0".to_owned()),
-        // A time before all others selects the whole log.
+        // If the subtraction overflows, the whole log is selected.
         Some(seconds) => now.checked_sub(SignedDuration::from_secs(seconds)).ok(),
         None => query
             .get("sinceTime")
@@ -154,7 +154,7 @@ impl Log {
         reader.rewind(options.tail_lines.unwrap_or(0)).await;
         let mut selector = LogSelector::new(options);
         while !self.sender.is_closed() && (follow || reader.is_before(log.file, log.file_bytes)) {
-            // First whether it runs, then what it wrote: nothing of its last words is missed.
+            // Check whether the container runs before reading, so that its final output isn't missed.
             let running = follow && self.is_running();
             let lines = reader.next().await;
             let mut out = Vec::new();

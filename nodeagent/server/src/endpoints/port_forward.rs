@@ -1,7 +1,7 @@
 //! `/portForward`: connections to a pod's own ports, as SPDY streams, tunnelled through a WebSocket or raw.
 //!
 //! Follows kubelet `pkg/kubelet/cri/streaming/portforward/httpstream.go`: each connection is a pair of
-//! streams of one request id, `error` and `data`.
+//! streams of one request ID, `error` and `data`.
 
 use super::Endpoints;
 use super::response::{self, Response};
@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 const TUNNELLED: &str = "SPDY/3.1+portforward.k8s.io";
 const RAW: &str = "portforward.k8s.io";
 const BUFFER: usize = 32 << 10;
-/// Halves of pairs that wait for the other half; a client opens both at once.
+/// The maximum number of streams that wait for the other stream of their pair. Clients open both at once.
 const MAX_WAITING: usize = 256;
 
 pub(super) async fn handle(
@@ -72,11 +72,11 @@ async fn forward(context: Arc<Context>, network: PodNetwork, io: BoxedIo) {
             stream = session.accept() => stream,
             Some(_) = connections.join_next(), if !connections.is_empty() => continue,
         };
-        // The client hung up: so do we, towards the pod.
+        // The client has disconnected. Returning closes the connections to the pod.
         let Some(stream) = stream else { return };
         let id = match stream.headers.get("requestid") {
             Some(id) => id.to_owned(),
-            // Old clients send no request id. Their streams come in pairs of neighbouring ids.
+            // Old clients send no request ID. Their streams come in pairs of neighbouring IDs.
             None => (stream.id / 4).to_string(),
         };
         let Some(other) = waiting.remove(&id) else {
@@ -116,13 +116,13 @@ async fn connect(context: &Context, network: &PodNetwork, error: Stream, data: S
     let writer = error.writer();
     if let Err(failure) = result {
         let text = format!("error forwarding port {}: {failure}", port.unwrap_or(0));
-        // The session has ended, so there is no receiver.
+        // If this fails, the session has ended and nobody can receive the error.
         let _ = writer.send(text.as_bytes()).await;
     }
     writer.finish().await;
 }
 
-/// Both directions, until both have ended.
+/// Copies data in both directions, until the pod closes its side or an error occurs.
 async fn copy(io: BoxedIo, mut stream: Stream) -> io::Result<()> {
     let (mut read, mut write) = tokio::io::split(io);
     let writer = stream.writer();
@@ -148,7 +148,7 @@ async fn copy(io: BoxedIo, mut stream: Stream) -> io::Result<()> {
     loop {
         tokio::select! {
             biased;
-            // The pod has said all: what the client still sends has no reader.
+            // The pod has closed the connection, so further data from the client has no reader.
             result = &mut outbound => return result,
             result = &mut inbound, if !sent => {
                 result?;

@@ -1,8 +1,9 @@
 //! `/exec` and `/attach`.
 //!
-//! Clients speak WebSocket, in one of several forms ([`Subprotocol`]), or SPDY (`v4.channel.k8s.io`). The container runtime is always spoken to in SPDY: containerd
-//! 1.6 knows no version 5, and version 4 over WebSocket cannot say that standard input has ended, which
-//! closing one SPDY stream can. A SPDY client is connected through.
+//! Clients use WebSocket, with one of several subprotocols ([`Subprotocol`]), or SPDY (`v4.channel.k8s.io`). The
+//! connection to the runtime always uses SPDY: containerd 1.6 doesn't support version 5, and version 4 over WebSocket
+//! can't signal the end of stdin, which closing a SPDY stream can. A SPDY client's bytes are passed through
+//! unchanged.
 
 use super::Endpoints;
 use super::response::{self, Response};
@@ -30,11 +31,11 @@ const STDOUT: u8 = 1;
 const STDERR: u8 = 2;
 const ERROR: u8 = 3;
 const RESIZE: u8 = 4;
-/// Version 5: the channel named by the second byte has ended.
+/// In version 5, a message on this channel closes the channel that its second byte names.
 const CLOSE: u8 = 255;
-/// Messages that wait for a slow client.
+/// The number of messages that are buffered for a slow client.
 const BACKLOG: usize = 16;
-/// The runtime's answer to the upgrade.
+/// The maximum size of the header of the runtime's upgrade response.
 const MAX_HEAD: usize = 16 << 10;
 
 pub(super) struct Target {
@@ -125,7 +126,7 @@ async fn dial(context: &Context, url: &str) -> io::Result<BoxedIo> {
     );
     io.write_all(head.as_bytes()).await?;
     let mut response = Vec::new();
-    // Byte by byte: what follows the head belongs to the session.
+    // Read byte by byte, because everything after the header belongs to the SPDY session.
     while !response.ends_with(b"\r\n\r\n") {
         response.push(io.read_u8().await?);
         if response.len() > MAX_HEAD {
@@ -141,7 +142,7 @@ async fn dial(context: &Context, url: &str) -> io::Result<BoxedIo> {
 }
 
 struct RuntimeStreams {
-    /// Kept: the connection ends with it.
+    /// Dropping the session closes the connection.
     _session: Session,
     error: Stream,
     stdin: Option<Stream>,
@@ -189,7 +190,7 @@ async fn translate(
         Err(error) => {
             let status = json!({"metadata": {}, "status": "Failure", "reason": "InternalError", "code": 500,
                 "message": error.to_string()});
-            // A client that is gone needs no answer.
+            // Errors are ignored, because the client may already be gone.
             if let Some(outcome) = subprotocol.outcome(status.to_string().into_bytes()) {
                 let _ = sink.send(subprotocol.message(ERROR, &outcome)).await;
             }
@@ -217,7 +218,7 @@ async fn translate(
     }
     outputs.spawn(panics::contained("stream", status(subprotocol, error, sender)));
     let out = async {
-        // Ends when every output has: the senders are theirs.
+        // The loop ends when all output tasks have dropped their senders.
         while let Some(message) = messages.recv().await {
             sink.send(message).await.map_err(io::Error::other)?;
         }
@@ -233,7 +234,7 @@ async fn translate(
                 tracing::debug!(%error, "client went away");
             }
         }
-        // A client that hangs up ends the session; the command sees its input end.
+        // A client that disconnects ends the session, and the command sees the end of its input.
         () = into => {}
     }
     drop(session);
@@ -247,14 +248,14 @@ async fn output(subprotocol: Subprotocol, channel: u8, mut stream: Stream, sende
     }
 }
 
-/// The runtime's last word: a `Status`, whole, in one message.
+/// Forwards the runtime's final `Status` to the client as a single message.
 async fn status(subprotocol: Subprotocol, mut stream: Stream, sender: mpsc::Sender<Message>) {
     let mut whole = Vec::new();
     while let Some(data) = stream.recv().await {
         whole.extend_from_slice(&data);
     }
     if let Some(outcome) = subprotocol.outcome(whole) {
-        // The client is gone.
+        // This only fails if the client is gone.
         let _ = sender.send(subprotocol.message(ERROR, &outcome)).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Answers in the few shapes that the endpoints have.
+//! Constructors for the endpoints' HTTP responses.
 
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
@@ -43,7 +43,7 @@ pub(super) fn json(value: &impl Serialize) -> Response {
     }
 }
 
-/// A body that ends when the sender is dropped.
+/// Builds a streaming response that ends when the sender is dropped.
 pub(super) fn stream(chunks: mpsc::Receiver<Bytes>) -> Response {
     let frames = ReceiverStream::new(chunks).map(|chunk| Ok::<_, Infallible>(Frame::data(chunk)));
     with(

@@ -11,7 +11,7 @@ use percent_encoding::percent_decode_str;
 use std::sync::Arc;
 use support::tls::PeerIdentity;
 
-/// The query's pairs in their order; names may repeat.
+/// The query parameters in their original order. Names may repeat.
 pub(super) struct Query(Vec<(String, String)>);
 
 impl Query {
@@ -30,7 +30,7 @@ impl Query {
         found.map(|(_, v)| v.clone()).collect()
     }
 
-    /// `1`, `true` and the like; either of two names.
+    /// Whether any of the named parameters is `1`, `true` or another of Go's spellings of true.
     pub fn flag(&self, names: &[&str]) -> bool {
         let on = |v: &str| matches!(v, "1" | "t" | "T" | "true" | "TRUE" | "True");
         names.iter().any(|name| self.get(name).is_some_and(on))
@@ -51,7 +51,7 @@ pub(super) async fn handle(
     }
     let path = request.uri().path().to_owned();
     let query = Query::parse(request.uri().query());
-    // Decoded after it was split: a name may not hold a slash, whatever its form.
+    // Decode after splitting, so that an encoded slash doesn't act as a separator.
     let decode = |part| percent_decode_str(part).decode_utf8_lossy().into_owned();
     let parts: Vec<String> = path.trim_matches('/').split('/').map(decode).collect();
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();

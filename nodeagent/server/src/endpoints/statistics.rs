@@ -1,4 +1,4 @@
-//! `/stats/summary` and metrics: what pods use.
+//! Serves the resource usage of the node and its pods: `/stats/summary` and the metrics endpoints.
 
 use super::Endpoints;
 use super::response::{self, Response};
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-/// The part of `pkg/kubelet/apis/stats/v1alpha1` that metrics servers read.
+/// Serves `/stats/summary` with the fields of `pkg/kubelet/apis/stats/v1alpha1` that metrics servers read.
 pub(super) async fn summary(endpoints: &Endpoints) -> Response {
     let context = &endpoints.context;
     let usage = match context.runtime.usage().await {
@@ -70,7 +70,7 @@ fn time(nanoseconds: i64) -> String {
         .to_string()
 }
 
-/// The agent's own state.
+/// Serves `/metrics`: the agent's own metrics.
 pub(super) fn metrics(endpoints: &Endpoints) -> Response {
     let views = endpoints.pods.views();
     let running = views
@@ -135,7 +135,7 @@ pub(super) async fn resource_metrics(endpoints: &Endpoints) -> Response {
     response::text(StatusCode::OK, text)
 }
 
-/// `/metrics/cadvisor`: what dashboards for Kubernetes read of containers, with cAdvisor's names.
+/// Serves `/metrics/cadvisor`: the container metrics that Kubernetes dashboards use, under cAdvisor's names.
 pub(super) async fn container_metrics(endpoints: &Endpoints) -> Response {
     let context = &endpoints.context;
     let usage = match context.runtime.usage().await {
@@ -199,7 +199,7 @@ pub(super) async fn container_metrics(endpoints: &Endpoints) -> Response {
     response::text(StatusCode::OK, text)
 }
 
-/// `/metrics/probes`: how often each probe of a pod gave which result.
+/// Serves `/metrics/probes`: the number of runs of each probe, by result.
 pub(super) fn probe_metrics(endpoints: &Endpoints) -> Response {
     let mut text = "# HELP prober_probe_total Cumulative number of a liveness, readiness or startup probe for a container \
                     by result.\n# TYPE prober_probe_total counter\n"

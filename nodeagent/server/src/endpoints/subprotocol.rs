@@ -1,7 +1,7 @@
-//! The forms in which exec and attach travel over WebSockets.
+//! The WebSocket subprotocols of exec and attach.
 //!
-//! Each message belongs to a channel. `v4` and `v5` send a `Status` on the error channel at the end; the first versions send
-//! text there, and only when the command failed. Follows apimachinery's `pkg/util/remotecommand` and
+//! Each message belongs to a channel. `v4` and `v5` send a `Status` on the error channel at the end; the first
+//! versions send text there, and only when the command failed. Follows apimachinery's `pkg/util/remotecommand` and
 //! `pkg/util/httpstream/wsstream` (Kubernetes 1.36).
 
 use base64::Engine as _;
@@ -12,7 +12,7 @@ use tokio_tungstenite::tungstenite::Message;
 
 /// The protocol of a client that doesn't name one.
 const FIRST: &str = "";
-/// Every sub-protocol that is understood.
+/// All supported subprotocols.
 pub(super) const NAMES: [&str; 6] = [
     "v5.channel.k8s.io",
     "v4.channel.k8s.io",
@@ -24,14 +24,15 @@ pub(super) const NAMES: [&str; 6] = [
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Subprotocol {
-    /// Text: the channel as a digit, the data in base64. Otherwise binary: the channel as a byte, the data as it is.
+    /// Whether messages are text, with the channel as a digit and the data in base64. Otherwise they are binary, with
+    /// the channel as the first byte.
     base64: bool,
-    /// Whether the outcome is a `Status`.
+    /// Whether the command's result is sent as a `Status` object.
     has_status: bool,
 }
 
 impl Subprotocol {
-    /// `protocol` is one of [`NAMES`].
+    /// Returns the properties of `protocol`, which is one of [`NAMES`].
     pub fn of(protocol: &str) -> Self {
         Self {
             base64: protocol.contains("base64."),
@@ -50,7 +51,7 @@ impl Subprotocol {
         Message::Binary(bytes.freeze())
     }
 
-    /// The runtime's `status` in this client's protocol, if it contains one.
+    /// Converts the runtime's final `Status` for this subprotocol. `None` if nothing is to be sent.
     pub fn outcome(self, status: Vec<u8>) -> Option<Vec<u8>> {
         if self.has_status || status.is_empty() {
             return Some(status).filter(|status| !status.is_empty());
@@ -62,7 +63,7 @@ impl Subprotocol {
         }
     }
 
-    /// Channel and data of a message; `None` for what isn't data.
+    /// Decodes a message into its channel and data. Returns `None` for control and malformed messages.
     pub fn read(self, message: Message) -> Option<(u8, Bytes)> {
         match message {
             Message::Binary(data) if !self.base64 && !data.is_empty() => Some((data[0], data.slice(1..))),

@@ -1,4 +1,4 @@
-//! Connections that change their protocol: WebSocket in its Kubernetes sub-protocols, or raw SPDY.
+//! Upgrades HTTP connections to WebSocket or SPDY.
 
 use super::response::{self, Response};
 use bytes::Bytes;
@@ -18,7 +18,7 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig
 
 pub(super) type WebSocket = WebSocketStream<TokioIo<Upgraded>>;
 
-/// Bytes between a tunnel's socket and its protocol.
+/// The size of the buffer between a WebSocket and the protocol that it tunnels.
 const TUNNEL_BUFFER: usize = 64 << 10;
 /// The largest WebSocket message. Some clients send a whole file in one.
 const MAX_MESSAGE_BYTES: usize = 32 << 20;
@@ -64,7 +64,7 @@ pub(super) fn requested(request: &Request<Incoming>) -> UpgradeRequest {
     }
 }
 
-/// The first of the client's protocols that we speak. A client that names none speaks the one without a name.
+/// Returns the first of the client's protocols that we support. A client that names none gets the unnamed protocol.
 pub(super) fn choose<'a>(ours: &[&'a str], theirs: &[String]) -> Option<&'a str> {
     if theirs.is_empty() {
         return ours.iter().find(|own| own.is_empty()).copied();
@@ -81,7 +81,7 @@ pub(super) fn must_upgrade() -> Response {
     response::text(StatusCode::BAD_REQUEST, "Upgrade request required")
 }
 
-/// Answers the WebSocket handshake; `serve` gets the socket once the answer is out.
+/// Accepts a WebSocket handshake. `serve` gets the socket once the response has been sent.
 pub(super) fn web_socket<F>(
     request: &mut Request<Incoming>,
     key: &str,
@@ -118,7 +118,7 @@ where
     response
 }
 
-/// Answers a SPDY upgrade; `serve` gets the raw connection once the answer is out.
+/// Accepts a SPDY upgrade. `serve` gets the raw connection once the response has been sent.
 pub(super) fn spdy<F>(
     request: &mut Request<Incoming>,
     protocol: &str,
@@ -149,7 +149,7 @@ pub(super) fn close_message() -> Message {
     }))
 }
 
-/// The bytes inside a WebSocket's binary messages as a stream of their own.
+/// Exposes the payload of a WebSocket's binary messages as a byte stream.
 pub(super) fn tunnel(socket: WebSocket) -> BoxedIo {
     let (near, far) = tokio::io::duplex(TUNNEL_BUFFER);
     panics::spawn("stream", async move {

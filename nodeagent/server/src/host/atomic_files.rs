@@ -1,5 +1,5 @@
-//! A directory whose contents change all at once, as kubelet `pkg/volume/util/atomic_writer.go` makes it:
-//! files live in a directory of their own version, `..data` points to it, names point through `..data`.
+//! Updates the files of a directory atomically, like kubelet `pkg/volume/util/atomic_writer.go`. Each version of the
+//! files has its own directory, `..data` links to the current one, and the visible names link through `..data`.
 
 use nodeagent_core::FileEntry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +28,7 @@ pub(super) fn swap(
     let name = format!("..{version}");
     let fresh = directory.join(&name);
     write_all(&fresh, files, group)?;
-    // Gone unless an earlier swap was cut off here.
+    // This link exists only if an earlier swap was interrupted.
     let _ = fs::remove_file(directory.join(NEXT));
     symlink(&name, directory.join(NEXT))?;
     fs::rename(directory.join(NEXT), directory.join(DATA))?;
@@ -44,7 +44,7 @@ pub(super) fn is_in_use(directory: &Path) -> bool {
     fs::symlink_metadata(directory.join(DATA)).is_ok()
 }
 
-/// The group that a pod's volumes belong to can list and enter them.
+/// Sets a directory's mode and group, so that the pod's `fsGroup` can list and enter it.
 fn set_directory(path: &Path, group: Option<i64>) -> io::Result<()> {
     let mut mode = 0o755;
     if let Some(group) = group.and_then(|g| u32::try_from(g).ok()) {
@@ -81,7 +81,7 @@ fn write_all(fresh: &Path, files: &BTreeMap<String, FileEntry>, group: Option<i6
     for (path, file) in files {
         let path = fresh.join(path);
         make_parents(fresh, &path, group)?;
-        // The group that a pod's volumes belong to can read what it is given.
+        // The pod's `fsGroup` must be able to read the file.
         let mode = if group.is_some() {
             file.mode | 0o440
         } else {
@@ -94,7 +94,7 @@ fn write_all(fresh: &Path, files: &BTreeMap<String, FileEntry>, group: Option<i6
         if group.is_some() || file.owner.is_some() {
             chown(&path, file.owner, group)?;
         }
-        // After the owner: a change of owner clears bits.
+        // Set the mode last, because `chown` clears the setuid and setgid bits.
         fs::set_permissions(&path, fs::Permissions::from_mode(mode))?;
     }
     Ok(())
@@ -116,7 +116,7 @@ fn link_names(directory: &Path, files: &BTreeMap<String, FileEntry>) -> io::Resu
         let entry = entry?;
         let name = entry.file_name();
         let Some(text) = name.to_str() else { continue };
-        // What isn't a link isn't ours.
+        // Only symbolic links were created by us, so leave other entries alone.
         let is_ours = entry.file_type()?.is_symlink() && !text.starts_with("..");
         if is_ours && !wanted.contains(text) {
             fs::remove_file(directory.join(text))?;

@@ -1,6 +1,6 @@
-//! Pod cgroups, on version 1 (also the hybrid form) and version 2, with either cgroup driver.
+//! Manages the cgroups of pods, on cgroup v1 (including hybrid mode) and v2, with either cgroup driver.
 //!
-//! The runtime makes container cgroups below; the limits of the pod as a whole are ours.
+//! The agent sets the limits of each pod's cgroup. The runtime creates the containers' cgroups below it.
 
 mod slices;
 
@@ -15,15 +15,15 @@ use std::path::{Path, PathBuf};
 
 const ROOT: &str = "/sys/fs/cgroup";
 
-/// Groups are named as in [`PodCgroups`], whatever the driver calls them.
+/// Manages cgroups through a driver. Groups are always named as in [`PodCgroups`], and translated for the driver.
 #[derive(Clone, Copy)]
 pub(crate) struct Cgroups(pub CgroupDriver);
 
-/// Settings of a group. `None` leaves one as it is.
+/// The settings of a cgroup. `None` leaves a setting unchanged.
 #[derive(Default)]
 struct Limits {
     cpu_shares: Option<i64>,
-    /// Microseconds of CPU time, and the period for which they are.
+    /// The CPU quota and its period, in microseconds.
     cpu_quota: Option<(i64, i64)>,
     memory_bytes: Option<i64>,
     pids: Option<i64>,
@@ -53,9 +53,9 @@ impl Cgroups {
         )
     }
 
-    /// Keeps all pods together from what the machine needs itself, and from swap (upstream's `NoSwap`).
+    /// Limits all pods together to `room`, and disables swap for them (upstream's `NoSwap`).
     pub fn limit_pods(self, cgroup_root: &str, room: NodeResources) -> io::Result<()> {
-        // It is the root that competes with the machine's services.
+        // The root cgroup needs the weight too, because it competes with the machine's services.
         let weight = weighing(cpu_shares(room.cpu_milli));
         self.set(cgroup_root, &weight)?;
         let limits = Limits {
@@ -67,7 +67,7 @@ impl Cgroups {
         self.set(&class_group(cgroup_root, QosClass::Guaranteed), &limits)
     }
 
-    /// Removes a group with all below it from every hierarchy. The runtime leaves those of pods behind.
+    /// Removes a cgroup and its descendants from every hierarchy. The runtime doesn't remove the cgroups of pods.
     pub fn remove(self, group: &str) -> io::Result<()> {
         let dirs = hierarchies(Path::new(ROOT)).into_iter();
         let dirs = dirs.map(|hierarchy| hierarchy.join(self.relative(group)));
@@ -87,7 +87,7 @@ impl Cgroups {
         names.filter_map(|name| self.0.pod_of(name.to_str()?)).collect()
     }
 
-    /// The working set is the memory that the kernel can't simply drop, as cAdvisor defines it.
+    /// Returns a cgroup's usage. As in cAdvisor, the working set is the memory usage minus inactive file pages.
     pub fn usage(self, group: &str) -> GroupUsage {
         let read = |controller: &str, file: &str| {
             fs::read_to_string(self.dir(controller, group).join(file)).unwrap_or_default()
@@ -159,7 +159,7 @@ fn positive(amount: i64) -> Option<i64> {
     (amount > 0).then_some(amount)
 }
 
-/// cpu.weight is shares on another scale (runc `ConvertCPUSharesToCgroupV2Value`).
+/// Converts cgroup v1 CPU shares to a v2 `cpu.weight` (runc's `ConvertCPUSharesToCgroupV2Value`).
 fn weight(shares: i64) -> i64 {
     1 + ((shares - 2).max(0) * 9999) / 262_142
 }
@@ -177,11 +177,11 @@ fn set_v2(dir: &Path, limits: &Limits) -> io::Result<()> {
     write(dir, "pids.max", limits.pids)
 }
 
-/// A group with all controllers that the kernel has.
+/// Creates a v2 cgroup, and enables all available controllers for it.
 fn make_v2(root: &Path, group: &str) -> io::Result<PathBuf> {
     let mut path = root.to_owned();
     for part in group.trim_start_matches('/').split('/') {
-        // Each controller separately, because a kernel that lacks one refuses the whole line.
+        // Enable each controller separately, because the kernel rejects the whole write if it lacks one.
         for controller in ["cpu", "cpuset", "memory", "io", "pids", "hugetlb"] {
             let _ = fs::write(path.join("cgroup.subtree_control"), format!("+{controller}"));
         }
@@ -194,7 +194,7 @@ fn make_v2(root: &Path, group: &str) -> io::Result<PathBuf> {
     Ok(path)
 }
 
-/// Directories only: their files go with them and cannot be removed.
+/// Removes a cgroup tree. Only directories are removed, because control files can't be unlinked.
 fn remove_tree(path: &Path) -> io::Result<()> {
     let entries = match fs::read_dir(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),

@@ -34,7 +34,8 @@ pub(crate) fn protect_directories(config: &NodeAgentConfig) -> io::Result<()> {
     Ok(())
 }
 
-/// At most 0750, as the kubelet has it: log collectors that don't run as root read through the group.
+/// Creates a directory and restricts its mode to at most 0750, as the kubelet does. Log collectors that don't run as
+/// root read through the group.
 fn group_directory(path: &Path) -> io::Result<()> {
     fs::create_dir_all(path)?;
     let mode = path.metadata()?.permissions().mode();

@@ -5,7 +5,8 @@ use nodeagent_core::Headroom;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-/// The state of the file system that has `dir`, or will have it. All zero if that is unknown.
+/// Returns the usage of the file system that holds `dir`, or its nearest existing ancestor. All values are zero if
+/// that fails.
 pub(super) fn load(dir: &Path) -> DiskLoad {
     let found = dir.ancestors().find_map(|path| {
         let device = path.metadata().ok()?.dev();

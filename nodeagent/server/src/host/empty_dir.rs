@@ -1,4 +1,4 @@
-//! Makes an `emptyDir`: open to every user of the pod, whole or not at all.
+//! Creates an `emptyDir` atomically, writable by every user of the pod.
 
 use super::{EmptyDirOptions, mounts};
 use std::fs;
@@ -8,7 +8,7 @@ use std::path::Path;
 
 pub(super) fn make(path: &Path, options: EmptyDirOptions) -> io::Result<()> {
     let group = options.group.and_then(|group| u32::try_from(group).ok());
-    // With a group, new files belong to it too.
+    // With an `fsGroup`, the setgid bit makes new files inherit it.
     let mode = if group.is_some() { 0o2777 } else { 0o777 };
     if options.memory {
         fs::create_dir_all(path)?;
@@ -22,7 +22,7 @@ pub(super) fn make(path: &Path, options: EmptyDirOptions) -> io::Result<()> {
     if group.is_some() {
         chown(fresh, None, group)?;
     }
-    // Whatever the process's umask says.
+    // Set the mode explicitly, because the umask applies at creation.
     fs::set_permissions(fresh, fs::Permissions::from_mode(mode))?;
     fs::rename(fresh, path)
 }

@@ -1,4 +1,4 @@
-//! A machine in memory.
+//! An in-memory [`NodeHost`] for simulations and tests.
 
 use super::network::{RouteTable, RoutesSet};
 use super::{
@@ -23,7 +23,7 @@ const INODES: i64 = 1_000_000;
 #[derive(Default)]
 struct State {
     files: BTreeMap<PathBuf, Vec<u8>>,
-    /// What pods have written, by folder.
+    /// The simulated disk usage of pods, by directory.
     filled: BTreeMap<PathBuf, DiskUsage>,
     cgroups: BTreeMap<String, GroupUsage>,
     has_lost_address: bool,
@@ -34,7 +34,7 @@ struct State {
     has_sockets: bool,
 }
 
-/// Remembers what was written; keep the `Arc` over agent restarts.
+/// A machine whose files are in memory. Reuse the same `Arc` to keep them across restarts of the agent.
 pub struct FakeHost {
     facts: HostFacts,
     state: Mutex<State>,
@@ -61,7 +61,7 @@ impl FakeHost {
         }
     }
 
-    /// Programs of the real machine can connect to the agent's unix sockets.
+    /// Makes the agent serve real unix sockets, so that other programs can connect to it.
     #[must_use]
     pub fn with_sockets(self) -> Self {
         self.locked().has_sockets = true;
@@ -76,17 +76,17 @@ impl FakeHost {
         self.locked().pod_cidr.clone()
     }
 
-    /// Files and directories that are left.
+    /// Returns the paths of all files and directories that currently exist.
     pub fn paths(&self) -> Vec<PathBuf> {
         self.locked().files.keys().cloned().collect()
     }
 
-    /// A pod writes into a folder. The disk has 100 GiB and a million inodes.
+    /// Sets the simulated disk usage of a directory. The disk has 100 GiB and a million inodes.
     pub fn fill(&self, dir: &Path, usage: DiskUsage) {
         self.locked().filled.insert(dir.to_owned(), usage);
     }
 
-    /// Sets what the processes in a cgroup use.
+    /// Sets the simulated resource usage of a cgroup.
     pub fn occupy(&self, group: &str, usage: GroupUsage) {
         self.locked().cgroups.insert(group.to_owned(), usage);
     }
@@ -101,7 +101,7 @@ impl FakeHost {
         self.locked().shutting_down = down;
     }
 
-    /// TCP and HTTP probes fail from now on, or no longer.
+    /// Sets whether connections to pods are refused, which makes TCP and HTTP probes fail.
     pub fn refuse_connections(&self, refuse: bool) {
         self.locked().refuse_connections = refuse;
     }
@@ -122,7 +122,7 @@ async fn serve_probe(mut stream: tokio::io::DuplexStream) -> io::Result<()> {
 
 #[async_trait]
 impl RouteTable for FakeHost {
-    /// One link for all.
+    /// All simulated nodes share one link.
     async fn uplink(&self, _address: Ipv4Addr) -> io::Result<Uplink> {
         Ok(Uplink {
             subnets: vec![Ipv4Net::default()],

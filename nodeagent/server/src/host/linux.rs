@@ -1,4 +1,4 @@
-//! The real machine.
+//! The [`NodeHost`] for a real Linux machine.
 
 use super::network::{KernelRoutes, PodNetworkFiles, RouteTable};
 use super::{
@@ -20,10 +20,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use support::{BoxedIo, Env};
 
-/// Folders that a kubelet creates at its start (`setupDataDirs` in `pkg/kubelet/kubelet.go`).
+/// The directories that a kubelet creates at startup (`setupDataDirs` in `pkg/kubelet/kubelet.go`).
 const KUBELET_DIRS: [&str; 4] = ["pods", "plugins", "plugins_registry", "pod-resources"];
 
-/// Linux, in the network namespace that this process runs in.
+/// The real machine, as seen from the network namespace of this process.
 pub struct LinuxHost {
     pods_dir: PathBuf,
     kubelet_dir: PathBuf,
@@ -56,7 +56,7 @@ impl LinuxHost {
         }
     }
 
-    /// What this machine has, except for its disk.
+    /// Returns the machine's CPU, memory and PID capacity. Storage is reported as 0.
     pub fn capacity() -> NodeResources {
         NodeResources {
             cpu_milli: i64::from(cpus()) * 1000,
@@ -121,7 +121,8 @@ impl NodeHost for LinuxHost {
     }
 
     async fn has_address(&self, address: IpAddr) -> bool {
-        // With `ip_nonlocal_bind` any address can be bound, but no route starts at a foreign one. Nothing is sent.
+        // With `ip_nonlocal_bind`, any address can be bound, but only a local one can be connected from. No packet is
+        // sent.
         let used = UdpSocket::bind((address, 0)).and_then(|socket| socket.connect(socket.local_addr()?));
         !used.is_err_and(|error| {
             use io::ErrorKind::{AddrNotAvailable, InvalidInput, NetworkUnreachable};
@@ -130,7 +131,7 @@ impl NodeHost for LinuxHost {
     }
 
     async fn is_shutting_down(&self) -> bool {
-        // Without systemd, there are no inhibitors.
+        // Without systemd, a shutdown can't be detected.
         let asked = tokio::process::Command::new("systemctl")
             .arg("is-system-running")
             .kill_on_drop(true)
@@ -141,7 +142,7 @@ impl NodeHost for LinuxHost {
 
     async fn prepare(&self) -> io::Result<()> {
         mounts::share(&self.pods_dir)?;
-        // Storage drivers mount below it, and expect its folders to be there.
+        // CSI drivers mount volumes below the kubelet directory, and expect its subdirectories to exist.
         mounts::share(&self.kubelet_dir)?;
         for dir in KUBELET_DIRS {
             fs::create_dir_all(self.kubelet_dir.join(dir))?;
@@ -223,7 +224,7 @@ impl NodeHost for LinuxHost {
         if fs::metadata(path).is_ok_and(|m| m.len() <= max_bytes) {
             return Ok(false);
         }
-        // From the oldest file on, which is overwritten. Missing files don't matter.
+        // Rename the oldest file first, overwriting the one that drops out. Missing files don't matter.
         for n in (1..keep.saturating_sub(1)).rev() {
             let _ = fs::rename(rotated(path, n), rotated(path, n + 1));
         }
@@ -257,7 +258,7 @@ impl NodeHost for LinuxHost {
     }
 
     async fn empty_directory(&self, path: &Path, options: EmptyDirOptions) -> io::Result<()> {
-        // The pod may have changed the mode: a database wants its folder to be private.
+        // Leave an existing directory alone: the pod may have changed its mode, as databases do.
         if self.volume_exists(path, options.memory).await {
             return Ok(());
         }
@@ -277,7 +278,7 @@ impl NodeHost for LinuxHost {
         let path = path.to_owned();
         blocking(move || {
             if !mounts::is_mount_point(&path)? {
-                // Containers see what was there when they started.
+                // Running containers wouldn't see a new mount, so keep using the plain directory.
                 if atomic_files::is_in_use(&path) {
                     return Ok(false);
                 }
@@ -303,7 +304,7 @@ impl NodeHost for LinuxHost {
         match fs::create_dir(path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
             Err(error) => Err(error),
-            // Whatever the process's umask says.
+            // Set the mode explicitly, because the umask applies at creation.
             Ok(()) => fs::set_permissions(path, fs::Permissions::from_mode(0o777)),
         }
     }
@@ -331,7 +332,7 @@ impl NodeHost for LinuxHost {
         let mut found = BTreeMap::new();
         for name in self.list_directory(directory).await? {
             let made = fs::symlink_metadata(directory.join(&name));
-            // One that has just gone is none.
+            // Skip entries that have disappeared since the listing.
             if let Ok(made) = made.as_ref()
                 && made.file_type().is_socket()
             {
@@ -430,7 +431,7 @@ impl NodeHost for LinuxHost {
     }
 }
 
-/// Checked as containerd does: AppArmor also needs the program that loads profiles.
+/// Whether AppArmor is usable. Like containerd, this also requires `apparmor_parser`.
 fn has_app_armor() -> bool {
     let enabled = fs::read_to_string("/sys/module/apparmor/parameters/enabled");
     enabled.is_ok_and(|enabled| enabled.starts_with('Y'))
@@ -451,13 +452,14 @@ fn meminfo(field: &str) -> i64 {
     kib << 10
 }
 
-/// The first line of `/proc/stat`: ticks of 10 ms in user, nice, system, idle, iowait, irq, softirq, steal, …
+/// Returns the machine's busy CPU time. The first line of `/proc/stat` has ticks of 10 ms for user, nice, system,
+/// idle, iowait, irq, softirq and steal.
 fn cpu_nanoseconds() -> u64 {
     const TICK: u64 = 10_000_000;
     let text = fs::read_to_string("/proc/stat").unwrap_or_default();
     let line = text.lines().next().unwrap_or_default();
     let ticks = line.split_whitespace().skip(1).enumerate();
-    // Guests' time stands in user time already.
+    // Guest time is already included in user time.
     let busy = ticks.filter(|(field, _)| matches!(field, 0..=2 | 5..=7));
     busy.filter_map(|(_, ticks)| ticks.parse::<u64>().ok())
         .sum::<u64>()
@@ -479,7 +481,7 @@ fn cpus() -> u32 {
     count.and_then(|n| u32::try_from(n.get()).ok()).unwrap_or(1)
 }
 
-/// Each thread needs an id, and the kernel limits both.
+/// Returns the maximum number of threads: the lower of `pid_max` and `threads-max`.
 fn max_processes() -> i64 {
     let files = ["/proc/sys/kernel/pid_max", "/proc/sys/kernel/threads-max"].into_iter();
     let limits = files.filter_map(|path| fs::read_to_string(path).ok()?.trim().parse().ok());

@@ -1,4 +1,4 @@
-//! Mounts: shared propagation, memory-backed directories, and taking down whole trees.
+//! Sets up shared mount propagation and tmpfs mounts, and unmounts whole directory trees.
 
 use rustix::io::Errno;
 use rustix::mount::{
@@ -10,7 +10,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Binds the directory on itself and shares mounts below it with containers, whatever `/` does.
+/// Bind-mounts a directory onto itself with shared propagation, regardless of the propagation of `/`.
 pub(super) fn share(directory: &Path) -> io::Result<()> {
     fs::create_dir_all(directory)?;
     if !mount_points(directory)?.iter().any(|m| m == directory) {
@@ -23,7 +23,7 @@ pub(super) fn share(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Mounts a file system in memory, unless there is one. `options` determine who may use it.
+/// Mounts a tmpfs at `path`, unless it is already a mount point. `options` set its mode and owner.
 pub(super) fn tmpfs(path: &Path, size_bytes: Option<i64>, options: &str) -> io::Result<()> {
     if is_mount_point(path)? {
         return Ok(());
@@ -34,7 +34,7 @@ pub(super) fn tmpfs(path: &Path, size_bytes: Option<i64>, options: &str) -> io::
         let flags = MountFlags::NOSUID | MountFlags::NODEV;
         Ok(mount("tmpfs", path, "tmpfs", flags, options.as_c_str())?)
     };
-    // Secrets must not reach a disk. Linux knows the option since 6.4.
+    // Secrets must not be swapped to disk. `noswap` exists since Linux 6.4.
     match attempt(",noswap") {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => attempt(""),
         result => result,
@@ -50,8 +50,8 @@ pub(super) fn is_mount_point(path: &Path) -> io::Result<bool> {
     Ok(mount_points(path)?.iter().any(|m| m == path))
 }
 
-/// Unmounts everything at and below the path, then removes the folder. Removes nothing while something is still mounted,
-/// because that could be a user's data.
+/// Unmounts everything at and below the path, then removes the directory. Removes nothing while something is still
+/// mounted, because that could be a user's data.
 pub(super) fn remove_tree(path: &Path) -> io::Result<()> {
     if fs::symlink_metadata(path).is_err() {
         return Ok(());
@@ -60,9 +60,9 @@ pub(super) fn remove_tree(path: &Path) -> io::Result<()> {
     points.sort_by_key(|p| std::cmp::Reverse(p.components().count()));
     for point in points {
         match unmount(&point, UnmountFlags::NOFOLLOW) {
-            // If the mounts above are shared, it appears twice, and both disappear together.
+            // With shared propagation a mount can be listed twice, and the first unmount removes both.
             Ok(()) | Err(Errno::INVAL) => {}
-            // It is in use and is removed when it is closed.
+            // The mount is busy, so detach it lazily.
             Err(_) => unmount(&point, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?,
         }
     }
@@ -87,7 +87,8 @@ fn mount_points(path: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(points_in(&table, path))
 }
 
-/// A pod chooses the names behind its sub-paths, so the table need not be UTF-8.
+/// Finds the mount points at and below `path` in mountinfo. The table may not be UTF-8, because pods control the
+/// names behind their sub-paths.
 fn points_in(table: &[u8], path: &Path) -> Vec<PathBuf> {
     let table = String::from_utf8_lossy(table);
     let points = table.lines().filter_map(|line| line.split(' ').nth(4));
@@ -95,7 +96,7 @@ fn points_in(table: &[u8], path: &Path) -> Vec<PathBuf> {
     points.filter(|point| point.starts_with(path)).collect()
 }
 
-/// mountinfo writes blanks and backslashes as `\ooo`.
+/// Decodes the octal escapes with which mountinfo writes whitespace and backslashes.
 fn unescape(text: &str) -> String {
     text.replace("\\040", " ")
         .replace("\\011", "\t")
@@ -108,7 +109,7 @@ mod tests {
     use super::{mount_points, remove_tree, share, tmpfs};
     use std::fs;
 
-    /// As under systemd, where `/` is shared: a mount in the pods' folder is visible through two mounts.
+    /// As under systemd, where `/` is shared: a mount in the pods' directory is visible through two mounts.
     #[test]
     fn a_mount_below_shared_ones_is_taken_down_at_the_first_try() {
         let directory = tempfile::tempdir().expect("a directory");

@@ -24,7 +24,7 @@ use std::net::Ipv4Addr;
 /// The machine's routes to pods, with the devices that they need.
 #[async_trait]
 pub trait RouteTable: Send + Sync {
-    /// How the machine with this address is connected.
+    /// Returns the uplink of the machine that has this address.
     async fn uplink(&self, address: Ipv4Addr) -> io::Result<Uplink>;
     /// Compares the kernel's state with the plan, and changes what differs.
     async fn set(&self, origin: &RouteOrigin, routes: &PodRoutes) -> io::Result<RoutesSet>;
@@ -34,10 +34,11 @@ pub trait RouteTable: Send + Sync {
 
 #[derive(Debug, Default)]
 pub struct RoutesSet {
-    /// The nodes whose routes the kernel refused, with its message.
+    /// The nodes whose routes the kernel rejected, with its message.
     pub rejected: BTreeMap<String, String>,
     /// The machine's WireGuard key.
     pub key: Option<PublicKey>,
-    /// The key was made just now. The agent and an API server share the device, so the other may have replaced it.
+    /// Whether this call generated the key. The agent and an API server share the device, so the other may have
+    /// replaced it since.
     pub is_new_key: bool,
 }

@@ -1,4 +1,4 @@
-//! Folders of other machines, mounted by the kernel's NFS client with the help of `mount.nfs`.
+//! Mounts NFS shares through `mount.nfs` and the kernel's NFS client.
 
 use nodeagent_core::NfsShare;
 use std::io;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-/// `mount.nfs` itself tries for minutes. A pod's volume is tried again anyway.
+/// `mount.nfs` would retry for minutes. A shorter timeout is enough, because the pod's worker retries anyway.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) async fn mount(share: &NfsShare, path: &Path) -> io::Result<()> {

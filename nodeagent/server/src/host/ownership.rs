@@ -8,9 +8,9 @@ use std::os::fd::{AsFd, AsRawFd as _};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 
-/// Read and write for the group.
+/// Read and write permission for the owner and the group.
 const FILE_BITS: u32 = 0o660;
-/// The same, and to enter it; new files belong to the group too.
+/// Directories also get search permission, and the setgid bit so that new files inherit the group.
 const DIR_BITS: u32 = 0o2770;
 
 pub(super) fn apply(path: &Path, ownership: Ownership) -> io::Result<()> {
@@ -23,7 +23,7 @@ pub(super) fn apply(path: &Path, ownership: Ownership) -> io::Result<()> {
     if ownership.only_if_root_differs && fits {
         return Ok(());
     }
-    // The root comes last, because it shows that everything below is complete.
+    // Change the root last, because `OnRootMismatch` takes it as proof that everything below is done.
     if root.is_dir() {
         tree::walk(path, |directory, name| {
             apply_to_file(&pin(directory, name)?, group)
@@ -32,7 +32,7 @@ pub(super) fn apply(path: &Path, ownership: Ownership) -> io::Result<()> {
     apply_to_file(&pin(CWD, path)?, group)
 }
 
-/// Holds on to a file, because another pod on the same volume can put a link in its place at any time.
+/// Opens a file without following links, because another pod on the same volume can replace it with a link at any time.
 fn pin(directory: impl AsFd, name: impl rustix::path::Arg) -> io::Result<File> {
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     Ok(openat(directory, name, flags, Mode::empty())?.into())
@@ -49,7 +49,7 @@ fn apply_to_file(file: &File, group: u32) -> io::Result<()> {
     let bits = if found.is_dir() { DIR_BITS } else { FILE_BITS };
     let mode = found.mode() & 0o7777 | bits;
     if mode != found.mode() & 0o7777 || found.gid() != group {
-        // `fchmod` refuses descriptors that were opened with `O_PATH`.
+        // `fchmod` rejects descriptors that were opened with `O_PATH`.
         let path = format!("/proc/self/fd/{}", file.as_raw_fd());
         fs::set_permissions(path, fs::Permissions::from_mode(mode))?;
     }

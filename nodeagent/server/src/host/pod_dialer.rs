@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) async fn dial(network: &PodNetwork, port: u16) -> io::Result<BoxedIo> {
     let (sender, result) = oneshot::channel();
     let network = network.clone();
-    // A separate thread, because a namespace belongs to a thread. It never runs anything else. A socket stays in the
+    // Use a throwaway thread, because entering a network namespace affects the whole thread. The socket stays in the
     // namespace in which it was created.
     std::thread::Builder::new()
         .name("pod-dial".to_owned())

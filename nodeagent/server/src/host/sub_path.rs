@@ -1,5 +1,5 @@
-//! Sub-paths of volumes, safe against links that lead out of the volume: every component is opened below
-//! the volume by the kernel, and what is bound is the open descriptor, not the path.
+//! Mounts and reads sub-paths of volumes safely. The kernel resolves every path inside the volume, so symbolic links
+//! can't escape it, and the open descriptor is mounted instead of the path.
 
 use super::mounts;
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat, openat2};
@@ -23,7 +23,7 @@ pub(super) fn bind(volume: &Path, sub_path: &str, target: &Path) -> io::Result<P
         Err(error) => return Err(error),
     };
     let through = PathBuf::from(format!("/proc/self/fd/{}", opened.as_raw_fd()));
-    // An old bind shows an old version of the file; a restarted container sees the present one.
+    // Remove an earlier bind mount, so that a restarted container sees the current version of the file.
     mounts::remove_tree(target)?;
     if let Some(parent) = target.parent() {
         fs::create_dir_all(parent)?;
@@ -37,12 +37,12 @@ pub(super) fn bind(volume: &Path, sub_path: &str, target: &Path) -> io::Result<P
     Ok(target.to_owned())
 }
 
-/// A file of at most `max` bytes.
+/// Reads a regular file of at most `max` bytes inside `volume`.
 pub(super) fn read(volume: &Path, path: &str, max: usize) -> io::Result<Vec<u8>> {
     let root = openat(CWD, volume, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
     let opened = open_below(&root, path)?;
     let through = format!("/proc/self/fd/{}", opened.as_raw_fd());
-    // A pipe would never end.
+    // Reading a FIFO could block forever.
     if !fs::metadata(&through)?.is_file() {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "not a regular file"));
     }
@@ -69,7 +69,7 @@ fn open_below(root: &OwnedFd, path: &str) -> io::Result<OwnedFd> {
     )?)
 }
 
-/// New directories are as open as the volume itself, as kubelet `doSafeMakeDir` has it.
+/// Creates the directories of `path` with the mode of the volume's root, like the kubelet's `doSafeMakeDir`.
 fn create_below(root: &OwnedFd, path: &str) -> io::Result<()> {
     let mode = Mode::from_raw_mode(rustix::fs::fstat(root)?.st_mode & 0o7777);
     let mut done = String::new();
@@ -81,7 +81,7 @@ fn create_below(root: &OwnedFd, path: &str) -> io::Result<()> {
             Ok(()) => {
                 let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
                 let made = openat(&parent, part, flags, Mode::empty())?;
-                // Whatever the process's umask says.
+                // Set the mode explicitly, because the umask applies at creation.
                 rustix::fs::fchmod(&made, mode)?;
             }
         }

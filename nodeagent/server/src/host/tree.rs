@@ -14,7 +14,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-/// Directories down to this depth stay open. Deeper ones are found again through `..`.
+/// Directories down to this depth stay open. Deeper ones are reopened through `..`.
 const OPEN_LEVELS: usize = 32;
 const DIRECTORY: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
@@ -27,8 +27,8 @@ struct Ancestor {
     pending: Vec<CString>,
 }
 
-/// Calls `visit` with the directory and name of everything below `root`, a directory after its contents. Entries that
-/// disappear meanwhile are left out.
+/// Calls `visit` with the parent directory and name of each entry below `root`. A directory is visited after its
+/// contents. Entries that disappear meanwhile are skipped.
 pub(super) fn walk(root: &Path, mut visit: impl FnMut(&File, &CStr) -> io::Result<()>) -> io::Result<()> {
     let mut visit = |directory: &File, name: &CStr| match visit(directory, name) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

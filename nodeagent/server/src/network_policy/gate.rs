@@ -1,7 +1,7 @@
-//! The step between a pod's sandbox and each of its containers: waits until the pod is isolated.
+//! Delays the start of each container until its pod's NetworkPolicy rules are in the kernel.
 //!
-//! Policies and pods arrive through separate watches, so a pod can overtake a policy that was created before it. The gate
-//! therefore lists the policies of the pod's namespace, and waits until the watch has caught up.
+//! Policies and pods arrive through separate watches, so a pod can overtake a policy that was created before it. The
+//! gate therefore lists the policies of the pod's namespace, and waits until the watch has caught up.
 
 use crate::context::Context;
 use k8s_openapi::api::core::v1::Pod;
@@ -17,13 +17,13 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// Requests in the writer's queue. Further containers wait for room.
+/// The capacity of the writer's request queue. When it is full, further containers wait.
 pub(super) const BACKLOG: usize = 256;
-/// After this time, the pod gets an event and its worker asks again.
+/// If a pod's rules take longer than this, the pod gets an event and its worker retries.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// How long pods that can run without an API server wait for one.
+/// How long static and restarting pods, which can run without an API server, wait for one.
 const API_TIMEOUT: Duration = Duration::from_secs(2);
-/// A watch that is this far behind is started again.
+/// The policy watch is restarted if it doesn't catch up within this time.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Gate {
@@ -34,7 +34,7 @@ pub(crate) struct Gate {
 /// Asks the writer whether a container may start in a sandbox.
 pub(super) struct Request {
     pub sandbox: ObservedSandbox,
-    /// The sandbox has had no container yet.
+    /// Whether this is the sandbox's first container.
     pub is_first: bool,
     pub static_pod: Option<Arc<Pod>>,
     pub reply: oneshot::Sender<Result<(), String>>,
@@ -50,7 +50,7 @@ pub(crate) enum NotIsolated {
     Pending,
 }
 
-/// Returns when a container of the pod may start in its current sandbox.
+/// Waits until a container of the pod may start in its current sandbox.
 ///
 /// # Errors
 /// When the pod's rules aren't in the kernel, or the pod is `ending`.
@@ -72,7 +72,7 @@ pub(crate) async fn isolate(
 }
 
 impl Gate {
-    /// Makes all containers wait for the receiver's answers.
+    /// Installs the gate. From now on, each container waits for a reply from the returned receiver.
     pub(super) fn install(context: &Context) -> (Store<NetworkPolicy>, mpsc::Receiver<Request>) {
         let (requests, receiver) = mpsc::channel(BACKLOG);
         let policies = Informer::all(Api::all(context.client.clone()), &context.env);
@@ -94,7 +94,7 @@ impl Gate {
             .containers
             .iter()
             .any(|container| container.sandbox_id == sandbox.id);
-        // Every pod from the API server has a version.
+        // Only static pods have no resource version.
         let is_static = model.pod.metadata.resource_version.is_none();
         let caught_up = self.catch_up(context, &model.namespace);
         if observed.containers.is_empty() && !is_static {

@@ -1,4 +1,4 @@
-//! The sandboxes of this node with their addresses and ports, as the container runtime has them.
+//! Tracks the addresses and bridge ports of this node's sandboxes, as the container runtime reports them.
 
 use super::OwnPods;
 use super::gate::Request;
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// A runtime that hangs must not hold back changes of policies for longer.
+/// Bounds the time for which a hung runtime can delay policy changes.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
@@ -24,7 +24,7 @@ struct Sandbox {
     pod_uid: String,
     observed: ObservedSandbox,
     local: LocalPod,
-    /// Why its port on the built-in bridge is unknown.
+    /// Why the sandbox's port on the built-in bridge couldn't be determined.
     port_error: Option<String>,
     is_admitted: bool,
 }
@@ -34,7 +34,7 @@ impl Sandboxes {
         self.were_listed
     }
 
-    /// Ready and new sandboxes come first, because they own an address that an old one had too.
+    /// Returns the sandboxes that have addresses. Ready and newer ones come first, so that they own a reused address.
     pub fn pods(&self) -> Vec<LocalPod> {
         let mut all = Vec::from_iter(
             self.by_id
@@ -45,7 +45,8 @@ impl Sandboxes {
         all.into_iter().map(|sandbox| sandbox.local.clone()).collect()
     }
 
-    /// A pod that is gone from the API keeps its last labels for as long as it runs.
+    /// Updates the sandboxes from the runtime. A pod that is deleted from the API keeps its last labels for as long
+    /// as it runs.
     pub async fn refresh(
         &mut self,
         context: &Context,
@@ -77,7 +78,7 @@ impl Sandboxes {
         if let Some(error) = &sandbox.port_error {
             return Err(error.clone());
         }
-        // Connections of the address's previous owner would pass as established.
+        // Delete the conntrack entries of the address's previous owner, which would pass as established.
         for address in &sandbox.local.addresses {
             if let Err(error) = sink.end_flows_of(*address).await {
                 tracing::warn!(error, %address, "failed to end the connections of a reused address");

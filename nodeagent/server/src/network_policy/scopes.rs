@@ -11,7 +11,7 @@ const FILE: &str = "policy-scopes.json";
 
 #[derive(Default)]
 pub(super) struct Scopes {
-    /// `None` while the file can't be read.
+    /// The scopes of all policies. `None` while the file can't be read.
     known: Option<Vec<PolicyScope>>,
     is_saved: bool,
 }
@@ -23,7 +23,7 @@ impl Scopes {
             .is_none_or(|scopes| scopes.iter().any(|scope| scope.selects(pod)))
     }
 
-    /// Follows `policies` once they are listed, and the file until then.
+    /// Updates and saves the scopes once `policies` are synced. Until then, loads them from the file.
     pub async fn update(&mut self, context: &Context, policies: &Store<NetworkPolicy>) {
         if context.config.static_pods.is_none() {
             return;

@@ -10,7 +10,7 @@ use nodeagent_core::PolicyInput;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A directory of manifests that can't be read must not block other pods.
+/// Bounds the wait for static pods, so that an unreadable manifest directory doesn't block other pods.
 const MANIFEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Watches {
@@ -20,7 +20,7 @@ pub(super) struct Watches {
     peers: Option<Peers>,
 }
 
-/// What matters only while there is a policy.
+/// The watches that are needed only while at least one policy exists.
 struct Peers {
     pods: Informer<Pod>,
     namespaces: Informer<Namespace>,
@@ -39,7 +39,7 @@ impl Watches {
         }
     }
 
-    /// Until then, running static pods would be taken for unknown ones.
+    /// Waits for the static pods to be loaded. Before that, running ones would be treated as unknown pods.
     pub async fn manifests_read(&self) {
         let _unreadable = tokio::time::timeout(MANIFEST_TIMEOUT, self.own.statics.synced()).await;
     }
@@ -65,7 +65,7 @@ impl Watches {
         })
     }
 
-    /// Safe to cancel.
+    /// Waits until a watched object changes. This method is cancel safe.
     pub async fn changed(&mut self) {
         let Some(peers) = &mut self.peers else {
             return self.policy_changes.ready().await;
@@ -94,7 +94,8 @@ impl Peers {
     }
 }
 
-/// A rule whose peers or ports are missing would allow all of them. So such a policy isolates its pods completely.
+/// Replaces a policy that couldn't be fully decoded with one that denies all traffic. A rule with missing peers or
+/// ports would allow everything.
 fn closed_if_unreadable(policy: Arc<NetworkPolicy>) -> Arc<NetworkPolicy> {
     if !is_unreadable(&policy.metadata) {
         return policy;

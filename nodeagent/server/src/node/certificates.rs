@@ -1,7 +1,7 @@
-//! The node's certificates: requested from the cluster, kept on disk, renewed before they end.
+//! The node's certificates: requested from the cluster, stored on disk, and renewed before they expire.
 //!
-//! Follows kubelet `pkg/kubelet/certificate`: keys are made here and never leave; renewal starts at a random
-//! point between 70 and 90 % of a certificate's life, or at once when the cluster has a new authority.
+//! Follows kubelet `pkg/kubelet/certificate`: keys are generated on the node and never leave it; renewal starts at a
+//! random point between 70 and 90 % of a certificate's life, or at once when the cluster has a new CA.
 //!
 //! The wall clock may be wrong for a while, so no single reading of it decides anything for good.
 
@@ -25,13 +25,14 @@ use tokio::time::{Instant, sleep, timeout};
 use x509_parser::extensions::GeneralName;
 
 const POLL: Duration = Duration::from_millis(250);
-/// An unanswered request is repeated after this time; upstream waits 15 minutes.
+/// A CSR that isn't signed within this time is replaced by a new one. Upstream also waits 15 minutes.
 const APPROVAL_TIMEOUT: Duration = Duration::from_secs(900);
 const RETRY_INITIAL: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(10);
-/// While the previous authority still issues, the next request follows after twice this time, then after four times, and so on.
+/// The base delay between requests while certificates are still issued by the previous CA. It doubles before each
+/// request.
 const REISSUE: Duration = Duration::from_secs(2);
-/// How often the wall clock is read while a renewal is waited for.
+/// How often the wall clock is checked while waiting for the renewal time.
 const CLOCK_CHECK: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,18 +65,18 @@ impl Purpose {
     }
 }
 
-/// One certificate of the node, on disk.
+/// Manages one certificate of the node and its file.
 pub(crate) struct Certificates {
     purpose: Purpose,
     path: PathBuf,
     node_name: String,
     node_ip: IpAddr,
-    /// Subject of the authority that should issue certificates: the first of those that are trusted.
+    /// The subject of the CA that should issue certificates, which is the first in the trust bundle.
     ca_subject: Option<Vec<u8>>,
     env: Env,
 }
 
-/// Life span of a certificate.
+/// The validity period of a certificate.
 struct Validity {
     from: Timestamp,
     until: Timestamp,
@@ -96,8 +97,8 @@ impl Certificates {
         }
     }
 
-    /// The one on disk, unless it has expired or is for another address. One that isn't valid yet only shows that the
-    /// clock is behind (`isClientConfigStillValid` in the kubelet).
+    /// Loads the stored certificate, unless it has expired or is for another address. One that isn't valid yet is
+    /// accepted, because that only means that the clock is behind (`isClientConfigStillValid` in the kubelet).
     pub fn load(&self) -> Option<Identity> {
         let (identity, valid) = self.read()?;
         let now = self.env.clock.now();
@@ -126,10 +127,10 @@ impl Certificates {
         }
     }
 
-    /// Asks the cluster for a new one and keeps it.
+    /// Requests a new certificate with a CSR, and stores it.
     ///
     /// # Errors
-    /// When it is denied, not answered, or cannot be kept.
+    /// When the CSR is denied or times out, or the certificate can't be stored.
     pub async fn request(&self, client: &Client) -> anyhow::Result<Identity> {
         let key = KeyPair::generate()?;
         let request = self.request_text(&key)?;
@@ -174,7 +175,7 @@ impl Certificates {
     /// A self-signed certificate, used until the cluster has signed one (upstream's default).
     ///
     /// # Errors
-    /// When no key can be made.
+    /// When no key can be generated.
     pub fn self_signed(&self) -> anyhow::Result<Identity> {
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::new(vec![self.node_name.clone(), self.node_ip.to_string()])?;
@@ -233,7 +234,7 @@ impl Certificates {
                     if self.is_from_current_ca(&identity) {
                         self.until_due(&identity).await;
                     } else {
-                        // Some servers still use the previous authority, or an external signer issues certificates.
+                        // Some servers still use the previous CA, or an external signer issues the certificates.
                         again *= 2;
                         let _elapsed = timeout(again, self.until_due(&identity)).await;
                     }
@@ -255,7 +256,7 @@ impl Certificates {
         self.ca_subject.is_none() || name_in(&identity.cert_pem, Name::Issuer) == self.ca_subject
     }
 
-    /// Waits for the time of renewal.
+    /// Waits until the certificate is due for renewal.
     async fn until_due(&self, identity: &Identity) {
         let Some(valid) = validity(&identity.cert_pem) else {
             return;
@@ -309,7 +310,7 @@ pub(crate) async fn client_identity(config: &NodeAgentConfig, env: &Env) -> anyh
                 sleep(backoff.delay()).await;
             }
         }
-        // The clock may have been ahead.
+        // The stored certificate may only have seemed expired because the clock was ahead.
         if let Some(identity) = certificates.load() {
             return Ok(identity);
         }
@@ -340,7 +341,7 @@ async fn wait_for_certificate(
     }
 }
 
-/// Certificates, then the key.
+/// Splits a PEM file into its certificates and the private key that follows them.
 fn split(text: &str) -> Option<(String, String)> {
     let at = text
         .find("-----BEGIN PRIVATE KEY-----")
@@ -355,7 +356,7 @@ enum Name {
     Issuer,
 }
 
-/// A name in the first certificate of a text, in DER.
+/// Returns the DER-encoded subject or issuer of the first certificate in `pem`.
 fn name_in(pem: &str, name: Name) -> Option<Vec<u8>> {
     let (_, pem) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).ok()?;
     let certificate = pem.parse_x509().ok()?;

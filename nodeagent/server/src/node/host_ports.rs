@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use tokio::time::{MissedTickBehavior, interval};
 
-/// Read by the controller of load balancers: `tcp/22,tcp/10250`.
+/// The annotation that lists the machine's ports for the load balancer controller, such as `tcp/22,tcp/10250`.
 pub(super) const HOST_PORTS: &str = "trireme.io/host-ports";
 
 const TABLES: [(SocketTable, &str); 4] = [
@@ -20,7 +20,7 @@ const TABLES: [(SocketTable, &str); 4] = [
     (SocketTable::Udp, "/proc/net/udp6"),
 ];
 
-/// Keeps the annotation current, until dropped.
+/// Keeps the node's host ports annotation up to date, until dropped.
 pub(crate) async fn report_host_ports(context: Arc<Context>) {
     let nodes: Api<Node> = Api::all(context.client.clone());
     let mut reported = None;
@@ -58,7 +58,7 @@ pub(super) async fn used_ports(context: &Context) -> String {
 async fn open_ports(context: &Context) -> BTreeSet<HostPort> {
     let mut ports = BTreeSet::new();
     for (kind, path) in TABLES {
-        // A machine without IPv6 lacks two of them.
+        // A machine without IPv6 has no `tcp6` and `udp6` tables.
         if let Ok(table) = context.host.read_file(Path::new(path)).await {
             let table = String::from_utf8_lossy(&table);
             ports.extend(host_ports(kind, &table, context.config.node_ip));

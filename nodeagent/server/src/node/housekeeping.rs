@@ -1,4 +1,4 @@
-//! Keeps the node from running out of memory, disk space, inodes and process ids: removes what nothing uses, then evicts
+//! Keeps the node from running out of memory, disk space, inodes and process IDs: removes what nothing uses, then evicts
 //! pods.
 
 mod usage;
@@ -16,12 +16,12 @@ use std::sync::Arc;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use usage::PodFiles;
 
-/// Images, and what pods with limits have on disk, are looked at in every so many checks: both cost something.
+/// Images and the disk limits of pods are checked only in every n-th round, because both are expensive.
 const THOROUGH_CHECKS: u32 = 6;
-/// After an eviction the pod has this many checks to free what it used.
+/// The number of rounds to wait after an eviction, so that the evicted pod can free its resources.
 const RESPITE_CHECKS: u32 = 3;
 
-/// Runs until dropped.
+/// Runs garbage collection and eviction until dropped.
 pub(crate) async fn run_housekeeping(context: Arc<Context>, pods: Arc<PodManager>) {
     let period = context.config.eviction_interval;
     let mut housekeeper = Housekeeper {
@@ -63,7 +63,8 @@ struct Housekeeper {
 }
 
 impl Housekeeper {
-    /// Frees the root file systems and logs of pods that have ended. Those of an evicted pod are often the cause.
+    /// Removes the containers and logs of terminated pods. Those of an evicted pod are often the cause of disk
+    /// pressure.
     async fn remove_ended_containers(&self) {
         let context = &self.context;
         for view in self.pods.views() {
@@ -82,7 +83,7 @@ impl Housekeeper {
         }
     }
 
-    /// `is_disk_short`: all unused images go, because otherwise a pod would.
+    /// Garbage-collects images. With `is_disk_short`, all unused images are removed, to avoid evicting a pod.
     async fn clean_images(&mut self, is_disk_short: bool) {
         let context = &self.context;
         if let Err(error) = context.image_records.tidy(context).await {
@@ -97,7 +98,7 @@ impl Housekeeper {
             .into_iter()
             .map(|image| StoredImage {
                 size_bytes: i64::try_from(image.size_bytes).unwrap_or(i64::MAX),
-                // An archive brings names, a registry digests.
+                // Only images from a registry have repository digests; those from an archive don't.
                 was_pulled: !image.digests.is_empty() && is_ours(&image.id),
                 id: image.id,
             })
@@ -109,7 +110,7 @@ impl Housekeeper {
             .map(|container| container.image_id.clone());
         let of_volumes = views.iter().flat_map(|view| view.model.volume_images());
         let used: BTreeSet<String> = of_containers.chain(of_volumes.map(str::to_owned)).collect();
-        // Containers refer to images by id or by digest, depending on the runtime.
+        // Containers refer to images by ID or by digest, depending on the runtime.
         let used: BTreeSet<String> = resolve(context, used).await;
         let now = context.env.clock.now();
         self.images.note(&images, &used, now);
@@ -132,7 +133,7 @@ impl Housekeeper {
         if self.evicted_at.is_some_and(|at| at.elapsed() < respite) {
             return;
         }
-        // Without memory or processes the runtime may not answer, and isn't needed.
+        // Query the runtime only for disk signals. Under memory or PID pressure, it may not respond.
         let mut containers = Vec::new();
         if scarce.is_of_disk() {
             let Ok(usage) = context.runtime.usage().await else {
@@ -174,7 +175,7 @@ impl Housekeeper {
         }
     }
 
-    /// `is_disruption`: the pod isn't to blame.
+    /// Evicts a pod. `is_disruption` is true if the cause is node pressure, and not the pod's own limits.
     async fn end(&self, view: &PodView, message: String, is_disruption: bool) {
         tracing::warn!(pod = %view.model.name, namespace = %view.model.namespace, message, "evicting a pod");
         let kind = EventKind::Warning;
@@ -185,7 +186,8 @@ impl Housekeeper {
             .await;
     }
 
-    /// The pods that haven't ended. One that is waiting for a restart, or being deleted, still holds its files.
+    /// Returns the pods that haven't terminated. One that is waiting for a restart, or being deleted, still holds its
+    /// files.
     fn active(&self) -> Vec<PodView> {
         let has_ended = |view: &PodView| matches!(view.status.phase.as_deref(), Some("Succeeded" | "Failed"));
         self.pods
@@ -196,7 +198,8 @@ impl Housekeeper {
     }
 }
 
-/// Whether the API server knows how the pod's containers ended. Once they are removed, nobody else does.
+/// Whether the API server has the final status of the pod's containers. That status is lost if they are removed
+/// earlier.
 fn is_reported_as_ended(view: &PodView) -> bool {
     let status = view.model.pod.status.iter();
     let lists = status.flat_map(|status| [&status.init_container_statuses, &status.container_statuses]);

@@ -10,9 +10,9 @@ use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 const NAMESPACE: &str = "kube-node-lease";
-/// Renewals that fit into a lease's duration, as upstream has it (`nodeLeaseRenewIntervalFraction`).
+/// The number of renewals within a lease's duration, as upstream (`nodeLeaseRenewIntervalFraction`).
 const RENEWALS: u32 = 4;
-/// The longest limit of a renewal, in intervals. By default that is more than the 30 s that a webhook may take.
+/// The maximum timeout of a renewal, in renewal intervals. By default, this exceeds the 30 s that a webhook may take.
 const LONGEST: u32 = 12;
 
 /// Renews the lease until dropped.
@@ -33,10 +33,10 @@ pub(crate) async fn renew_lease(context: Arc<Context>) {
     }
 }
 
-/// How long a renewal may take after one that took `last`.
+/// Returns the timeout for the next renewal, given that the previous one took `last`.
 ///
-/// A renewal that hangs must not use up the time of the next one, which may reach another server. But that one must connect
-/// and read the lease first, and a distant or slow server isn't a dead one: a fixed limit could fail for ever.
+/// A hung renewal must not use up the time of the next one, which may reach another server. But the next one must
+/// first connect and read the lease, so with a distant or slow server, a fixed timeout could fail forever.
 fn next_limit(every: Duration, last: Duration) -> Duration {
     (last * 2).clamp(every, every * LONGEST)
 }
@@ -45,7 +45,7 @@ async fn renew(context: &Context, held: Option<Lease>) -> kube::Result<Lease> {
     let leases: Api<Lease> = Api::namespaced(context.client.clone(), NAMESPACE);
     let name = &context.config.node_name;
     let params = PostParams::default();
-    // The lease isn't known, or somebody else has changed it, so read it.
+    // Try the cached lease first. If there is none, or somebody else has changed it, read it below.
     if let Some(mut lease) = held {
         lease.spec = Some(spec(context));
         match leases.replace(name, &params, &lease).await {

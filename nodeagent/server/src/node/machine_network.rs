@@ -1,5 +1,5 @@
-//! Keeps what pods need of the machine besides rules and routes: forwarding, the DNS address, and a way through its
-//! firewall. Other programs change all of these.
+//! Reconciles the host settings that pods need besides rules and routes: IP forwarding, the DNS address and firewall
+//! exceptions. Other programs may change any of them.
 
 use crate::context::Context;
 use crate::host::network::{addresses, firewall, sysctls};
@@ -17,12 +17,13 @@ use tokio::time::{Instant, sleep};
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How often all checks run, whatever the kernel has reported.
 const THOROUGH: Duration = Duration::from_secs(60);
-/// Firewalls are loaded in many steps.
+/// The delay after a firewall change, because firewalls are reloaded in many steps.
 const DEBOUNCE: Duration = Duration::from_millis(200);
-/// A check that races with a reload of the firewall fails. That alone doesn't make a working node unready.
+/// How long checks may fail before the node becomes unready. A single failure may just be a race with a firewall
+/// reload.
 const FAILURE_GRACE: Duration = Duration::from_secs(5);
 
-/// Runs until dropped. The node isn't ready before the first check.
+/// Reconciles the machine's network settings until dropped. The node isn't ready before the first check.
 pub(crate) fn reconcile_machine_network(context: Arc<Context>, nft: Nft) -> impl Future<Output = ()> {
     Rules::Forwarding.set_pending(&context);
     panics::supervise("network upkeep", move || {
@@ -76,7 +77,7 @@ async fn reconcile(context: Arc<Context>, nft: Nft) {
     }
 }
 
-/// Returns what had to be changed.
+/// Restores the machine's network settings, and returns the names of those that had to be changed.
 async fn repair(
     context: &Context,
     allowed_traffic: &AllowedTraffic,

@@ -1,4 +1,4 @@
-//! Follows the machine's name servers, which DHCP or a VPN can change at any time.
+//! Watches the machine's name servers, which DHCP or a VPN can change at any time.
 
 use crate::context::Context;
 use crate::host::NodeHost;
@@ -9,8 +9,8 @@ use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The name servers as pods can reach them: behind a stub of systemd-resolved, the real ones. `None` if the file is missing or
-/// empty, as it is while some programs replace it.
+/// Reads the name servers that pods can reach. If `resolv.conf` points to the systemd-resolved stub, returns the
+/// servers behind it. `None` if the file is missing or empty, as it is while some programs replace it.
 pub(crate) async fn name_servers(host: &dyn NodeHost) -> Option<ResolvConf> {
     let read = async |path: &str| {
         let text = host
@@ -28,7 +28,7 @@ pub(crate) async fn name_servers(host: &dyn NodeHost) -> Option<ResolvConf> {
     Some(real.filter(|real| !real.servers.is_empty()).unwrap_or(own))
 }
 
-/// Runs until dropped.
+/// Polls the machine's name servers and publishes changes, until dropped.
 pub(crate) async fn watch_name_servers(context: Arc<Context>) {
     loop {
         tokio::time::sleep(INTERVAL).await;

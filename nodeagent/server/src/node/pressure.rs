@@ -18,7 +18,8 @@ impl Pressure {
         let all_pods = PodCgroups::new(&config.cgroup_root, QosClass::Guaranteed, "").qos_parent;
         let used = context.host.group_usage(&all_pods).await.working_set_bytes;
         let capacity = context.host_facts.memory_bytes;
-        // Pods reach their common limit while the machine still has its reservation (`allocatableMemory.available`).
+        // Pods can reach their combined limit while the machine's reserved memory is still free
+        // (`allocatableMemory.available`).
         let left_for_pods = capacity.saturating_sub(config.reserved.memory_bytes) - used;
         let state = |signal| match signal {
             Signal::Memory => Headroom {

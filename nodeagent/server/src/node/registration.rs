@@ -1,4 +1,4 @@
-//! Makes the node object, or brings the one that is there up to date.
+//! Registers the node: creates the Node object, or updates the existing one.
 
 use super::host_ports::{HOST_PORTS, used_ports};
 use super::status;
@@ -15,14 +15,14 @@ use tokio::time::sleep;
 const RETRY_INITIAL: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(7);
 
-/// The folder in which provisioners of local volumes create them; see `pod/volumes/provisioned.rs`.
+/// The annotation that tells the local volume provisioner where to create volumes; see `pod/volumes/provisioned.rs`.
 const VOLUMES_DIR_ANNOTATION: &str = "trireme.io/volumes-folder";
 /// Tells a cloud controller manager which of the machine's addresses the node uses.
 const PROVIDED_ADDRESS: &str = "alpha.kubernetes.io/provided-node-ip";
 /// Keeps pods away until the cloud controller manager has initialised the node.
 const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized";
 
-/// Tries until the API server has the node.
+/// Registers the node, and retries until that succeeds.
 pub(crate) async fn register(context: &Context) {
     let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, context.env.random.fork());
     while let Err(error) = try_register(context).await {

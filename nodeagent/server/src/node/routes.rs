@@ -1,4 +1,4 @@
-//! Pod networks: our own range for the runtime, routes to every other node's.
+//! Sets up the pod network: configures this node's pod CIDR for the runtime, and routes to those of other nodes.
 
 use crate::context::Context;
 use crate::network_rules::Rules;
@@ -11,14 +11,15 @@ use serde_json::json;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Follows the nodes until dropped.
+/// Keeps the pod network and routes in sync with the Nodes, until dropped.
 pub(crate) async fn sync_pod_routes(context: Arc<Context>, nodes: Arc<Informer<Node>>) {
     let config = &context.config;
     let (None, IpAddr::V4(address)) = (&config.network_plugin, config.node_ip) else {
         if config.network_plugin.is_none() {
             Rules::PodRoutes.report(&context, &Err("nodes need an IPv4 address".to_owned()));
         }
-        // A plugin configures the runtime and sets routes. Others use the informer, which lives as long as this.
+        // A third-party plugin sets up the network. Don't return, because other tasks use the informer that this one
+        // owns.
         return std::future::pending().await;
     };
     let settings = RouteSettings {

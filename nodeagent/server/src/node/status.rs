@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep};
 const KUBELET_VERSION: &str = "v1.36.0";
 /// The longest time between two reports.
 const REPORT_AT_LEAST: Duration = Duration::from_secs(300);
-/// Interval while the node isn't ready, or its status isn't written.
+/// The interval between checks while the node isn't ready or its status hasn't been written.
 const NOT_READY_INTERVAL: Duration = Duration::from_millis(250);
 /// Features that schedulers and API servers look for, in alphabetical order: containers can restart their pod, and
 /// the resources of init containers and whole pods can be changed.
@@ -36,7 +36,7 @@ const FEATURES: [&str; 3] = [
 const MAX_ATTEMPTS: usize = 5;
 const MAX_IMAGES: usize = 50;
 
-/// Reports until dropped. `nodes` is the cluster's view.
+/// Reports the node's status until dropped. `nodes` is the informer cache of the stored Nodes.
 pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
     context.network_rules.attempted().await;
     let mut last: Option<(NodeStatus, Instant)> = None;
@@ -46,11 +46,11 @@ pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
     loop {
         tokio::select! {
             () = sleep(wait) => {}
-            // Told at once.
+            // Report a shutdown immediately.
             () = context.shutting_down.cancelled(), if !ending => ending = true,
             () = context.status_due.notified() => {}
         }
-        // Until the node is ready, every moment counts.
+        // Check often until the node is ready, so that pods can be scheduled as early as possible.
         wait = context.config.status_interval.min(NOT_READY_INTERVAL);
         let due = last
             .as_ref()
@@ -103,13 +103,13 @@ fn is_ready(status: &NodeStatus) -> bool {
     conditions.any(|c| c.type_ == "Ready" && c.status == "True")
 }
 
-/// Replaces the status of the object as it is now; conditions and resources of others stay.
+/// Writes the node's status, and retries on conflicts. Conditions and resources that others have set are kept.
 async fn write(context: &Context, status: &NodeStatus) -> kube::Result<()> {
     let mut attempts = 0;
     loop {
         attempts += 1;
         match try_write(context, status).await {
-            // Controllers write to nodes too: read again.
+            // Controllers also write to Nodes, so read the object again and retry.
             Err(kube::Error::Api(response)) if response.is_conflict() && attempts < MAX_ATTEMPTS => {}
             result => return result,
         }
@@ -125,7 +125,7 @@ async fn try_write(context: &Context, status: &NodeStatus) -> kube::Result<()> {
     };
     let old = node.status.take().unwrap_or_default();
     let mut next = status.clone();
-    // The cloud controller manager writes them, once the node has any.
+    // The cloud controller manager owns the addresses once the node has any.
     if context.config.has_cloud_provider && old.addresses.as_ref().is_some_and(|all| !all.is_empty()) {
         next.addresses.clone_from(&old.addresses);
     }
@@ -136,7 +136,7 @@ async fn try_write(context: &Context, status: &NodeStatus) -> kube::Result<()> {
     Ok(())
 }
 
-/// The status to store: what this agent knows, and what others said about the node.
+/// Merges the agent's status with the parts of the stored status that others own.
 fn merged(mut next: NodeStatus, old: NodeStatus) -> NodeStatus {
     let extended = foreign_resources(&old, &next);
     next.capacity.get_or_insert_default().extend(extended.clone());
@@ -163,8 +163,8 @@ fn merged(mut next: NodeStatus, old: NodeStatus) -> NodeStatus {
     next
 }
 
-/// Resources that others advertise by writing to the node's capacity, such as `example.com/dongle`. Pods may have all
-/// of them. Those in `own` are the agent's: they have device plugins.
+/// Returns the extended resources that others advertise in the node's capacity, such as `example.com/dongle`. They
+/// are fully allocatable. Resources in `own` are excluded, because they come from device plugins.
 fn foreign_resources(status: &NodeStatus, own: &NodeStatus) -> BTreeMap<String, Quantity> {
     let capacity = status.capacity.iter().flatten();
     capacity
@@ -187,7 +187,7 @@ fn has_new_resources(node: &Node, own: &NodeStatus) -> bool {
     })
 }
 
-/// Whether the node object differs in one of our conditions.
+/// Whether one of our conditions has another status in the stored Node.
 fn is_contradicted(node: &Node, status: &NodeStatus) -> bool {
     let stored = node.status.iter().flat_map(|s| s.conditions.iter().flatten());
     let own = |kind: &str| status.conditions.iter().flatten().find(|c| c.type_ == kind);
@@ -196,7 +196,7 @@ fn is_contradicted(node: &Node, status: &NodeStatus) -> bool {
         .any(|c| own(&c.type_).is_some_and(|own| own.status != c.status))
 }
 
-/// Heart beats alone are no difference.
+/// Whether two statuses differ in more than their heartbeat times.
 fn differs(old: &NodeStatus, new: &NodeStatus) -> bool {
     let conditions = |s: &NodeStatus| -> Vec<_> {
         let own = s.conditions.iter().flatten();

@@ -11,9 +11,10 @@ use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 
-/// Credentials of one pod for one image. Further ones aren't tried.
+/// The maximum number of a pod's credentials that are tried for one image.
 const MAX_CREDENTIALS: usize = 32;
-/// Keys of a Secret, and files in the kubelet's folder. The first that exists counts.
+/// The Secret keys, and below the files in the kubelet directory, that hold credentials. The first one that exists is
+/// used.
 const SECRET_KEYS: [(&str, DockerFormat); 2] = [
     (".dockerconfigjson", DockerFormat::ConfigJson),
     (".dockercfg", DockerFormat::Legacy),
@@ -60,7 +61,7 @@ pub(super) async fn of_pod(context: &Context, model: &PodModel, image: &str) -> 
     found.map(credentials).collect()
 }
 
-/// Those in `registries.yaml`, then those in the kubelet's `config.json`.
+/// Returns the node's credentials for an image: those in `registries.yaml`, then those in the kubelet's `config.json`.
 pub(super) async fn of_node(context: &Context, image: &str) -> Vec<RegistryAuth> {
     let mut keyring = Keyring::default();
     for (name, format) in NODE_FILES {

@@ -1,4 +1,4 @@
-//! Runs what probes and hooks ask for: a command, an HTTP request, a connection, a gRPC health check.
+//! Executes the actions of probes and lifecycle hooks: exec, HTTP, TCP and gRPC.
 
 use crate::context::Context;
 use crate::runtime::RuntimeError;
@@ -9,16 +9,16 @@ use support::BoxedIo;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
-/// The part of a body or a command's output that events contain.
+/// The maximum number of bytes of a command's output that an event contains.
 const MAX_OUTPUT: usize = 1024;
-/// The part of a response that is read.
+/// The maximum number of bytes that are read of an HTTP response.
 const MAX_HEAD: usize = 10 << 10;
-/// Go's limit.
+/// The same limit as in Go's HTTP client.
 const MAX_REDIRECTS: usize = 10;
 /// Characters that would end the path in a request line.
 const NOT_IN_PATH: &AsciiSet = &CONTROLS.add(b' ');
 
-/// One probe.
+/// Runs a probe once.
 pub(super) async fn probe(
     context: &Context,
     id: &str,
@@ -46,7 +46,7 @@ pub(super) async fn probe(
 /// Runs a lifecycle hook.
 ///
 /// # Errors
-/// What went wrong, as a message for users.
+/// When the hook fails or times out. The message is meant for users.
 pub(super) async fn run_hook(
     context: &Context,
     id: &str,
@@ -94,7 +94,7 @@ fn describe(target: &HandlerTarget) -> String {
     }
 }
 
-/// The text is a warning that doesn't make the probe fail.
+/// Runs a TCP, HTTP or gRPC probe. `Ok(Some(_))` is a success with a warning.
 async fn network_probe(
     context: &Context,
     pod_ips: &[String],
@@ -133,9 +133,9 @@ async fn network_probe(
     }
 }
 
-/// The request of a hook. Any response counts as success, because the container has received the request. If the
-/// server doesn't speak TLS, the request is repeated without it. Follows kubelet `pkg/kubelet/lifecycle/handlers.go`,
-/// `runHTTPHandler`.
+/// Sends the HTTP request of a lifecycle hook. Any response counts as success, because the container has received the
+/// request. If the server doesn't speak TLS, the request is repeated without it. Follows kubelet
+/// `pkg/kubelet/lifecycle/handlers.go`, `runHTTPHandler`.
 async fn http_hook(context: &Context, pod_ips: &[String], target: &HandlerTarget) -> Result<(), String> {
     let HandlerTarget::Http {
         https,
@@ -163,7 +163,7 @@ async fn http_hook(context: &Context, pod_ips: &[String], target: &HandlerTarget
     response.map(drop)
 }
 
-/// Follows redirects within the same host, as `pkg/probe/http` does; another host's answer isn't the container's.
+/// Runs an HTTP probe. Like `pkg/probe/http`, it follows redirects only within the same host.
 async fn get_with_redirects(
     context: &Context,
     mut endpoint: HttpTarget,
@@ -208,7 +208,7 @@ struct HttpResponse {
 }
 
 impl HttpTarget {
-    /// `None`: to another host.
+    /// Resolves a redirect's `location`. Returns `None` if it leads to another host.
     fn redirected(&self, location: &str) -> Option<Self> {
         if let Some(rest) = location.strip_prefix("//") {
             let scheme = if self.https { "https" } else { "http" };
@@ -263,7 +263,7 @@ async fn exchange(
     endpoint: &HttpTarget,
     headers: &[(String, String)],
 ) -> std::io::Result<HttpResponse> {
-    // The request comes from the node, so a pod must not be able to add lines of its own.
+    // Prevent header injection, because the pod's spec controls a request that comes from the node.
     if let Some((name, _)) = headers
         .iter()
         .find(|(_, value)| http::HeaderValue::from_str(value).is_err())
@@ -285,7 +285,7 @@ async fn exchange(
         text.push_str("Accept: */*\r\n");
     }
     let is_omitted = |(name, value): &&(String, String)| {
-        // An empty value takes the default away, as in Go.
+        // An empty value removes the default header, as in Go.
         value.is_empty()
             && ["user-agent", "accept"]
                 .iter()
@@ -296,7 +296,7 @@ async fn exchange(
     }
     text.push_str("\r\n");
     stream.write_all(text.as_bytes()).await?;
-    // The head is all that counts; a server may keep the connection open after its answer.
+    // Read only the header, because a server may keep the connection open after its response.
     let mut head = Vec::new();
     while head.len() < MAX_HEAD && !head.windows(4).any(|end| end == b"\r\n\r\n") {
         match stream.read_buf(&mut head).await {

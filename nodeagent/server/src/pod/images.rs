@@ -21,17 +21,17 @@ const BACKOFF_MAX: Duration = Duration::from_secs(300);
 pub(super) struct ImageRequest<'a> {
     pub reference: &'a str,
     pub pull_policy: Option<&'a str>,
-    /// The container whose image it is; `None` for an image that is a volume.
+    /// The container that uses the image. `None` for an image volume.
     pub container: Option<&'a str>,
 }
 
-/// What is remembered about the pulls of a pod.
+/// The image pull state of one pod.
 #[derive(Default)]
 pub(super) struct Pulls {
     failed: Mutex<BTreeMap<String, FailedPulls>>,
-    /// The ids of images that the pod was allowed to use. Its containers can restart while Secrets can't be read.
+    /// The IDs of images that the pod was allowed to use. This lets its containers restart while Secrets can't be read.
     allowed: Mutex<BTreeSet<String>>,
-    /// The pod is on its way out: nothing is waited for any more.
+    /// Cancelled when the pod terminates, which aborts pulls and other waits.
     pub ending: CancellationToken,
 }
 
@@ -42,7 +42,7 @@ struct FailedPulls {
     last_error: String,
 }
 
-/// The image is there when this returns. A pod that ends doesn't wait for a pull.
+/// Makes sure that the image is present, pulling it if the policy requires. Returns early if the pod terminates.
 pub(super) async fn ensure(
     context: &Context,
     model: &PodModel,
@@ -87,7 +87,7 @@ async fn fetch(
             .await
             .map_err(inspect_error)?
     {
-        // The pod doesn't learn that the image is here.
+        // Treat the image as absent, so that the pod can't learn that it is on the node.
         present = None;
     }
     match (policy, present) {
@@ -127,7 +127,7 @@ async fn fetch(
             context.event(model, container, EventKind::Warning, "Failed", text.clone());
             let short = "Error: ErrImagePull".to_owned();
             context.event(model, container, EventKind::Warning, "Failed", short);
-            // Soon again, when it will be seen to be backing off.
+            // Retry soon, so that the status changes to `ImagePullBackOff`.
             Err(Failure::new("ErrImagePull", text, 1))
         }
     }
@@ -159,7 +159,7 @@ impl Pulls {
         self.failed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The time that is left, and the error that began it.
+    /// Returns the remaining back-off for an image, and the error that caused it.
     fn backing_off(&self, image: &str) -> Option<(Duration, String)> {
         let all = self.locked();
         let failed = all.get(image)?;
@@ -234,7 +234,7 @@ async fn pull_with_any_credentials(
     pulled.map_err(|error| aggregate(&errors).map_or(error, RuntimeError::Failed))
 }
 
-/// The different messages, in the form of upstream's `Aggregate`.
+/// Joins the distinct error messages in the format of upstream's `Aggregate`.
 fn aggregate(errors: &[RuntimeError]) -> Option<String> {
     let mut seen = BTreeSet::new();
     let texts = errors.iter().map(ToString::to_string);
@@ -245,7 +245,7 @@ fn aggregate(errors: &[RuntimeError]) -> Option<String> {
     texts.pop()
 }
 
-/// No tag, or the tag `latest`, and no digest.
+/// Whether an image reference has no digest, and either no tag or the tag `latest`.
 fn is_latest(image: &str) -> bool {
     if image.contains('@') {
         return false;

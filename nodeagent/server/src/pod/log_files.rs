@@ -10,12 +10,12 @@ use std::path::PathBuf;
 /// The number of rotated files that are kept.
 const ROTATED: usize = 5;
 
-/// The folder in which agents before 0.2 kept the folders of pods.
+/// The directory in which agents before version 0.2 kept pod logs.
 fn legacy_dir(context: &Context) -> PathBuf {
     context.config.data_dir.join("logs/pods")
 }
 
-/// Lets logs of pods that an older agent started be found with the others.
+/// Links the logs of pods that an older agent started into the current log directory.
 pub(crate) async fn adopt(context: &Context) {
     let (legacy_dir, dir) = (legacy_dir(context), context.config.logs_dir.join("pods"));
     if legacy_dir == dir {
@@ -28,7 +28,7 @@ pub(crate) async fn adopt(context: &Context) {
     }
 }
 
-/// All logs of a pod that is gone.
+/// Removes all logs of a deleted pod.
 pub(super) async fn remove_all(context: &Context, model: &PodModel) -> io::Result<()> {
     let dir = context.log_dir(model);
     if let Some(name) = dir.file_name() {
@@ -46,7 +46,7 @@ fn link(context: &Context, model: &PodModel, name: &str, id: &str) -> PathBuf {
     context.config.logs_dir.join("containers").join(link)
 }
 
-/// Creates the link for a new container.
+/// Creates the link in `containers` to a new container's log.
 pub(super) async fn create_link(context: &Context, model: &PodModel, name: &str, attempt: u32, id: &str) {
     let (file, link) = (
         file(context, model, name, attempt),

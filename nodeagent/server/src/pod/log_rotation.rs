@@ -1,4 +1,4 @@
-//! Keeps container logs from filling the disk: 10 MiB a file, five files a container (upstream's defaults).
+//! Keeps container logs from filling the disk: 10 MiB per file and five files per container (upstream's defaults).
 //! `kubectl logs` reads the newest file, as upstream's does.
 
 use super::manager::PodManager;

@@ -23,16 +23,17 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-/// Commands that wait for one worker. A worker is slow only while the runtime is; then its manager waits
-/// too, and takes the latest state after.
+/// The capacity of a worker's command queue. A worker is slow only while the runtime is. If the queue is full, the
+/// manager waits, and then continues with the latest state.
 const COMMAND_BACKLOG: usize = 64;
-/// The name under which panics in calculations about one pod are counted.
+/// The label under which panics during a pod's admission are counted.
 const ADMISSION: &str = "pod admission";
-/// How often folders and cgroups without a pod are looked for.
+/// How often to look for orphaned pod directories and cgroups.
 const SWEEP: Duration = Duration::from_secs(60);
 
 struct Handle {
-    /// The pod with the resources for which the node has room. They may be less than its current requests.
+    /// The pod with the resources that are allocated to it. They differ from its current requests while a resize is
+    /// pending.
     pod: Arc<Pod>,
     resize_pending: bool,
     commands: mpsc::Sender<Command>,
@@ -52,7 +53,7 @@ impl PodManager {
         }
     }
 
-    /// The pod of that name, if it is here. The newest one, when an older is still going away.
+    /// Finds a pod by name. If an older pod of that name is still terminating, returns the newest one.
     pub fn find(&self, namespace: &str, name: &str) -> Option<PodView> {
         let mut found: Vec<PodView> = self
             .views()
@@ -63,13 +64,13 @@ impl PodManager {
         found.pop()
     }
 
-    /// Every pod here, by UID.
+    /// Returns the views of all pods on this node, ordered by UID.
     pub fn views(&self) -> Vec<PodView> {
         let workers = self.workers.lock().unwrap_or_else(PoisonError::into_inner);
         workers.values().filter_map(|h| h.view.borrow().clone()).collect()
     }
 
-    /// Stops a pod for good. `is_disruption`: the node is the reason, and not the pod.
+    /// Terminates a pod permanently. `is_disruption` is true if the node is the cause, and not the pod.
     pub async fn evict(&self, uid: &str, reason: &str, message: String, is_disruption: bool) {
         let command = Command::Evict {
             reason: reason.to_owned(),
@@ -79,13 +80,13 @@ impl PodManager {
         self.send(uid, command).await;
     }
 
-    /// Stops a pod, within `grace_seconds`, until the agent starts again.
+    /// Stops a pod within `grace_seconds` for a node shutdown.
     pub async fn stop_for_shutdown(&self, uid: &str, grace_seconds: i64) {
         self.send(uid, Command::Shutdown { grace_seconds }).await;
     }
 
-    /// Runs the pods that the API server has for this node once `services` are known, because environment variables name
-    /// these, and the pods of the node's own manifests at any time. Until cancelled; pods keep running after.
+    /// Runs the node's pods until cancelled; they keep running afterwards. Static pods start at once. Other pods wait
+    /// until `services` are synced, because their environment variables refer to Services.
     pub async fn run(
         self: Arc<Self>,
         pods: Arc<Informer<Pod>>,
@@ -93,7 +94,7 @@ impl PodManager {
         services: Arc<Informer<Service>>,
         cancel: CancellationToken,
     ) {
-        // The workers of a run that panicked have ended with it.
+        // If an earlier run panicked, its workers have ended with it.
         self.workers
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -192,7 +193,7 @@ impl PodManager {
         self.spawn(uid, pod, eviction, tasks);
     }
 
-    /// Reserves room for the current requests of a pod. Returns the reason if there is none.
+    /// Allocates resources for a pod's current requests. Returns the reason if they don't fit.
     fn allocate(&self, uid: &str, pod: &Arc<Pod>) -> Option<ResizePending> {
         let others = self.active().into_iter();
         let others: Vec<Arc<Pod>> = others
@@ -213,7 +214,7 @@ impl PodManager {
         pending
     }
 
-    /// Looks again for room that pods wait for.
+    /// Retries the resizes that are waiting for free resources.
     async fn retry_resizes(&self, tasks: &mut JoinSet<String>) {
         let waiting: Vec<Arc<Pod>> = {
             let workers = self.workers.lock().unwrap_or_else(PoisonError::into_inner);
@@ -226,7 +227,7 @@ impl PodManager {
         }
     }
 
-    /// Sets the CPU shares of the classes of pods if they have changed.
+    /// Updates the CPU shares of the QoS classes if they have changed.
     async fn set_cpu_shares(&self, given: &mut Option<ClassShares>) {
         let active = self.active();
         let Ok(wanted) = panics::contain(ADMISSION, || class_shares(active.iter().map(AsRef::as_ref))) else {
@@ -258,12 +259,12 @@ impl PodManager {
         active.map(|handle| Arc::clone(&handle.pod)).collect()
     }
 
-    /// Why a pod may not run here.
+    /// Runs the node's admission checks. Returns the reason and message if the pod is rejected.
     fn admission_failure(&self, pod: &Pod) -> Option<(String, String)> {
         match phase(pod).as_deref() {
             Some("Succeeded" | "Failed") => return None,
             None | Some("Pending") if pod.metadata.deletion_timestamp.is_none() => {}
-            // A pod that runs keeps its place, unless it has escaped Pod Security.
+            // A running pod isn't admitted again, unless its OS field let it bypass Pod Security.
             _ => return os_mismatch(pod),
         }
         let others = self.active();
@@ -272,7 +273,7 @@ impl PodManager {
         rejection(pod, others, &allocatable, facts.has_app_armor)
     }
 
-    /// The worker obeys `first` before it plans anything.
+    /// Starts a worker for a pod. It handles the command `first` before it plans anything.
     fn spawn(&self, uid: String, pod: Arc<Pod>, first: Option<Command>, tasks: &mut JoinSet<String>) {
         let (commands, receiver) = mpsc::channel(COMMAND_BACKLOG);
         let (view, views) = watch::channel(None);
@@ -309,7 +310,7 @@ impl PodManager {
             .remove(uid);
     }
 
-    /// Returns false if there is no such worker.
+    /// Sends a command to a pod's worker. Returns false if there is no such worker.
     async fn send(&self, uid: &str, command: Command) -> bool {
         let commands = {
             let workers = self.workers.lock().unwrap_or_else(PoisonError::into_inner);
@@ -361,7 +362,7 @@ impl PodManager {
         }
     }
 
-    /// Treats the folders and cgroups of unknown pods as orphans. A crash leaves them without any container.
+    /// Treats the directories and cgroups of unknown pods as orphans. A crash leaves them without any container.
     async fn sweep(&self, tasks: &mut JoinSet<String>) {
         let (host, config) = (&self.context.host, &self.context.config);
         let mut uids = host.pod_cgroups(&config.cgroup_root).await;
@@ -381,7 +382,7 @@ impl PodManager {
             .unwrap_or_default();
         for uid in uids {
             tracing::info!(%uid, "removing what is left of a pod that no longer exists");
-            // `NAMESPACE_NAME_UID` is the only trace of the names by which its logs are found.
+            // The name of the log directory, `NAMESPACE_NAME_UID`, is the only remaining source of the pod's name.
             let mut names = logs
                 .iter()
                 .filter_map(|log| log.strip_suffix(&format!("_{uid}"))?.split_once('_'));
@@ -396,7 +397,8 @@ impl PodManager {
         }
     }
 
-    /// Pods that went while no agent ran may have devices, and no container by which they are found.
+    /// Releases the devices of pods that were deleted while no agent ran. Such pods may have no containers by which
+    /// to find them.
     async fn release_orphaned_devices(&self, tasks: &mut JoinSet<String>) {
         let is_known = |uid: &str| {
             let workers = self.workers.lock().unwrap_or_else(PoisonError::into_inner);
@@ -417,7 +419,7 @@ fn phase(pod: &Pod) -> Option<String> {
     pod.status.as_ref().and_then(|s| s.phase.clone())
 }
 
-/// A pod made from the labels of an orphan.
+/// Builds a placeholder Pod from the runtime labels of an orphan.
 fn orphan(uid: &str, summary: &PodSummary) -> Pod {
     Pod {
         metadata: ObjectMeta {

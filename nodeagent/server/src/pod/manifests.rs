@@ -1,9 +1,9 @@
-//! Static pods: manifests in a folder of the machine, which run independently of the cluster.
+//! Static pods: manifests in a directory of the machine, which run independently of the cluster.
 //!
 //! Invariants:
-//! - A manifest that describes something else is a different pod; comments and layout don't count. The old one has
-//!   ended before the new one starts.
-//! - If the folder can't be read for a moment, nothing changes.
+//! - A changed manifest is a different pod; comments and formatting don't count. The old one has ended before the new
+//!   one starts.
+//! - If the directory can't be read for a moment, nothing changes.
 //!
 //! Follows kubelet `pkg/kubelet/config/{file.go,common.go}` (1.36).
 
@@ -21,14 +21,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-/// How often the folder is read.
+/// How often the directory is read.
 const CHECK: Duration = Duration::from_secs(1);
 const SOURCE: &str = "kubernetes.io/config.source";
 const HASH: &str = "kubernetes.io/config.hash";
 /// The priority of `system-node-critical`, because these pods can't run on another node.
 const PRIORITY: i32 = 2_000_001_000;
 
-/// Keeps `pods` as the folder has them, until dropped.
+/// Keeps `pods` in sync with the manifest directory, until dropped.
 pub(crate) async fn watch_manifests(context: Arc<Context>, manager: Arc<PodManager>, pods: Store<Pod>) {
     let Some(dir) = context.config.static_pods.clone() else {
         pods.replace(Vec::new());
@@ -80,7 +80,7 @@ pub(crate) async fn watch_manifests(context: Arc<Context>, manager: Arc<PodManag
 
 #[derive(Default)]
 struct Manifests {
-    /// By `namespace/name`.
+    /// The valid pods by `namespace/name`.
     pods: BTreeMap<String, Pod>,
     /// The errors of invalid manifests, and the ignored parts of valid ones.
     problems: BTreeSet<String>,
@@ -92,7 +92,7 @@ async fn read(context: &Context, dir: &Path, existing: &BTreeSet<String>) -> io:
     names.sort();
     for name in names.iter().filter(|name| !name.starts_with('.')) {
         let path = dir.join(name);
-        // A folder, or a file that has just gone.
+        // Skip subdirectories, and files that have just been removed.
         let Ok(text) = context.host.read_file(&path).await else {
             continue;
         };
@@ -128,7 +128,8 @@ struct TypeMeta {
     kind: String,
 }
 
-/// The pod of a manifest as it runs on this node. `existing` are the UIDs of the pods that the agent found at its start.
+/// Parses a manifest into this node's static pod. `existing` holds the UIDs of the pods that the agent found at
+/// startup.
 fn pod(
     text: &[u8],
     path: &Path,
@@ -157,7 +158,7 @@ fn pod(
     let meta = &mut pod.metadata;
     let name = meta.name.as_deref().filter(|name| !name.is_empty());
     let name = name.ok_or("metadata.name is missing")?;
-    // Nodes share their manifests, and the cluster has one name for each pod.
+    // Append the node's name, because several nodes may have the same manifest and pod names must be unique.
     meta.name = Some(format!("{name}-{}", node.to_ascii_lowercase()));
     if meta.namespace.as_deref().is_none_or(str::is_empty) {
         meta.namespace = Some("default".to_owned());
@@ -183,7 +184,8 @@ fn pod(
     Ok(manifest)
 }
 
-/// Whether the pod comes from one of this node's manifests. Pods of the API server have a version.
+/// Whether the pod comes from one of this node's manifests. Unlike pods from the API server, it has no resource
+/// version.
 pub(super) fn is_static(pod: &Pod) -> bool {
     let annotations = pod.metadata.annotations.as_ref();
     pod.metadata.resource_version.is_none()

@@ -1,4 +1,4 @@
-//! Mirror pods: what the cluster sees of static pods. Deleting one deletes nothing on the node.
+//! Maintains mirror pods, which represent static pods in the API. Deleting a mirror doesn't affect its static pod.
 //!
 //! Follows kubelet `pkg/kubelet/pod/mirror_client.go` (1.36).
 
@@ -102,7 +102,7 @@ async fn create(context: &Context, origin: &Pod) {
         status: None,
     };
     if let Some(spec) = &mut mirror.spec {
-        // The cluster finds it by the class's name.
+        // Admission derives the priority from `priorityClassName`.
         spec.priority = None;
     }
     let namespace = origin.metadata.namespace.as_deref().unwrap_or_default();

@@ -1,13 +1,13 @@
-//! How often probes gave which result, for metrics.
+//! Counts probe results for the metric `prober_probe_total`.
 
 use nodeagent_core::{ProbeKind, ProbeOutcome};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-/// Container, kind and result.
+/// The labels of a counter: container name, probe kind and result.
 type Series = (String, ProbeKind, &'static str);
 
-/// By the pod's UID.
+/// The probe counters by pod UID.
 #[derive(Default)]
 pub(crate) struct ProbeCounts(Mutex<BTreeMap<String, BTreeMap<Series, u64>>>);
 

@@ -19,7 +19,7 @@ use tokio_util::task::AbortOnDropHandle;
 pub(super) struct Probers {
     context: Arc<Context>,
     commands: mpsc::Sender<Command>,
-    /// By container id and kind.
+    /// The running probe tasks, by container ID and probe kind.
     tasks: BTreeMap<(String, ProbeKind), AbortOnDropHandle<()>>,
 }
 
@@ -70,7 +70,7 @@ impl Probers {
                 let now = match kind {
                     ProbeKind::Startup => !terminating && startup.is_none(),
                     ProbeKind::Readiness => started,
-                    // One that failed is being stopped.
+                    // A container that has failed its liveness probe is already being stopped.
                     ProbeKind::Liveness => started && !terminating && live != Some(false),
                 };
                 if now && kind.of(container).is_some() {

@@ -1,4 +1,4 @@
-//! Fetches what environment variables and volumes are made from.
+//! Fetches the ConfigMaps, Secrets and files that environment variables and volumes refer to.
 
 use crate::context::Context;
 use crate::host::PodNetwork;
@@ -12,13 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::Path;
 
-/// An environment that is larger doesn't fit into a process.
+/// The limit for one env file. A larger environment wouldn't fit into a process.
 const MAX_ENV_FILE: usize = 2 << 20;
 /// The limit for all env files of a container.
 const MAX_ENV_FILES: usize = 8 << 20;
 /// The limit for the ConfigMaps and Secrets behind one volume, or behind the variables of a pod.
 const MAX_OBJECT_BYTES: usize = 32 << 20;
-/// About what a key takes in memory besides its name and value.
+/// The approximate memory overhead of a key, besides its name and value.
 const KEY_BYTES: usize = 64;
 
 #[derive(Debug, thiserror::Error)]
@@ -29,7 +29,7 @@ pub(super) enum SourceError {
     TooLarge(#[from] TooLarge),
 }
 
-/// The objects that a container's environment refers to.
+/// Fetches the objects that the environment variables of a pod's containers refer to.
 pub(super) async fn of_environment(
     context: &Context,
     model: &PodModel,
@@ -48,7 +48,7 @@ pub(super) async fn of_environment(
 /// Adds the files in volumes that define the container's variables.
 ///
 /// # Errors
-/// When one can't be read; one that isn't there is left out.
+/// When a file can't be read. Missing files are skipped.
 pub(super) async fn add_files(
     context: &Context,
     container: &PodContainer,
@@ -80,7 +80,7 @@ pub(super) async fn add_files(
     Ok(())
 }
 
-/// The objects that a volume refers to.
+/// Fetches the objects that a volume refers to.
 pub(super) async fn of_volume(
     context: &Context,
     model: &PodModel,
@@ -130,7 +130,7 @@ fn size<V>(data: Option<&BTreeMap<String, V>>, bytes: impl Fn(&V) -> usize) -> u
         .sum()
 }
 
-/// Addresses of the pod as its own containers know them.
+/// Returns the pod's IPs: those of its sandbox, or the node's for a host-network pod.
 pub(super) fn pod_ips(context: &Context, model: &PodModel, observed: &PodObservation) -> Vec<String> {
     if model.host_network() {
         return context.host_ips();
@@ -139,7 +139,7 @@ pub(super) fn pod_ips(context: &Context, model: &PodModel, observed: &PodObserva
     sandbox.map(|s| s.ips.clone()).unwrap_or_default()
 }
 
-/// The network of the pod's loopback interface.
+/// Returns the network namespace in which the pod's loopback interface is.
 pub(crate) async fn pod_network(
     context: &Context,
     model: &PodModel,

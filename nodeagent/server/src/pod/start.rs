@@ -1,4 +1,4 @@
-//! Starting one container: image, configuration, create, start, postStart.
+//! Starts one container: pulls its image, builds its configuration, creates and starts it, and runs its postStart hook.
 
 use super::images;
 use super::log_files;
@@ -175,7 +175,7 @@ async fn create(
     Ok(id)
 }
 
-/// Those of the claims that the container names, and those of the resources that it asks for.
+/// Adds the container's devices, both from ResourceClaims and from device plugins.
 async fn add_devices(
     context: &Context,
     model: &PodModel,
@@ -188,7 +188,7 @@ async fn add_devices(
     context.device_plugins.pre_start(model, container).await
 }
 
-/// `/etc/hosts` and the termination message file.
+/// Writes the container's `/etc/hosts` and its empty termination message file.
 async fn prepare_files(
     context: &Context,
     model: &PodModel,
@@ -213,7 +213,7 @@ async fn prepare_files(
     context.host.write_file(&hosts, text.as_bytes(), 0o644).await?;
     paths.hosts_file = Some(hosts.to_string_lossy().into_owned());
     let log = steps::termination_log(context, model, &target.name, target.attempt);
-    // Any user of the container may write its last words.
+    // The container must be able to write its termination message as any user.
     context.host.write_file(&log, b"", 0o666).await?;
     paths.termination_log = Some(log.to_string_lossy().into_owned());
     Ok(())
@@ -252,8 +252,8 @@ async fn sub_paths(
     Ok(result)
 }
 
-/// `subPathExpr` with the container's variables. One that is empty would mean the whole volume, and is refused as one
-/// that is missing.
+/// Expands `subPathExpr` with the container's variables. An empty variable is rejected like a missing one, because it
+/// could expose the whole volume.
 fn expand_sub_path(expression: &str, variables: &BTreeMap<String, String>) -> Result<String, String> {
     let mut missing = Vec::new();
     let mut budget = Budget::new("the variables in subPathExpr", MAX_PATH_BYTES);
@@ -273,7 +273,7 @@ fn expand_sub_path(expression: &str, variables: &BTreeMap<String, String>) -> Re
     }
 }
 
-/// A container whose postStart hook fails is killed.
+/// Runs the container's postStart hook, and stops the container if the hook fails.
 async fn post_start(
     context: &Context,
     model: &PodModel,

@@ -1,4 +1,4 @@
-//! Writing a pod's status.
+//! Writes a pod's status to the API server.
 
 use crate::context::Context;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
@@ -9,14 +9,14 @@ use std::sync::Arc;
 const ATTEMPTS: usize = 4;
 
 pub(super) enum Written {
-    /// With the object as it is now.
+    /// The status was written. This holds the updated pod.
     Yes(Arc<Pod>),
     /// The pod no longer exists, or another one has its name.
     Gone,
     No,
 }
 
-/// Replaces the status under the version that was read; on a conflict reads again and keeps what others
+/// Updates the pod's status with optimistic concurrency. On a conflict, reads the pod again and keeps what others
 /// wrote.
 pub(super) async fn write(context: &Context, pod: &Pod, status: &PodStatus) -> Written {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The actions of a plan, save for starting containers.
+//! Implements the actions of a plan, except for starting containers.
 
 use super::handlers;
 use super::images::Pulls;
@@ -27,13 +27,15 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The longest termination message (upstream: 4096 bytes a container, 2048 from logs).
+/// The maximum size of a termination message. Upstream allows 4096 bytes per container, or 2048 if it comes from the
+/// log.
 const MAX_MESSAGE: usize = 4096;
 const MAX_LOG_MESSAGE: usize = 2048;
 const LOG_MESSAGE_LINES: usize = 80;
-/// The end of a log in which these lines are looked for. It holds several entries of the largest size.
+/// How much of a log's end is searched for the fallback termination message. It fits several entries of the maximum
+/// size.
 const LOG_END_BYTES: usize = 64 << 10;
-/// Among failures in a row, stands for the volumes of a pod that has ended.
+/// The key under which failures to unmount a terminated pod's volumes are counted.
 const VOLUME_TEARDOWN: &str = "volumes";
 const RETRY: Duration = Duration::from_secs(1);
 const MAX_RETRY_SECONDS: i64 = 15;
@@ -46,7 +48,7 @@ pub(super) struct Failure {
     pub reason: String,
     pub message: String,
     pub retry_after: SignedDuration,
-    /// The pod can't run here, now or later.
+    /// Whether the failure is permanent, so that the pod is rejected.
     pub is_final: bool,
 }
 
@@ -60,7 +62,7 @@ impl Failure {
         }
     }
 
-    /// The pod ends before it started.
+    /// The failure for a start that was aborted because the pod is terminating.
     pub fn ending() -> Self {
         Self::new("ContainerCreating", "the pod is ending", 1)
     }
@@ -103,7 +105,7 @@ pub(super) enum Done {
         resources: Option<ResourceRequirements>,
         result: Result<(), Failure>,
     },
-    /// Or when to try again.
+    /// The result of releasing the volumes. `Err` holds the delay until the next attempt.
     Released(Result<(), Duration>),
     Finalized(Result<(), Duration>),
 }
@@ -117,12 +119,12 @@ pub(super) struct Shared {
     pub creating: tokio::sync::Mutex<()>,
     /// Containers whose preStop hook was run.
     hooked: Mutex<BTreeSet<String>>,
-    /// Failures in a row, by container, or `""` for the sandbox.
+    /// The number of consecutive failures by container name, or under `""` for the sandbox.
     failures: Mutex<BTreeMap<String, u32>>,
 }
 
 impl Shared {
-    /// A failure that is tried again later and later, up to every 15 s as kubelet does.
+    /// Counts a failure of `what`, and returns it with an exponential back-off of up to 15 s, as in the kubelet.
     pub fn failure(&self, what: &str, reason: &str, message: impl Into<String>) -> Failure {
         let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         let count = failures.entry(what.to_owned()).or_default();
@@ -131,7 +133,7 @@ impl Shared {
         Failure::new(reason, message, seconds)
     }
 
-    /// Whether the container has neither been stopped nor run its preStop hook yet.
+    /// Marks the container as stopping. Returns true on the first call, so that its preStop hook runs only once.
     pub fn is_first_stop(&self, id: &str) -> bool {
         let mut hooked = self.hooked.lock().unwrap_or_else(PoisonError::into_inner);
         hooked.insert(id.to_owned())
@@ -149,8 +151,8 @@ pub(super) fn report(result: runtime::Result<()>, model: &PodModel, what: &str) 
     }
 }
 
-/// Ends the work on a sandbox or container. After a failure it stays busy for a while, because the plan would repeat the
-/// action at once.
+/// Completes an action on a sandbox or container. After a failure it first waits for the back-off, because the next
+/// plan would repeat the action at once.
 pub(super) async fn free(
     id: String,
     result: runtime::Result<()>,
@@ -179,7 +181,7 @@ pub(super) fn sandbox_of(context: &Context, model: &PodModel, attempt: u32) -> S
     )
 }
 
-/// Devices, volumes, cgroup and directories, then the sandbox.
+/// Prepares the pod's devices, volumes, cgroup and directories, then creates its sandbox.
 pub(super) async fn create_sandbox(
     context: &Context,
     model: &PodModel,
@@ -272,7 +274,7 @@ pub(super) async fn create_sandbox(
     Ok(())
 }
 
-/// The runtime handler for the pod, and its own range of users if it needs one. Refuses settings that the runtime
+/// Returns the pod's runtime handler, and its range of user IDs if it needs one. Rejects settings that the runtime
 /// would ignore.
 async fn isolation(context: &Context, model: &PodModel) -> Result<(String, Option<UserRange>), String> {
     let handler = handler_of(context, model).await?;
@@ -316,7 +318,7 @@ pub(super) async fn handler_features(context: &Context, model: &PodModel) -> Res
     Ok(health.handlers.get(&handler).copied().unwrap_or_default())
 }
 
-/// The one that the pod's RuntimeClass names; empty for the default one.
+/// Returns the runtime handler of the pod's RuntimeClass, or an empty string for the default handler.
 async fn handler_of(context: &Context, model: &PodModel) -> Result<String, String> {
     let name = model
         .pod
@@ -334,7 +336,7 @@ async fn handler_of(context: &Context, model: &PodModel) -> Result<String, Strin
     }
 }
 
-/// Sets new limits for a container and its pod. Refuses a memory limit below the current usage, because the kernel
+/// Sets new limits for a container and its pod. Rejects a memory limit below the current usage, because the kernel
 /// would kill the container (kubelet `kuberuntime_manager.go`, `validateMemoryResizeAction`).
 pub(super) async fn resize(context: &Context, model: &PodModel, id: &str, name: &str) -> Result<(), Failure> {
     let Some(container) = model.container(name) else {
@@ -353,8 +355,8 @@ pub(super) async fn resize(context: &Context, model: &PodModel, id: &str, name: 
         }
         let cgroups = PodCgroups::new(&context.config.cgroup_root, qos_class(&model.pod), &model.uid);
         let limits = cgroup_resources(&model.pod);
-        // The pod's limits must hold the container's before and after. Before, the kernel refuses to shrink below
-        // what others of the pod have; after, it doesn't.
+        // The pod's limits must cover the container's throughout, so set them before and after. The first call raises
+        // them; if the kernel rejects a decrease there, the second call applies it.
         let _ = context.host.create_pod_cgroup(&cgroups, &limits).await;
         let updated = context.runtime.update_resources(id, &wanted).await;
         updated.map_err(|error| without_ids(&error.to_string()))?;
@@ -406,7 +408,7 @@ pub(super) async fn resize_pod(context: &Context, model: &PodModel) -> Result<()
     }
 }
 
-/// preStop hook, then the signal, then the kill. True when it is done.
+/// Runs the preStop hook, then stops the container, killing it after the grace period. Returns true on success.
 #[allow(clippy::too_many_arguments)]
 pub(super) async fn stop_container(
     context: &Context,
@@ -463,7 +465,7 @@ pub(super) async fn run_pre_stop(
     }
 }
 
-/// The termination message of the container.
+/// Reads the container's termination message, or the end of its log with `FallbackToLogsOnError`.
 pub(super) async fn termination_message(
     context: &Context,
     model: &PodModel,
@@ -514,7 +516,7 @@ fn tail(data: &[u8], max: usize) -> String {
     String::from_utf8_lossy(&data[from..]).into_owned()
 }
 
-/// Returns the devices of a pod that has ended to their drivers. `false` if that isn't possible now.
+/// Releases the devices of a terminated pod. Returns false if that isn't possible now.
 pub(super) async fn release_devices(context: &Context, model: &PodModel) -> bool {
     let released = async {
         context.device_plugins.release(context, &model.uid).await?;
@@ -548,7 +550,8 @@ pub(super) async fn release_volumes(
     Err(failure.retry_after.unsigned_abs())
 }
 
-/// Removes what is left on the machine, then reports this to the API server. Returns true when both are done.
+/// Removes what is left of the pod on the machine, then confirms its deletion to the API server. `Err` holds the
+/// delay until the next attempt.
 pub(super) async fn finalize(
     context: &Context,
     model: &PodModel,
@@ -565,7 +568,7 @@ pub(super) async fn finalize(
     if let Err(error) = log_files::remove_all(context, model).await {
         tracing::warn!(pod = %model.name, %error, "logs cannot be removed");
     }
-    // The class of an orphan is unknown.
+    // Try all QoS classes, because that of an orphan is unknown.
     for class in QosClass::ALL {
         let cgroups = PodCgroups::new(&context.config.cgroup_root, class, &model.uid);
         if let Err(error) = host.remove_pod_cgroup(&cgroups).await {
@@ -575,7 +578,7 @@ pub(super) async fn finalize(
     if removed {
         return Ok(());
     }
-    // The last words of the pod, before it is gone.
+    // Write the final status before the pod is deleted.
     let last = status_writer::write(context, &model.pod, status).await;
     if matches!(last, Written::No) || !confirm_deletion(context, model).await {
         return Err(RETRY);
@@ -583,12 +586,12 @@ pub(super) async fn finalize(
     Ok(())
 }
 
-/// True when the pod is gone, or another has its name.
+/// Deletes the pod from the API server. Returns true if it is gone, or was replaced by another of the same name.
 pub(super) async fn confirm_deletion(context: &Context, model: &PodModel) -> bool {
     delete_now(context, &model.pod.metadata).await
 }
 
-/// Deletes exactly this pod, without a grace period; true as [`confirm_deletion`].
+/// Deletes the pod with this UID without a grace period. Returns true if it is gone or was replaced.
 pub(super) async fn delete_now(context: &Context, pod: &ObjectMeta) -> bool {
     let namespace = pod.namespace.as_deref().unwrap_or_default();
     let name = pod.name.as_deref().unwrap_or_default();
@@ -611,8 +614,8 @@ pub(super) async fn delete_now(context: &Context, pod: &ObjectMeta) -> bool {
     }
 }
 
-/// A runtime's words without the ids of what it tried to make, which are new each time: equal events are counted in
-/// one.
+/// Removes container and sandbox IDs from a runtime's error. They differ in each attempt, and would prevent equal
+/// events from being aggregated.
 pub(super) fn without_ids(text: &str) -> String {
     const ID: usize = 64;
     let mut result = String::with_capacity(text.len());

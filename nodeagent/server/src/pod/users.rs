@@ -1,16 +1,16 @@
 //! Separate ranges of users and groups for pods with `hostUsers: false`.
 //!
-//! A pod's range is recorded in its folder and disappears with it. Containers that start later, even under another
+//! A pod's range is recorded in its directory and disappears with it. Containers that start later, even under another
 //! agent, get the same range.
 
 use crate::context::Context;
 use nodeagent_core::UserRange;
 use std::io;
 
-/// The record in a pod's folder.
+/// The file in a pod's directory that holds the first ID of its range.
 const RECORD: &str = "users";
 
-/// The range that the pod has, or else one that no other pod has.
+/// Returns the pod's range of user IDs, and assigns a free one if it has none yet.
 pub(super) async fn assign(context: &Context, uid: &str) -> io::Result<UserRange> {
     let _one_at_a_time = context.user_ranges.lock().await;
     if let Some(range) = of(context, uid).await {
@@ -27,7 +27,7 @@ pub(super) async fn assign(context: &Context, uid: &str) -> io::Result<UserRange
     Ok(range)
 }
 
-/// The range that the pod has. `None`: it uses the node's users.
+/// Returns the pod's range of user IDs. `None` if it uses the host's user namespace.
 pub(super) async fn of(context: &Context, uid: &str) -> Option<UserRange> {
     let path = context.pod_dir(uid).join(RECORD);
     let text = context.host.read_file(&path).await.ok()?;

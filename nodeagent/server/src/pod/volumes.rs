@@ -1,7 +1,7 @@
 //! The volumes of one pod. Each is set up and updated independently, as planned by `nodeagent_core::VolumeTable`.
 //!
-//! `volumes.json` in the pod's folder lists the volumes that are set up. A restarted agent reads it, and so does the check
-//! whether a volume is in use.
+//! `volumes.json` in the pod's directory lists the volumes that are set up. A restarted agent reads it, and so does
+//! the check whether a volume is in use.
 
 mod claims;
 mod csi;
@@ -28,7 +28,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use tokens::Tokens;
 
-/// The record in a pod's folder.
+/// The file in a pod's directory that lists its mounted volumes.
 const RECORD: &str = "volumes.json";
 
 #[derive(Debug, thiserror::Error)]
@@ -46,7 +46,7 @@ pub(super) enum MountError {
 }
 
 impl From<kube::Error> for MountError {
-    /// The server's own words, without the shape that they came in.
+    /// Uses only the API server's message, without the surrounding `Status`.
     fn from(error: kube::Error) -> Self {
         match error {
             kube::Error::Api(status) => Self::Text(status.message.clone()),
@@ -64,7 +64,7 @@ impl From<SourceError> for MountError {
     }
 }
 
-/// A pod can't start yet: the reason, and when it is worth another try.
+/// Why a pod's volumes aren't ready, and when to retry.
 #[derive(Debug)]
 pub(super) struct NotReady {
     pub problem: String,
@@ -76,7 +76,7 @@ pub(super) struct PodVolumes {
     table: Mutex<VolumeTable>,
     tokens: Tokens,
     limits: files::FileLimits,
-    /// Held while the volumes of a pod are changed. True when the record has been read.
+    /// Held while the pod's volumes are changed. The value tells whether `volumes.json` has been read.
     round: tokio::sync::Mutex<bool>,
 }
 
@@ -87,10 +87,10 @@ impl PodVolumes {
         mounted.map(|(name, volume)| (name, volume.path)).collect()
     }
 
-    /// Sets up all volumes that aren't there; those that can be, whatever becomes of the others.
+    /// Sets up all missing volumes. A volume that fails doesn't block the others.
     ///
     /// # Errors
-    /// When one is missing after that.
+    /// When a volume is still missing afterwards.
     pub async fn prepare(
         &self,
         context: &Context,
@@ -118,7 +118,7 @@ impl PodVolumes {
     ) -> Vec<String> {
         let mut round = self.round.lock().await;
         self.restore(context, model, &mut round).await;
-        // For a pod that an older agent started, there is no record.
+        // A pod that an older agent started has no record, so its volumes count as missing.
         let mut problems = self.set_up_missing(context, model, pod_ips, pulls).await;
         let due = self.locked().to_refresh(model);
         let results = futures::future::join_all(due.into_iter().map(|volume| async move {
@@ -147,10 +147,10 @@ impl PodVolumes {
         problems
     }
 
-    /// Unmounts all volumes. Those that others use too stay.
+    /// Unmounts all volumes of the pod. A volume that other pods use stays staged.
     ///
     /// # Errors
-    /// When one can't be taken down now.
+    /// When a volume can't be unmounted now.
     pub async fn release(&self, context: &Context, uid: &str) -> Result<(), MountError> {
         let _round = self.round.lock().await;
         csi::release(context, uid).await?;
@@ -233,16 +233,16 @@ impl PodVolumes {
     }
 }
 
-/// The volumes that are written down in a pod's folder.
+/// Reads the mounted volumes from `volumes.json` in a pod's directory.
 async fn recorded(context: &Context, pod_dir: &Path) -> BTreeMap<String, MountedVolume> {
     let text = context.host.read_file(&pod_dir.join(RECORD)).await;
-    // None yet, or cut off when the machine lost power: then all are set up again, which changes nothing that is there.
+    // The file may be missing, or truncated by a power loss. All volumes are then set up again, which is idempotent.
     text.ok()
         .and_then(|text| serde_json::from_slice(&text).ok())
         .unwrap_or_default()
 }
 
-/// Makes one volume what the pod asks for. Fine when it is there already.
+/// Sets up or updates one volume according to the pod's spec. This is idempotent.
 async fn set_up(
     context: &Context,
     model: &PodModel,

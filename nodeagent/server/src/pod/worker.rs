@@ -26,11 +26,11 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-/// When the runtime or the API server fails, how long until the next try.
+/// The delay before a retry when the runtime or the API server fails.
 const RETRY: Duration = Duration::from_secs(1);
 /// How often to plan without any event, because a lost notification must not block a pod.
 const RESYNC: Duration = Duration::from_secs(60);
-/// The name under which panics of a worker and its actions are counted.
+/// The label under which panics of a worker and its actions are counted.
 const UNIT: &str = "pod worker";
 
 /// Messages to a worker.
@@ -38,12 +38,12 @@ const UNIT: &str = "pod worker";
 pub(crate) enum Command {
     Pod {
         pod: Arc<Pod>,
-        /// The node has no room for what it asks for now.
+        /// Set if the pod's new resource requests don't fit on the node.
         resize_pending: Option<ResizePending>,
     },
     /// The object is gone from the API server.
     Gone,
-    /// Something of the pod changed in the runtime.
+    /// The pod's sandboxes or containers have changed in the runtime.
     Observe,
     Probe {
         container: String,
@@ -51,7 +51,7 @@ pub(crate) enum Command {
         kind: ProbeKind,
         success: bool,
     },
-    /// Stop the pod for good: eviction by the node itself.
+    /// Terminates the pod permanently, because the node evicts or rejects it.
     Evict {
         reason: String,
         message: String,
@@ -83,12 +83,12 @@ pub(crate) struct Worker {
     writing: bool,
     refreshing: bool,
     finalized: bool,
-    /// The observation is older than an action's end.
+    /// Whether the pod must be observed again before the next plan.
     stale: bool,
     retry_at: Option<Instant>,
-    /// The last write of the status failed: none before this.
+    /// After a failed status write, the next one waits until this time.
     write_after: Option<Instant>,
-    /// An action failed that would be planned again at once: nothing is planned before this.
+    /// After a failed action, planning pauses until this time, so that the action isn't repeated at once.
     plan_after: Option<Instant>,
 }
 
@@ -128,7 +128,7 @@ impl Worker {
         );
         loop {
             self.observe().await;
-            // Asked once: what is put off in this round is waited for in this round.
+            // Read the clock once, so that anything postponed in this iteration also gets a wake-up time.
             let now = Instant::now();
             let is_paused = self.plan_after.is_some_and(|at| at > now);
             let wake = if self.stale || is_paused {
@@ -136,7 +136,8 @@ impl Worker {
             } else {
                 self.step().await
             };
-            // Actions that are left are cancelled. A preStop hook may sleep for years after its container is gone.
+            // Returning cancels the remaining actions. A preStop hook could sleep for years after its container is
+            // gone.
             if self.finalized && self.state.removed && !self.refreshing {
                 return Ok(());
             }
@@ -165,7 +166,7 @@ impl Worker {
                 _ = refresh.tick() => self.refresh_volumes(),
                 () = sleep_until(wake) => self.stale = true,
             }
-            // Take what else is there before planning again.
+            // Handle all pending commands before planning again.
             while let Ok(command) = commands.try_recv() {
                 self.handle_command(command);
             }
@@ -230,7 +231,8 @@ impl Worker {
         });
     }
 
-    /// Versions only go forward: our own write may come back before the watch tells of an older one.
+    /// Updates the pod, but ignores older versions: the response to our own write may arrive before an earlier watch
+    /// event.
     fn set_pod(&mut self, pod: Arc<Pod>) {
         let version = |pod: &Pod| -> u64 {
             let text = pod.metadata.resource_version.as_deref();
@@ -286,7 +288,7 @@ impl Worker {
     async fn step(&mut self) -> Option<SignedDuration> {
         let now = self.context.now();
         let devices = self.context.device_plugins.health(&self.model);
-        // A pod that has ended has none, but had some.
+        // A terminated pod has released its devices, but its status keeps listing them.
         if !devices.is_empty() {
             self.state.devices = devices;
         }
@@ -320,7 +322,7 @@ impl Worker {
         if self.writing || self.state.removed || self.state.finalizing || self.model.uid.is_empty() {
             return;
         }
-        // The cluster learns of it by its mirror.
+        // The status of a static pod is reported through its mirror pod.
         if is_static(&self.model.pod) {
             return;
         }
@@ -335,7 +337,7 @@ impl Worker {
             plan.status.clone(),
         );
         self.spawn(async move {
-            // Once a pod has ended, its devices are offered to others. So their drivers must have taken them back.
+            // A terminal phase lets the pod's devices be allocated to others, so their drivers must release them first.
             let has_ended = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
             let result = if has_ended && !steps::release_devices(&context, &model).await {
                 Written::No
@@ -350,7 +352,7 @@ impl Worker {
     }
 
     fn start(&mut self, actions: Vec<Action>, status: PodStatus) {
-        // There may be an action for each container, and both of these grow with the number of containers.
+        // Share these among the actions: both their size and the number of actions grow with the number of containers.
         let (observed, status) = (Arc::new(self.observed.clone()), Arc::new(status));
         for action in actions {
             let step = Step {
@@ -371,7 +373,7 @@ impl Worker {
 
     fn handle_result(&mut self, done: Done) {
         let now = self.context.now();
-        // A volume update or a status write doesn't affect containers.
+        // Volume updates and status writes don't affect containers, so they don't make the observation stale.
         match done {
             Done::Sandbox(result) => {
                 self.state.busy.remove("sandbox");

@@ -1,4 +1,4 @@
-//! Keeps a machine's routes to pods equal to the cluster's nodes. Agents and API servers both use it.
+//! Reconciles a machine's routes to pods with the cluster's Nodes. Agents and API servers both use it.
 
 use super::server_keys::ServerKeys;
 use crate::host::RouteTable;
@@ -14,16 +14,17 @@ use std::time::Duration;
 use support::Env;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// How often the kernel's state is compared although nothing was reported.
+/// How often the kernel's state is checked even without a notification.
 const RECHECK: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_secs(1);
-/// The least time between a pass and one that the kernel asks for. A program that undoes each pass can't keep us busy.
+/// The minimum delay before a pass that a kernel notification triggers. It prevents a busy loop if another program
+/// undoes each pass.
 const REST: Duration = Duration::from_millis(500);
-/// Routes don't wait longer for a write to the API.
+/// Bounds the time for which a write to the API can delay route updates.
 const API_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct RouteSettings {
-    /// `None` in an API server.
+    /// The node's name. `None` in an API server.
     pub node_name: Option<String>,
     pub address: Ipv4Addr,
     pub cluster: Vec<IpNet>,
@@ -32,12 +33,12 @@ pub(crate) struct RouteSettings {
 
 /// The result of one comparison with the kernel.
 pub(crate) struct Pass {
-    /// The ranges of this machine's pods.
+    /// This machine's pod CIDRs.
     pub own: Vec<IpNet>,
     pub pod_mtu: u32,
     /// The machine's WireGuard key.
     pub key: Option<PublicKey>,
-    /// Nodes that were reached before, or weren't for another reason.
+    /// The nodes that became unreachable in this pass, or whose reason changed, each with the reason.
     pub newly_unreachable: BTreeMap<String, String>,
 }
 
@@ -82,7 +83,7 @@ impl<'a> RouteReconciler<'a> {
         }
     }
 
-    /// Waits until the plan or the kernel has changed, and brings the kernel in line.
+    /// Waits until the plan or the kernel's state has changed, then updates the kernel.
     pub async fn next(&mut self) -> io::Result<Pass> {
         self.wait().await;
         let pass = self.pass().await;
@@ -94,12 +95,12 @@ impl<'a> RouteReconciler<'a> {
         pass.map(|(pass, _)| pass)
     }
 
-    /// Makes the next pass come soon.
+    /// Schedules another pass after a short delay.
     pub fn retry(&mut self) {
         self.due_at = Instant::now() + RETRY;
     }
 
-    /// Does that unless `write` succeeds.
+    /// Runs `write`. If it fails or times out, logs that and schedules another pass.
     pub async fn retry_unless(&mut self, what: &str, write: impl Future<Output = kube::Result<()>>) {
         let error = match timeout(API_TIMEOUT, write).await {
             Ok(Ok(())) => return,
@@ -110,7 +111,7 @@ impl<'a> RouteReconciler<'a> {
         self.retry();
     }
 
-    /// The key that the cluster has for an API server on this machine.
+    /// Returns the published WireGuard key of the API server on this machine.
     pub fn server_key(&self) -> Option<PublicKey> {
         self.servers.as_ref()?.published(self.settings.address)
     }
@@ -138,7 +139,7 @@ impl<'a> RouteReconciler<'a> {
         }
     }
 
-    /// Also returns whether the pass must be repeated.
+    /// Reconciles the routes once. Also returns whether the pass must be repeated.
     async fn pass(&mut self) -> io::Result<(Pass, bool)> {
         self.applied = None;
         let origin = RouteOrigin {

@@ -17,7 +17,8 @@ use support::Env;
 const NAMESPACE: &str = "kube-system";
 /// The name of the ConfigMap, and of the Role and RoleBinding that let nodes read it.
 const NAME: &str = "trireme-wireguard";
-/// Nodes may read the ConfigMap only after the first server has published its key, and need no server to reach each other.
+/// Bounds the wait for the keys: nodes may read the ConfigMap only after the first server has published one, and can
+/// reach each other without it.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct ServerKeys {
@@ -45,7 +46,7 @@ impl ServerKeys {
         }
     }
 
-    /// Cancel safe.
+    /// Waits until the keys or the running servers change. This method is cancel safe.
     pub async fn changed(&mut self) {
         let (keys, running) = &mut self.changes;
         tokio::select! {
@@ -60,7 +61,8 @@ impl ServerKeys {
         PublicKey::parse(map.data.as_ref()?.get(&address.to_string())?)
     }
 
-    /// The keys of the servers that run. The address of a former one may belong to any machine by now.
+    /// Returns the keys of the other running API servers. Former servers are excluded, because their addresses may
+    /// have been reused.
     pub fn others(&self, own: Ipv4Addr) -> BTreeMap<Ipv4Addr, PublicKey> {
         let slices = self.running.store().list();
         let endpoints = slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());

@@ -128,7 +128,7 @@ fn mount(mount: &Mount, users: Option<UserRange>) -> cri::Mount {
         readonly: mount.read_only,
         recursive_read_only: mount.recursive_read_only,
         propagation: propagation.into(),
-        // Files belong to the same users inside as outside.
+        // ID-mapped mounts give files the same owners inside the user namespace as on the host.
         uid_mappings: users.map(id_mapping).into_iter().collect(),
         gid_mappings: users.map(id_mapping).into_iter().collect(),
         ..Default::default()
@@ -236,7 +236,7 @@ fn profile(profile: &SecurityProfile) -> cri::SecurityProfile {
     }
 }
 
-/// AppArmor's as older runtimes read them.
+/// Formats an AppArmor profile for the deprecated string field that older runtimes read.
 fn old_profile(profile: &SecurityProfile) -> String {
     match profile {
         SecurityProfile::Unconfined => "unconfined".to_owned(),
@@ -306,7 +306,7 @@ pub(super) fn container_state(state: i32) -> ContainerState {
     }
 }
 
-/// Nanoseconds since 1970; 0 means not yet. Whole seconds, as the API writes times.
+/// Converts a CRI timestamp in nanoseconds to whole seconds, the API's precision. 0 means unset.
 fn time(nanoseconds: i64) -> Option<Timestamp> {
     if nanoseconds <= 0 {
         return None;

@@ -1,4 +1,4 @@
-//! The CRI over a unix socket.
+//! The CRI client, which connects over a unix socket.
 
 use super::external::RuntimeSettings;
 use super::{
@@ -20,9 +20,9 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tonic::transport::Channel;
 
-/// Log entries of `ExecSync` and image lists may be large; upstream allows 16 MiB.
+/// The output of `ExecSync` and image lists can be large. Upstream also allows 16 MiB.
 const MAX_MESSAGE: usize = 16 << 20;
-/// For what is not expected to take long. Pulls and stops have their own.
+/// The default timeout of a request. Pulls and container stops have their own.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 const PULL_TIMEOUT: Duration = Duration::from_secs(1800);
 /// Marks the sandboxes and containers of a node in a runtime that others use too.
@@ -34,14 +34,15 @@ pub struct CriRuntime {
     socket: PathBuf,
     /// The labels that all of our sandboxes and containers have.
     own: HashMap<String, String>,
-    /// The handlers of a runtime that doesn't report them in its status. Forgotten while it is down.
+    /// Caches the handlers of a runtime that doesn't report them in its status. It is cleared while the runtime is
+    /// down.
     configured: Arc<Mutex<Option<Vec<String>>>>,
     runtime: RuntimeServiceClient<Channel>,
     images: ImageServiceClient<Channel>,
 }
 
 impl CriRuntime {
-    /// Connects at the first request, and again after a failure.
+    /// Creates a client that connects at the first request, and reconnects after a failure.
     pub fn new(socket: &Path) -> Self {
         let channel = unix_channel(socket);
         Self {
@@ -53,7 +54,7 @@ impl CriRuntime {
         }
     }
 
-    /// Sees and changes only the pods of this node.
+    /// Creates a client for a shared runtime, which sees and changes only the pods of this node.
     pub fn shared(socket: &Path, node: &str) -> Self {
         Self {
             own: HashMap::from([(NODE_LABEL.to_owned(), node.to_owned())]),
@@ -126,7 +127,8 @@ impl CriRuntime {
         Ok(RuntimeSettings::of_containerd(&config.unwrap_or_default()))
     }
 
-    /// With the empty name of the default handler, as newer runtimes list it.
+    /// Returns the handlers in containerd's configuration, plus the empty name under which newer runtimes list the
+    /// default.
     async fn configured_handlers(&self) -> Result<Vec<String>> {
         let mut known = self.configured.lock().await;
         if known.is_none() {
@@ -168,13 +170,13 @@ fn error(status: tonic::Status) -> RuntimeError {
     }
 }
 
-/// The process in the verbose status of a sandbox or container.
+/// Extracts the PID from the verbose status of a sandbox or container.
 fn pid_in(info: &HashMap<String, String>) -> Option<u32> {
     let info: serde_json::Value = serde_json::from_str(info.get("info")?).ok()?;
     u32::try_from(info["pid"].as_u64()?).ok().filter(|pid| *pid > 0)
 }
 
-/// Fine when the thing is gone already.
+/// Treats `NotFound` as success, because the object is already gone.
 fn ignore_not_found<T>(result: std::result::Result<T, tonic::Status>) -> Result<()> {
     match result {
         Ok(_) => Ok(()),

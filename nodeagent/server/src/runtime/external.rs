@@ -1,7 +1,7 @@
 //! A runtime that the machine runs itself, such as its containerd or CRI-O.
 //!
 //! Invariants:
-//! - The agent never starts, stops or configures it, apart from one file in its folder of CNI configurations.
+//! - The agent never starts, stops or configures it, apart from one file in its directory of CNI configurations.
 //! - The agent sees only the sandboxes and containers with its node's label, and removes only images that it pulled.
 
 use super::{CriRuntime, Runtime as _};
@@ -19,21 +19,21 @@ use tokio::time::{Instant, sleep};
 
 const POLL: Duration = Duration::from_millis(500);
 const WARN_EVERY: Duration = Duration::from_secs(30);
-/// How long killed processes may take to end.
+/// How long to wait for killed processes to exit when the pods' slice is stopped.
 const SLICE_STOP: Duration = Duration::from_secs(30);
-/// The agent's configuration of the pod network.
+/// The name of the CNI configuration file that the agent writes.
 const CNI_FILE: &str = "10-trireme.conflist";
 const CNI_EXTENSIONS: [&str; 3] = [".conf", ".conflist", ".json"];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExternalRuntime {
     pub socket: PathBuf,
-    /// Both are replaced by what the runtime reports.
+    /// The CNI configuration directory. It and `image_dir` are replaced by what the runtime reports.
     pub cni_conf_dir: PathBuf,
     pub image_dir: Option<PathBuf>,
 }
 
-/// What a runtime tells about its configuration.
+/// The settings that a runtime reports about itself.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct RuntimeSettings {
     pub name: String,
@@ -52,8 +52,10 @@ impl ExternalRuntime {
         }
     }
 
+    /// Checks that a CRI runtime responds at the socket.
+    ///
     /// # Errors
-    /// When no CRI runtime answers at the socket.
+    /// When it doesn't.
     pub async fn reach(&self) -> anyhow::Result<()> {
         let health = CriRuntime::new(&self.socket).health().await;
         health.map(drop).with_context(|| {
@@ -66,7 +68,8 @@ impl ExternalRuntime {
 }
 
 impl RuntimeSettings {
-    /// containerd 1 answers neither `RuntimeConfig` nor with its handlers, but its verbose status has its configuration.
+    /// Reads the settings from the configuration in containerd's verbose status. containerd 1 supports neither
+    /// `RuntimeConfig` nor listing its handlers.
     pub fn of_containerd(config: &Value) -> Self {
         let runtimes = &config["containerd"]["runtimes"];
         let default = config["containerd"]["defaultRuntimeName"].as_str();
@@ -87,7 +90,7 @@ impl RuntimeSettings {
         }
     }
 
-    /// The runtime's cgroup driver takes precedence, as with the kubelet.
+    /// Applies these settings to `config`. The runtime's cgroup driver takes precedence, as with the kubelet.
     fn apply(self, config: &mut NodeAgentConfig) {
         if let Some(driver) = self.cgroup_driver {
             tracing::info!(driver = driver.name(), "using the cgroup driver of the runtime");
@@ -102,7 +105,7 @@ impl RuntimeSettings {
     }
 }
 
-/// Waits for the runtime and completes the configuration from its own. Returns the runtime's name.
+/// Waits for the runtime, and applies its settings to `config`. Returns the runtime's name.
 pub(crate) async fn adopt(runtime: &CriRuntime, config: &mut NodeAgentConfig) -> String {
     let mut warn_at = Instant::now();
     loop {
@@ -123,7 +126,7 @@ pub(crate) async fn adopt(runtime: &CriRuntime, config: &mut NodeAgentConfig) ->
     }
 }
 
-/// Why pods wouldn't get the agent's network. Runtimes use the first configuration in the order of names.
+/// Returns why pods wouldn't get the agent's network, if so. Runtimes use the CNI configuration whose name sorts first.
 pub(crate) async fn network_problem(context: &Context) -> Option<String> {
     let config = &context.config;
     let external = config.external_runtime.as_ref();
@@ -147,7 +150,7 @@ pub(crate) async fn network_problem(context: &Context) -> Option<String> {
 }
 
 /// Removes what a stopped agent has put into the machine's runtime and into systemd: its sandboxes, its CNI
-/// configuration and its slices. Images stay. It can be repeated.
+/// configuration and its slices. Images stay. This function is idempotent.
 ///
 /// # Errors
 /// When the runtime doesn't answer, or something can't be removed.
@@ -173,7 +176,7 @@ pub async fn remove_pods(config: &NodeAgentConfig) -> anyhow::Result<()> {
     let deadline = Instant::now() + SLICE_STOP;
     loop {
         match Cgroups(config.cgroup_driver).remove(&config.cgroup_root) {
-            // Its processes are still ending.
+            // The slice's processes are still exiting.
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy && Instant::now() < deadline => {
                 sleep(POLL).await
             }

@@ -31,7 +31,7 @@ pub struct FakeBehaviour {
     pub latency: Duration,
     /// How long a registry takes to answer.
     pub pull: Duration,
-    /// How long a container takes to end once it is asked to, at most the time it is given.
+    /// How long a container takes to stop, limited by its grace period.
     pub stop: Duration,
 }
 
@@ -47,9 +47,9 @@ struct State {
     next_id: u64,
     next_ip: u32,
     pods: BTreeMap<String, FakePod>,
-    /// When a container ends by itself, and with which code.
+    /// The scripted exit time and exit code of each container, by ID.
     ends: BTreeMap<String, (Timestamp, i32)>,
-    /// As each container was last created, by its name.
+    /// The most recent configuration of each container, by name.
     configurations: BTreeMap<String, ContainerConfig>,
 }
 
@@ -69,7 +69,7 @@ impl FakeRuntime {
         }
     }
 
-    /// How a container of that name was last created.
+    /// Returns the configuration with which a container of this name was last created.
     pub fn configuration(&self, container: &str) -> Option<ContainerConfig> {
         self.locked().configurations.get(container).cloned()
     }
@@ -78,7 +78,7 @@ impl FakeRuntime {
         self.locked().behaviour = behaviour;
     }
 
-    /// A node that loses power: nothing runs any more.
+    /// Simulates a power loss, which stops all sandboxes and containers.
     pub fn crash(&self) {
         let now = self.clock.now();
         let mut state = self.locked();
@@ -93,7 +93,7 @@ impl FakeRuntime {
         state.ends.clear();
     }
 
-    /// (namespace, name, container) of everything that runs.
+    /// Returns the namespace, pod name and container name of each running container.
     pub fn running(&self) -> Vec<(String, String, String)> {
         let now = self.clock.now();
         let mut state = self.locked();
@@ -165,7 +165,7 @@ fn end(container: &mut ObservedContainer, at: Timestamp, code: i32) {
     }
 }
 
-/// `fake/exit-3-after-10` → (3, 10 s)
+/// Parses the exit code and run time from an image name: `fake/exit-3-after-10` exits with 3 after 10 s.
 fn script(image: &str) -> Option<(i32, SignedDuration)> {
     let (_, rest) = image.split_once("exit-")?;
     let (code, seconds) = rest.split_once("-after-")?;

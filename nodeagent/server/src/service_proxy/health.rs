@@ -1,5 +1,5 @@
-//! Answers to load balancers before the cluster: whether this node takes traffic, in general and for each Service that
-//! keeps to its own endpoints.
+//! Serves health checks for external load balancers: one for the node, and one for each Service with
+//! `externalTrafficPolicy: Local`.
 
 use nodeagent_core::HealthCheck;
 use std::collections::BTreeMap;
@@ -11,18 +11,18 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-/// The port of kube-proxy, which clouds check for Services that any node serves.
+/// kube-proxy's health port, which cloud load balancers check for Services with `externalTrafficPolicy: Cluster`.
 const NODE_PORT: u16 = 10256;
-/// A request is short, and its sender waits a few seconds at most.
+/// The size limit for a request. Health checks are short, and their senders wait a few seconds at most.
 const MAX_REQUEST: usize = 4096;
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval for retrying a port that is in use.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// `None`: the node itself, which is healthy as long as it answers.
+/// The state served at one port. `None` stands for the node itself, which is healthy as long as it responds.
 type HealthState = Option<HealthCheck>;
 
-/// One server for each port that is asked for.
+/// Runs one HTTP server for each health check port.
 pub(super) struct HealthServers {
     env: Env,
     running: BTreeMap<u16, (watch::Sender<HealthState>, AbortOnDropHandle<()>)>,
@@ -83,7 +83,7 @@ async fn serve(env: Env, port: u16, states: watch::Receiver<HealthState>) {
     }
 }
 
-/// One response for each connection, because health checks are seconds apart.
+/// Sends one response and closes the connection, because health checks are seconds apart.
 async fn reply(mut stream: BoxedIo, state: HealthState) -> io::Result<()> {
     let mut request = Vec::new();
     while !request.windows(4).any(|end| end == b"\r\n\r\n") && request.len() < MAX_REQUEST {

@@ -1,6 +1,6 @@
 //! Notices when other programs change the kernel's nftables.
 //!
-//! Each notification names the netlink port of the socket that caused it. For `nft`, that is its process id.
+//! Each notification names the netlink port of the socket that caused it. For `nft`, that is its process ID.
 
 use crate::host::network::notifications::{Received, Subscription};
 use nodeagent_core::{Watched, changed_tables};
@@ -10,22 +10,22 @@ use support::panics::{self, Panicked};
 use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 
-/// `NFNLGRP_NFTABLES`.
+/// The netlink multicast group `NFNLGRP_NFTABLES`.
 const GROUP: u32 = 7;
-/// While anybody listens, the kernel allocates a page for each element of a transaction. So we don't listen to those of
-/// our own that are longer than this.
+/// We unsubscribe during our own transactions above this size, because the kernel allocates a page for each element
+/// while anybody is subscribed.
 const LARGE_BYTES: usize = 32 << 10;
-/// Notifications of earlier processes than these have long been read.
+/// The number of our recent `nft` processes to remember. The notifications of older ones have long been read.
 const OWN_PROCESSES: usize = 256;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Interference {
-    /// Nobody was listening for a moment.
+    /// Notifications may have been missed.
     Possible,
     Certain,
 }
 
-/// Starts to listen when it is first asked.
+/// Detects changes of nftables by other programs. It subscribes at the first call of `next`.
 #[derive(Default)]
 pub(super) struct Observer {
     shared: Arc<Shared>,
@@ -47,11 +47,11 @@ struct State {
     pauses: usize,
 }
 
-/// Listening continues when the last of these is dropped.
+/// A guard that pauses the subscription. It resumes when the last guard is dropped.
 pub(super) struct Pause<'a>(&'a Shared);
 
 impl Observer {
-    /// Cancel safe.
+    /// Waits until another program has changed the `watched` rules, or may have. This method is cancel safe.
     pub async fn next(&self, watched: Watched) -> Interference {
         self.reader.get_or_init(|| self.start());
         loop {
@@ -73,7 +73,7 @@ impl Observer {
         self.shared.locked().own_socket = Some(port);
     }
 
-    /// To be held during a transaction of this size.
+    /// Pauses the subscription if a transaction of this size is large. Hold the guard until the transaction is done.
     pub fn pause_for(&self, bytes: usize) -> Option<Pause<'_>> {
         (bytes > LARGE_BYTES).then(|| {
             let mut state = self.shared.locked();
@@ -107,7 +107,7 @@ impl Shared {
                     let foreign: Vec<Watched> = foreign.map(|(watched, _)| watched).collect();
                     self.note(&mut state, foreign, Interference::Certain);
                 }
-                // Such as a large set of another program.
+                // Another program may have loaded a large set, for example.
                 Ok(Received::Overflow) => self.note(&mut self.locked(), Watched::ALL, Interference::Possible),
                 Err(error) => return tracing::warn!(%error, "failed to watch nftables"),
             }

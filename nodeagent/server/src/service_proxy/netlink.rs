@@ -1,4 +1,4 @@
-//! Messages to the kernel's nftables, without `nft`.
+//! Sends nftables messages to the kernel directly, without running `nft`.
 
 use super::interference::Observer;
 use crate::host::network::notifications::netlink_socket;
@@ -8,7 +8,7 @@ use rustix::net::{RecvFlags, SendFlags, SocketFlags, netlink, recv, send};
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Stays open, because closing a socket blocks until the kernel has cleaned up after the last change.
+/// A netlink socket that is kept open, because closing it blocks until the kernel has cleaned up after the last change.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Netlink {
     socket: Arc<Mutex<Option<(OwnedFd, u32)>>>,
@@ -18,7 +18,7 @@ impl Netlink {
     /// Sends a batch, which the kernel executes completely or not at all.
     ///
     /// # Errors
-    /// What the kernel had against it.
+    /// When the kernel rejects the batch.
     pub async fn send(&self, batch: Vec<u8>, observer: Arc<Observer>) -> Result<(), String> {
         let sent = self.with_socket(move |socket, port| {
             observer.note_own_socket(port);
@@ -51,7 +51,7 @@ impl Netlink {
         let socket = Arc::clone(&self.socket);
         let work = move || {
             let mut socket = socket.lock().unwrap_or_else(PoisonError::into_inner);
-            // After a failure, answers may be left in it.
+            // The socket is put back only on success, because a failure may leave unread responses in it.
             let (open, port) = match socket.take() {
                 Some(open) => open,
                 None => netlink_socket(Some(netlink::NETFILTER), SocketFlags::empty())?,
@@ -66,7 +66,7 @@ impl Netlink {
     }
 }
 
-/// The answers are there when the message was taken.
+/// Sends a batch and reads its result. The kernel has queued all responses by the time `send` returns.
 fn exchange(socket: &OwnedFd, batch: &[u8]) -> Result<(), Errno> {
     send(socket, batch, SendFlags::empty())?;
     loop {

@@ -1,5 +1,5 @@
-//! The real sink: the kernel's tables in the network namespace that this process runs in. `nft` writes them; changes of
-//! elements alone go to the kernel directly.
+//! Writes rules to the kernel's nftables in this process's network namespace. Changes of only elements go through
+//! netlink, and all others through `nft`.
 
 use super::RulesetSink;
 use super::interference::{Interference, Observer};
@@ -15,12 +15,12 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-/// A tool that takes longer hangs. The largest rules within the limits need a fraction of this.
+/// A tool that runs longer than this is considered hung. The largest rulesets within the limits need a fraction of it.
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// The length of each line of an error. `nft` repeats the statement, which can have megabytes.
+/// Each line of an error is truncated to this length, because `nft` quotes the statement, which can have megabytes.
 const MAX_ERROR_LINE: usize = 200;
 
-/// Runs Debian's `nft`; the kernel applies a transaction whole or not at all.
+/// The real [`RulesetSink`], which runs `nft`. The kernel applies each transaction atomically.
 #[derive(Clone, Default)]
 pub struct Nft {
     kernel: Netlink,
@@ -121,7 +121,7 @@ impl RulesetSink for Nft {
                 "-r",
                 &backend,
             ];
-            // Also fails when the flow has just ended by itself.
+            // This also fails if the flow has just expired by itself.
             if let Err(error) = conntrack(&words).await {
                 tracing::debug!(error, "a flow stays");
             }

@@ -1,4 +1,4 @@
-//! The text that header compression starts with, fixed by the protocol (section 2.6.10.1 of the draft).
+//! The preset dictionary for header compression, which the protocol defines (section 2.6.10.1 of the draft).
 
 const WORDS: &[&str] = &[
     "options",
@@ -75,7 +75,7 @@ const TAIL: &str = "100101201202205206300302303304305306307402405406407408409410
     chunked,text/html,image/png,image/jpg,image/gif,application/xml,application/xhtml+xml,text/plain,\
     text/javascript,publicprivatemax-age=gzip,deflate,sdchcharset=utf-8charset=iso-8859-1,utf-,*,enq=0.";
 
-/// zlib's name for the dictionary: its Adler-32.
+/// The Adler-32 checksum by which zlib identifies the dictionary.
 pub(super) const ID: u32 = 0xe3c6_a7c2;
 
 pub(super) fn bytes() -> Vec<u8> {

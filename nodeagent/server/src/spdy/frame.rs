@@ -1,13 +1,13 @@
-//! Frames on the wire.
+//! Reads and encodes SPDY frames.
 
 use bytes::Bytes;
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 pub(super) const FIN: u8 = 1;
-/// The most data that is sent or read at once.
+/// The maximum payload that is sent or read at once.
 pub(super) const MAX_DATA: usize = 32 << 10;
-/// Control frames hold a header block at most.
+/// The size limit for a control frame, which holds at most one header block.
 const MAX_CONTROL: usize = 64 << 10;
 
 pub(super) const SYN_STREAM: u16 = 1;
@@ -36,7 +36,7 @@ struct UnreadData {
 }
 
 impl FrameReader {
-    /// `None` at the end of the connection.
+    /// Reads the next frame. Returns `None` at the end of the connection.
     pub async fn read(&mut self, io: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Frame>> {
         if let Some(unread) = self.unfinished.take() {
             return self.read_data(io, unread).await.map(Some);
@@ -98,7 +98,7 @@ pub(super) fn control(kind: u16, flags: u8, body: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// `data` is below 16 MiB.
+/// Encodes a data frame. `data` must be shorter than 16 MiB.
 pub(super) fn data(stream: u32, flags: u8, data: &[u8]) -> Vec<u8> {
     let mut frame = Vec::with_capacity(8 + data.len());
     frame.extend_from_slice(&stream.to_be_bytes());
@@ -113,7 +113,7 @@ fn push_length(flags: u8, length: usize, frame: &mut Vec<u8>) {
     frame.extend_from_slice(&length[1..]);
 }
 
-/// The number at the start of a control frame's body: a stream id, mostly.
+/// Reads the ID at the start of a control frame's body, which is usually a stream ID.
 pub(super) fn leading_id(body: &[u8]) -> io::Result<u32> {
     let id = body
         .first_chunk::<4>()

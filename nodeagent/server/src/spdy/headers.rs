@@ -1,16 +1,16 @@
 //! Header blocks: name and value pairs, compressed over the life of a connection.
 //!
-//! What we send is stored, not deflated: valid for every peer, and the few short blocks of a session are
-//! not worth a compressor.
+//! We send uncompressed deflate blocks, which every peer accepts. The few short headers of a session aren't worth
+//! compressing.
 
 use super::dictionary;
 use flate2::{Decompress, FlushDecompress};
 use std::io;
 
-/// Our peers send a handful of short headers.
+/// The size limit for an inflated header block. Kubernetes clients and runtimes send only a few short headers.
 const MAX_BLOCK: usize = 4 << 10;
 
-/// Names are lower case.
+/// The headers of a stream. Names are in lower case.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Headers(Vec<(String, String)>);
 
@@ -74,7 +74,7 @@ fn take_text(block: &mut &[u8]) -> io::Result<String> {
     Ok(String::from_utf8_lossy(text).into_owned())
 }
 
-/// Writes blocks of one direction of a connection.
+/// Encodes the header blocks of one direction of a connection.
 #[derive(Default)]
 pub(super) struct Encoder {
     begun: bool,
@@ -84,7 +84,7 @@ impl Encoder {
     pub fn encode(&mut self, headers: &Headers) -> Vec<u8> {
         let mut out = Vec::new();
         if !self.begun {
-            // zlib: deflate, 32 KiB window, preset dictionary.
+            // The zlib header: deflate, a 32 KiB window and a preset dictionary.
             out.extend_from_slice(&[0x78, 0x20]);
             out.extend_from_slice(&dictionary::ID.to_be_bytes());
             self.begun = true;
@@ -92,7 +92,7 @@ impl Encoder {
         for chunk in headers.plain().chunks(usize::from(u16::MAX)) {
             stored_block(chunk, &mut out);
         }
-        // An empty block, as a sync flush ends with: Go's reader hands out what came before only there.
+        // End with an empty block, like a sync flush. Go's reader returns the data only at such a block.
         stored_block(&[], &mut out);
         out
     }
@@ -106,7 +106,7 @@ fn stored_block(data: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(data);
 }
 
-/// Reads blocks of one direction of a connection.
+/// Decodes the header blocks of one direction of a connection.
 pub(super) struct Decoder {
     inflate: Decompress,
     begun: bool,
@@ -118,7 +118,7 @@ impl Decoder {
             inflate: Decompress::new(false),
             begun: false,
         };
-        // A preset dictionary is what was inflated before: given as a stored block, it is the same.
+        // Inflating the dictionary as a stored block has the same effect as presetting it.
         let mut primer = Vec::new();
         stored_block(&dictionary::bytes(), &mut primer);
         decoder.inflate_all(&primer)?;

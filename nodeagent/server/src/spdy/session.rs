@@ -1,4 +1,4 @@
-//! A connection and its streams.
+//! A SPDY connection and its streams.
 
 use super::frame::{
     self, FIN, Frame, FrameReader, GOAWAY, HEADERS, MAX_DATA, PING, RST_STREAM, SYN_REPLY, SYN_STREAM,
@@ -14,33 +14,33 @@ use tokio::io::{AsyncWriteExt as _, ReadHalf, WriteHalf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::task::AbortOnDropHandle;
 
-/// Frames that wait to be written; senders wait when it is full.
+/// The capacity of the queue of outgoing frames. Senders wait when it is full.
 const WRITE_BACKLOG: usize = 32;
-/// Data frames that wait for a slow reader of one stream; then the whole connection waits, as there are no
-/// windows to hold back one stream alone.
+/// The number of data frames that are buffered for one stream. Beyond it the whole connection waits, because there is
+/// no flow control per stream.
 const READ_BACKLOG: usize = 64;
-/// Streams that wait to be taken.
+/// The number of incoming streams that can wait to be accepted.
 const ACCEPT_BACKLOG: usize = 64;
-/// Bytes that wait for the readers of all streams together; then the whole connection waits.
+/// The limit for the unread bytes of all streams together. Beyond it, the whole connection waits.
 const MAX_UNREAD_BYTES: usize = 8 << 20;
-/// Streams that the peer may have open. A forwarded connection has two. Further ones are refused.
+/// The maximum number of streams that the peer may have open. Each forwarded connection needs two.
 const MAX_STREAMS: usize = 2048;
 const REFUSED_STREAM: u32 = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// Opens the connection: odd ids.
+    /// The side that opened the connection. It uses odd stream IDs.
     Client,
     Server,
 }
 
-/// Data with its share of [`MAX_UNREAD_BYTES`].
+/// Received data, with a permit for its share of [`MAX_UNREAD_BYTES`].
 type Unread = (Bytes, OwnedSemaphorePermit);
 type Readers = Arc<Mutex<BTreeMap<u32, mpsc::Sender<Unread>>>>;
 
 enum Outgoing {
     Frame(Vec<u8>),
-    /// Encoded by the writer, in the order of the wire: compression has a history.
+    /// Headers that the writer task encodes, because the compression state depends on their order on the wire.
     Headers {
         kind: u16,
         prefix: Vec<u8>,
@@ -48,7 +48,7 @@ enum Outgoing {
     },
 }
 
-/// Ends the connection when dropped.
+/// A SPDY connection. Dropping it closes the connection.
 pub(crate) struct Session {
     outgoing: mpsc::Sender<Outgoing>,
     readers: Readers,
@@ -58,7 +58,7 @@ pub(crate) struct Session {
     _writer: AbortOnDropHandle<Result<(), Panicked>>,
 }
 
-/// One stream. Both halves are finished when it is dropped.
+/// One bidirectional stream of a session.
 pub(crate) struct Stream {
     pub id: u32,
     pub headers: Headers,
@@ -68,7 +68,7 @@ pub(crate) struct Stream {
     writer: StreamWriter,
 }
 
-/// The sending half, on its own.
+/// A handle for the sending half of a stream.
 #[derive(Clone)]
 pub(crate) struct StreamWriter {
     id: u32,
@@ -100,11 +100,14 @@ impl Session {
         })
     }
 
-    /// The next stream that the peer opened; it was answered already. `None` at the end.
+    /// Returns the next stream that the peer opened, which is already acknowledged. `None` when the connection has
+    /// ended.
     pub async fn accept(&mut self) -> Option<Stream> {
         self.incoming.recv().await
     }
 
+    /// Opens a new stream.
+    ///
     /// # Errors
     /// When the connection has ended.
     pub async fn open(&mut self, headers: Headers) -> io::Result<Stream> {
@@ -146,6 +149,8 @@ impl Stream {
 }
 
 impl StreamWriter {
+    /// Sends data on the stream.
+    ///
     /// # Errors
     /// When the connection has ended.
     pub async fn send(&self, data: &[u8]) -> io::Result<()> {
@@ -155,9 +160,9 @@ impl StreamWriter {
         Ok(())
     }
 
-    /// This half is closed. The other half stays open.
+    /// Closes the sending half. The receiving half stays open.
     pub async fn finish(&self) {
-        // A connection that has ended is finished too.
+        // If the connection has ended, the stream is already closed.
         let _ = send(&self.outgoing, Outgoing::Frame(frame::data(self.id, FIN, &[]))).await;
     }
 }
@@ -206,7 +211,7 @@ impl Reader {
         if let Ok(Err(error)) = panics::contained("stream", self.read_all()).await {
             tracing::debug!(%error, "SPDY connection ended");
         }
-        // Readers get the end of the stream.
+        // Dropping the senders ends all streams for their readers.
         lock(&self.readers).clear();
     }
 
@@ -235,7 +240,7 @@ impl Reader {
             && let Ok(room) = Arc::clone(&self.room).acquire_many_owned(bytes).await
             && sender.send((data, room)).await.is_err()
         {
-            // Its reader is gone, so further data is dropped.
+            // The stream's reader is gone, so further data is dropped.
             lock(&self.readers).remove(&stream);
         }
         if flags & FIN != 0 {
@@ -248,7 +253,7 @@ impl Reader {
             SYN_STREAM => self.opened(flags, body).await,
             SYN_REPLY => {
                 let id = frame::leading_id(body)?;
-                // Read for the sake of the compression's history.
+                // The headers are unused, but must be decoded to keep the compression state in sync.
                 self.decoder.decode(body.get(4..).unwrap_or_default())?;
                 if flags & FIN != 0 {
                     lock(&self.readers).remove(&id);
@@ -262,7 +267,7 @@ impl Reader {
             }
             PING => send(&self.outgoing, Outgoing::Frame(frame::control(PING, 0, body))).await,
             HEADERS => self.decoder.decode(body.get(4..).unwrap_or_default()).map(drop),
-            // SETTINGS, WINDOW_UPDATE: nothing that matters here.
+            // Other frames, such as SETTINGS and WINDOW_UPDATE, are ignored.
             _ => Ok(()),
         }
     }
@@ -300,7 +305,7 @@ impl Reader {
             _permit: Some(permit),
             writer,
         };
-        // The session is ending and accepts no more streams.
+        // This only fails if the session is ending and accepts no more streams.
         let _ = self.accept.send(stream).await;
         Ok(())
     }

@@ -1,19 +1,19 @@
-//! Lets programs in Go, and others, talk to services on unix sockets.
+//! Rewrites the `:authority` header of gRPC requests on unix sockets.
 //!
-//! grpc-go and others send the path of the socket as the host of a request (`:authority`). That is no host name, so h2
-//! ends the request. Here the headers of all requests are read and written again, with `localhost` for the host. The rest
-//! of a connection (RFC 9113) is passed on as it is.
+//! grpc-go and other clients send the socket's path as `:authority`. That isn't a valid host name, so h2 resets the
+//! request. This module re-encodes the headers of all requests with `localhost` as the host, and passes the rest of
+//! the connection (RFC 9113) on unchanged.
 
 use loona_hpack::Decoder;
 use std::io;
 use support::BoxedIo;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream, copy, split};
 
-/// What every client begins with.
+/// The length of the HTTP/2 connection preface.
 const PREFACE: usize = 24;
-/// The longest frame, unless the server allows more; it doesn't.
+/// HTTP/2's default maximum frame size, which our server doesn't raise.
 const MAX_FRAME: usize = 16 << 10;
-/// Bytes of one request's headers. Those of gRPC have a few hundred.
+/// The size limit for one request's headers. Those of gRPC have a few hundred bytes.
 const MAX_HEADERS: usize = 8 << 10;
 
 const HEADERS: u8 = 1;
@@ -71,7 +71,7 @@ async fn pass_requests(
     Ok(())
 }
 
-/// `None` when the client has no more to say.
+/// Reads one frame. Returns `None` when the client has closed the connection.
 async fn read(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Frame>> {
     let mut head = [0; 9];
     if from.read(&mut head[..1]).await? == 0 {
@@ -102,7 +102,7 @@ async fn write(to: &mut (impl AsyncWrite + Unpin), frame: &Frame) -> io::Result<
     to.write_all(&bytes).await
 }
 
-/// The headers that begin with a frame, without padding and priority.
+/// Reads the header block that starts in `first`, including CONTINUATION frames, without padding and priority.
 async fn header_block(from: &mut (impl AsyncRead + Unpin), first: Frame) -> io::Result<Vec<u8>> {
     let mut block = first.payload;
     if first.flags & PADDED != 0 {
@@ -132,7 +132,7 @@ async fn header_block(from: &mut (impl AsyncRead + Unpin), first: Frame) -> io::
     Ok(block)
 }
 
-/// The same headers for `localhost`, in a form that the receiver needn't remember anything for.
+/// Re-encodes a header block with `localhost` as `:authority`, using only literals that bypass HPACK's dynamic table.
 fn for_localhost(decoder: &mut Decoder<'_>, block: &[u8]) -> io::Result<Vec<u8>> {
     let mut written = Vec::with_capacity(block.len() * 2);
     let decoded = decoder.decode_with_cb(block, |name, value| {
@@ -141,7 +141,7 @@ fn for_localhost(decoder: &mut Decoder<'_>, block: &[u8]) -> io::Result<Vec<u8>>
         } else {
             &value
         };
-        // A few bytes may stand for thousands that were sent before.
+        // Bound the output, because a few bytes of HPACK can refer to thousands that were sent before.
         if written.len() <= MAX_HEADERS {
             written.push(0);
             add_text(&mut written, &name);
@@ -155,7 +155,7 @@ fn for_localhost(decoder: &mut Decoder<'_>, block: &[u8]) -> io::Result<Vec<u8>>
     Ok(written)
 }
 
-/// A string as RFC 7541 has it (5.2), without Huffman's code.
+/// Appends an HPACK string literal without Huffman coding (RFC 7541, section 5.2).
 fn add_text(to: &mut Vec<u8>, text: &[u8]) {
     const FULL: usize = 0x7f;
     if let Some(short) = u8::try_from(text.len())

@@ -33,7 +33,7 @@ impl DeviceDriver {
         }
     }
 
-    /// Serves both its introduction and itself on one socket.
+    /// Serves the registration service and the DRA service on one socket.
     pub fn serve(&self, socket: &Path) {
         let listener = tokio::net::UnixListener::bind(socket).expect("a socket");
         let driver = self.clone();
@@ -58,12 +58,12 @@ impl DeviceDriver {
         });
     }
 
-    /// `prepare c`, and so on.
+    /// Returns the calls so far, such as `prepare c`.
     pub fn calls(&self) -> Vec<String> {
         self.calls.lock().expect("calls").clone()
     }
 
-    /// Claims can't be prepared from now on, or can again.
+    /// Sets whether preparing claims fails.
     pub fn fail(&self, fails: bool) {
         self.fails.store(fails, Ordering::SeqCst);
     }

@@ -25,7 +25,7 @@ const SOCKET: &str = "test.sock";
 #[derive(Clone)]
 pub struct DevicePlugin {
     resource: String,
-    /// Each with whether it works.
+    /// The devices, each with whether it is healthy.
     devices: watch::Sender<Vec<(String, bool)>>,
     calls: Arc<Mutex<Vec<String>>>,
 }
@@ -56,7 +56,7 @@ impl DevicePlugin {
         });
     }
 
-    /// `allocate a b`, and so on.
+    /// Returns the calls so far, such as `allocate a b`.
     pub fn calls(&self) -> Vec<String> {
         self.calls.lock().expect("calls").clone()
     }
@@ -66,7 +66,7 @@ impl DevicePlugin {
         self.calls.lock().expect("calls").push(call);
     }
 
-    /// Serves in the node's folder for device plugins, and registers there.
+    /// Serves in the node's directory for device plugins, and registers there.
     pub async fn start(&self, folder: &Path) -> Result<Running, Status> {
         let socket = folder.join(SOCKET);
         let _of_an_earlier_start = std::fs::remove_file(&socket);

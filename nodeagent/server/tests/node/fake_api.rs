@@ -23,7 +23,7 @@ pub struct FakeApi {
 #[derive(Default)]
 struct State {
     version: u64,
-    /// By path: `/api/v1/namespaces/d/pods/p`.
+    /// The objects by path, such as `/api/v1/namespaces/d/pods/p`.
     objects: BTreeMap<String, Value>,
     history: Vec<(u64, String, Value)>,
 }
@@ -60,7 +60,7 @@ impl FakeApi {
         self.state.lock().expect("state").objects.get(path).cloned()
     }
 
-    /// All objects whose path starts so.
+    /// Returns all objects whose path starts with `prefix`.
     pub fn list(&self, prefix: &str) -> Vec<Value> {
         let state = self.state.lock().expect("state");
         let found = state.objects.iter().filter(|(p, _)| p.starts_with(prefix));
@@ -163,7 +163,7 @@ impl FakeApi {
         reply(200, &self.put(path, body))
     }
 
-    /// Pods go gracefully, as the API server has it: first a time stamp, then, by grace 0, for real.
+    /// Deletes a pod as the API server does: sets its deletion timestamp, or removes it if the grace period is 0.
     fn delete_answer(&self, path: &str, body: &Value) -> Response<Body> {
         let Some(mut object) = self.get(path) else {
             return not_found(path);

@@ -35,7 +35,7 @@ pub async fn serve(archive: &Path) -> (String, String) {
 }
 
 /// Puts TLS in front of a registry, and returns its `host:port`. Clients need a certificate. Writes `ca.pem`, `cert.pem`
-/// and `key.pem` for them into the folder.
+/// and `key.pem` for them into the directory.
 pub async fn behind_tls(url: &str, dir: &Path) -> String {
     let mut params = rcgen::CertificateParams::default();
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);

@@ -30,7 +30,7 @@ pub struct StorageDriver {
 }
 
 impl StorageDriver {
-    /// Serves both its introduction and itself on one socket.
+    /// Serves the registration service and the CSI node service on one socket.
     pub fn serve(&self, socket: &Path) {
         let listener = tokio::net::UnixListener::bind(socket).expect("a socket");
         let driver = self.clone();
@@ -55,7 +55,7 @@ impl StorageDriver {
         });
     }
 
-    /// `stage v1`, and so on.
+    /// Returns the calls so far, such as `stage v1`.
     pub fn calls(&self) -> Vec<String> {
         self.calls.lock().expect("calls").clone()
     }

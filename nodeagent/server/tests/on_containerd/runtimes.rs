@@ -18,7 +18,7 @@ fn ctr(socket: &Path, words: &[&str]) -> String {
     String::from_utf8_lossy(&command.args(words).output().expect("ctr").stdout).into_owned()
 }
 
-/// A containerd with the configuration that an administrator would write, apart from its folders.
+/// A containerd with the configuration that an administrator would write, apart from its directories.
 fn start_containerd(dir: &Path) -> Child {
     let path = dir.display();
     let text = format!(

@@ -1,4 +1,4 @@
-//! Answers as clients see them.
+//! Tests of DNS responses as clients see them.
 
 use super::{DnsOutcome, finish_chase, respond};
 use crate::dns::DnsZone;
@@ -60,7 +60,7 @@ fn query(name: &str, kind: RecordType) -> Vec<u8> {
     message.to_vec().expect("encodable")
 }
 
-/// `CODE: record data, …` in order of the data.
+/// Returns the response to a query as `CODE: record data, …`, with the records sorted.
 fn ask(zone: &DnsZone, name: &str, kind: RecordType) -> String {
     match respond(zone, &query(name, kind), true) {
         DnsOutcome::Reply(bytes) => {

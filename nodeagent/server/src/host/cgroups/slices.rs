@@ -12,9 +12,9 @@ const MANAGER: [&str; 3] = [
     "/org/freedesktop/systemd1",
     "org.freedesktop.systemd1.Manager",
 ];
-/// Without them, systemd doesn't enable the controllers for a slice without limits.
+/// Without these properties, systemd doesn't enable the controllers for a slice that has no limits.
 const ACCOUNTING: [&str; 3] = ["CPUAccounting", "MemoryAccounting", "TasksAccounting"];
-/// systemd keeps a quota as a whole percentage of a second.
+/// systemd stores a CPU quota in steps of one percent of a second.
 const QUOTA_STEP_US: i64 = 10_000;
 
 /// Creates the group's slice, or changes the one that exists.
@@ -28,15 +28,15 @@ pub(super) fn set(group: &str, limits: &Limits, is_v2: bool) -> io::Result<()> {
     })
 }
 
-/// Kills the processes in the group's slice and begins to stop it. Fine if there is no such slice.
+/// Kills the processes in the group's slice and begins to stop it. Succeeds if there is no such slice.
 pub(super) fn stop(group: &str) -> io::Result<()> {
     let slice = CgroupDriver::slice(group);
-    // systemd would give them SIGTERM and 90 s.
+    // Kill the processes first, because `StopUnit` would send SIGTERM and wait 90 s.
     let _is_not_loaded = call(&["KillUnit", "ssi", &slice, "all", "9"]);
     call(&["StopUnit", "ss", &slice, "replace"])
 }
 
-/// An array in the notation of `busctl`: its length, then the name, type and value of each property.
+/// Formats the limits as a `busctl` array: its length, then the name, type and value of each property.
 fn properties(limits: &Limits, is_v2: bool) -> Vec<String> {
     let quota = limits.cpu_quota.map(|(quota_us, period_us)| {
         let per_second = quota_us.saturating_mul(1_000_000) / period_us.max(1);

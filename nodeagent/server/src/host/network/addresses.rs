@@ -1,4 +1,4 @@
-//! The addresses that the agent gives the machine, for cluster DNS.
+//! Assigns the cluster DNS addresses to the machine's loopback device.
 
 use super::tools::{batch, links};
 use ipnet::IpNet;
@@ -6,12 +6,12 @@ use std::io;
 use std::net::{IpAddr, UdpSocket};
 use tokio::sync::Mutex;
 
-/// Marks them, so that they can be removed without the agent's configuration.
+/// The label of the agent's addresses, which lets them be removed without its configuration.
 pub(super) const LABEL: &str = "lo:trireme";
 
-/// Makes `wanted` the machine's own, and removes those that the agent needs no more. Returns whether it added any.
+/// Assigns `wanted` to the loopback device, and removes the agent's other addresses. Returns whether it added any.
 pub(crate) async fn claim(wanted: &[IpAddr]) -> io::Result<bool> {
-    // The DNS server and the upkeep both call this when the agent starts.
+    // The DNS server and the network reconciler both call this when the agent starts.
     static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
     let _guard = ONE_AT_A_TIME.lock().await;
     let links = links().await?;
@@ -25,7 +25,7 @@ pub(crate) async fn claim(wanted: &[IpAddr]) -> io::Result<bool> {
     for address in &wanted {
         match (address, present.contains(address)) {
             (IpNet::V6(_), false) => commands.push(format!("address add {address} dev lo")),
-            // A label can't be added later.
+            // An existing address can't be labelled, so it is removed and added again.
             (IpNet::V4(_), is_present) if !labelled.contains(address) => {
                 commands.extend(is_present.then(|| format!("address del {address} dev lo")));
                 commands.push(format!("address add {address} dev lo label {LABEL}"));
@@ -37,7 +37,7 @@ pub(crate) async fn claim(wanted: &[IpAddr]) -> io::Result<bool> {
     Ok(wanted.iter().any(|address| !present.contains(address)))
 }
 
-/// A quick check without a process. It notices nothing on a machine that allows sockets on foreign addresses.
+/// Checks cheaply, by binding a socket, whether an address is gone. It never detects this with `ip_nonlocal_bind`.
 pub(crate) fn is_lost(address: IpAddr) -> bool {
     UdpSocket::bind((address, 0)).is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
 }

@@ -1,4 +1,4 @@
-//! What connects the pods of a node: the configuration of the CNI plugins, and the bridge that they make.
+//! Writes the CNI configuration of the built-in pod network, and repairs its bridge.
 
 use super::cni_cache::ports_of_network;
 use super::tools::{batch, links};
@@ -29,7 +29,7 @@ impl PodNetworkFiles {
             return Ok(());
         }
         let repairs = bridge_repairs(ranges, &ports, &links().await?);
-        // A pod that is being removed takes its port with it.
+        // This can fail if a pod is removed meanwhile, because its port disappears with it.
         if let Err(error) = batch("ip", &repairs).await {
             tracing::warn!(%error, "failed to repair the bridge {POD_BRIDGE}");
         }
@@ -58,7 +58,7 @@ impl PodNetworkFiles {
                     "forceAddress": true,
                     "hairpinMode": true,
                     "promiscMode": false,
-                    // Masquerading belongs to the service rules.
+                    // The service proxy's rules do the masquerading.
                     "ipMasq": false,
                     "mtu": mtu,
                     "ipam": {
@@ -78,7 +78,7 @@ impl PodNetworkFiles {
         if fs::read(&path).is_ok_and(|old| old == text) {
             return Ok(());
         }
-        // The runtime watches the directory: it must never read half a file.
+        // Write atomically, because the runtime watches the directory and must never read a partial file.
         let fresh = self.conf_dir.join(".10-trireme.next");
         fs::write(&fresh, text)?;
         fs::rename(fresh, path)

@@ -1,10 +1,10 @@
-//! The results of CNI plugins, which the runtime keeps. Unlike its interface, a pod can't change them.
+//! Reads the runtime's cache of CNI results. A pod can change its own interface, but not these files.
 
 use nodeagent_core::BridgePort;
 use std::io;
 use std::path::PathBuf;
 
-/// Has a file `NETWORK-SANDBOX-INTERFACE` for each result.
+/// The cache directory, which has a file `NETWORK-SANDBOX-INTERFACE` for each result.
 const RESULTS: &str = "/var/lib/cni/results";
 
 pub(crate) async fn port_of_sandbox(sandbox_id: &str) -> Result<BridgePort, String> {
@@ -15,7 +15,7 @@ pub(crate) async fn port_of_sandbox(sandbox_id: &str) -> Result<BridgePort, Stri
         .map_err(|error| format!("failed to find the sandbox's port in {RESULTS}: {error}"))
 }
 
-/// The names of the ports of all sandboxes in a network. Some may be gone.
+/// Returns the bridge ports of all sandboxes in a network. Some may no longer exist.
 pub(super) async fn ports_of_network(network: &str) -> io::Result<Vec<String>> {
     let ports = ports(|name| is_of_network(name, network)).await?;
     Ok(ports.iter().map(|port| port.name().to_owned()).collect())
@@ -28,7 +28,8 @@ pub(super) async fn forget_network(network: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// The name of one network can begin with that of another.
+/// Whether a cache file belongs to `network`. A prefix check isn't enough, because one network's name can begin with
+/// another's.
 fn is_of_network(file: &str, network: &str) -> bool {
     let sandbox = file
         .strip_prefix(network)

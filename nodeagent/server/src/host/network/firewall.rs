@@ -4,10 +4,11 @@ use super::tools::{read, run};
 use nodeagent_core::{AllowedTraffic, BaseChain, Family, accepts_nothing_new, firewall_changes};
 use std::io;
 
-/// What k3s and Docker's users trust in firewalld. The change lasts until its next reload.
+/// Pod CIDRs are added to firewalld's trusted zone, as is usual with k3s and Docker. The change lasts until its next
+/// reload.
 const FIREWALLD: &str = "firewall-cmd --zone=trusted";
 
-/// Brings the firewalls in nftables in line. Returns the names of those that were changed.
+/// Opens the nftables-based firewalls for pod traffic. Returns the names of those that were changed.
 ///
 /// # Errors
 /// When one of them can't be opened.
@@ -21,10 +22,12 @@ pub(crate) async fn open_nftables(allowed_traffic: &AllowedTraffic) -> io::Resul
             changed.push("iptables");
         }
     }
-    // firewalld answers on the system bus for other network namespaces too, so only its table shows that it rules here.
+    // firewalld also responds on the system bus from other network namespaces, so only its table shows that it is
+    // active in this one.
     if chains.iter().any(BaseChain::is_of_firewalld) {
         for pods in &allowed_traffic.pods {
-            // It also fails if the administrator has put the range into another zone, or while firewalld starts.
+            // The query fails if the CIDR is in no zone, or while firewalld starts. If the administrator has chosen a
+            // zone, it stays.
             let zone = run(&format!("firewall-cmd --get-zone-of-source={pods}"), "").await?;
             if !zone.success {
                 read(&format!("{FIREWALLD} --add-source={pods}")).await?;
@@ -51,11 +54,12 @@ pub(crate) async fn open_nftables(allowed_traffic: &AllowedTraffic) -> io::Resul
     Ok(changed)
 }
 
-/// The same for the legacy backend of iptables, whose changes the kernel doesn't report.
+/// Opens the firewall of iptables' legacy backend, whose changes the kernel doesn't report. Returns whether it
+/// changed anything.
 pub(crate) async fn open_legacy(allowed_traffic: &AllowedTraffic) -> io::Result<bool> {
     let mut changed = false;
     for (family, name) in [(Family::V4, "ip"), (Family::V6, "ip6")] {
-        // Asking iptables would create the table.
+        // Check `/proc` first, because running iptables would create the table.
         let tables = std::fs::read_to_string(format!("/proc/thread-self/net/{name}_tables_names"));
         if tables.is_ok_and(|tables| tables.lines().any(|table| table == "filter")) {
             changed |= open_iptables(family, "-legacy", allowed_traffic).await?;
@@ -64,13 +68,13 @@ pub(crate) async fn open_legacy(allowed_traffic: &AllowedTraffic) -> io::Result<
     Ok(changed)
 }
 
-/// Takes back all that was opened.
+/// Removes all firewall rules that the agent has added.
 pub(super) async fn close(allowed_traffic: &AllowedTraffic) -> io::Result<()> {
     open_nftables(&AllowedTraffic::default()).await?;
     open_legacy(&AllowedTraffic::default()).await?;
     if base_chains().await?.iter().any(BaseChain::is_of_firewalld) {
         for pods in &allowed_traffic.pods {
-            // It fails if the range is in another zone.
+            // Failure is ignored, because the CIDR may be in another zone.
             run(&format!("{FIREWALLD} --remove-source={pods}"), "").await?;
         }
     }

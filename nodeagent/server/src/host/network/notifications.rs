@@ -7,13 +7,13 @@ use std::io;
 use std::os::fd::OwnedFd;
 use tokio::net::UdpSocket;
 
-/// What the kernel keeps for a reader that is behind.
+/// The size of the socket's receive buffer, which holds notifications while the reader is behind.
 const QUEUE_BYTES: usize = 4 << 20;
-/// The kernel sends no larger notifications.
+/// The maximum size of a notification from the kernel.
 const DATAGRAM_BYTES: usize = 8192;
 
 pub(crate) struct Subscription {
-    /// tokio's type serves any socket of datagrams, and its others need unsafe code.
+    /// The netlink socket. tokio's `UdpSocket` works for any datagram socket, and the alternatives need unsafe code.
     socket: UdpSocket,
     port: u32,
     groups: u32,
@@ -21,11 +21,11 @@ pub(crate) struct Subscription {
 
 pub(crate) enum Received {
     Datagram(Vec<u8>),
-    /// The kernel has dropped some.
+    /// The receive buffer overflowed, and the kernel has dropped notifications.
     Overflow,
 }
 
-/// A socket with a port that the kernel has chosen.
+/// Opens a netlink socket, and returns it with the port that the kernel assigned.
 pub(crate) fn netlink_socket(
     protocol: Option<Protocol>,
     flags: SocketFlags,
@@ -38,10 +38,10 @@ pub(crate) fn netlink_socket(
 }
 
 impl Subscription {
-    /// `groups` are the kernel's numbers, from 1 to 32.
+    /// Subscribes to netlink multicast `groups`, which are numbered from 1 to 32.
     pub fn new(protocol: Option<Protocol>, groups: &[u32]) -> io::Result<Self> {
         let (socket, port) = netlink_socket(protocol, SocketFlags::NONBLOCK)?;
-        // A process in a user namespace can't go beyond the machine's limit.
+        // Forcing the size fails in a user namespace, so fall back to the machine's limit.
         sockopt::set_socket_recv_buffer_size_force(&socket, QUEUE_BYTES)
             .or_else(|_| sockopt::set_socket_recv_buffer_size(&socket, QUEUE_BYTES))?;
         let subscription = Self {
@@ -59,13 +59,13 @@ impl Subscription {
         Ok(rustix::net::bind(&self.socket, &address)?)
     }
 
-    /// Cancel safe.
+    /// Waits for the next notification. This method is cancel safe.
     pub async fn receive(&self) -> io::Result<Received> {
         let interest = tokio::io::Interest::READABLE | tokio::io::Interest::ERROR;
         self.socket.async_io(interest, || self.try_receive()).await
     }
 
-    /// Fails with `WouldBlock` if nothing is waiting.
+    /// Returns a pending notification, or fails with `WouldBlock`.
     pub fn try_receive(&self) -> io::Result<Received> {
         let mut datagram = vec![0; DATAGRAM_BYTES];
         match rustix::net::recv(&self.socket, &mut datagram[..], RecvFlags::empty()) {

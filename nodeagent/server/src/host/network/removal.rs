@@ -1,4 +1,4 @@
-//! Takes the pod network off a machine.
+//! Removes the pod network from a machine.
 
 use super::tools::{batch, links, read, run};
 use super::{addresses, cni, cni_cache, firewall, routes};
@@ -10,24 +10,24 @@ use nodeagent_core::{
 use std::io;
 use std::net::Ipv4Addr;
 
-/// Removes the tables, firewall rules, devices, addresses and routes of the agent and of an API server. Both must have
-/// stopped, and the pods of the node must have ended. It can be repeated.
+/// Removes the tables, firewall rules, devices, addresses and routes of the agent and of an API server. Both must
+/// have stopped, and the pods of the node must have ended. This function is idempotent.
 ///
 /// Forwarding stays on, because other programs may rely on it by now.
 ///
 /// # Errors
-/// When `ip`, `nft` or `iptables` refuses.
+/// When `ip`, `nft` or `iptables` fails.
 pub async fn remove_network(node_name: Option<&str>) -> io::Result<()> {
     if let Some(network) = node_name.map(cni::network_name) {
         remove_host_ports(&network).await?;
-        // The kernel takes its time to remove the devices of a namespace.
+        // Delete the ports explicitly, because the kernel removes a namespace's devices only after a delay.
         for port in cni_cache::ports_of_network(&network).await? {
             run(&format!("ip link del {port}"), "").await?;
         }
         cni_cache::forget_network(&network).await?;
     }
     match remove_rules().await {
-        // A machine without nft has none.
+        // A machine without nft has no rules to remove.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         removed => removed?,
     }
@@ -40,7 +40,7 @@ pub async fn remove_network(node_name: Option<&str>) -> io::Result<()> {
     routes::set_routes(&origin, &PodRoutes::default()).await?;
     addresses::claim(&[]).await?;
     let links = links().await?;
-    // Other container engines use the same name for their bridge.
+    // Keep a bridge that still has ports, because other container engines use the same name.
     let unused = [OVERLAY, TUNNEL, POD_BRIDGE].into_iter();
     let unused = unused.filter(|name| links.get(name).is_some() && !links.has_ports(name));
     batch(
@@ -50,10 +50,10 @@ pub async fn remove_network(node_name: Option<&str>) -> io::Result<()> {
     .await
 }
 
-/// The plugin portmap uses the machine's default backend.
+/// Removes the rules of the `portmap` plugin, which uses the machine's default iptables backend.
 async fn remove_host_ports(network: &str) -> io::Result<()> {
     for program in ["iptables", "ip6tables"] {
-        // Without the program or the table, it has made no rules.
+        // If the program or the table is missing, the plugin has created no rules.
         if let Ok(listing) = read(&format!("{program} --wait 5 --table nat --list-rules")).await
             && let Some(removal) = host_ports_removal(&listing, network)
         {

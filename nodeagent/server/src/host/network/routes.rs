@@ -1,4 +1,4 @@
-//! Routes to the pods of other nodes, in the kernel. One route that it refuses doesn't stop the others.
+//! Programs the kernel's routes to the pods of other nodes. A route that the kernel rejects doesn't block the others.
 
 use super::notifications::{Received, Subscription};
 use super::tools::{batch, links, read, run};
@@ -23,7 +23,7 @@ pub(crate) struct KernelRoutes {
 }
 
 impl KernelRoutes {
-    /// Refuses packets to pods that no route leads to, and leaves all other routes alone.
+    /// Adds `unreachable` routes for the cluster's pod CIDRs, and leaves all other routes alone.
     pub async fn reject_unknown(cluster: &[IpNet]) {
         Self::rejections("add", cluster).await;
     }
@@ -39,7 +39,7 @@ impl KernelRoutes {
                 range.trunc()
             )
         };
-        // It fails if it has been done already.
+        // The command fails harmlessly if the change was already made.
         if let Err(error) = batch("ip", &Vec::from_iter(cluster.iter().map(command))).await {
             tracing::debug!(%error, "failed to {verb} the route for unknown pods");
         }
@@ -58,7 +58,7 @@ impl KernelRoutes {
 #[async_trait]
 impl RouteTable for KernelRoutes {
     async fn uplink(&self, address: Ipv4Addr) -> io::Result<Uplink> {
-        // The listing includes what has been reported so far.
+        // Discard pending notifications, because the listing below reflects them.
         if let Some(notifications) = self.notifications() {
             while notifications.try_receive().is_ok() {}
         }
@@ -74,7 +74,7 @@ impl RouteTable for KernelRoutes {
                 wireguard::configure(peers, &mut set).await
             };
             if let Err(error) = tunnel.await {
-                // Routes of the time before must not carry plain text.
+                // Without the tunnel, remove the earlier routes, which would carry pod traffic unencrypted.
                 if links().await?.get(TUNNEL).is_none() {
                     set_routes(origin, &PodRoutes::default()).await?;
                 }
@@ -89,7 +89,7 @@ impl RouteTable for KernelRoutes {
             sysctls::allow_asymmetric_routes(origin.uplink.device.as_deref());
         }
         set.rejected = set_routes(origin, plan).await?;
-        // Nodes on the link are still reached, so one distant node doesn't make this one unready.
+        // An overlay failure doesn't make this node unready, because nodes on the same link are still reachable.
         if let Err(error) = overlay {
             for route in plan.others.values().filter(|route| route.uses_overlay()) {
                 set.rejected
@@ -115,7 +115,7 @@ impl RouteTable for KernelRoutes {
 async fn set_overlay(origin: &RouteOrigin, plan: &PodRoutes) -> io::Result<()> {
     let links = links().await?;
     if batch("ip", &device_changes(origin, plan, &links)).await.is_err() {
-        // An API server on this machine may have done the same.
+        // An API server on this machine may have made the same changes concurrently, so compare again.
         batch("ip", &device_changes(origin, plan, &super::tools::links().await?)).await?;
     }
     if !plan.uses_overlay() && links.get(OVERLAY).is_none() {
@@ -128,7 +128,7 @@ async fn set_overlay(origin: &RouteOrigin, plan: &PodRoutes) -> io::Result<()> {
     batch("bridge", &changes.machines).await.and(gateways)
 }
 
-/// Our routes of both families.
+/// Lists our IPv4 and IPv6 routes.
 pub(super) async fn listing() -> io::Result<String> {
     let four = read(&format!("ip -4 route show table all proto {ROUTE_PROTOCOL}")).await?;
     // The kernel may have no IPv6.
@@ -136,12 +136,12 @@ pub(super) async fn listing() -> io::Result<String> {
     Ok(four + &six.output)
 }
 
-/// Returns the nodes whose routes were refused, with the kernel's message.
+/// Updates the kernel's routes. Returns the nodes whose routes were rejected, with the kernel's message.
 pub(super) async fn set_routes(
     origin: &RouteOrigin,
     plan: &PodRoutes,
 ) -> io::Result<BTreeMap<String, String>> {
-    // Or no policy routing.
+    // Failure is ignored, because the kernel may not support policy routing.
     let rules = run(&format!("ip -4 rule show table {TUNNEL_TABLE}"), "")
         .await?
         .output;

@@ -1,4 +1,4 @@
-//! The kernel's settings that pods need.
+//! Sets the sysctls that the pod network needs.
 
 use nodeagent_core::{Family, OVERLAY, TUNNEL};
 use std::fs;
@@ -33,13 +33,13 @@ pub(crate) fn enable_forwarding(families: &[Family]) -> io::Result<Vec<&'static 
     Ok(changed)
 }
 
-/// Fails without the kernel module br_netfilter.
+/// Makes bridged packets pass through netfilter. Fails without the kernel module `br_netfilter`.
 pub(crate) fn filter_bridges(family: Family) -> io::Result<()> {
     let filter = bridge_filter(family);
     if is_on(filter) { Ok(()) } else { turn_on(filter) }
 }
 
-/// Debian and others have br_netfilter as a module that nothing loads by itself.
+/// Loads `br_netfilter`, which Debian and other distributions don't load automatically.
 pub(crate) async fn load_bridge_module() {
     if !Path::new(bridge_filter(Family::V4)).exists()
         && let Err(error) = super::tools::read("modprobe br_netfilter").await
@@ -57,7 +57,7 @@ pub(super) fn allow_asymmetric_routes(uplink: Option<&str>) {
     let file = |device: &str| format!("/proc/sys/net/ipv4/conf/{device}/rp_filter");
     let mode = |device: &str| fs::read(file(device)).ok()?.first().copied();
     for device in [OVERLAY, TUNNEL].into_iter().chain(uplink) {
-        // The kernel uses the larger of the two.
+        // The kernel uses the larger of the device's value and that of `all`.
         if mode(device).is_some_and(|own| Some(own).max(mode("all")) == Some(b'1'))
             && let Err(error) = fs::write(file(device), "2")
         {
@@ -66,8 +66,8 @@ pub(super) fn allow_asymmetric_routes(uplink: Option<&str>) {
     }
 }
 
-/// A machine that forwards packets ignores the routes of its router unless `accept_ra` is 2, and would lose its own
-/// default route.
+/// Sets `accept_ra` to 2. Otherwise a forwarding machine ignores router advertisements, and would lose its default
+/// route.
 fn keep_router_advertisements() -> io::Result<()> {
     for device in fs::read_dir("/proc/sys/net/ipv6/conf")? {
         let file = device?.path().join("accept_ra");

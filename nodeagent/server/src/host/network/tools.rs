@@ -1,4 +1,4 @@
-//! Runs `ip`, `nft`, `iptables` and their like.
+//! Runs network tools such as `ip`, `nft` and `iptables`.
 
 use nodeagent_core::Links;
 use std::io;
@@ -8,10 +8,10 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-/// A tool that takes longer hangs.
+/// A tool that runs longer than this is considered hung, and is killed.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// What a tool printed.
+/// The exit status and output of a tool.
 pub(super) struct Outcome {
     program: String,
     pub success: bool,
@@ -20,7 +20,7 @@ pub(super) struct Outcome {
 }
 
 impl Outcome {
-    /// The output of a tool that succeeded.
+    /// Returns the tool's output, or an error with its first line of stderr if it failed.
     pub fn checked(self) -> io::Result<String> {
         if self.success {
             return Ok(self.output);
@@ -29,7 +29,7 @@ impl Outcome {
         Err(io::Error::other(format!("{}: {text}", self.program)))
     }
 
-    /// The lines of a batch that failed, from 1, with the reason that stands before each.
+    /// Returns the failed commands of a batch: their line numbers, counted from 1, and their error messages.
     pub fn rejections(&self) -> Vec<(usize, String)> {
         let (mut found, mut reason) = (Vec::new(), String::new());
         for line in self.errors.lines() {
@@ -80,7 +80,7 @@ pub(super) async fn read(command: &str) -> io::Result<String> {
     run(command, "").await?.checked()
 }
 
-/// Gives commands to `ip` or `bridge`. One that fails doesn't stop the others.
+/// Runs a batch of `ip` or `bridge` commands. A failing command doesn't stop the others.
 pub(super) async fn batch(program: &str, commands: &[String]) -> io::Result<()> {
     if !commands.is_empty() {
         let input = commands.join("\n") + "\n";

@@ -1,4 +1,4 @@
-//! The WireGuard device. Its private key exists only in the device, so each boot makes a new one.
+//! The WireGuard device. Its private key exists only in the device, so each boot generates a new one.
 
 use super::RoutesSet;
 use super::tools::{links, read, run};
@@ -6,10 +6,10 @@ use nodeagent_core::{Peer, PublicKey, TUNNEL, TunnelState};
 use std::collections::BTreeMap;
 use std::io;
 
-/// So many peers fit on a command line.
+/// The number of peers per `wg set` call, which keeps the command line within its limit.
 const PEERS_AT_ONCE: usize = 500;
 
-/// Makes the device unless it exists. Like `wg-quick`, this uses `wireguard-go` if the kernel has no WireGuard.
+/// Creates the device unless it exists. Like `wg-quick`, this uses `wireguard-go` if the kernel has no WireGuard.
 pub(super) async fn create() -> io::Result<()> {
     let exists = async || io::Result::Ok(links().await?.get(TUNNEL).is_some());
     if exists().await? {
@@ -19,7 +19,7 @@ pub(super) async fn create() -> io::Result<()> {
         return Ok(());
     };
     if !exists().await? {
-        // It stays in the background, and would keep pipes open.
+        // `wireguard-go` daemonizes and would keep pipes open, so it gets none.
         let mut command = tokio::process::Command::new("wireguard-go");
         let null = std::process::Stdio::null;
         let _not_installed = command
@@ -38,7 +38,7 @@ pub(super) async fn create() -> io::Result<()> {
     )))
 }
 
-/// Sets key, port and peers.
+/// Sets the device's private key, listen port and peers.
 pub(super) async fn configure(peers: &BTreeMap<PublicKey, Peer>, set: &mut RoutesSet) -> io::Result<()> {
     let mut state = state().await?;
     if state.key.is_none() {

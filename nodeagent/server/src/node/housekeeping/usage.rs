@@ -1,4 +1,4 @@
-//! What a pod holds of the node's resources, whether its containers run or not.
+//! Measures a pod's use of the node's resources, whether or not its containers are running.
 
 use crate::context::Context;
 use crate::host::{DiskUsage, HostLoad};
@@ -7,12 +7,12 @@ use crate::runtime::ContainerUsage;
 use nodeagent_core::{PodCgroups, PodDiskUse, Signal, qos_class};
 use std::collections::BTreeMap;
 
-/// A pod's files by the names of its volumes and containers. Volumes in memory count as memory.
+/// A pod's disk usage by volume and container name. Memory-backed volumes count as memory instead.
 #[derive(Default)]
 pub(super) struct PodFiles {
     volumes: BTreeMap<String, DiskUsage>,
     logs: BTreeMap<String, DiskUsage>,
-    /// What containers have written to their root file systems. It is on the disk of the images.
+    /// The containers' writable layers, which are on the image file system.
     layers: BTreeMap<String, DiskUsage>,
 }
 
@@ -27,7 +27,7 @@ pub(super) async fn of(
     if !signal.is_of_disk() {
         let class = qos_class(&view.model.pod);
         let group = PodCgroups::new(&context.config.cgroup_root, class, &view.model.uid).pod;
-        // Unlike the containers' cgroups, it also has the files in memory that ended containers have left.
+        // Unlike the containers' cgroups, the pod's also counts the tmpfs files that exited containers have left.
         let usage = context.host.group_usage(&group).await;
         return match signal {
             Signal::Pids => usage.processes,

@@ -1,4 +1,4 @@
-//! Claims whose volume no driver mounts: folders and disks of this node (`hostPath`, `local`), and NFS.
+//! Mounts PVCs whose volume has no CSI driver: `hostPath`, `local` and `nfs`.
 
 use super::{MountError, provisioned};
 use crate::context::Context;
@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeSpec, PodSecu
 use nodeagent_core::{NfsShare, PodModel, check_binding};
 use std::path::{Path, PathBuf};
 
-/// The volume that a claim is bound to.
+/// Fetches the PersistentVolume that a PVC is bound to, and checks the binding.
 pub(super) async fn find(
     context: &Context,
     model: &PodModel,
@@ -22,7 +22,7 @@ pub(super) async fn find(
     Ok(bound)
 }
 
-/// The share that the kernel's NFS client mounts for the volume.
+/// Returns the volume's NFS share, if it has one.
 pub(super) fn share(volume: &PersistentVolume) -> Option<NfsShare> {
     let spec = volume.spec.as_ref()?;
     let options = spec.mount_options.clone().unwrap_or_default();

@@ -1,9 +1,9 @@
-//! Volumes that a storage driver mounts.
+//! Mounts and unmounts volumes through CSI drivers.
 //!
 //! - Every request to a driver is recorded first, so that it can be undone after a crash.
 //! - A volume is staged once for all pods of the node, and unstaged after the last one.
 //!
-//! Folders and files follow kubelet `pkg/volume/csi` (1.36).
+//! Directories and files follow kubelet `pkg/volume/csi` (1.36).
 
 use super::{MountError, tokens};
 use crate::context::Context;
@@ -50,7 +50,7 @@ pub(super) async fn set_up(
     let publish_context = if record.attachment.is_empty() {
         HashMap::new()
     } else {
-        // In this order: what is said to be in use stays attached.
+        // Report the volume as in use first, so that it can't be detached after we have seen it attached.
         report(context, &record.unique_name()).await?;
         attached(context, &record.attachment).await?
     };
@@ -111,7 +111,7 @@ pub(super) async fn set_up(
     Ok(target)
 }
 
-/// Mounts the volume again for drivers that request this, which updates their information about the pod.
+/// Publishes the volume again if its driver sets `requiresRepublish`, which refreshes the pod's tokens and information.
 pub(super) async fn republish(
     context: &Context,
     model: &PodModel,
@@ -124,7 +124,7 @@ pub(super) async fn republish(
     Ok(())
 }
 
-/// Tells the driver of a mounted volume that it has grown to `bytes`. False: there is nothing for it to do.
+/// Calls `NodeExpandVolume` to grow a mounted volume to `bytes`. Returns false if the driver doesn't support it.
 pub(super) async fn expand(
     context: &Context,
     model: &PodModel,
@@ -159,7 +159,7 @@ pub(super) async fn expand(
     Ok(true)
 }
 
-/// Has all volumes of a pod unmounted.
+/// Unpublishes all CSI volumes of a pod, and unstages those that no other pod uses.
 pub(super) async fn release(context: &Context, uid: &str) -> Result<(), MountError> {
     let pod = pods(context).join(uid);
     let records = recorded(context, uid).await?;
@@ -174,20 +174,20 @@ pub(super) async fn release(context: &Context, uid: &str) -> Result<(), MountErr
         if driver.stages() && record.is_staged() && !is_used_beside(context, uid, &record).await? {
             let unstaged = driver.unstage(&record.handle, &staging).await;
             unstaged.map_err(MountError::Text)?;
-            // Including the folder around it, which belongs to the volume.
+            // Also remove the parent directory, which belongs to this volume alone.
             let dir = staging.parent().unwrap_or(&staging);
             context.host.remove_tree(dir).await?;
         }
         context.host.remove_tree(&volume).await?;
     }
     if was_attached {
-        // It can be detached.
+        // Update `volumesInUse`, so that the volume can be detached.
         context.status_due.notify_one();
     }
     Ok(context.host.remove_tree(&pod).await?)
 }
 
-/// Volumes that mustn't be detached from this node, as its status names them.
+/// Returns the node's `volumesInUse`: the attached volumes that must not be detached.
 pub(crate) async fn in_use(context: &Context) -> Vec<String> {
     let mut names = Vec::new();
     for uid in context
@@ -221,13 +221,13 @@ async fn is_used_beside(context: &Context, uid: &str, record: &CsiRecord) -> Res
     Ok(false)
 }
 
-/// The recorded volumes of a pod: the folder and driver of each one.
+/// Returns the directory and record of each CSI volume of a pod.
 async fn recorded(context: &Context, uid: &str) -> Result<Vec<(PathBuf, CsiRecord)>, MountError> {
     let dir = pods(context).join(uid).join(VOLUMES);
     let mut found = Vec::new();
     for name in context.host.list_directory(&dir).await? {
         let volume = dir.join(name);
-        // Without a record nothing was asked for.
+        // A volume without a record was never passed to its driver.
         let text = context.host.read_file(&volume.join(RECORD)).await;
         if let Some(record) = text.ok().and_then(|text| serde_json::from_slice(&text).ok()) {
             found.push((volume, record));
@@ -253,7 +253,8 @@ fn find(context: &Context, driver: &str) -> Result<Driver, MountError> {
         .ok_or_else(|| MountError::Text(missing()))
 }
 
-/// The driver's CSIDriver object. Without one, volumes are attached, and the driver gets no information about pods.
+/// Returns the spec of the driver's CSIDriver object. Without one, volumes need attaching, and the driver gets no
+/// information about pods.
 async fn driver_spec(context: &Context, volume: &CsiVolume) -> Result<CSIDriverSpec, MountError> {
     let all: Api<CSIDriver> = Api::all(context.client.clone());
     let found = all.get_opt(&volume.driver).await?;
@@ -266,7 +267,7 @@ async fn driver_spec(context: &Context, volume: &CsiVolume) -> Result<CSIDriverS
     Ok(driver_spec)
 }
 
-/// The tokens of the pod's account that the driver requests, in its format. `None` for most drivers.
+/// Returns the service account tokens that the driver requests, as JSON. `None` if it requests none.
 async fn account_tokens(
     context: &Context,
     model: &PodModel,
@@ -299,14 +300,14 @@ async fn report(context: &Context, name: &str) -> Result<(), MountError> {
     }
 }
 
-/// Waits until the volume is attached to this node; gives what the driver has to know of that.
+/// Waits until the volume is attached to this node, and returns the publish context for the driver.
 async fn attached(context: &Context, name: &str) -> Result<HashMap<String, String>, MountError> {
     let all: Api<VolumeAttachment> = Api::all(context.client.clone());
     let started = Instant::now();
     loop {
         let status = match all.get(name).await {
             Ok(found) => found.status.unwrap_or_default(),
-            // A node may read it once it exists.
+            // The Node authorizer responds with 403 until the VolumeAttachment exists.
             Err(kube::Error::Api(response)) if response.is_not_found() || response.code == 403 => {
                 VolumeAttachmentStatus::default()
             }

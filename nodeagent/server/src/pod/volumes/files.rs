@@ -1,4 +1,4 @@
-//! Volumes whose files come from the API.
+//! Writes the files of ConfigMap, Secret, downward API and projected volumes.
 
 use crate::context::Context;
 use nodeagent_core::{Budget, FileEntry, TooLarge};
@@ -8,9 +8,9 @@ use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// The limit for all these volumes of a pod. Most are in memory, which doesn't count against the pod's limits.
+/// The size limit for all such volumes of a pod. Most are in memory, which doesn't count against the pod's limits.
 const MAX_POD_BYTES: usize = 128 << 20;
-/// Volumes of a pod whose files are put together at once. The others wait.
+/// The maximum number of a pod's volumes whose files are assembled concurrently.
 const PARALLEL_VOLUMES: usize = 4;
 
 /// Bounds the memory that the files of one pod take.
@@ -36,7 +36,7 @@ impl FileLimits {
             .expect("the semaphore is never closed")
     }
 
-    /// Counts `files` in place of the volume's previous ones.
+    /// Charges `files` to the pod's limit, replacing the volume's previous charge.
     pub fn reserve(&self, volume: &str, files: &BTreeMap<String, FileEntry>) -> Result<(), TooLarge> {
         let bytes: usize = files.iter().map(|(path, file)| file.size(path)).sum();
         let mut all = self
@@ -50,7 +50,7 @@ impl FileLimits {
     }
 }
 
-/// Swaps the files in, all at once. True when they are in memory.
+/// Replaces the volume's files atomically. Returns whether the volume is a tmpfs.
 pub(super) async fn write(
     context: &Context,
     path: &Path,

@@ -24,7 +24,7 @@ pub(super) async fn maintain(
     let Some((claim, Some(bound))) = context.objects.claim(&model.namespace, &name).await? else {
         return Ok(());
     };
-    // Folders of the node have the room of their disk.
+    // Only CSI volumes need maintenance. A local directory can already use its whole disk.
     let Some(source) = CsiVolume::persistent(&bound) else {
         return Ok(());
     };

@@ -1,7 +1,8 @@
-//! Folders of volumes that a provisioner promised: made when first mounted, removed when the volume is given up.
+//! The directories of locally provisioned volumes, which are created at the first mount and removed when the volume
+//! is deleted.
 //!
-//! The provisioner only creates the PersistentVolume, with a path right below the node's volumes folder and its own
-//! name for the last part. It asks for the removal with `DELETE /volumes/NAME`.
+//! The provisioner only creates the PersistentVolume, whose path is its own name directly below the node's volumes
+//! directory. It requests the removal with `DELETE /volumes/NAME`.
 
 use super::recorded;
 use crate::context::Context;
@@ -12,7 +13,7 @@ use std::path::Path;
 /// The provisioner sets this annotation on a volume once a pod has run with it.
 const USED: &str = "trireme.io/folder-used";
 
-/// Why a folder stays.
+/// Why a volume's directory couldn't be removed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RemovalError {
     #[error("{0:?} isn't a valid volume name")]
@@ -23,7 +24,8 @@ pub(crate) enum RemovalError {
     Io(#[from] io::Error),
 }
 
-/// Makes the folder if it is one of these and has never been used. True when it is one of these.
+/// Creates the directory of a provisioned volume that has never been used. Returns whether `path` is a provisioned
+/// volume.
 pub(super) async fn make(context: &Context, path: &Path, volume: &ObjectMeta) -> io::Result<bool> {
     let name = path
         .file_name()
@@ -48,7 +50,7 @@ pub(super) async fn make(context: &Context, path: &Path, volume: &ObjectMeta) ->
     Ok(true)
 }
 
-/// Deletes the folder with its contents, unless a pod on this node uses it. Succeeds if there is none.
+/// Deletes the directory with its contents, unless a pod on this node uses it. Succeeds if there is none.
 pub(crate) async fn remove(context: &Context, name: &str) -> Result<(), RemovalError> {
     if !is_name(name) {
         return Err(RemovalError::Name(name.to_owned()));
@@ -68,7 +70,7 @@ pub(crate) async fn remove(context: &Context, name: &str) -> Result<(), RemovalE
     Ok(context.host.remove_tree(&path).await?)
 }
 
-/// What Kubernetes allows for the name of a PersistentVolume: one part of a path, and never `..`.
+/// Whether `name` is a valid PersistentVolume name. Such a name is a single path component, and never `..`.
 fn is_name(name: &str) -> bool {
     let allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-.".contains(&byte);
     let edge = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);

@@ -1,4 +1,4 @@
-//! Service account tokens in projected volumes: requested, kept, and replaced before they end.
+//! Requests and caches the service account tokens of projected volumes, and rotates them before they expire.
 
 use super::MountError;
 use crate::context::Context;
@@ -10,11 +10,11 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use tokio::time::{Duration, Instant};
 
-/// A token is replaced after this share of its life, or after a day.
+/// A token is rotated after this fraction of its lifetime, or after a day if that is sooner.
 const ROTATE_AFTER: f64 = 0.8;
 const ROTATE_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// By volume and path.
+/// The cached tokens by volume name and path.
 #[derive(Default)]
 pub(super) struct Tokens(Mutex<BTreeMap<(String, String), Token>>);
 
@@ -25,7 +25,7 @@ struct Token {
 }
 
 impl Tokens {
-    /// The files of a volume, including its tokens.
+    /// Adds the current tokens to a volume's `files`.
     pub async fn add(
         &self,
         context: &Context,
@@ -66,7 +66,7 @@ impl Tokens {
                 self.locked().insert(key, token);
                 Ok(text)
             }
-            // An old token is better than none while it lasts.
+            // Keep the old token, which may still be valid.
             Err(error) => match kept {
                 Some(kept) => {
                     tracing::warn!(pod = %model.name, %error, "token cannot be renewed yet");
@@ -93,13 +93,13 @@ async fn request(context: &Context, model: &PodModel, wanted: &TokenProjection) 
         .expiration_timestamp
         .map(|t| t.0.duration_since(context.env.clock.now()))
         .and_then(|life| Duration::try_from(life).ok())
-        // A clock that is behind must not make the token seem to live longer than was asked for.
+        // A clock that is behind must not extend the lifetime beyond the requested one.
         .map_or(asked, |life| life.min(asked));
     let rotate_at = Instant::now() + life.mul_f64(ROTATE_AFTER).min(ROTATE_MAX);
     Ok(Token { text, rotate_at })
 }
 
-/// A token of the pod's account that is good as long as the pod.
+/// Requests a token for the pod's service account that is bound to the pod.
 pub(super) async fn fetch(
     context: &Context,
     model: &PodModel,

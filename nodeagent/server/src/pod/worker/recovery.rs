@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 
 const FIRST_DELAY: Duration = Duration::from_secs(1);
 const MAX_DELAY: Duration = Duration::from_secs(60);
-/// After this time without a panic, the back-off starts over.
+/// The back-off is reset after this time without a panic.
 const STABLE: Duration = Duration::from_secs(600);
 
 impl Worker {
@@ -33,14 +33,14 @@ impl Worker {
             }
             let new = || Backoff::new(FIRST_DELAY, MAX_DELAY, context.env.random.fork());
             let until = Instant::now() + backoff.get_or_insert_with(new).delay();
-            // A full queue would make the manager wait, and with it all other pods.
+            // Keep draining the queue, because a full one would block the manager and with it all other pods.
             while let Ok(Some(command)) = timeout_at(until, commands.recv()).await {
                 let _logged = panics::contain(UNIT, || self.handle_command(command));
             }
         }
     }
 
-    /// A new worker that keeps only what this one was told, because nobody repeats that.
+    /// Creates a fresh worker that keeps only the state from earlier commands, because they aren't sent again.
     async fn successor(mut self) -> Self {
         self.tasks.shutdown().await;
         let pod = Arc::clone(&self.model.pod);
