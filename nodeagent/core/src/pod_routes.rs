@@ -135,7 +135,7 @@ pub fn plan(nodes: &[Arc<Node>], origin: &RouteOrigin) -> PodRoutes {
         let named = origin.node_name.as_ref() == Some(&name);
         let Ok(range) = text.parse::<Ipv4Net>() else {
             plan.unreachable
-                .insert(name, format!("its podCIDR {text:?} is no IPv4 range"));
+                .insert(name, format!("its podCIDR {text:?} is not an IPv4 CIDR"));
             continue;
         };
         let range = range.trunc();
@@ -162,12 +162,12 @@ pub fn plan(nodes: &[Arc<Node>], origin: &RouteOrigin) -> PodRoutes {
             continue;
         }
         if address.is_loopback() || address.is_unspecified() || address.is_multicast() {
-            let text = format!("its address {address} leads nowhere");
+            let text = format!("its address {address} is not routable");
             plan.unreachable.insert(name, text);
             continue;
         }
         if let Some(other) = plan.others.get(&range) {
-            let text = format!("its podCIDR {range} is that of node {} too", other.node);
+            let text = format!("its podCIDR {range} is also used by node {}", other.node);
             plan.unreachable.insert(name, text);
             continue;
         }

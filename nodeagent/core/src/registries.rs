@@ -320,7 +320,7 @@ impl Proxy {
             }
         }
         match self.no_proxy.iter().find(|entry| !is_plain(entry)) {
-            Some(entry) => Err(format!("no_proxy: {entry:?} is no host, domain or address range")),
+            Some(entry) => Err(format!("no_proxy: {entry:?} is not a host, domain or CIDR")),
             None => Ok(()),
         }
     }

@@ -144,7 +144,9 @@ impl NodeAgent {
             images,
             registries,
         } = self;
-        host.prepare().await.context("preparing the machine")?;
+        host.prepare()
+            .await
+            .context("failed to prepare the machine for pods")?;
         // Every status contains the runtime's name, so wait for the runtime before reporting anything.
         let health = loop {
             match runtime.health().await {
@@ -209,7 +211,7 @@ impl NodeAgent {
         });
         let root = &context.config.cgroup_root;
         if let Err(error) = context.host.limit_pods(root, context.pod_limits()).await {
-            tracing::warn!(%error, "pods can use what is reserved for the machine");
+            tracing::warn!(%error, "failed to limit the pods' cgroup; pods can use the resources that are reserved for the system");
         }
         let mut tasks: JoinSet<anyhow::Result<()>> = JoinSet::new();
         let rotated = context.config.identity.is_none() && secure;
@@ -219,7 +221,7 @@ impl NodeAgent {
             tasks.spawn(async move {
                 let replace = |identity: &support::tls::Identity| {
                     if let Err(error) = handle.replace(&Credentials::Certificate(identity.clone())) {
-                        tracing::error!(%error, "the new certificate cannot be used");
+                        tracing::error!(%error, "failed to switch to the new client certificate");
                     }
                 };
                 let rotate = || certificates.rotate(&client, Some(identity.clone()), replace);
@@ -342,7 +344,7 @@ impl NodeAgent {
         ));
         match tasks.join_next().await {
             Some(Ok(result)) => result,
-            Some(Err(error)) => Err(error).context("a part of the agent ended"),
+            Some(Err(error)) => Err(error).context("a task of the node agent ended unexpectedly"),
             None => Ok(()),
         }
     }
@@ -356,7 +358,7 @@ async fn watch_api_servers(context: Arc<Context>, servers: Servers, slices: Arc<
         while list.changed().await.is_ok() {
             let text = list.borrow_and_update().join("\n");
             if let Err(error) = context.host.replace_file(&path, text.as_bytes()).await {
-                tracing::warn!(%error, "the list of API servers can't be kept");
+                tracing::warn!(%error, "failed to save the list of API servers");
             }
         }
     };

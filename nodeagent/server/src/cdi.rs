@@ -48,7 +48,7 @@ async fn specification(context: &Context, path: &Path) -> Option<CdiSpec> {
     // The YAML parser also reads JSON.
     let read = yaml::from_slice(&text);
     if let Err(error) = &read {
-        tracing::warn!(%error, "{} is no CDI specification", path.display());
+        tracing::warn!(%error, "failed to parse the CDI specification {}", path.display());
     }
     read.ok()
 }

@@ -41,7 +41,7 @@ pub(crate) async fn serve(
     let own: Vec<IpAddr> = config.listen.iter().map(SocketAddr::ip).collect();
     addresses::claim(&own)
         .await
-        .context("claiming the address of cluster DNS")?;
+        .context("failed to assign the address of cluster DNS")?;
     let server = DnsServer::over(config, context.services.clone(), slices, context.env.clone());
     let forwarder = server.forwarder();
     let watch_machine = async {
@@ -51,7 +51,7 @@ pub(crate) async fn serve(
     };
     tokio::select! {
         () = watch_machine => Ok(()),
-        result = server.run(cancel) => result.context("serving cluster DNS"),
+        result = server.run(cancel) => result.context("failed to serve cluster DNS"),
         () = watch_config_map(&context, &forwarder) => Ok(()),
     }
 }
@@ -73,7 +73,7 @@ async fn watch_config_map(context: &Context, forwarder: &Forwarder) {
             }
             // The previous settings stay in force, so that names continue to resolve.
             Err(error) => {
-                tracing::warn!(%error, "ConfigMap {NAMESPACE}/{} isn't followed", map.name_any());
+                tracing::warn!(%error, "ConfigMap {NAMESPACE}/{} is invalid; keeping the previous name servers", map.name_any());
                 let object = map.object_ref(&());
                 let kind = EventKind::Warning;
                 context

@@ -100,7 +100,7 @@ impl Containerd {
                     return Ok(());
                 }
                 status = child.wait() => {
-                    tracing::warn!(?status, "containerd ended, starting it again");
+                    tracing::warn!(?status, "containerd exited; restarting it");
                     sleep(RESTART_DELAY).await;
                 }
                 Ok(()) = registries.changed() => {
@@ -111,13 +111,13 @@ impl Containerd {
                     if before.proxy_variables() == settings.proxy_variables() {
                         continue;
                     }
-                    tracing::info!("restarting containerd with other proxy settings");
+                    tracing::info!("restarting containerd because its proxy settings have changed");
                     stop(&mut child).await;
                 }
             }
             match self.start(&settings).await {
                 Ok(next) => child = next,
-                Err(error) => tracing::error!(%error, "containerd does not start"),
+                Err(error) => tracing::error!(%error, "failed to start containerd"),
             }
         }
     }
@@ -156,14 +156,14 @@ impl Containerd {
                     .and_then(|ended| ended.ok()?.ok())
                     .unwrap_or_default();
                 return Err(io::Error::other(format!(
-                    "containerd ended at start ({status}): {last_line}"
+                    "containerd exited during startup ({status}): {last_line}"
                 )));
             }
             if Instant::now() > deadline {
                 stop(&mut child).await;
                 return Err(io::Error::new(
                     io::ErrorKind::TimedOut,
-                    "containerd does not serve",
+                    "timed out waiting for containerd to serve the CRI",
                 ));
             }
             sleep(POLL).await;

@@ -70,7 +70,7 @@ impl DeviceClaims {
         let result = change(&mut next);
         if next != before {
             let written = context.host.replace_file(&path, &next.to_json()).await;
-            written.map_err(|error| format!("claims can't be written down: {error}"))?;
+            written.map_err(|error| format!("failed to write the checkpoint of ResourceClaims: {error}"))?;
         }
         *table = Some(next);
         Ok(result)

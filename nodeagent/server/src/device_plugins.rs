@@ -60,7 +60,9 @@ impl DevicePlugins {
         let text = host.read_file(&data_dir.join(FILE)).await;
         let table = text.ok().map(|text| {
             DeviceTable::from_json(&text).unwrap_or_else(|| {
-                tracing::error!("{FILE} can't be read: devices that are in use may be given to other pods");
+                tracing::error!(
+                    "failed to parse {FILE}; devices that are in use may be allocated to other pods"
+                );
                 DeviceTable::default()
             })
         });
@@ -88,7 +90,7 @@ impl DevicePlugins {
         let text = self.locked().table.to_json();
         let path = context.config.data_dir.join(FILE);
         let written = context.host.replace_file(&path, &text).await;
-        written.map_err(|error| format!("devices can't be written down: {error}"))
+        written.map_err(|error| format!("failed to write the device checkpoint: {error}"))
     }
 
     /// Returns the total and the healthy number of devices for each resource.
@@ -181,7 +183,10 @@ impl DevicePlugins {
     pub async fn tidy(&self, context: &Context, is_here: impl Fn(&str) -> bool) {
         let is_new = self.locked().tidy(is_here);
         if is_new && let Err(error) = self.write(context).await {
-            tracing::warn!(error, "the next agent will do this again");
+            tracing::warn!(
+                error,
+                "failed to write the device checkpoint after releasing devices"
+            );
         }
     }
 
@@ -210,13 +215,16 @@ impl DevicePlugins {
         let is_new = self.locked().listed(from, devices);
         context.status_due.notify_one();
         if is_new && let Err(error) = self.write(context).await {
-            tracing::warn!(error, "a new agent won't wait for this plugin");
+            tracing::warn!(
+                error,
+                "failed to write the device checkpoint; after a restart, pods won't wait for this plugin"
+            );
         }
     }
 
     fn gone(&self, context: &Context, from: &Registered) {
         if self.locked().gone(from) {
-            tracing::info!(resource = from.resource, "a device plugin is gone");
+            tracing::info!(resource = from.resource, "a device plugin has disconnected");
             context.status_due.notify_one();
         }
     }

@@ -53,7 +53,7 @@ pub(crate) async fn serve(
         match context.env.net.listen(&listen).await {
             // Wait for the address to appear. Meanwhile, the node's status reports that it is missing.
             Err(error) if error.kind() == ErrorKind::AddrNotAvailable => sleep(ADDRESS_RETRY).await,
-            result => break result.with_context(|| format!("listening on {listen}"))?,
+            result => break result.with_context(|| format!("failed to listen on {listen}"))?,
         }
     };
     let mut tasks = JoinSet::new();
@@ -71,7 +71,7 @@ pub(crate) async fn serve(
             tasks.spawn(async move {
                 let replace = |identity: &support::tls::Identity| {
                     if let Err(error) = replaced.replace(identity) {
-                        tracing::error!(%error, "the new serving certificate cannot be used");
+                        tracing::error!(%error, "failed to switch to the new serving certificate");
                     }
                 };
                 let rotate = || certificates.rotate(&client, kept.clone(), replace);
@@ -101,7 +101,7 @@ pub(crate) async fn serve(
                     connection(Arc::clone(&endpoints), stream),
                 ));
             }
-            Some(Err(error)) => tracing::warn!(%error, "accept failed"),
+            Some(Err(error)) => tracing::warn!(%error, "failed to accept a connection"),
             None => anyhow::bail!("the listener on {listen} ended"),
         }
     }
@@ -123,6 +123,6 @@ async fn connection(endpoints: Arc<Endpoints>, stream: support::Incoming) {
     let server = auto::Builder::new(EXECUTOR);
     let served = server.serve_connection_with_upgrades(TokioIo::new(stream), service);
     if let Err(error) = served.await {
-        tracing::debug!(%error, "connection ended");
+        tracing::debug!(%error, "an HTTP connection ended with an error");
     }
 }

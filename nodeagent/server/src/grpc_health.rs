@@ -41,7 +41,7 @@ pub(crate) async fn check(stream: BoxedIo, service: &str) -> Result<(), String> 
         .executor(crate::tasks::EXECUTOR)
         .connect_with_connector(connector)
         .await
-        .map_err(|error| format!("gRPC connection: {error}"))?;
+        .map_err(|error| format!("failed to connect for a gRPC health check: {error}"))?;
     let mut client = Grpc::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES);
     client.ready().await.map_err(|error| error.to_string())?;
     let request = tonic::Request::new(HealthCheckRequest {

@@ -160,7 +160,7 @@ impl State {
 
 async fn pulled(context: &Context, id: &str, reference: &str) -> Result<ImageInfo> {
     let found = context.runtime.image(id).await?;
-    found.ok_or_else(|| RuntimeError::NotFound(format!("{reference} vanished after its pull")))
+    found.ok_or_else(|| RuntimeError::NotFound(format!("image {reference} is missing after it was pulled")))
 }
 
 fn named(image: &ImageInfo) -> NamedImage<'_> {

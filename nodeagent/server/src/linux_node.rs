@@ -32,8 +32,8 @@ pub fn run_on_linux(
 async fn live(config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> anyhow::Result<()> {
     let is_external = config.external_runtime.is_some();
     let (current, settings) = watch::channel(config.registries.load(is_external)?);
-    protect_directories(&config).context("setting the modes of the agent's directories")?;
-    std::fs::create_dir_all(&config.run_dir).context("creating the agent's run folder")?;
+    protect_directories(&config).context("failed to set the modes of the agent's directories")?;
+    std::fs::create_dir_all(&config.run_dir).context("failed to create the agent's run directory")?;
     let protected = std::fs::write("/proc/self/oom_score_adj", OOM_SCORE_ADJUSTMENT);
     if let Err(error) = &protected {
         tracing::info!(%error, "the agent and critical pods aren't protected from the OOM killer");
@@ -46,7 +46,7 @@ async fn live(config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> a
         return on_external_runtime(config, env, settings, cancel).await;
     }
     let containerd = Containerd::new(&config, settings.clone(), protected.is_ok());
-    let containerd = containerd.context("configuring containerd")?;
+    let containerd = containerd.context("failed to configure containerd")?;
     let runtime = CriRuntime::new(&config.runtime_socket());
     let ready = Arc::new(Notify::new());
     let (images, preloading) = preload(&config, &runtime, Arc::clone(&ready));
@@ -61,7 +61,7 @@ async fn live(config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> a
     let result = tokio::select! {
         biased;
         ended = &mut supervisor => {
-            return ended.context("containerd's supervisor ended")?.context("running containerd");
+            return ended.context("containerd's supervisor ended")?.context("failed to run containerd");
         }
         result = agent.run(cancel) => result,
     };
@@ -70,7 +70,7 @@ async fn live(config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> a
     supervisor
         .await
         .context("containerd's supervisor ended")?
-        .context("stopping containerd")?;
+        .context("failed to stop containerd")?;
     result
 }
 

@@ -95,7 +95,10 @@ async fn follow(client: &Client, env: &Env, config: &PodRoutesConfig) {
 async fn reconcile_fence(nft: &Nft, services: Ipv4Net) {
     let mut written = nft.apply(&fence(services)).await;
     if let Err(error) = &written {
-        tracing::warn!(error, "failed to refuse packets to Services that don't exist");
+        tracing::warn!(
+            error,
+            "failed to add the rules that reject packets to unknown Services"
+        );
     }
     loop {
         sleep(if written.is_ok() {

@@ -235,7 +235,10 @@ impl Table {
             changes_udp_endpoints = true;
         }
         if changes_udp_endpoints && let Err(error) = sink.end_stale_flows(&self.rules).await {
-            tracing::warn!(error, "failed to end UDP flows to removed endpoints");
+            tracing::warn!(
+                error,
+                "failed to delete the conntrack entries of removed UDP endpoints"
+            );
         }
         Ok(())
     }

@@ -21,7 +21,7 @@ pub(crate) async fn end_pods(context: &Context, pods: &Arc<PodManager>) {
     if !context.host.is_shutting_down().await {
         return;
     }
-    tracing::info!("the machine shuts down: ending its pods");
+    tracing::info!("the machine is shutting down; stopping its pods");
     context.shutting_down.cancel();
     let config = &context.config;
     let for_critical = config.shutdown_grace_of_critical.min(config.shutdown_grace);

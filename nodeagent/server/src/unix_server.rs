@@ -38,7 +38,7 @@ where
             Err(error) => Err(error),
         };
         if let Err(error) = served {
-            tracing::warn!(%error, "nobody can connect to kubelet.sock in {}", dir.display());
+            tracing::warn!(%error, "failed to serve kubelet.sock in {}; retrying", dir.display());
         }
         sleep(RETRY).await;
     }
@@ -60,7 +60,7 @@ where
         let (near, far) = duplex(BUFFER);
         panics::spawn("connection", async move {
             if let Err(error) = authority::relay(client, far).await {
-                tracing::debug!(%error, "a connection on a unix socket ended");
+                tracing::debug!(%error, "a connection on a unix socket ended with an error");
             }
         });
         let service = service.clone();

@@ -87,7 +87,7 @@ pub fn encrypt(
                 route.carrier = Carrier::WireGuard;
                 return true;
             }
-            Some(peer) => format!("its WireGuard key is that of {} too", peer.address),
+            Some(peer) => format!("its WireGuard key is also used by {}", peer.address),
             None => "it has published no WireGuard key".to_owned(),
         };
         plan.unreachable.insert(route.node.clone(), reason);

@@ -44,7 +44,7 @@ pub(super) async fn discard_damaged(runtime: &CriRuntime, dir: &Path) -> io::Res
     if program.is_ok_and(|program| is_whole(&program)) {
         return Ok(());
     }
-    tracing::warn!("the pause image is damaged and is replaced");
+    tracing::warn!("the pause image is damaged; importing it again");
     runtime.remove_sandboxes().await.map_err(io::Error::other)?;
     for name in builtin_names() {
         runtime.remove_image(name).await.map_err(io::Error::other)?;

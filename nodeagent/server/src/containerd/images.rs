@@ -64,7 +64,9 @@ pub(crate) async fn preload(
                 let took = started.elapsed();
                 tracing::info!(archive = %archive.display(), ?took, "images imported");
             }
-            Err(error) => tracing::error!(archive = %archive.display(), %error, "images not imported"),
+            Err(error) => {
+                tracing::error!(archive = %archive.display(), %error, "failed to import an image archive")
+            }
         }
     }
     progress.send_replace(Preload::Complete);
@@ -91,7 +93,7 @@ fn archives(dir: &Path) -> Vec<PathBuf> {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Vec::new(),
         Err(error) => {
-            tracing::error!(dir = %dir.display(), %error, "images can't be imported");
+            tracing::error!(dir = %dir.display(), %error, "failed to list the image archives");
             return Vec::new();
         }
     };
@@ -194,7 +196,7 @@ pub(super) async fn ctr(socket: &Path, words: &[&str], input: Vec<u8>) -> io::Re
         .stderr(Stdio::piped())
         .kill_on_drop(true)
         .spawn()
-        .map_err(|error| io::Error::new(error.kind(), format!("ctr can't be started: {error}")))?;
+        .map_err(|error| io::Error::new(error.kind(), format!("failed to start ctr: {error}")))?;
     let stdin = child.stdin.take();
     let write = async {
         if let Some(mut stdin) = stdin {

@@ -72,7 +72,7 @@ pub(crate) async fn watch_plugins(context: Arc<Context>) {
         let sockets = match context.host.sockets(&dir).await {
             Ok(sockets) => sockets,
             Err(error) => {
-                tracing::warn!(%error, "plugins in {} can't be listed", dir.display());
+                tracing::warn!(%error, "failed to list the plugin sockets in {}", dir.display());
                 continue;
             }
         };
@@ -87,7 +87,7 @@ pub(crate) async fn watch_plugins(context: Arc<Context>) {
                     driver: Name::Storage(driver),
                     ..
                 }) => {
-                    tracing::info!(driver, "a storage driver is gone");
+                    tracing::info!(driver, "deregistered a CSI driver");
                     context.drivers.remove(&driver);
                     reported_at = None;
                 }
@@ -95,7 +95,7 @@ pub(crate) async fn watch_plugins(context: Arc<Context>) {
                     driver: Name::Devices(driver),
                     ..
                 }) => {
-                    tracing::info!(driver, "a device driver is gone");
+                    tracing::info!(driver, "deregistered a DRA driver");
                     context.device_claims.remove(&driver);
                     cleanup.driver_removed(&driver);
                 }
@@ -113,19 +113,19 @@ pub(crate) async fn watch_plugins(context: Arc<Context>) {
                 Ok(driver) => {
                     match &driver {
                         Name::Storage(driver) => {
-                            tracing::info!(driver, "a storage driver is ready");
+                            tracing::info!(driver, "registered a CSI driver");
                             reported_at = None;
                         }
                         Name::Devices(driver) => {
-                            tracing::info!(driver, "a device driver is ready");
+                            tracing::info!(driver, "registered a DRA driver");
                             cleanup.driver_registered(driver);
                         }
-                        Name::Resource(resource) => tracing::info!(resource, "a device plugin is ready"),
+                        Name::Resource(resource) => tracing::info!(resource, "registered a device plugin"),
                     }
                     Plugin::Registered { socket_id, driver }
                 }
                 Err(error) => {
-                    tracing::warn!(socket = name, error, "a plugin isn't registered");
+                    tracing::warn!(socket = name, error, "failed to register a plugin");
                     let until = Instant::now() + RETRY;
                     Plugin::Rejected { socket_id, until }
                 }
@@ -137,7 +137,7 @@ pub(crate) async fn watch_plugins(context: Arc<Context>) {
         if reported_at.is_none_or(|at| at.elapsed() >= COMPARE) {
             match update_csi_node(&context).await {
                 Ok(()) => reported_at = Some(Instant::now()),
-                Err(error) => tracing::warn!(%error, "storage drivers can't be reported to the cluster"),
+                Err(error) => tracing::warn!(%error, "failed to update the node's CSINode"),
             }
         }
     }
@@ -147,7 +147,7 @@ pub(crate) async fn watch_plugins(context: Arc<Context>) {
 async fn register(context: &Context, socket: &Path) -> Result<Name, String> {
     let mut plugin = RegistrationClient::new(unix_channel(socket));
     let info = timeout(TIMEOUT, plugin.get_info(InfoRequest {})).await;
-    let info = info.map_err(|_| "it doesn't answer".to_owned())?;
+    let info = info.map_err(|_| "the plugin doesn't respond".to_owned())?;
     let info = info.map_err(|status| status.message().to_owned())?.into_inner();
     let accepted = accept(context, &info, socket).await;
     let status = RegistrationStatus {
@@ -177,7 +177,10 @@ async fn accept(context: &Context, info: &PluginInfo, socket: &Path) -> Result<A
     if info.r#type == "DRAPlugin" {
         let versions = &info.supported_versions;
         if !versions.iter().any(|version| version == DRA) {
-            return Err(format!("{DRA} is needed, not {:?}", versions.join(", ")));
+            return Err(format!(
+                "the driver must support {DRA}, but offers {:?}",
+                versions.join(", ")
+            ));
         }
         return Ok(Accepted::Devices(DeviceDriver::new(&info.name, endpoint)));
     }
@@ -196,7 +199,9 @@ async fn accept(context: &Context, info: &PluginInfo, socket: &Path) -> Result<A
     let is_first = |version: &String| version.trim_start_matches('v').starts_with("1.");
     if !info.supported_versions.iter().any(is_first) {
         let versions = info.supported_versions.join(", ");
-        return Err(format!("CSI 1.x is needed, not {versions:?}"));
+        return Err(format!(
+            "the driver must support CSI 1.x, but offers {versions:?}"
+        ));
     }
     let driver = Driver::connect(&info.name, endpoint).await?;
     Ok(Accepted::Storage(driver))

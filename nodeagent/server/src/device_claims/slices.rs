@@ -46,7 +46,7 @@ impl SliceCleanup {
                     }
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "the devices of this node can't be listed");
+                    tracing::debug!(%error, "failed to list the node's ResourceSlices");
                     self.retry_at = Some(Instant::now() + RETRY);
                     return;
                 }
@@ -62,11 +62,11 @@ impl SliceCleanup {
         for driver in due {
             match remove(context, &driver).await {
                 Ok(()) => {
-                    tracing::info!(driver, "its devices are no longer offered");
+                    tracing::info!(driver, "deleted the ResourceSlices of an absent DRA driver");
                     self.until.remove(&driver);
                 }
                 Err(error) => {
-                    tracing::debug!(driver, %error, "its devices can't be taken back");
+                    tracing::debug!(driver, %error, "failed to delete the ResourceSlices of an absent DRA driver");
                     self.until.insert(driver, now + RETRY);
                 }
             }

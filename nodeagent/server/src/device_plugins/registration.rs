@@ -62,7 +62,7 @@ async fn watch_devices(context: &Context, from: &Registered) {
             }
         }
         Err(error) => {
-            tracing::warn!(resource = from.resource, %error, "a device plugin doesn't list its devices");
+            tracing::warn!(resource = from.resource, %error, "failed to watch the devices of a device plugin");
         }
     }
     plugins.gone(context, from);
@@ -92,7 +92,7 @@ impl DevicePlugins {
             plugin,
         };
         let sent = self.registrations.send(registered).await;
-        sent.map_err(|_| Status::unavailable("the node agent ends"))
+        sent.map_err(|_| Status::unavailable("the node agent is stopping"))
     }
 }
 
@@ -112,7 +112,7 @@ impl Registration for Service {
             .register(&[request.version], &request.resource_name, &socket)
             .await;
         if let Err(error) = &registered {
-            tracing::warn!(resource = request.resource_name, %error, "a device plugin isn't registered");
+            tracing::warn!(resource = request.resource_name, %error, "failed to register a device plugin");
         }
         registered.map(|()| Response::new(Empty {}))
     }

@@ -26,13 +26,13 @@ pub(super) async fn serve(listener: Box<dyn Listener>, shared: Arc<Shared>) {
                 let shared = Arc::clone(&shared);
                 support::panics::spawn("DNS query", async move {
                     if let Err(error) = serve_connection(stream, &shared).await {
-                        tracing::debug!(%client, %error, "DNS connection ended");
+                        tracing::debug!(%client, %error, "a DNS connection ended with an error");
                     }
                     drop(permit);
                 });
             }
             Err(error) => {
-                tracing::debug!(%error, "DNS accept failed");
+                tracing::debug!(%error, "failed to accept a DNS connection");
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         }

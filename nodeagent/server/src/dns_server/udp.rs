@@ -27,7 +27,7 @@ pub(super) async fn serve(socket: UdpSocket, shared: Arc<Shared>) {
             Ok(received) => received,
             Err(error) => {
                 // A client that has already gone causes an error in the next read.
-                tracing::debug!(%error, "DNS read failed");
+                tracing::debug!(%error, "failed to receive a DNS query");
                 tokio::task::yield_now().await;
                 continue;
             }

@@ -113,7 +113,7 @@ impl Upstream {
                 Ok(Err(error)) => error,
                 Err(_) => io::ErrorKind::TimedOut.into(),
             };
-            tracing::debug!(%server, error = %failure, "resolver doesn't answer");
+            tracing::debug!(%server, error = %failure, "failed to query an upstream resolver");
             // Check the resolver's health first, so that one pod's slow domain doesn't disable it for all pods.
             if let Ok(Ok(_)) = timeout(HEALTH_TIMEOUT, self.over_udp(server, &HEALTH_QUERY)).await {
                 continue;

@@ -182,8 +182,8 @@ fn unauthorized() -> Response {
 }
 
 fn review_failed(error: &kube::Error) -> Response {
-    tracing::warn!(%error, "the API server can't be asked for permission to use this node");
-    let text = "the API server can't be asked for permission to use this node";
+    tracing::warn!(%error, "failed to authenticate or authorize the request with the API server");
+    let text = "failed to authenticate or authorize the request with the API server";
     response::text(StatusCode::INTERNAL_SERVER_ERROR, text)
 }
 

@@ -32,7 +32,7 @@ pub(super) async fn import(endpoints: &Endpoints, body: Incoming) -> Response {
     let archive = match receive(&config.images_dir(), upload, body).await {
         Ok(archive) => archive,
         Err(error) => {
-            let text = format!("the archive can't be kept: {error}");
+            let text = format!("failed to save the image archive: {error}");
             return response::text(StatusCode::INTERNAL_SERVER_ERROR, text);
         }
     };

@@ -105,7 +105,7 @@ fn options(query: &Query, now: Timestamp) -> Result<LogOptions, String> {
         };
         text.parse()
             .map(Some)
-            .map_err(|_| format!("{name}: {text:?} is no such number"))
+            .map_err(|_| format!("{name}: {text:?} is not a valid number"))
     }
     let since = match number::<i64>(query, "sinceSeconds")? {
         Some(..=0) => return Err("sinceSeconds: must be greater than 0".to_owned()),
@@ -115,7 +115,7 @@ fn options(query: &Query, now: Timestamp) -> Result<LogOptions, String> {
             .get("sinceTime")
             .map(|text| {
                 text.parse::<Timestamp>()
-                    .map_err(|_| format!("sinceTime: {text:?} is no time"))
+                    .map_err(|_| format!("sinceTime: {text:?} is not an RFC 3339 time"))
             })
             .transpose()?,
     };

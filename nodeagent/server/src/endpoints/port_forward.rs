@@ -60,7 +60,7 @@ async fn forward(context: Arc<Context>, network: PodNetwork, io: BoxedIo) {
     let mut session = match Session::start(io, Role::Server) {
         Ok(session) => session,
         Err(error) => {
-            tracing::warn!(%error, "no SPDY session");
+            tracing::warn!(%error, "failed to start a SPDY session for port forwarding");
             return;
         }
     };
@@ -81,7 +81,7 @@ async fn forward(context: Arc<Context>, network: PodNetwork, io: BoxedIo) {
         };
         let Some(other) = waiting.remove(&id) else {
             if waiting.len() >= MAX_WAITING {
-                tracing::warn!("a port-forward client opens halves of pairs only");
+                tracing::warn!("closing a port-forward session with too many unpaired streams");
                 return;
             }
             waiting.insert(id, stream);
@@ -111,7 +111,7 @@ async fn connect(context: &Context, network: &PodNetwork, error: Stream, data: S
                 )))
             }
         },
-        None => Err(io::Error::other("the stream names no port")),
+        None => Err(io::Error::other("the data stream has no valid port header")),
     };
     let writer = error.writer();
     if let Err(failure) = result {

@@ -105,7 +105,7 @@ pub(super) async fn handle(
                     tokio::io::copy_bidirectional(&mut client, &mut runtime).await
                 };
                 if let Err(error) = result.await {
-                    tracing::debug!(%error, "stream ended");
+                    tracing::debug!(%error, "an exec or attach stream ended with an error");
                 }
             }),
             None => upgrade::no_common_protocol(),
@@ -116,7 +116,12 @@ pub(super) async fn handle(
 
 /// Upgrades a connection to the runtime's streaming server.
 async fn dial(context: &Context, url: &str) -> io::Result<BoxedIo> {
-    let bad = || io::Error::new(io::ErrorKind::InvalidData, format!("streaming address {url:?}"));
+    let bad = || {
+        io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("the runtime returned an invalid streaming URL {url:?}"),
+        )
+    };
     let rest = url.strip_prefix("http://").ok_or_else(bad)?;
     let (address, path) = rest.split_once('/').ok_or_else(bad)?;
     let mut io = context.env.net.connect(address).await?;
@@ -130,13 +135,15 @@ async fn dial(context: &Context, url: &str) -> io::Result<BoxedIo> {
     while !response.ends_with(b"\r\n\r\n") {
         response.push(io.read_u8().await?);
         if response.len() > MAX_HEAD {
-            return Err(io::Error::other("the runtime's answer is too long"));
+            return Err(io::Error::other("the runtime's upgrade response is too long"));
         }
     }
     if !response.starts_with(b"HTTP/1.1 101") {
         let text = String::from_utf8_lossy(&response);
         let first = text.lines().next().unwrap_or_default();
-        return Err(io::Error::other(format!("the runtime does not stream: {first}")));
+        return Err(io::Error::other(format!(
+            "the runtime rejected the upgrade to SPDY: {first}"
+        )));
     }
     Ok(io)
 }
@@ -231,7 +238,7 @@ async fn translate(
         biased;
         result = out => {
             if let Err(error) = result {
-                tracing::debug!(%error, "client went away");
+                tracing::debug!(%error, "failed to send exec or attach output to the client");
             }
         }
         // A client that disconnects ends the session, and the command sees the end of its input.

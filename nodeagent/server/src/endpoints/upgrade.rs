@@ -112,7 +112,7 @@ where
                     .max_write_buffer_size(MAX_UNSENT_BYTES);
                 serve(WebSocketStream::from_raw_socket(io, Role::Server, Some(config)).await).await;
             }
-            Err(error) => tracing::debug!(%error, "the client did not upgrade"),
+            Err(error) => tracing::debug!(%error, "failed to upgrade a connection"),
         }
     });
     response
@@ -135,7 +135,7 @@ where
     panics::spawn("stream", async move {
         match upgrade.await {
             Ok(io) => serve(Box::new(TokioIo::new(io))).await,
-            Err(error) => tracing::debug!(%error, "the client did not upgrade"),
+            Err(error) => tracing::debug!(%error, "failed to upgrade a connection"),
         }
     });
     response
@@ -154,7 +154,7 @@ pub(super) fn tunnel(socket: WebSocket) -> BoxedIo {
     let (near, far) = tokio::io::duplex(TUNNEL_BUFFER);
     panics::spawn("stream", async move {
         if let Err(error) = pump(socket, far).await {
-            tracing::debug!(%error, "tunnel ended");
+            tracing::debug!(%error, "a WebSocket tunnel ended with an error");
         }
     });
     Box::new(near)

@@ -67,7 +67,7 @@ pub(super) fn remove_tree(path: &Path) -> io::Result<()> {
         }
     }
     if !mount_points(path)?.is_empty() {
-        let text = format!("{} still holds mounts", path.display());
+        let text = format!("{} still contains mount points", path.display());
         return Err(io::Error::new(io::ErrorKind::ResourceBusy, text));
     }
     let removed = if fs::symlink_metadata(path)?.is_dir() {

@@ -22,7 +22,7 @@ pub(super) async fn mount(share: &NfsShare, path: &Path) -> io::Result<()> {
     let output = timeout(TIMEOUT, command.output()).await.map_err(|_| {
         io::Error::new(
             io::ErrorKind::TimedOut,
-            format!("{} doesn't answer", share.source),
+            format!("timed out mounting the NFS share {}", share.source),
         )
     })??;
     if output.status.success() {

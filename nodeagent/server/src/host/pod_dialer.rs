@@ -25,7 +25,7 @@ pub(super) async fn dial(network: &PodNetwork, port: u16) -> io::Result<BoxedIo>
         })?;
     let stream = result
         .await
-        .map_err(|_| io::Error::other("the dialling thread ended"))??;
+        .map_err(|_| io::Error::other("the thread that connects to the pod ended unexpectedly"))??;
     stream.set_nonblocking(true)?;
     Ok(Box::new(tokio::net::TcpStream::from_std(stream)?))
 }

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 pub(super) fn bind(volume: &Path, sub_path: &str, target: &Path) -> io::Result<PathBuf> {
     if sub_path.starts_with('/') || sub_path.split('/').any(|part| part == "..") {
-        let text = format!("sub path {sub_path:?} leads out of the volume");
+        let text = format!("subPath {sub_path:?} leads out of the volume");
         return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
     }
     let root = openat(CWD, volume, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;

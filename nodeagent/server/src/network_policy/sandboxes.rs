@@ -81,7 +81,7 @@ impl Sandboxes {
         // Delete the conntrack entries of the address's previous owner, which would pass as established.
         for address in &sandbox.local.addresses {
             if let Err(error) = sink.end_flows_of(*address).await {
-                tracing::warn!(error, %address, "failed to end the connections of a reused address");
+                tracing::warn!(error, %address, "failed to delete the conntrack entries of a reused pod address");
             }
         }
         sandbox.is_admitted = true;
@@ -138,7 +138,7 @@ impl Sandboxes {
                     tracing::warn!(
                         error,
                         pod = summary.name,
-                        "failed to tie a pod's addresses to its port"
+                        "failed to find a pod's bridge port, which NetworkPolicies need"
                     );
                 }
                 self.by_id.insert(id, sandbox);

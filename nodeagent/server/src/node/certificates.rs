@@ -149,7 +149,10 @@ impl Certificates {
             status: None,
         };
         let created = requests.create(&PostParams::default(), &object).await?;
-        let name = created.metadata.name.context("a request without a name")?;
+        let name = created
+            .metadata
+            .name
+            .context("the API server returned a CSR without a name")?;
         let cert_pem = wait_for_certificate(&requests, &name).await?;
         let identity = Identity {
             cert_pem,
@@ -228,7 +231,7 @@ impl Certificates {
         loop {
             match self.request(client).await {
                 Ok(identity) => {
-                    tracing::info!(purpose = ?self.purpose, "new certificate");
+                    tracing::info!(purpose = ?self.purpose, "received a new certificate");
                     use_it(&identity);
                     let started = Instant::now();
                     if self.is_from_current_ca(&identity) {
@@ -242,10 +245,10 @@ impl Certificates {
                         backoff.reset();
                         continue;
                     }
-                    tracing::warn!(purpose = ?self.purpose, "a new certificate is due already; check the clock");
+                    tracing::warn!(purpose = ?self.purpose, "the new certificate is already due for renewal; check the clock");
                 }
                 Err(error) => {
-                    tracing::warn!(purpose = ?self.purpose, error = %format!("{error:#}"), "no new certificate");
+                    tracing::warn!(purpose = ?self.purpose, error = %format!("{error:#}"), "failed to obtain a new certificate; retrying");
                 }
             }
             sleep(backoff.delay()).await;
@@ -332,10 +335,10 @@ async fn wait_for_certificate(
             }
         }
         if let Some(certificate) = status.certificate {
-            return String::from_utf8(certificate.0).context("a certificate that is no text");
+            return String::from_utf8(certificate.0).context("the issued certificate is not valid UTF-8");
         }
         if Instant::now() > deadline {
-            bail!("certificate request {name} was not answered");
+            bail!("timed out waiting for certificate request {name} to be signed");
         }
         sleep(POLL).await;
     }

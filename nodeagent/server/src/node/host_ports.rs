@@ -45,7 +45,7 @@ pub(crate) async fn report_host_ports(context: Arc<Context>) {
             .await;
         match patched {
             Ok(_) => reported = Some(ports),
-            Err(error) => tracing::debug!(%error, "the node's ports can't be reported"),
+            Err(error) => tracing::debug!(%error, "failed to update the node's host ports annotation"),
         }
     }
 }

@@ -122,7 +122,7 @@ impl Housekeeper {
         for id in self.images.to_remove(&images, &used, disk, now) {
             match context.runtime.remove_image(&id).await {
                 Ok(()) => tracing::info!(image = %id, "removed an unused image"),
-                Err(error) => tracing::warn!(image = %id, %error, "an image can't be removed"),
+                Err(error) => tracing::warn!(image = %id, %error, "failed to remove an unused image"),
             }
         }
     }

@@ -26,7 +26,7 @@ const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized";
 pub(crate) async fn register(context: &Context) {
     let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, context.env.random.fork());
     while let Err(error) = try_register(context).await {
-        tracing::warn!(%error, "the node cannot be registered yet");
+        tracing::warn!(%error, "failed to register the node; retrying");
         sleep(backoff.delay()).await;
     }
 }

@@ -75,7 +75,7 @@ pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
                 last = Some((status, Instant::now()));
             }
             Err(error) => {
-                tracing::warn!(%error, "node status cannot be written");
+                tracing::warn!(%error, "failed to update the node's status");
                 continue;
             }
         }

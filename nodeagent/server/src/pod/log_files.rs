@@ -23,7 +23,7 @@ pub(crate) async fn adopt(context: &Context) {
     }
     for name in context.host.list_directory(&legacy_dir).await.unwrap_or_default() {
         if let Err(error) = context.host.link(&legacy_dir.join(&name), &dir.join(&name)).await {
-            tracing::warn!(%error, name, "the logs of a pod aren't found any more");
+            tracing::warn!(%error, name, "failed to link a pod's logs into the new log directory");
         }
     }
 }
@@ -53,7 +53,7 @@ pub(super) async fn create_link(context: &Context, model: &PodModel, name: &str,
         link(context, model, name, id),
     );
     if let Err(error) = context.host.link(&file, &link).await {
-        tracing::debug!(link = %link.display(), %error, "log collectors don't find a log");
+        tracing::debug!(link = %link.display(), %error, "failed to create the link to a container's log");
     }
 }
 
@@ -67,7 +67,7 @@ pub(crate) async fn remove(context: &Context, model: &PodModel, container: &Obse
         .chain(older)
     {
         if let Err(error) = context.host.remove_tree(&path).await {
-            tracing::debug!(path = %path.display(), %error, "a log stays");
+            tracing::debug!(path = %path.display(), %error, "failed to remove a log file");
         }
     }
 }

@@ -27,12 +27,12 @@ pub(crate) async fn rotate_logs(context: Arc<Context>, pods: Arc<PodManager>) {
                     Ok(false) => continue,
                     Ok(true) => {}
                     Err(error) => {
-                        tracing::debug!(path = %path.display(), %error, "log cannot be rotated");
+                        tracing::debug!(path = %path.display(), %error, "failed to rotate a container's log");
                         continue;
                     }
                 }
                 if let Err(error) = context.runtime.reopen_log(&container.id).await {
-                    tracing::warn!(container = %container.name, %error, "log cannot be reopened");
+                    tracing::warn!(container = %container.name, %error, "failed to reopen a container's log after rotating it");
                 }
             }
         }

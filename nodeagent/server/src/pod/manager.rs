@@ -243,7 +243,7 @@ impl PodManager {
             .await
         {
             Ok(()) => *given = Some(wanted),
-            Err(error) => tracing::warn!(%error, "the CPU shares of the pods' QoS classes can't be set"),
+            Err(error) => tracing::warn!(%error, "failed to set the CPU shares of the QoS classes"),
         }
     }
 
@@ -332,7 +332,7 @@ impl PodManager {
         let present = match self.context.runtime.list_pods().await {
             Ok(present) => present,
             Err(error) => {
-                tracing::debug!(%error, "the runtime does not answer");
+                tracing::debug!(%error, "failed to query the container runtime");
                 return;
             }
         };

@@ -49,7 +49,7 @@ pub(crate) async fn watch_manifests(context: Arc<Context>, manager: Arc<PodManag
             Ok(read) => read,
             Err(error) if error.kind() == io::ErrorKind::NotFound => Manifests::default(),
             Err(error) => {
-                tracing::warn!(%error, "manifests in {} can't be read", dir.display());
+                tracing::warn!(%error, "failed to read the static pod manifests in {}", dir.display());
                 continue;
             }
         };
@@ -108,7 +108,11 @@ async fn read(context: &Context, dir: &Path, existing: &BTreeSet<String>) -> io:
                         entry.insert(pod);
                     }
                     Entry::Occupied(entry) => {
-                        let text = format!("{}: another file has pod {}, too", path.display(), entry.key());
+                        let text = format!(
+                            "{}: pod {} is already defined in another file",
+                            path.display(),
+                            entry.key()
+                        );
                         found.problems.insert(text);
                     }
                 }

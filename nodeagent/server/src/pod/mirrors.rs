@@ -113,7 +113,7 @@ async fn create(context: &Context, origin: &Pod) {
         Err(kube::Error::Api(response)) if response.is_already_exists() => {}
         Err(error) => {
             let name = object_key(origin);
-            tracing::warn!(%error, "the mirror of static pod {name} can't be created");
+            tracing::warn!(%error, "failed to create the mirror of static pod {name}");
         }
     }
 }

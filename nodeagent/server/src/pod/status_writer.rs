@@ -32,7 +32,7 @@ pub(super) async fn write(context: &Context, pod: &Pod, status: &PodStatus) -> W
             Err(kube::Error::Api(response)) if response.is_not_found() => return Written::Gone,
             Err(kube::Error::Api(response)) if response.is_conflict() => {}
             Err(error) => {
-                tracing::warn!(pod = name, namespace, %error, "status cannot be written");
+                tracing::warn!(pod = name, namespace, %error, "failed to update a pod's status");
                 return Written::No;
             }
         }
@@ -40,7 +40,7 @@ pub(super) async fn write(context: &Context, pod: &Pod, status: &PodStatus) -> W
             Ok(Some(fresh)) if fresh.metadata.uid == pod.metadata.uid => base = fresh,
             Ok(_) => return Written::Gone,
             Err(error) => {
-                tracing::warn!(pod = name, namespace, %error, "pod cannot be read");
+                tracing::warn!(pod = name, namespace, %error, "failed to read a pod after a conflict on its status");
                 return Written::No;
             }
         }

@@ -64,7 +64,7 @@ impl Failure {
 
     /// The failure for a start that was aborted because the pod is terminating.
     pub fn ending() -> Self {
-        Self::new("ContainerCreating", "the pod is ending", 1)
+        Self::new("ContainerCreating", "the pod is terminating", 1)
     }
 
     pub fn waiting(self, now: Timestamp) -> Waiting {
@@ -303,7 +303,7 @@ async fn isolation(context: &Context, model: &PodModel) -> Result<(String, Optio
         ));
     }
     let users = users::assign(context, &model.uid).await;
-    let users = users.map_err(|error| format!("no users for the pod: {error}"))?;
+    let users = users.map_err(|error| format!("failed to assign user IDs to the pod: {error}"))?;
     Ok((handler, Some(users)))
 }
 
@@ -350,7 +350,7 @@ pub(super) async fn resize(context: &Context, model: &PodModel, id: &str, name: 
         let limit = wanted.memory_limit_bytes;
         if limit > 0 && limit <= used {
             return Err(format!(
-                "the memory limit ({limit}) is below what is used ({used})"
+                "the memory limit ({limit}) is below the current usage ({used})"
             ));
         }
         let cgroups = PodCgroups::new(&context.config.cgroup_root, qos_class(&model.pod), &model.uid);
@@ -361,7 +361,7 @@ pub(super) async fn resize(context: &Context, model: &PodModel, id: &str, name: 
         let updated = context.runtime.update_resources(id, &wanted).await;
         updated.map_err(|error| without_ids(&error.to_string()))?;
         let limited = context.host.create_pod_cgroup(&cgroups, &limits).await;
-        limited.map_err(|error| format!("limits of the pod: {error}"))
+        limited.map_err(|error| format!("failed to set the pod's cgroup limits: {error}"))
     };
     match resized.await {
         Ok(()) => {
@@ -387,7 +387,7 @@ pub(super) async fn resize_pod(context: &Context, model: &PodModel) -> Result<()
         let (used, limit) = (i64::try_from(used).unwrap_or(i64::MAX), limits.memory_limit_bytes);
         if limit > 0 && limit <= used {
             return Err(format!(
-                "the pod's memory limit ({limit}) is below what is used ({used})"
+                "the pod's memory limit ({limit}) is below the current usage ({used})"
             ));
         }
         let cgroups = PodCgroups::new(&context.config.cgroup_root, qos_class(&model.pod), &model.uid);
@@ -431,7 +431,7 @@ pub(super) async fn stop_container(
     match context.runtime.stop_container(id, left).await {
         Ok(()) => true,
         Err(error) => {
-            tracing::warn!(pod = %model.name, container = %name, %error, "cannot stop a container");
+            tracing::warn!(pod = %model.name, container = %name, %error, "failed to stop a container");
             false
         }
     }
@@ -524,7 +524,7 @@ pub(super) async fn release_devices(context: &Context, model: &PodModel) -> bool
     };
     let released = released.await;
     if let Err(error) = &released {
-        tracing::warn!(pod = %model.name, error, "devices cannot be given back yet");
+        tracing::warn!(pod = %model.name, error, "failed to release a pod's devices; retrying");
     }
     released.is_ok()
 }
@@ -543,7 +543,7 @@ pub(super) async fn release_volumes(
         shared.succeeded(VOLUME_TEARDOWN);
         return Ok(());
     };
-    tracing::warn!(pod = %model.name, %error, "volumes cannot be taken down yet");
+    tracing::warn!(pod = %model.name, %error, "failed to unmount a pod's volumes; retrying");
     let text = format!("Unmounting volumes failed: {error}");
     let failure = shared.failure(VOLUME_TEARDOWN, "FailedUnMount", text.clone());
     context.event(model, None, EventKind::Warning, "FailedUnMount", text);
@@ -562,17 +562,17 @@ pub(super) async fn finalize(
     release_volumes(context, model, shared).await?;
     let host = &context.host;
     if let Err(error) = host.remove_tree(&context.pod_dir(&model.uid)).await {
-        tracing::warn!(pod = %model.name, %error, "its folder cannot be removed yet");
+        tracing::warn!(pod = %model.name, %error, "failed to remove a pod's directory; retrying");
         return Err(RETRY);
     }
     if let Err(error) = log_files::remove_all(context, model).await {
-        tracing::warn!(pod = %model.name, %error, "logs cannot be removed");
+        tracing::warn!(pod = %model.name, %error, "failed to remove a pod's logs");
     }
     // Try all QoS classes, because that of an orphan is unknown.
     for class in QosClass::ALL {
         let cgroups = PodCgroups::new(&context.config.cgroup_root, class, &model.uid);
         if let Err(error) = host.remove_pod_cgroup(&cgroups).await {
-            tracing::debug!(pod = %model.name, %error, "cgroup cannot be removed yet");
+            tracing::debug!(pod = %model.name, %error, "failed to remove a pod's cgroup");
         }
     }
     if removed {
@@ -608,7 +608,7 @@ pub(super) async fn delete_now(context: &Context, pod: &ObjectMeta) -> bool {
         Ok(_) => true,
         Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => true,
         Err(error) => {
-            tracing::debug!(pod = name, %error, "the pod cannot be deleted yet");
+            tracing::debug!(pod = name, %error, "failed to delete a pod from the API server");
             false
         }
     }

@@ -20,7 +20,8 @@ pub(super) async fn assign(context: &Context, uid: &str) -> io::Result<UserRange
     for pod in context.host.list_directory(&context.config.pods_dir()).await? {
         taken.extend(of(context, &pod).await);
     }
-    let range = UserRange::free(&taken).ok_or_else(|| io::Error::other("other pods have them all"))?;
+    let range =
+        UserRange::free(&taken).ok_or_else(|| io::Error::other("all ranges of user IDs are in use"))?;
     let path = context.pod_dir(uid).join(RECORD);
     let text = range.first.to_string();
     context.host.write_file(&path, text.as_bytes(), 0o600).await?;

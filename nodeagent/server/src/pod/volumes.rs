@@ -221,10 +221,10 @@ impl PodVolumes {
         let path = context.pod_dir(&model.uid).join(RECORD);
         let text = match serde_json::to_vec(&self.locked().mounted()) {
             Ok(text) => text,
-            Err(error) => return tracing::error!(%error, "the record of a pod's volumes can't be written"),
+            Err(error) => return tracing::error!(%error, "failed to write the record of a pod's volumes"),
         };
         if let Err(error) = context.host.write_file(&path, &text, 0o600).await {
-            tracing::warn!(pod = %model.name, %error, "the record of a pod's volumes can't be written");
+            tracing::warn!(pod = %model.name, %error, "failed to write the record of a pod's volumes");
         }
     }
 

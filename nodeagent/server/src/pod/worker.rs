@@ -254,7 +254,7 @@ impl Worker {
                 self.read_termination_messages().await;
             }
             Err(error) => {
-                tracing::debug!(pod = %self.model.name, %error, "the runtime does not answer");
+                tracing::debug!(pod = %self.model.name, %error, "failed to query the container runtime");
                 self.retry_at = Some(Instant::now() + RETRY);
             }
         }

@@ -163,11 +163,11 @@ pub async fn remove_pods(config: &NodeAgentConfig) -> anyhow::Result<()> {
         runtime
             .remove_sandboxes()
             .await
-            .context("removing the node's pods")?;
+            .context("failed to remove the node's pods")?;
         let file = config.cni_conf_dir().join(CNI_FILE);
         match std::fs::remove_file(&file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            removed => removed.with_context(|| format!("removing {}", file.display()))?,
+            removed => removed.with_context(|| format!("failed to remove {}", file.display()))?,
         }
     }
     if config.cgroup_driver == CgroupDriver::Cgroupfs {
@@ -180,7 +180,7 @@ pub async fn remove_pods(config: &NodeAgentConfig) -> anyhow::Result<()> {
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy && Instant::now() < deadline => {
                 sleep(POLL).await
             }
-            removed => return removed.context("stopping the slice of the node's pods"),
+            removed => return removed.context("failed to stop the slice of the node's pods"),
         }
     }
 }

@@ -64,7 +64,7 @@ async fn serve(env: Env, port: u16, states: watch::Receiver<HealthState>) {
         match env.net.listen(&format!("0.0.0.0:{port}")).await {
             Ok(listener) => break listener,
             Err(error) => {
-                tracing::warn!(%error, port, "health checks of load balancers can't be answered");
+                tracing::warn!(%error, port, "failed to listen for the health checks of load balancers; retrying");
                 sleep(RETRY).await;
             }
         }
@@ -76,7 +76,7 @@ async fn serve(env: Env, port: u16, states: watch::Receiver<HealthState>) {
                 panics::spawn("health check", timeout(TIMEOUT, reply(stream, state)));
             }
             Err(error) => {
-                tracing::debug!(%error, port, "accept failed");
+                tracing::debug!(%error, port, "failed to accept a connection");
                 sleep(Duration::from_millis(50)).await;
             }
         }

@@ -25,7 +25,7 @@ impl Netlink {
             exchange(socket, &batch)
         });
         sent.await?
-            .map_err(|error| format!("the kernel refused a change of service rules: {error}"))
+            .map_err(|error| format!("the kernel rejected a change of the rules for Services: {error}"))
     }
 
     /// Whether the kernel has the IPv4 table of this name.

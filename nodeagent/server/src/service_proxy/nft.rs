@@ -45,7 +45,7 @@ impl RulesetSink for Nft {
             .stderr(Stdio::piped())
             .kill_on_drop(true)
             .spawn()
-            .map_err(|error| format!("nft could not be started: {error}"))?;
+            .map_err(|error| format!("failed to start nft: {error}"))?;
         self.observer.note_own_process(child.id());
         let mut input = child.stdin.take().ok_or("nft has no standard input")?;
         let write = async move { input.write_all(transaction.as_bytes()).await };
@@ -62,7 +62,7 @@ impl RulesetSink for Nft {
             .take(2)
             .map(|line| format!("; {line:.MAX_ERROR_LINE$}"));
         Err(format!(
-            "nft ended with {}{}",
+            "nft failed with {}{}",
             output.status,
             String::from_iter(lines)
         ))
@@ -123,7 +123,7 @@ impl RulesetSink for Nft {
             ];
             // This also fails if the flow has just expired by itself.
             if let Err(error) = conntrack(&words).await {
-                tracing::debug!(error, "a flow stays");
+                tracing::debug!(error, "failed to delete a stale conntrack entry");
             }
         }
         Ok(())
@@ -135,7 +135,7 @@ async fn conntrack(words: &[&str]) -> Result<String, String> {
     let output = timeout(TIMEOUT, output)
         .await
         .map_err(|_| "conntrack timed out")?
-        .map_err(|error| format!("conntrack could not be started: {error}"))?;
+        .map_err(|error| format!("failed to start conntrack: {error}"))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }

@@ -157,7 +157,7 @@ impl Decoder {
                 return Ok(out);
             }
             if used == 0 && made == 0 {
-                return Err(bad("SPDY header block does not inflate"));
+                return Err(bad("failed to decompress a SPDY header block"));
             }
         }
     }

@@ -209,7 +209,7 @@ struct Reader {
 impl Reader {
     async fn run(mut self) {
         if let Ok(Err(error)) = panics::contained("stream", self.read_all()).await {
-            tracing::debug!(%error, "SPDY connection ended");
+            tracing::debug!(%error, "a SPDY connection ended with an error");
         }
         // Dropping the senders ends all streams for their readers.
         lock(&self.readers).clear();

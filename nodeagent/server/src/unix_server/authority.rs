@@ -81,7 +81,7 @@ async fn read(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Frame>> 
     let [a, b, c, kind, flags, d, e, f, g] = head;
     let length = u32::from_be_bytes([0, a, b, c]) as usize;
     if length > MAX_FRAME {
-        return Err(invalid("a frame is too long"));
+        return Err(invalid("an HTTP/2 frame is too long"));
     }
     let mut payload = vec![0; length];
     from.read_exact(&mut payload).await?;
@@ -94,7 +94,7 @@ async fn read(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Frame>> 
 }
 
 async fn write(to: &mut (impl AsyncWrite + Unpin), frame: &Frame) -> io::Result<()> {
-    let length = u32::try_from(frame.payload.len()).map_err(|_| invalid("a frame is too long"))?;
+    let length = u32::try_from(frame.payload.len()).map_err(|_| invalid("an HTTP/2 frame is too long"))?;
     let mut bytes = length.to_be_bytes()[1..].to_vec();
     bytes.extend([frame.kind, frame.flags]);
     bytes.extend(frame.stream.to_be_bytes());
@@ -106,14 +106,18 @@ async fn write(to: &mut (impl AsyncWrite + Unpin), frame: &Frame) -> io::Result<
 async fn header_block(from: &mut (impl AsyncRead + Unpin), first: Frame) -> io::Result<Vec<u8>> {
     let mut block = first.payload;
     if first.flags & PADDED != 0 {
-        let padding = usize::from(*block.first().ok_or_else(|| invalid("padding is missing"))?);
+        let padding = usize::from(
+            *block
+                .first()
+                .ok_or_else(|| invalid("a padded HEADERS frame has no pad length"))?,
+        );
         let end = block.len().checked_sub(padding).filter(|end| *end > 0);
-        block.truncate(end.ok_or_else(|| invalid("too much padding"))?);
+        block.truncate(end.ok_or_else(|| invalid("a HEADERS frame has more padding than payload"))?);
         block.remove(0);
     }
     if first.flags & PRIORITY != 0 {
         if block.len() < 5 {
-            return Err(invalid("a priority is cut off"));
+            return Err(invalid("the priority of a HEADERS frame is truncated"));
         }
         block.drain(..5);
     }
@@ -121,12 +125,12 @@ async fn header_block(from: &mut (impl AsyncRead + Unpin), first: Frame) -> io::
     while flags & END_HEADERS == 0 {
         let next = read(from).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
         if next.kind != CONTINUATION || next.stream != first.stream {
-            return Err(invalid("headers are broken off"));
+            return Err(invalid("expected a CONTINUATION frame"));
         }
         flags = next.flags;
         block.extend(next.payload);
         if block.len() > MAX_HEADERS {
-            return Err(invalid("the headers are too long"));
+            return Err(invalid("the HTTP/2 headers are too long"));
         }
     }
     Ok(block)
@@ -148,9 +152,9 @@ fn for_localhost(decoder: &mut Decoder<'_>, block: &[u8]) -> io::Result<Vec<u8>>
             add_text(&mut written, value);
         }
     });
-    decoded.map_err(|error| invalid(&format!("headers can't be read: {error}")))?;
+    decoded.map_err(|error| invalid(&format!("failed to decode the HTTP/2 headers: {error}")))?;
     if written.len() > MAX_HEADERS {
-        return Err(invalid("the headers are too long"));
+        return Err(invalid("the HTTP/2 headers are too long"));
     }
     Ok(written)
 }
@@ -261,6 +265,6 @@ mod tests {
         add_text(&mut block, &[b'x'; 3000]);
         block.extend([0x80 | 62; 1000]);
         let refused = for_localhost(&mut Decoder::new(), &block).expect_err("3 MB of headers");
-        assert_eq!(refused.to_string(), "the headers are too long");
+        assert_eq!(refused.to_string(), "the HTTP/2 headers are too long");
     }
 }

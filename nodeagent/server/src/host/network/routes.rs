@@ -78,7 +78,7 @@ impl RouteTable for KernelRoutes {
                 if links().await?.get(TUNNEL).is_none() {
                     set_routes(origin, &PodRoutes::default()).await?;
                 }
-                return Err(io::Error::other(format!("WireGuard: {error}")));
+                return Err(io::Error::other(format!("failed to set up WireGuard: {error}")));
             }
         }
         let overlay = match plan.peers {
@@ -92,8 +92,10 @@ impl RouteTable for KernelRoutes {
         // An overlay failure doesn't make this node unready, because nodes on the same link are still reachable.
         if let Err(error) = overlay {
             for route in plan.others.values().filter(|route| route.uses_overlay()) {
-                set.rejected
-                    .insert(route.node.clone(), format!("no overlay network: {error}"));
+                set.rejected.insert(
+                    route.node.clone(),
+                    format!("failed to set up the overlay network: {error}"),
+                );
             }
         }
         Ok(set)

@@ -261,7 +261,10 @@ async fn driver_spec(context: &Context, volume: &CsiVolume) -> Result<CSIDriverS
     let driver_spec = found.map(|driver| driver.spec).unwrap_or_default();
     let modes = driver_spec.volume_lifecycle_modes.as_deref().unwrap_or_default();
     if volume.ephemeral && !modes.iter().any(|mode| mode == "Ephemeral") {
-        let text = format!("driver {} makes no volumes for pods themselves", volume.driver);
+        let text = format!(
+            "CSI driver {} doesn't support inline ephemeral volumes",
+            volume.driver
+        );
         return Err(MountError::Text(text));
     }
     Ok(driver_spec)
@@ -294,7 +297,7 @@ async fn report(context: &Context, name: &str) -> Result<(), MountError> {
     match timeout(ATTACH_TIMEOUT, is_reported).await {
         Ok(Ok(_)) => Ok(()),
         _ => {
-            let text = "the node can't report yet that it uses the volume";
+            let text = "the volume isn't listed in the node's volumesInUse yet";
             Err(MountError::Text(text.to_owned()))
         }
     }

@@ -20,7 +20,7 @@ pub(crate) enum RemovalError {
     Name(String),
     #[error("volume {volume} is in use by pod {pod}")]
     InUse { volume: String, pod: String },
-    #[error("volume can't be removed: {0}")]
+    #[error("failed to remove the volume: {0}")]
     Io(#[from] io::Error),
 }
 
@@ -42,7 +42,7 @@ pub(super) async fn make(context: &Context, path: &Path, volume: &ObjectMeta) ->
         context.host.create_volume_dir(path).await?;
     } else if context.host.check_host_path(path, "Directory").await.is_err() {
         return Err(io::Error::other(format!(
-            "the folder of volume {name} was in use, but {} is missing on this node: put its contents back, or create it \
+            "the directory of volume {name} was in use, but {} is missing on this node: put its contents back, or create it \
              to start with an empty volume",
             path.display()
         )));
