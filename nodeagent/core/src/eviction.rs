@@ -4,29 +4,18 @@
 //! by priority, then by how far they exceed their requests. Critical pods are never evicted.
 
 use crate::container::{requested, saturating_sum};
+use crate::pod_model::{is_critical, priority};
 use crate::settings::Signal;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use quantity::whole;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// The priority of `system-cluster-critical`. Pods at or above it are critical.
-const CRITICAL_PRIORITY: i32 = 2_000_000_000;
-
 /// An active pod with its usage of the scarce resource, in bytes, inodes or processes.
 #[derive(Debug, Clone, Copy)]
 pub struct Candidate<'a> {
     pub pod: &'a Pod,
     pub used: i64,
-}
-
-fn priority(pod: &Pod) -> i32 {
-    pod.spec.as_ref().and_then(|s| s.priority).unwrap_or(0)
-}
-
-/// Whether the pod has a critical priority, which exempts it from eviction.
-pub fn is_critical(pod: &Pod) -> bool {
-    priority(pod) >= CRITICAL_PRIORITY
 }
 
 /// Selects the pod to evict, and returns it with the message for its status.

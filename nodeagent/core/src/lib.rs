@@ -33,6 +33,7 @@ mod network_policy;
 mod observation;
 mod pod_model;
 mod pod_routes;
+mod pod_state;
 mod probe;
 mod proxy;
 mod ranges;
@@ -64,7 +65,7 @@ pub use dns::{
     DnsCache, DnsOutcome, DnsZone, Forwarding, ForwardingError, MAX_UDP_MESSAGE, finish_chase, question_name,
     respond, server_failure,
 };
-pub use eviction::{Candidate, PodDiskUse, has_disk_limit, is_critical, over_limit, victim};
+pub use eviction::{Candidate, PodDiskUse, has_disk_limit, over_limit, victim};
 pub use family::Family;
 pub use host_firewall::{
     AllowedTraffic, BaseChain, accepts_nothing_new, firewall_changes, host_ports_removal,
@@ -74,10 +75,7 @@ pub use image_access::{CredentialId, ImageAccess, NamedImage, PullId};
 pub use image_cleanup::{DiskUse, ImageHistory, StoredImage};
 pub use kernel_events::{Watched, changed_tables, may_affect_routes, table_request};
 pub use keyring::{CredentialsError, DockerFormat, Keyring, RegistryAuth, registry_of};
-pub use lifecycle::{
-    Action, CrashBackoff, Plan, PodState, SHUT_DOWN, StopCause, TerminationCause, TrackedContainer,
-    WHOLE_POD, Waiting, plan,
-};
+pub use lifecycle::{Action, Plan, StopCause, plan};
 pub use limits::{Budget, MAX_GRACE_SECONDS, TooLarge};
 pub use name_resolution::{DnsSettings, ResolvConf, hostname, hosts_file, resolv_conf};
 pub use network_policy::{
@@ -85,12 +83,17 @@ pub use network_policy::{
     bridge_rules_removal, exemption_rules, plan as plan_policies, policy_rules_probe,
 };
 pub use observation::{ContainerState, ObservedContainer, ObservedSandbox, PodObservation};
-pub use pod_model::{ContainerKind, PodContainer, PodModel, RestartPolicy};
+pub use pod_model::{
+    ContainerKind, PodContainer, PodModel, RestartPolicy, has_files, is_critical, is_read_only,
+};
 pub use pod_routes::{
     Carrier, KEY_ANNOTATION, Link, Links, NeighbourChanges, OVERLAY, OVERLAY_ID, OVERLAY_PORT, POD_BRIDGE,
     Peer, PodRoute, PodRoutes, PublicKey, ROUTE_PROTOCOL, RouteChanges, RouteOrigin, TUNNEL, TUNNEL_TABLE,
     TunnelState, Uplink, WIREGUARD_PORT, bridge_repairs, device_changes, encrypt, neighbour_changes,
     plan as plan_pod_routes, route_changes, unreachable_ranges,
+};
+pub use pod_state::{
+    CrashBackoff, PodState, SHUT_DOWN, TerminationCause, TrackedContainer, WHOLE_POD, Waiting,
 };
 pub use probe::{
     HandlerTarget, ProbeKind, ProbeOutcome, ProbeSettings, ProbeTracker, handler_target, probe_settings,
@@ -109,5 +112,5 @@ pub use settings::{Headroom, NodeResources, SettingError, Signal, Thresholds, no
 pub use status::{StatusInputs, is_own_condition};
 pub use volumes::{
     BindingError, FileEntry, MountedVolume, NfsShare, TokenProjection, VolumeError, VolumePlan, VolumeTable,
-    check_binding, expanded, growth, has_files, is_read_only, volume_plan,
+    check_binding, expanded, growth, volume_plan,
 };

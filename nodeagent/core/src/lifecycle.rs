@@ -4,18 +4,13 @@
 //! Follows kubelet `pkg/kubelet/kuberuntime` (`computePodActions`, `computeInitContainerActions`) and
 //! `pkg/kubelet/pod_workers.go` of Kubernetes 1.36.
 
-mod backoff;
 mod restart_all;
 mod starting;
-mod state;
 mod stopping;
-
-pub use backoff::CrashBackoff;
-pub(crate) use restart_all::is_due as restarts_all;
-pub use state::{PodState, SHUT_DOWN, TerminationCause, TrackedContainer, WHOLE_POD, Waiting};
 
 use crate::observation::PodObservation;
 use crate::pod_model::PodModel;
+use crate::pod_state::PodState;
 use crate::status::{StatusInputs, pod_status};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::PodStatus;

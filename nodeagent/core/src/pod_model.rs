@@ -1,10 +1,13 @@
 //! The agent's view of a pod: all its containers in one list, with their restart rules.
 
 use crate::limits::MAX_GRACE_SECONDS;
-use k8s_openapi::api::core::v1::{Container, EphemeralContainer, Pod, ResourceRequirements};
+use k8s_openapi::api::core::v1::{Container, EphemeralContainer, Pod, ResourceRequirements, Volume};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// The priority of `system-cluster-critical`. Pods at or above it are critical.
+const CRITICAL_PRIORITY: i32 = 2_000_000_000;
 
 /// The action of a restart rule that restarts all containers of the pod.
 const RESTART_ALL: &str = "RestartAllContainers";
@@ -228,6 +231,29 @@ impl PodModel {
     pub fn api_phase_is_terminal(&self) -> bool {
         matches!(self.api_phase(), "Succeeded" | "Failed")
     }
+}
+
+pub(crate) fn priority(pod: &Pod) -> i32 {
+    pod.spec.as_ref().and_then(|s| s.priority).unwrap_or(0)
+}
+
+/// Whether the pod has a critical priority, which exempts it from eviction.
+pub fn is_critical(pod: &Pod) -> bool {
+    priority(pod) >= CRITICAL_PRIORITY
+}
+
+/// Whether the volume's files come from objects of the API.
+pub fn has_files(volume: &Volume) -> bool {
+    volume.config_map.is_some()
+        || volume.secret.is_some()
+        || volume.downward_api.is_some()
+        || volume.projected.is_some()
+}
+
+/// Whether containers can't write to a volume, whatever their mounts specify.
+pub fn is_read_only(volume: &Volume) -> bool {
+    let claim = volume.persistent_volume_claim.as_ref();
+    has_files(volume) || volume.image.is_some() || claim.and_then(|c| c.read_only) == Some(true)
 }
 
 /// Gives a container the pod-level limits for resources that it doesn't limit itself, so that programs in it can read

@@ -10,9 +10,9 @@ mod phase;
 pub use conditions::is_own_condition;
 
 use crate::container::qos_class;
-use crate::lifecycle::{PodState, SHUT_DOWN, WHOLE_POD, restarts_all};
 use crate::observation::PodObservation;
 use crate::pod_model::{ContainerKind, PodModel};
+use crate::pod_state::{PodState, SHUT_DOWN, WHOLE_POD, restart_all_triggers};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{HostIP, PodIP, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -53,7 +53,7 @@ pub(crate) fn pod_status(
     let ephemeral = statuses.build(|k| k == ContainerKind::Ephemeral);
     let terminating = state.is_terminating(model);
     let still = observed.containers.iter().any(|c| c.is_running()) || !state.starting.is_empty();
-    let restarting = !terminating && restarts_all(model, observed);
+    let restarting = !terminating && restart_all_triggers(model, observed).next().is_some();
     let phase = if model.api_phase_is_terminal() {
         // A pod never leaves a terminal phase.
         model.api_phase()

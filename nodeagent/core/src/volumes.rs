@@ -8,7 +8,7 @@ mod table;
 
 pub use binding::{BindingError, check_binding};
 pub use expansion::{expanded, growth};
-pub use table::{MountedVolume, VolumeTable, has_files, is_read_only};
+pub use table::{MountedVolume, VolumeTable};
 
 use crate::CsiVolume;
 use crate::container::{EnvironmentSources, field_value, resource_value};

@@ -8,15 +8,13 @@ use super::security::{ImageUser, has_strict_groups, seccomp, security_context};
 use super::variables::{MAX_PROCESS_BYTES, expand};
 use super::{ConfigError, QosClass};
 use crate::cgroup_driver::CgroupDriver;
-use crate::eviction::is_critical;
 use crate::limits::{Budget, TooLarge};
 use crate::name_resolution::{ResolvConf, hostname};
-use crate::pod_model::{ContainerKind, PodContainer, PodModel};
+use crate::pod_model::{ContainerKind, PodContainer, PodModel, is_critical, is_read_only};
 use crate::runtime_spec::{
     ContainerConfig, Device, LinuxResources, Mount, MountPropagation, NamespaceMode, Namespaces, PortMapping,
     SandboxConfig, SecurityProfile, annotation, label,
 };
-use crate::volumes::is_read_only;
 use k8s_openapi::api::core::v1::VolumeDevice;
 use std::collections::BTreeMap;
 

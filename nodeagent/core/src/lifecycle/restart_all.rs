@@ -6,15 +6,11 @@
 //! happens.
 
 use super::starting::stop_within;
-use super::{Action, PodState, StopCause};
-use crate::observation::{ContainerState, ObservedContainer, PodObservation};
+use super::{Action, StopCause};
+use crate::observation::{ObservedContainer, PodObservation};
 use crate::pod_model::{ContainerKind, PodModel};
+use crate::pod_state::{PodState, restart_all_triggers};
 use jiff::Timestamp;
-
-/// Whether a container's exit has triggered a restart of the whole pod.
-pub(crate) fn is_due(model: &PodModel, observed: &PodObservation) -> bool {
-    triggers(model, observed).next().is_some()
-}
 
 /// Plans the removal of all containers. Returns true while it is in progress; no container may start then.
 pub(super) fn plan(
@@ -24,10 +20,10 @@ pub(super) fn plan(
     now: Timestamp,
     actions: &mut Vec<Action>,
 ) -> bool {
-    if !is_due(model, observed) {
+    let triggers: Vec<&ObservedContainer> = restart_all_triggers(model, observed).collect();
+    if triggers.is_empty() {
         return false;
     }
-    let triggers: Vec<&ObservedContainer> = triggers(model, observed).collect();
     let is_ephemeral = |c: &ObservedContainer| {
         let spec = model.container(&c.name);
         spec.is_none_or(|spec| spec.kind == ContainerKind::Ephemeral)
@@ -50,19 +46,6 @@ pub(super) fn plan(
         }
     }
     true
-}
-
-/// Returns the containers whose latest exit triggers a restart of the whole pod.
-fn triggers<'a>(
-    model: &'a PodModel,
-    observed: &'a PodObservation,
-) -> impl Iterator<Item = &'a ObservedContainer> {
-    model.containers.iter().filter_map(|container| {
-        let latest = observed.latest(container.name())?;
-        let trigger =
-            latest.state == ContainerState::Exited && container.restarts_all_after(latest.exit_code);
-        trigger.then_some(latest)
-    })
 }
 
 fn remove(state: &mut PodState, container: &ObservedContainer, actions: &mut Vec<Action>) {

@@ -1,10 +1,11 @@
 //! Plans the start of a pod: its sandbox, then init containers and sidecars in order, then the other containers.
 
-use super::{Action, PodState, StopCause, WHOLE_POD, Wake, restart_all};
+use super::{Action, StopCause, Wake, restart_all};
 use crate::container::{limited, requested};
 use crate::limits::MAX_GRACE_SECONDS;
 use crate::observation::{ContainerState, ObservedContainer, ObservedSandbox, PodObservation};
 use crate::pod_model::{ContainerKind, PodContainer, PodModel};
+use crate::pod_state::{PodState, WHOLE_POD};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::ResourceRequirements;
 

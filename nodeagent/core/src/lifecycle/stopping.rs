@@ -2,9 +2,10 @@
 //! deleted, everything else is removed afterwards.
 
 use super::starting::stop_within;
-use super::{Action, PodState, StopCause};
+use super::{Action, StopCause};
 use crate::observation::{ObservedContainer, PodObservation};
 use crate::pod_model::{ContainerKind, PodModel};
+use crate::pod_state::PodState;
 use jiff::Timestamp;
 
 /// Plans the next step of the termination. Returns true when nothing of the pod runs any more.

@@ -1,9 +1,9 @@
 //! One `ContainerStatus` for each container of the pod.
 
 use super::StatusInputs;
-use crate::lifecycle::PodState;
 use crate::observation::{ContainerState as Observed, ObservedContainer, PodObservation};
 use crate::pod_model::{ContainerKind, PodContainer, PodModel};
+use crate::pod_state::PodState;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStateWaiting, ContainerStatus,

@@ -4,7 +4,7 @@
 //! - The caller persists the volumes and restores them with [`VolumeTable::restored`], so that a restarted agent
 //!   continues with the volumes of running pods.
 
-use crate::pod_model::PodModel;
+use crate::pod_model::{PodModel, has_files};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Volume;
 use serde::{Deserialize, Serialize};
@@ -115,24 +115,10 @@ fn volumes(model: &PodModel) -> impl Iterator<Item = &Volume> {
     model.pod.spec.iter().flat_map(|s| s.volumes.iter().flatten())
 }
 
-/// Whether the volume's files come from objects of the API.
-pub fn has_files(volume: &Volume) -> bool {
-    volume.config_map.is_some()
-        || volume.secret.is_some()
-        || volume.downward_api.is_some()
-        || volume.projected.is_some()
-}
-
-/// Whether containers can't write to a volume, whatever their mounts specify.
-pub fn is_read_only(volume: &Volume) -> bool {
-    let claim = volume.persistent_volume_claim.as_ref();
-    has_files(volume) || volume.image.is_some() || claim.and_then(|c| c.read_only) == Some(true)
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{MountedVolume, VolumeTable, is_read_only};
-    use crate::pod_model::PodModel;
+    use super::{MountedVolume, VolumeTable};
+    use crate::pod_model::{PodModel, is_read_only};
     use jiff::{SignedDuration, Timestamp};
     use serde_json::json;
     use std::sync::Arc;

@@ -1,6 +1,9 @@
 //! The state of a pod that only the agent has, and not the runtime: actions in flight, failures and probe results.
 
-use super::CrashBackoff;
+mod backoff;
+
+pub use backoff::CrashBackoff;
+
 use crate::admission::ResizePending;
 use crate::observation::{ContainerState, ObservedContainer, PodObservation};
 use crate::pod_model::{ContainerKind, PodModel, RestartPolicy};
@@ -147,7 +150,7 @@ impl PodState {
     }
 
     /// Updates the state from the latest spec and observation.
-    pub(super) fn note(&mut self, model: &PodModel, observed: &PodObservation, now: Timestamp) {
+    pub(crate) fn note(&mut self, model: &PodModel, observed: &PodObservation, now: Timestamp) {
         if self.start_time.is_none() {
             let known = model
                 .pod
@@ -250,6 +253,19 @@ impl PodState {
                     })
             })
     }
+}
+
+/// Returns the containers whose latest exit triggers a restart of the whole pod.
+pub(crate) fn restart_all_triggers<'a>(
+    model: &'a PodModel,
+    observed: &'a PodObservation,
+) -> impl Iterator<Item = &'a ObservedContainer> {
+    model.containers.iter().filter_map(|container| {
+        let latest = observed.latest(container.name())?;
+        let is_trigger =
+            latest.state == ContainerState::Exited && container.restarts_all_after(latest.exit_code);
+        is_trigger.then_some(latest)
+    })
 }
 
 /// Recovers the startup and readiness results of a container from the pod's status after the agent restarts. A ready
