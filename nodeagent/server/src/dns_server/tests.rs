@@ -1,7 +1,7 @@
 //! Tests with real sockets on loopback: cluster names, forwarded names, and unresponsive resolvers.
 
 use super::upstream::{Transport, Upstream};
-use super::{DnsServerConfig, Shared, follow, tcp, udp};
+use super::{DnsServerConfig, Shared, sync_zone, tcp, udp};
 use k8s_openapi::api::core::v1::Service;
 use kubeclient::Store;
 use nodeagent_core::{DnsZone, Forwarding};
@@ -54,7 +54,7 @@ async fn world(upstreams: Vec<SocketAddr>) -> World {
     let address = socket.local_addr().expect("an address");
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(udp::serve(socket, Arc::clone(&shared)));
-    tasks.spawn(follow(
+    tasks.spawn(sync_zone(
         Arc::clone(&shared),
         services.subscribe(),
         slices.subscribe(),

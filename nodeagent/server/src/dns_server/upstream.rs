@@ -57,7 +57,7 @@ impl Upstream {
         }
     }
 
-    /// Replaces the resolvers. Cached answers of the previous ones are discarded.
+    /// Replaces the resolvers. Cached responses of the previous ones are discarded.
     pub(super) fn set_forwarding(&self, forwarding: Forwarding) {
         *self.forwarding.write().unwrap_or_else(PoisonError::into_inner) = forwarding;
         self.clear_caches();

@@ -151,7 +151,7 @@ mod tests {
                 group: metadata().gid().into(),
                 only_if_root_differs: false,
             };
-            ownership::give(&root, ownership).expect("given");
+            ownership::apply(&root, ownership).expect("given");
             assert_eq!(metadata().mode() & 0o660, 0o660);
             drop(deepest);
             mounts::remove_tree(&root).expect("removed");

@@ -63,7 +63,7 @@ fn no_policy_or_pod_status_makes_nft_refuse_the_table() {
     }
     let plan = plan_policies(&all);
     assert!(
-        plan.refused
+        plan.rejected
             .values()
             .all(|reason| reason.to_string().contains("invalid"))
     );
@@ -103,7 +103,7 @@ fn no_service_or_slice_makes_nft_refuse_the_table() {
             }
             world.change(rules.change().expect("a change"));
         }
-        assert_eq!(rules.refused().count(), 0);
+        assert_eq!(rules.rejected().count(), 0);
         world.apply(&rules.full());
         world.apply(&rules.probe());
     }
