@@ -31,7 +31,7 @@ struct Edits {
     env: Vec<String>,
     device_nodes: Vec<DeviceNode>,
     mounts: Vec<CdiMount>,
-    /// Hooks, and whatever else the CRI can't express.
+    /// The remaining edits, such as hooks, which the CRI can't express.
     #[serde(flatten)]
     others: BTreeMap<String, Value>,
 }

@@ -111,7 +111,7 @@ pub struct PreparedDevice {
     pub requests: Vec<String>,
     /// The CDI IDs that the runtime adds to containers.
     pub cdi_ids: Vec<String>,
-    /// Its name, which is unique in the pool.
+    /// The device's name, which is unique in its pool.
     #[serde(default)]
     pub name: String,
     #[serde(default)]

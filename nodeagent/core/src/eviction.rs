@@ -40,9 +40,9 @@ pub fn victim<'a>(candidates: &[Candidate<'a>], scarce: Signal) -> Option<(&'a P
 pub struct PodDiskUse {
     /// The total usage, including logs and volumes.
     pub total: i64,
-    /// The size of its emptyDirs by name.
+    /// The usage of each `emptyDir` volume, by name.
     pub volumes: BTreeMap<String, i64>,
-    /// The size of its containers by name, including logs.
+    /// The usage of each container, including its logs, by name.
     pub containers: BTreeMap<String, i64>,
 }
 

@@ -39,7 +39,7 @@ impl AllowedTraffic {
                 })
                 .collect()
             }
-            // The mark is for Services whose endpoints aren't pods.
+            // Matching the masquerade mark also admits Service traffic to endpoints that aren't pods.
             "FORWARD" => pods
                 .flat_map(|pods| {
                     let marked = format!("-m connmark --mark {MASQUERADE_MARK:#x}");

@@ -19,7 +19,7 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// `what` completes "the size of" in the error.
+    /// Creates a budget. `what` names the limited data in the error message.
     pub fn new(what: &'static str, limit_bytes: usize) -> Self {
         Self {
             left: limit_bytes,

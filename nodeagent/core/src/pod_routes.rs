@@ -35,7 +35,7 @@ pub const OVERLAY_PORT: u16 = 8472;
 /// The machine that the routes are for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouteOrigin {
-    /// `None` on a machine that isn't a node.
+    /// The name of the machine's Node. `None` if the machine isn't a node.
     pub node_name: Option<String>,
     pub address: Ipv4Addr,
     pub uplink: Uplink,

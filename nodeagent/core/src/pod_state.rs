@@ -136,7 +136,7 @@ impl PodState {
         })
     }
 
-    /// Whether the pod is ending: deleted, gone, failed or complete.
+    /// Whether the pod is terminating, because it was deleted, has failed or is complete.
     pub fn is_terminating(&self, model: &PodModel) -> bool {
         self.terminating_since.is_some() || model.is_deleted() || self.removed
     }

@@ -201,7 +201,7 @@ pub struct ContainerConfig {
     pub cdi_devices: Vec<String>,
     pub labels: BTreeMap<String, String>,
     pub annotations: BTreeMap<String, String>,
-    /// Relative to the sandbox's log directory.
+    /// The path of the log file, relative to the sandbox's log directory.
     pub log_path: String,
     pub stdin: bool,
     pub stdin_once: bool,

@@ -151,7 +151,7 @@ pub(crate) fn rotated(path: &Path, times: usize) -> PathBuf {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PodNetwork {
     Node,
-    /// The network namespace of this process.
+    /// The network namespace of the process with this PID.
     OfProcess(u32),
 }
 

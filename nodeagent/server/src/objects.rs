@@ -48,7 +48,7 @@ impl Objects {
         }
     }
 
-    /// `None` if there is no ConfigMap with this name.
+    /// Fetches a ConfigMap through the cache. Returns `None` if it doesn't exist.
     pub async fn config_map(&self, namespace: &str, name: &str) -> kube::Result<Option<Arc<ConfigMap>>> {
         self.cached(&self.config_maps, namespace, name).await
     }

@@ -80,7 +80,7 @@ pub(crate) fn resource_value(
     Ok((amount / divisor + i64::from(amount % divisor > 0)).to_string())
 }
 
-/// `metadata.labels['key']` → (`metadata.labels`, `key`).
+/// Splits a path such as `metadata.labels['key']` into `metadata.labels` and `key`.
 fn subscript(path: &str) -> Option<(&str, &str)> {
     let (list, rest) = path.split_once('[')?;
     let key = rest.strip_suffix(']')?;

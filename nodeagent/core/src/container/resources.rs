@@ -35,9 +35,9 @@ impl QosClass {
 /// The absolute cgroup paths of a pod. Each node on a machine has its own root.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PodCgroups {
-    /// `/<node>/kubepods[/burstable|/besteffort]`
+    /// The cgroup of the pod's QoS class: `/<node>/kubepods[/burstable|/besteffort]`.
     pub qos_parent: String,
-    /// `<qos_parent>/pod<uid>`
+    /// The pod's own cgroup: `<qos_parent>/pod<uid>`.
     pub pod: String,
 }
 

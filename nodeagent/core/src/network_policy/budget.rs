@@ -81,7 +81,7 @@ impl Meter {
         self.has_room(count).map(|()| self.entries += count)
     }
 
-    /// Must be called before the comparisons are made.
+    /// Charges `count` selector comparisons. Call it before making them.
     pub fn add_comparisons(&mut self, count: usize) -> Result<(), PolicyError> {
         let total = self.comparisons.saturating_add(count);
         if total > self.max_comparisons {

@@ -92,7 +92,7 @@ pub(super) fn metrics(endpoints: &Endpoints) -> Response {
     response::text(StatusCode::OK, text + &support::panics::metrics())
 }
 
-/// `/metrics/resource`, which metrics-server reads.
+/// Serves `/metrics/resource`, which metrics-server reads.
 pub(super) async fn resource_metrics(endpoints: &Endpoints) -> Response {
     let context = &endpoints.context;
     let usage = match context.runtime.usage().await {

@@ -29,7 +29,7 @@ const MAX_UNSENT_BYTES: usize = 1 << 20;
 pub(super) enum UpgradeRequest {
     WebSocket {
         key: String,
-        /// In the client's order of preference.
+        /// The offered subprotocols, in the client's order of preference.
         protocols: Vec<String>,
     },
     Spdy {

@@ -115,7 +115,7 @@ impl Certificates {
         Some((Identity { cert_pem, key_pem }, valid))
     }
 
-    /// Why [`Self::load`] found no client certificate.
+    /// Explains why [`Self::load`] found no client certificate.
     fn missing_reason(&self) -> String {
         match self.read() {
             Some((_, valid)) => format!(

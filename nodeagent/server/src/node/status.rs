@@ -314,7 +314,7 @@ fn runtime_handlers(health: &RuntimeHealth) -> Vec<NodeRuntimeHandler> {
     handlers.map(handler).collect()
 }
 
-/// Why the machine can't take pods although its runtime works.
+/// Returns why the machine can't run pods although its runtime works, if so.
 async fn machine_problem(context: &Context) -> Option<String> {
     let address = context.config.node_ip;
     if !context.config.has_cloud_provider && !context.host.has_address(address).await {

@@ -247,7 +247,7 @@ impl PodManager {
         }
     }
 
-    /// Pods that have not ended.
+    /// Returns the pods that haven't terminated.
     fn active(&self) -> Vec<Arc<Pod>> {
         let workers = self.workers.lock().unwrap_or_else(PoisonError::into_inner);
         let active = workers.values().filter(|handle| {

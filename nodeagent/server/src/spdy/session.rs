@@ -138,7 +138,7 @@ impl Session {
 }
 
 impl Stream {
-    /// The next bytes. `None` when the peer has finished.
+    /// Receives the next bytes. Returns `None` when the peer has closed its half.
     pub async fn recv(&mut self) -> Option<Bytes> {
         self.data.recv().await.map(|(data, _)| data)
     }

@@ -53,7 +53,7 @@ impl Subscription {
         Ok(subscription)
     }
 
-    /// Joins the groups, or leaves them.
+    /// Joins the multicast groups, or leaves them if `listens` is false.
     pub fn listen(&self, listens: bool) -> io::Result<()> {
         let address = SocketAddrNetlink::new(self.port, if listens { self.groups } else { 0 });
         Ok(rustix::net::bind(&self.socket, &address)?)

@@ -133,7 +133,7 @@ async fn set_overlay(origin: &RouteOrigin, plan: &PodRoutes) -> io::Result<()> {
 /// Lists our IPv4 and IPv6 routes.
 pub(super) async fn listing() -> io::Result<String> {
     let four = read(&format!("ip -4 route show table all proto {ROUTE_PROTOCOL}")).await?;
-    // The kernel may have no IPv6.
+    // Failure is ignored, because the kernel may not support IPv6.
     let six = run(&format!("ip -6 route show table all proto {ROUTE_PROTOCOL}"), "").await?;
     Ok(four + &six.output)
 }
