@@ -1,8 +1,8 @@
-//! Which devices of classic device plugins the containers of a node have.
+//! Tracks which devices of device plugins are allocated to which containers.
 //!
-//! A pod's devices are chosen before its sandbox is made and are kept until the pod has ended, also over restarts of its
-//! containers and of the agent. Devices of init containers are used again by later containers of the pod. Follows kubelet
-//! `pkg/kubelet/cm/devicemanager` (1.36), without alignment to NUMA nodes.
+//! A pod's devices are chosen before its sandbox is created and are kept until the pod has ended, even across
+//! restarts of its containers and of the agent. Devices of init containers are reused by later containers of the pod.
+//! Follows kubelet `pkg/kubelet/cm/devicemanager` (1.36), without alignment to NUMA nodes.
 
 use crate::pod_model::{ContainerKind, PodContainer, PodModel};
 use crate::runtime_spec::{ContainerConfig, Device, Mount};
@@ -10,24 +10,24 @@ use quantity::whole;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a container asks for of one resource.
+/// A container's request for devices of one extended resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DeviceNeed {
+pub struct DeviceRequest {
     pub container: String,
-    /// Such as `example.com/gpu`.
+    /// The name of the resource, such as `example.com/gpu`.
     pub resource: String,
     pub amount: usize,
 }
 
-/// What containers of a pod ask for, in the order in which the containers start. `is_served` tells whether a resource
+/// Returns the pod's device requests in the order in which its containers start. `is_served` tells whether a resource
 /// has a device plugin.
-pub fn device_needs(model: &PodModel, is_served: impl Fn(&str) -> bool) -> Vec<DeviceNeed> {
-    let needs = |container: &PodContainer| -> Vec<DeviceNeed> {
+pub fn device_requests(model: &PodModel, is_served: impl Fn(&str) -> bool) -> Vec<DeviceRequest> {
+    let needs = |container: &PodContainer| -> Vec<DeviceRequest> {
         let limits = container.spec.resources.as_ref().and_then(|r| r.limits.as_ref());
         let limits = limits.into_iter().flatten();
         let amounts = limits.map(|(name, limit)| (name, usize::try_from(whole(&limit.0)).unwrap_or(0)));
         let served = amounts.filter(|(name, amount)| *amount > 0 && is_served(name));
-        let need = |(name, amount): (&String, usize)| DeviceNeed {
+        let need = |(name, amount): (&String, usize)| DeviceRequest {
             container: container.name().to_owned(),
             resource: name.clone(),
             amount,
@@ -37,7 +37,7 @@ pub fn device_needs(model: &PodModel, is_served: impl Fn(&str) -> bool) -> Vec<D
     model.containers.iter().flat_map(needs).collect()
 }
 
-/// Whether a plugin may offer devices by this name (`IsExtendedResourceName` in `pkg/apis/core/v1/helper`).
+/// Whether `name` is a valid extended resource name (`IsExtendedResourceName` in `pkg/apis/core/v1/helper`).
 pub fn is_extended_resource(name: &str) -> bool {
     let is_alphanumeric = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
     let Some((domain, kind)) = name.split_once('/') else {
@@ -62,22 +62,22 @@ pub fn is_extended_resource(name: &str) -> bool {
         && is_alphanumeric(kind.chars().last())
 }
 
-/// The devices that containers have, as they are written down.
+/// The checkpoint of the devices that are allocated to containers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeviceTable {
-    /// Of the format. There is one so far.
+    /// The version of the file format. There is only one so far.
     #[serde(default)]
     version: u32,
     /// Resources that have a plugin, or had one until recently.
     resources: BTreeSet<String>,
-    /// By uid of the pod, name of the container, and resource.
-    pods: BTreeMap<String, BTreeMap<String, BTreeMap<String, GivenDevices>>>,
+    /// The allocated devices by pod UID, container name and resource.
+    pods: BTreeMap<String, BTreeMap<String, BTreeMap<String, AllocatedDevices>>>,
 }
 
 const VERSION: u32 = 1;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GivenDevices {
+pub struct AllocatedDevices {
     pub ids: BTreeSet<String>,
     pub edits: DeviceEdits,
 }
@@ -90,16 +90,16 @@ pub struct DeviceEdits {
     pub mounts: Vec<Mount>,
     pub devices: Vec<Device>,
     pub annotations: BTreeMap<String, String>,
-    /// For the runtime, or for [`crate::add_devices`].
+    /// CDI IDs, which are passed to the runtime or applied by [`crate::add_devices`].
     pub cdi_ids: Vec<String>,
 }
 
 /// Devices to choose from for a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeviceChoice {
-    /// Those that an init container of the pod had.
+    /// Devices that are reused from the pod's init containers.
     pub certain: BTreeSet<String>,
-    /// How many are to be taken of `free`, which has at least so many.
+    /// The number of devices still to be taken from `free`, which has at least that many.
     pub missing: usize,
     pub free: BTreeSet<String>,
 }
@@ -122,7 +122,7 @@ impl DeviceChoice {
 }
 
 impl DeviceTable {
-    /// Reads what [`DeviceTable::to_json`] wrote. `None` if it's something else.
+    /// Reads what [`DeviceTable::to_json`] wrote. Returns `None` if the text is malformed or has another version.
     pub fn from_json(text: &[u8]) -> Option<Self> {
         let read: Option<Self> = serde_json::from_slice(text).ok();
         read.filter(|table| table.version == VERSION)
@@ -140,7 +140,7 @@ impl DeviceTable {
         &self.resources
     }
 
-    /// Notes that a resource has a plugin. False when that is known.
+    /// Records that a resource has a plugin. Returns false if that was already recorded.
     pub fn serve(&mut self, resource: &str) -> bool {
         self.resources.insert(resource.to_owned())
     }
@@ -150,34 +150,34 @@ impl DeviceTable {
         self.resources.remove(resource)
     }
 
-    pub fn given(&self, pod: &str, container: &str, resource: &str) -> Option<&GivenDevices> {
+    pub fn given(&self, pod: &str, container: &str, resource: &str) -> Option<&AllocatedDevices> {
         self.pods.get(pod)?.get(container)?.get(resource)
     }
 
-    /// Everything that a container has, by resource.
-    pub fn of_container(&self, pod: &str, container: &str) -> Option<&BTreeMap<String, GivenDevices>> {
+    /// Returns the devices that are allocated to a container, by resource.
+    pub fn of_container(&self, pod: &str, container: &str) -> Option<&BTreeMap<String, AllocatedDevices>> {
         self.pods.get(pod)?.get(container)
     }
 
-    /// The pods that have devices of a resource.
+    /// Returns the UIDs of the pods that have devices of a resource.
     pub fn users(&self, resource: &str) -> BTreeSet<String> {
-        let uses = |given: &BTreeMap<String, GivenDevices>| given.contains_key(resource);
+        let uses = |given: &BTreeMap<String, AllocatedDevices>| given.contains_key(resource);
         let pods = self.pods.iter();
         let users = pods.filter(|(_, containers)| containers.values().any(uses));
         users.map(|(pod, _)| pod.clone()).collect()
     }
 
-    /// What a container can get, of devices that work. `None` if it has its devices.
+    /// Returns the healthy devices that a container can choose from. `None` if its devices are already allocated.
     ///
     /// # Errors
-    /// When there aren't enough, in upstream's words.
+    /// When there aren't enough healthy devices. The messages are upstream's.
     pub fn choose(
         &self,
         model: &PodModel,
-        need: &DeviceNeed,
+        need: &DeviceRequest,
         healthy: &BTreeSet<String>,
     ) -> Result<Option<DeviceChoice>, String> {
-        let DeviceNeed {
+        let DeviceRequest {
             container,
             resource,
             amount,
@@ -223,8 +223,9 @@ impl DeviceTable {
         }))
     }
 
-    /// Devices of init containers that have ended when this container starts, and that no container has that runs then.
-    fn reusable(&self, model: &PodModel, need: &DeviceNeed) -> BTreeSet<String> {
+    /// Returns the devices of earlier init containers, except those already reused by a container that is still
+    /// running when this one starts.
+    fn reusable(&self, model: &PodModel, need: &DeviceRequest) -> BTreeSet<String> {
         let mut reusable = BTreeSet::new();
         let before = model
             .containers
@@ -243,29 +244,30 @@ impl DeviceTable {
         reusable
     }
 
-    pub fn give(&mut self, pod: &str, need: &DeviceNeed, given: GivenDevices) {
+    pub fn give(&mut self, pod: &str, need: &DeviceRequest, given: AllocatedDevices) {
         let containers = self.pods.entry(pod.to_owned()).or_default();
         let resources = containers.entry(need.container.clone()).or_default();
         resources.insert(need.resource.clone(), given);
     }
 
-    /// Takes back the devices of a pod that has ended. False if it has none.
+    /// Releases the devices of a terminated pod. Returns false if it had none.
     pub fn release(&mut self, pod: &str) -> bool {
         self.pods.remove(pod).is_some()
     }
 
-    /// Takes back the devices of all pods but these. False if no other has any.
+    /// Releases the devices of all pods for which `is_here` is false. Returns whether anything changed.
     pub fn retain(&mut self, is_here: impl Fn(&str) -> bool) -> bool {
         let before = self.pods.len();
         self.pods.retain(|pod, _| is_here(pod));
         self.pods.len() != before
     }
 
-    /// Adds what the devices of a container need, and gives their CDI ids. What the pod itself says comes first.
+    /// Adds the variables, mounts and device nodes of a container's devices to `config`, and returns their CDI IDs.
+    /// The pod's own settings take precedence.
     pub fn add_to(&self, pod: &str, config: &mut ContainerConfig) -> Vec<String> {
         let mut cdi_ids: Vec<String> = Vec::new();
         let given = self.of_container(pod, &config.name).into_iter().flatten();
-        for (_, GivenDevices { edits, .. }) in given {
+        for (_, AllocatedDevices { edits, .. }) in given {
             for (name, value) in &edits.environment {
                 if !config.environment.iter().any(|(known, _)| known == name) {
                     config.environment.push((name.clone(), value.clone()));
@@ -299,7 +301,9 @@ impl DeviceTable {
 
 #[cfg(test)]
 mod tests {
-    use super::{DeviceEdits, DeviceNeed, DeviceTable, GivenDevices, device_needs, is_extended_resource};
+    use super::{
+        AllocatedDevices, DeviceEdits, DeviceRequest, DeviceTable, device_requests, is_extended_resource,
+    };
     use crate::pod_model::PodModel;
     use crate::runtime_spec::{ContainerConfig, Device, Mount};
     use serde_json::{Value, json};
@@ -323,11 +327,11 @@ mod tests {
 
     /// Gives each container what it asks for, without preferences.
     fn give_all(table: &mut DeviceTable, model: &PodModel, healthy: &BTreeSet<String>) -> Result<(), String> {
-        for need in device_needs(model, |name| name == GPU) {
+        for need in device_requests(model, |name| name == GPU) {
             if let Some(choice) = table.choose(model, &need, healthy)? {
-                let given = GivenDevices {
+                let given = AllocatedDevices {
                     ids: choice.finish(&[]),
-                    ..GivenDevices::default()
+                    ..AllocatedDevices::default()
                 };
                 table.give(&model.uid, &need, given);
             }
@@ -345,7 +349,7 @@ mod tests {
         assert_eq!(give_all(&mut table, &one("q", 1), &healthy), Ok(()));
         assert_eq!(table.given("q", "c", GPU).expect("devices").ids, ids(&["2"]));
         assert_eq!(table.users(GPU), ids(&["p", "q"]));
-        // A pod that starts again keeps what it has, also when the agent is a new one.
+        // A restarted pod keeps its devices, even across a restart of the agent.
         let mut table = DeviceTable::from_json(&table.to_json()).expect("a table");
         let before = table.clone();
         assert_eq!(give_all(&mut table, &one("p", 2), &healthy), Ok(()));
@@ -386,7 +390,7 @@ mod tests {
     #[test]
     fn a_plugin_has_a_say_in_which_devices_are_taken() {
         let pod = model("p", &json!([]), &json!([asks("c", 2)]));
-        let need = &device_needs(&pod, |name| name == GPU)[0];
+        let need = &device_requests(&pod, |name| name == GPU)[0];
         let healthy = ids(&["0", "1", "2", "3"]);
         let choice = || {
             let choice = DeviceTable::default().choose(&pod, need, &healthy);
@@ -420,12 +424,12 @@ mod tests {
             annotations: [entry("example.com/note", "x")].into(),
             cdi_ids: vec!["example.com/gpu=0".to_owned()],
         };
-        let need = DeviceNeed {
+        let need = DeviceRequest {
             container: "c".to_owned(),
             resource: GPU.to_owned(),
             amount: 1,
         };
-        let given = GivenDevices {
+        let given = AllocatedDevices {
             ids: ids(&["0"]),
             edits,
         };

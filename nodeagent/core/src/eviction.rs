@@ -1,35 +1,24 @@
 //! Selects the pod to evict when the node runs out of a resource, or when a pod exceeds its own disk limit.
 //!
 //! Follows kubelet `pkg/kubelet/eviction` of Kubernetes 1.36: first the pods that use more than they requested, then
-//! by priority, then by how far they exceed their requests. Critical pods stay.
+//! by priority, then by how far they exceed their requests. Critical pods are never evicted.
 
-use crate::container::{requested, together};
+use crate::container::{requested, saturating_sum};
+use crate::pod_model::{is_critical, priority};
 use crate::settings::Signal;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use quantity::whole;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// Of `system-cluster-critical` and above.
-const CRITICAL_PRIORITY: i32 = 2_000_000_000;
-
-/// A pod that hasn't ended, with what it uses of the scarce resource: bytes, inodes or processes.
+/// An active pod with its usage of the scarce resource, in bytes, inodes or processes.
 #[derive(Debug, Clone, Copy)]
 pub struct Candidate<'a> {
     pub pod: &'a Pod,
     pub used: i64,
 }
 
-fn priority(pod: &Pod) -> i32 {
-    pod.spec.as_ref().and_then(|s| s.priority).unwrap_or(0)
-}
-
-/// Whether the node keeps the pod as long as possible.
-pub fn is_critical(pod: &Pod) -> bool {
-    priority(pod) >= CRITICAL_PRIORITY
-}
-
-/// The one pod to evict, with the message for its status.
+/// Selects the pod to evict, and returns it with the message for its status.
 pub fn victim<'a>(candidates: &[Candidate<'a>], scarce: Signal) -> Option<(&'a Pod, String)> {
     let resource = scarce.resource();
     let above = |c: &Candidate<'_>| c.used.saturating_sub(request(c.pod, resource));
@@ -46,18 +35,18 @@ pub fn victim<'a>(candidates: &[Candidate<'a>], scarce: Signal) -> Option<(&'a P
     Some((chosen.pod, message))
 }
 
-/// Bytes that a pod has on the node's disk.
+/// A pod's usage of ephemeral storage, in bytes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PodDiskUse {
-    /// Including its logs and volumes.
+    /// The total usage, including logs and volumes.
     pub total: i64,
-    /// The size of its emptyDirs by name.
+    /// The usage of each `emptyDir` volume, by name.
     pub volumes: BTreeMap<String, i64>,
-    /// The size of its containers by name, including logs.
+    /// The usage of each container, including its logs, by name.
     pub containers: BTreeMap<String, i64>,
 }
 
-/// Why a pod must go that uses more of the disk than its limits allow.
+/// Returns the eviction message if the pod exceeds one of its ephemeral storage limits.
 pub fn over_limit(pod: &Pod, used: &PodDiskUse) -> Option<String> {
     let spec = pod.spec.as_ref().filter(|_| !is_critical(pod))?;
     for volume in spec.volumes.iter().flatten() {
@@ -79,7 +68,7 @@ pub fn over_limit(pod: &Pod, used: &PodDiskUse) -> Option<String> {
         let limits = spec.containers.iter();
         limits.filter_map(|c| Some((&c.name, limit(c, "ephemeral-storage")?)))
     };
-    let total = together(limits().map(|(_, limit)| limit));
+    let total = saturating_sum(limits().map(|(_, limit)| limit));
     if total > 0 && used.total > total {
         return Some(format!(
             "Pod ephemeral local storage usage exceeds the total limit of containers {total}. "
@@ -117,7 +106,7 @@ fn request(pod: &Pod, resource: &str) -> i64 {
         return whole(own);
     }
     let containers = pod.spec.iter().flat_map(|s| &s.containers);
-    together(containers.map(|container| {
+    saturating_sum(containers.map(|container| {
         let requests = container.resources.as_ref().and_then(|r| r.requests.as_ref());
         requests
             .and_then(|r| r.get(resource))
@@ -160,7 +149,7 @@ mod tests {
         assert_eq!(order, ["greedier", "greedy", "important", "modest"]);
     }
 
-    /// Nothing can be requested of them, so priority decides first (`rankPIDPressure`).
+    /// PIDs can't be requested, so priority decides first (`rankPIDPressure`).
     #[test]
     fn processes_and_inodes_are_taken_from_the_largest_user_of_the_lowest_priority() {
         let pods = [

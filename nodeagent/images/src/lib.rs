@@ -10,13 +10,13 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use std::io::Write as _;
 
-/// Compiled from `hello` by the build script; a static program.
+/// The static program that the build script compiles from `hello/`.
 const HELLO_PROGRAM: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/hello"));
-/// Where each image has the program.
+/// The path of the program inside each image.
 pub const PROGRAM_PATH: &str = "hello";
 /// The image of every pod's sandbox.
 pub const PAUSE: &str = "localhost/trireme/pause:1";
-/// Two versions that differ in what they answer, so that a rolling update can be watched.
+/// Two versions with different responses, so that a rolling update can be observed.
 const HELLO: [(&str, &str); 2] = [
     ("docker.io/trireme/hello:1", "1"),
     ("docker.io/trireme/hello:2", "2"),
@@ -27,7 +27,7 @@ struct Image<'a> {
     name: &'a str,
     entrypoint: &'a [&'a str],
     environment: &'a [String],
-    /// As in `80/tcp`.
+    /// The exposed port, such as `80/tcp`.
     port: Option<&'a str>,
     stop_signal: Option<&'a str>,
 }
@@ -42,7 +42,7 @@ pub fn builtin_names() -> Vec<&'static str> {
 /// All built-in images as one archive: pause and hello.
 ///
 /// # Errors
-/// When packing fails, which means that memory is out.
+/// When packing fails, which can only happen if memory runs out.
 pub fn builtin() -> anyhow::Result<Vec<u8>> {
     with_images(archive)
 }
@@ -117,16 +117,16 @@ fn archive(images: &[Image<'_>]) -> anyhow::Result<Vec<u8>> {
     Ok(tar.into_inner()?)
 }
 
-/// The root file system: the program, under the names that users try.
+/// Builds the root file system: the program, and links to it as `/bin/hello` and `/bin/sh`.
 fn layer() -> anyhow::Result<Vec<u8>> {
     let mut tar = tar::Builder::new(Vec::new());
-    for folder in ["bin/", "etc/", "tmp/"] {
+    for dir in ["bin/", "etc/", "tmp/"] {
         let mut header = header(
             tar::EntryType::Directory,
             0,
-            if folder == "tmp/" { 0o1777 } else { 0o755 },
+            if dir == "tmp/" { 0o1777 } else { 0o755 },
         );
-        tar.append_data(&mut header, folder, std::io::empty())?;
+        tar.append_data(&mut header, dir, std::io::empty())?;
     }
     append(&mut tar, PROGRAM_PATH, HELLO_PROGRAM, 0o755)?;
     // CRI-O starts `/pause`, whatever the entrypoint is.
@@ -153,7 +153,7 @@ fn config(image: &Image<'_>, layer: &[u8]) -> Value {
     })
 }
 
-/// The platform's name in OCI's words.
+/// Returns the OCI name of this CPU architecture.
 fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -167,7 +167,7 @@ fn append(tar: &mut tar::Builder<Vec<u8>>, path: &str, content: &[u8], mode: u32
     Ok(tar.append_data(&mut header, path, content)?)
 }
 
-/// Without time and owner, so that the same content has the same digest.
+/// Builds a tar header without a time or owner, so that equal content has an equal digest.
 fn header(kind: tar::EntryType, size: u64, mode: u32) -> tar::Header {
     let mut header = tar::Header::new_ustar();
     header.set_entry_type(kind);

@@ -17,13 +17,13 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 const NAMESPACE: &str = "kube-system";
-/// The name that it had for kube-dns, and has on GKE.
+/// The name of the ConfigMap with upstream name servers, as used by kube-dns and GKE.
 const CONFIG_MAP: &str = "kube-dns";
 
-/// Serves until cancelled.
+/// Serves cluster DNS until cancelled.
 ///
 /// # Errors
-/// When an address can't be made the node's own, or listened on.
+/// When an address can't be assigned to the node, or listened on.
 pub(crate) async fn serve(
     context: Arc<Context>,
     slices: Store<EndpointSlice>,
@@ -41,22 +41,22 @@ pub(crate) async fn serve(
     let own: Vec<IpAddr> = config.listen.iter().map(SocketAddr::ip).collect();
     addresses::claim(&own)
         .await
-        .context("claiming the address of cluster DNS")?;
+        .context("failed to assign the address of cluster DNS")?;
     let server = DnsServer::over(config, context.services.clone(), slices, context.env.clone());
     let forwarder = server.forwarder();
-    let follow_machine = async {
+    let watch_machine = async {
         while settings.changed().await.is_ok() {
             forwarder.set_defaults(configure(&settings.borrow_and_update()).upstreams);
         }
     };
     tokio::select! {
-        () = follow_machine => Ok(()),
-        result = server.run(cancel) => result.context("serving cluster DNS"),
-        () = follow_config_map(&context, &forwarder) => Ok(()),
+        () = watch_machine => Ok(()),
+        result = server.run(cancel) => result.context("failed to serve cluster DNS"),
+        () = watch_config_map(&context, &forwarder) => Ok(()),
     }
 }
 
-async fn follow_config_map(context: &Context, forwarder: &Forwarder) {
+async fn watch_config_map(context: &Context, forwarder: &Forwarder) {
     let maps: Api<ConfigMap> = Api::namespaced(context.client.clone(), NAMESPACE);
     let selection = watcher::Config::default().fields(&format!("metadata.name={CONFIG_MAP}"));
     let informer = Informer::new(maps, selection, &context.env);
@@ -73,7 +73,7 @@ async fn follow_config_map(context: &Context, forwarder: &Forwarder) {
             }
             // The previous settings stay in force, so that names continue to resolve.
             Err(error) => {
-                tracing::warn!(%error, "ConfigMap {NAMESPACE}/{} isn't followed", map.name_any());
+                tracing::warn!(%error, "ConfigMap {NAMESPACE}/{} is invalid; keeping the previous name servers", map.name_any());
                 let object = map.object_ref(&());
                 let kind = EventKind::Warning;
                 context

@@ -1,4 +1,4 @@
-//! Device claims: prepared by their drivers before a pod starts, and released after it has ended.
+//! Has DRA drivers prepare a pod's ResourceClaims before it starts, and unprepare them after it has terminated.
 //!
 //! A claim is recorded before its driver is called, so that nothing stays prepared if the agent dies.
 
@@ -6,7 +6,7 @@ mod driver;
 mod slices;
 
 pub(crate) use driver::DeviceDriver;
-pub(crate) use slices::Absent;
+pub(crate) use slices::SliceCleanup;
 
 use crate::context::Context;
 use k8s_openapi::api::resource::v1::ResourceClaim;
@@ -20,9 +20,9 @@ const FILE: &str = "device-claims.json";
 #[derive(Default)]
 pub(crate) struct DeviceClaims {
     drivers: Mutex<BTreeMap<String, DeviceDriver>>,
-    /// `None` until it has been read.
+    /// The checkpoint of prepared claims. `None` until it has been read from disk.
     table: tokio::sync::Mutex<Option<ClaimTable>>,
-    turns: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
+    locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
 }
 
 impl DeviceClaims {
@@ -47,11 +47,11 @@ impl DeviceClaims {
         self.drivers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Must be held while a claim is prepared or released.
-    fn turn(&self, claim: &str) -> Arc<tokio::sync::Mutex<()>> {
-        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
-        turns.retain(|_, turn| Arc::strong_count(turn) > 1);
-        Arc::clone(turns.entry(claim.to_owned()).or_default())
+    /// Returns the lock to hold while a claim is prepared or unprepared.
+    fn lock_for(&self, claim: &str) -> Arc<tokio::sync::Mutex<()>> {
+        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        locks.retain(|_, lock| Arc::strong_count(lock) > 1);
+        Arc::clone(locks.entry(claim.to_owned()).or_default())
     }
 
     /// Reads or changes the table. Changes are written to disk first.
@@ -70,13 +70,13 @@ impl DeviceClaims {
         let result = change(&mut next);
         if next != before {
             let written = context.host.replace_file(&path, &next.to_json()).await;
-            written.map_err(|error| format!("claims can't be written down: {error}"))?;
+            written.map_err(|error| format!("failed to write the checkpoint of ResourceClaims: {error}"))?;
         }
         *table = Some(next);
         Ok(result)
     }
 
-    /// Has the drivers prepare all claims of a pod. Fine when they are.
+    /// Has the drivers prepare all claims of a pod. Claims that are already prepared are skipped.
     ///
     /// # Errors
     /// When a claim can't be used now.
@@ -100,8 +100,8 @@ impl DeviceClaims {
     ) -> Result<(), String> {
         let drivers = drivers_for(found, claim, &model.pod)?;
         let uid = found.metadata.uid.as_deref().unwrap_or_default();
-        let turn = self.turn(uid);
-        let _turn = turn.lock().await;
+        let lock = self.lock_for(uid);
+        let _guard = lock.lock().await;
         let begin = |table: &mut ClaimTable| table.begin(found, drivers, &model.uid);
         for name in self.with_table(context, begin).await? {
             let devices = self
@@ -114,14 +114,14 @@ impl DeviceClaims {
         Ok(())
     }
 
-    /// Gives back the claims of a pod that has ended, save those that others use.
+    /// Unprepares the claims of a terminated pod, except those that other pods use.
     ///
     /// # Errors
-    /// When a driver doesn't take one back now.
+    /// When a driver is unavailable or fails.
     pub async fn release(&self, context: &Context, pod: &str) -> Result<(), String> {
         for uid in self.with_table(context, |table| table.leave(pod)).await? {
-            let turn = self.turn(&uid);
-            let _turn = turn.lock().await;
+            let lock = self.lock_for(&uid);
+            let _guard = lock.lock().await;
             // Another pod may have started to use the claim in the meantime.
             let unused = self.with_table(context, |table| {
                 let is_unused = table.leave(pod).contains(&uid);
@@ -140,16 +140,16 @@ impl DeviceClaims {
         Ok(())
     }
 
-    /// The pods that have claims here.
+    /// Returns the UIDs of the pods that have prepared claims on this node.
     pub async fn pods(&self, context: &Context) -> Vec<String> {
         let pods = |table: &mut ClaimTable| table.pods().into_iter().map(str::to_owned).collect();
         self.with_table(context, pods).await.unwrap_or_default()
     }
 
-    /// The devices that a container names, by their CDI ids.
+    /// Returns the CDI IDs of the devices that a container claims.
     ///
     /// # Errors
-    /// When they aren't prepared.
+    /// When a claim isn't prepared.
     pub async fn cdi_ids(
         &self,
         context: &Context,
@@ -160,10 +160,10 @@ impl DeviceClaims {
         self.with_table(context, ids).await?
     }
 
-    /// The devices that a container names.
+    /// Returns the devices that a container claims.
     ///
     /// # Errors
-    /// When they aren't prepared.
+    /// When a claim isn't prepared.
     pub async fn devices(
         &self,
         context: &Context,

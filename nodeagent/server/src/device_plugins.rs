@@ -1,11 +1,12 @@
 //! Classic device plugins: each offers the devices of one resource, such as `example.com/gpu`, to containers.
 //!
-//! - A plugin registers on the agent's socket, or by its own in `plugins_registry`, and sends a list of its devices whenever
-//!   one changes. A new agent has a new socket, which makes plugins register again.
-//! - Devices of a plugin that is gone count as broken. After five minutes the node has none of them.
-//! - What containers have is written down before they are made, so a new agent knows it.
+//! - A plugin registers on the agent's socket, or by its own in `plugins_registry`, and sends a list of its devices
+//!   whenever one changes. A new agent has a new socket, which makes plugins register again.
+//! - Devices of a plugin that is gone count as unhealthy. After five minutes, they are removed from the node's
+//!   capacity.
+//! - Allocations are checkpointed before containers are created, so they survive a restart of the agent.
 //!
-//! Follows kubelet `pkg/kubelet/cm/devicemanager` (1.36). Other than there, a pod waits for a plugin that may come back,
+//! Follows kubelet `pkg/kubelet/cm/devicemanager` (1.36). Unlike there, a pod waits for a plugin that may come back,
 //! instead of failing: after a reboot, pods often start before the plugins of their devices.
 
 mod offers;
@@ -19,7 +20,7 @@ use crate::context::Context;
 use crate::host::NodeHost;
 use k8s_openapi::api::core::v1::ResourceStatus;
 use nodeagent_core::{
-    ContainerConfig, DeviceNeed, DeviceTable, GivenDevices, PodContainer, PodModel, device_needs,
+    AllocatedDevices, ContainerConfig, DeviceRequest, DeviceTable, PodContainer, PodModel, device_requests,
 };
 use offers::State;
 use plugin::Plugin;
@@ -30,36 +31,38 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::mpsc;
 
 const FILE: &str = "device-plugins.json";
-/// Plugins that have registered and aren't followed yet.
+/// The capacity of the queue of registered plugins whose devices aren't watched yet.
 const BACKLOG: usize = 16;
 
-/// Why a pod has no devices.
+/// Why devices couldn't be allocated to a pod.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Refusal {
-    /// It may get them later.
-    Later(String),
-    /// It can't run here.
+pub(crate) enum AllocationError {
+    /// The allocation may succeed later.
+    Retryable(String),
+    /// The pod can't run on this node.
     Final(String),
 }
 
 pub(crate) struct DevicePlugins {
     state: Mutex<State>,
-    /// To be held by whoever writes the file.
+    /// Held while the checkpoint is written.
     writing: tokio::sync::Mutex<()>,
-    /// To be held by whoever has devices of a resource prepared.
-    turns: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
+    /// One lock per resource, held while its devices are allocated.
+    locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
     registrations: mpsc::Sender<Registered>,
-    /// Held by [`run`].
+    /// The queue of new registrations. [`run`] holds the lock.
     registered: tokio::sync::Mutex<mpsc::Receiver<Registered>>,
 }
 
 impl DevicePlugins {
-    /// Knows what an earlier agent gave to containers.
+    /// Restores the allocations of an earlier agent from the checkpoint.
     pub async fn load(host: &dyn NodeHost, data_dir: &Path) -> Self {
         let text = host.read_file(&data_dir.join(FILE)).await;
         let table = text.ok().map(|text| {
             DeviceTable::from_json(&text).unwrap_or_else(|| {
-                tracing::error!("{FILE} can't be read: devices that are in use may be given to other pods");
+                tracing::error!(
+                    "failed to parse {FILE}; devices that are in use may be allocated to other pods"
+                );
                 DeviceTable::default()
             })
         });
@@ -67,7 +70,7 @@ impl DevicePlugins {
         Self {
             state: Mutex::new(State::new(table.unwrap_or_default())),
             writing: tokio::sync::Mutex::default(),
-            turns: Mutex::default(),
+            locks: Mutex::default(),
             registrations,
             registered: tokio::sync::Mutex::new(registered),
         }
@@ -77,9 +80,9 @@ impl DevicePlugins {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn turn(&self, resource: &str) -> Arc<tokio::sync::Mutex<()>> {
-        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
-        Arc::clone(turns.entry(resource.to_owned()).or_default())
+    fn lock_for(&self, resource: &str) -> Arc<tokio::sync::Mutex<()>> {
+        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(locks.entry(resource.to_owned()).or_default())
     }
 
     async fn write(&self, context: &Context) -> Result<(), String> {
@@ -87,26 +90,26 @@ impl DevicePlugins {
         let text = self.locked().table.to_json();
         let path = context.config.data_dir.join(FILE);
         let written = context.host.replace_file(&path, &text).await;
-        written.map_err(|error| format!("devices can't be written down: {error}"))
+        written.map_err(|error| format!("failed to write the device checkpoint: {error}"))
     }
 
-    /// Resources of plugins, with how many devices there are, and how many of them work.
+    /// Returns the total and the healthy number of devices for each resource.
     pub fn amounts(&self) -> BTreeMap<String, (usize, usize)> {
         self.locked().offers.amounts()
     }
 
-    /// Gives the containers of a pod their devices. Fine when they have them.
+    /// Allocates devices to the containers of a pod. Existing allocations are kept.
     ///
     /// # Errors
-    /// When there are none, or the plugin refuses.
-    pub async fn allocate(&self, context: &Context, model: &PodModel) -> Result<(), Refusal> {
+    /// When too few devices are available, or the plugin fails.
+    pub async fn allocate(&self, context: &Context, model: &PodModel) -> Result<(), AllocationError> {
         let needs = {
             let state = self.locked();
-            device_needs(model, |resource| state.offers.has(resource))
+            device_requests(model, |resource| state.offers.has(resource))
         };
         for need in needs {
-            let turn = self.turn(&need.resource);
-            let _turn = turn.lock().await;
+            let lock = self.lock_for(&need.resource);
+            let _guard = lock.lock().await;
             self.allocate_one(context, model, &need).await?;
         }
         Ok(())
@@ -116,15 +119,15 @@ impl DevicePlugins {
         &self,
         context: &Context,
         model: &PodModel,
-        need: &DeviceNeed,
-    ) -> Result<(), Refusal> {
+        need: &DeviceRequest,
+    ) -> Result<(), AllocationError> {
         let (plugin, choice) = {
             let state = self.locked();
             let (plugin, healthy) = state.offers.plugin(&need.resource)?;
             let choice = state
                 .table
                 .choose(model, need, &healthy)
-                .map_err(Refusal::Final)?;
+                .map_err(AllocationError::Final)?;
             (plugin, choice)
         };
         let Some(choice) = choice else {
@@ -133,17 +136,17 @@ impl DevicePlugins {
         let preferred = plugin.preferred(&choice, need.amount).await?;
         let ids = choice.finish(&preferred);
         let edits = plugin.allocate(&ids).await?;
-        let given = GivenDevices { ids, edits };
+        let given = AllocatedDevices { ids, edits };
         self.locked().table.give(&model.uid, need, given);
-        self.write(context).await.map_err(Refusal::Later)
+        self.write(context).await.map_err(AllocationError::Retryable)
     }
 
-    /// Adds the devices of a container to its configuration, and gives those that the runtime adds by their CDI ids.
+    /// Adds a container's devices to its configuration. Returns the CDI IDs that remain to be applied.
     pub fn add_to(&self, pod: &str, config: &mut ContainerConfig) -> Vec<String> {
         self.locked().table.add_to(pod, config)
     }
 
-    /// To be called before each start of a container.
+    /// Calls `PreStartContainer` on the plugins that require it. This must precede each start of a container.
     ///
     /// # Errors
     /// When a plugin can't make its devices ready.
@@ -151,7 +154,7 @@ impl DevicePlugins {
         let plugins: Vec<(Plugin, BTreeSet<String>)> = {
             let state = self.locked();
             let given = state.table.of_container(&model.uid, container.name());
-            let plugin = |(resource, given): (&String, &GivenDevices)| {
+            let plugin = |(resource, given): (&String, &AllocatedDevices)| {
                 let plugin = state.offers.any_plugin(resource)?;
                 Some((plugin, given.ids.clone()))
             };
@@ -163,10 +166,10 @@ impl DevicePlugins {
         Ok(())
     }
 
-    /// Takes back the devices of a pod that has ended.
+    /// Releases the devices of a terminated pod.
     ///
     /// # Errors
-    /// When this can't be written down.
+    /// When the checkpoint can't be written.
     pub async fn release(&self, context: &Context, pod: &str) -> Result<(), String> {
         let had_some = self.locked().table.release(pod);
         if had_some {
@@ -175,15 +178,19 @@ impl DevicePlugins {
         Ok(())
     }
 
-    /// Takes back the devices of all pods but these, and forgets plugins that don't come back.
+    /// Releases the devices of all pods for which `is_here` is false, and forgets plugins that have been gone for too
+    /// long.
     pub async fn tidy(&self, context: &Context, is_here: impl Fn(&str) -> bool) {
         let is_new = self.locked().tidy(is_here);
         if is_new && let Err(error) = self.write(context).await {
-            tracing::warn!(error, "the next agent will do this again");
+            tracing::warn!(
+                error,
+                "failed to write the device checkpoint after releasing devices"
+            );
         }
     }
 
-    /// The devices of regular containers, by container, and whether they work.
+    /// Returns the health of the devices of each regular container.
     pub fn health(&self, model: &PodModel) -> BTreeMap<String, Vec<ResourceStatus>> {
         self.locked().health(model)
     }
@@ -198,23 +205,26 @@ impl DevicePlugins {
         self.locked().of_container(pod, container)
     }
 
-    /// All devices that work.
+    /// Returns all healthy devices.
     pub fn allocatable(&self) -> Vec<ContainerDevices> {
         self.locked().offers.allocatable()
     }
 
-    /// Takes in a new list of a plugin.
+    /// Handles a new device list from a plugin's `ListAndWatch` stream.
     async fn listed(&self, context: &Context, from: &Registered, devices: Vec<proto::device_plugin::Device>) {
         let is_new = self.locked().listed(from, devices);
         context.status_due.notify_one();
         if is_new && let Err(error) = self.write(context).await {
-            tracing::warn!(error, "a new agent won't wait for this plugin");
+            tracing::warn!(
+                error,
+                "failed to write the device checkpoint; after a restart, pods won't wait for this plugin"
+            );
         }
     }
 
     fn gone(&self, context: &Context, from: &Registered) {
         if self.locked().gone(from) {
-            tracing::info!(resource = from.resource, "a device plugin is gone");
+            tracing::info!(resource = from.resource, "a device plugin has disconnected");
             context.status_due.notify_one();
         }
     }

@@ -7,7 +7,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Endpoint, Uri};
 use tonic_prost::ProstCodec;
 
-/// A real response has two bytes.
+/// The limit for a response. A valid one has only two bytes.
 const MAX_RESPONSE_BYTES: usize = 10 << 10;
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -18,13 +18,15 @@ struct HealthCheckRequest {
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct HealthCheckResponse {
-    /// 1 is serving.
+    /// The serving status. 1 means `SERVING`.
     #[prost(int32, tag = "1")]
     status: i32,
 }
 
+/// Checks the health of `service` over `stream`.
+///
 /// # Errors
-/// Every status except "serving", as a message.
+/// When the call fails, or the status isn't `SERVING`.
 pub(crate) async fn check(stream: BoxedIo, service: &str) -> Result<(), String> {
     let mut stream = Some(stream);
     let connector = tower::service_fn(move |_: Uri| {
@@ -39,7 +41,7 @@ pub(crate) async fn check(stream: BoxedIo, service: &str) -> Result<(), String> 
         .executor(crate::tasks::EXECUTOR)
         .connect_with_connector(connector)
         .await
-        .map_err(|error| format!("gRPC connection: {error}"))?;
+        .map_err(|error| format!("failed to connect for a gRPC health check: {error}"))?;
     let mut client = Grpc::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES);
     client.ready().await.map_err(|error| error.to_string())?;
     let request = tonic::Request::new(HealthCheckRequest {
@@ -47,11 +49,11 @@ pub(crate) async fn check(stream: BoxedIo, service: &str) -> Result<(), String> 
     });
     let path = PathAndQuery::from_static("/grpc.health.v1.Health/Check");
     let codec: ProstCodec<HealthCheckRequest, HealthCheckResponse> = ProstCodec::default();
-    let answer = client
+    let response = client
         .unary(request, path, codec)
         .await
         .map_err(|status| format!("service unhealthy: {}", status.message()))?;
-    match answer.into_inner().status {
+    match response.into_inner().status {
         1 => Ok(()),
         status => Err(format!("service unhealthy (responded with status {status})")),
     }

@@ -1,9 +1,9 @@
-//! Keeps the kernel's ruleset equal to the plan: watches Services and EndpointSlices, applies the difference.
+//! The service proxy: watches Services and EndpointSlices, and keeps the kernel's rules in sync with them.
 //!
 //! Invariants:
 //! - The first write replaces the whole table; later ones are single transactions of what changed.
 //! - A transaction that fails changed nothing: the next attempt writes the whole table again.
-//! - A single change is applied at once; those that follow it closely wait for each other.
+//! - A single change is applied at once; those that follow it closely are batched.
 //! - A table that another program has changed is written again at once.
 //! - When the proxy stops, its rules stay, so traffic continues while an agent restarts.
 
@@ -16,7 +16,7 @@ pub use interference::Interference;
 pub use nft::Nft;
 
 use crate::context::Context;
-use crate::network_rules::{Belief, RECHECK, Refusals, Rules};
+use crate::network_rules::{RECHECK, RejectionEvents, Rules, TableState};
 use async_trait::async_trait;
 use health::HealthServers;
 use ipnet::IpNet;
@@ -30,18 +30,20 @@ use std::time::Duration;
 use support::Backoff;
 use tokio::time::Instant;
 
-/// Time between two transactions: what changes in between is applied together.
-const GATHER: Duration = Duration::from_millis(20);
+/// The minimum time between two transactions. Changes in between are applied together.
+const DEBOUNCE: Duration = Duration::from_millis(20);
 const RETRY_FIRST: Duration = Duration::from_millis(200);
 
-/// Takes a transaction in the syntax of `nft -f`, all or nothing.
+/// Applies nftables transactions atomically.
 #[async_trait]
 pub trait RulesetSink: Send + Sync + 'static {
+    /// Applies a transaction in the syntax of `nft -f`.
+    ///
     /// # Errors
-    /// The error message of the kernel, or of the tool that talks to it.
+    /// When the kernel or `nft` rejects it.
     async fn apply(&self, transaction: &str) -> Result<(), String>;
 
-    /// Makes a change, all of it or nothing.
+    /// Applies an incremental change atomically.
     ///
     /// # Errors
     /// As [`apply`](Self::apply).
@@ -49,20 +51,21 @@ pub trait RulesetSink: Send + Sync + 'static {
         self.apply(&change.text).await
     }
 
-    /// Returns when another program has changed these rules since it last returned, or may have. Cancel safe.
+    /// Waits until another program has changed these rules, or may have, since the last call. This method is cancel
+    /// safe.
     async fn interference(&self, _watched: Watched) -> Interference {
         std::future::pending().await
     }
 
-    /// Ends UDP flows to endpoints that the ruleset no longer has.
+    /// Deletes the conntrack entries of UDP flows to endpoints that the ruleset no longer has.
     ///
     /// # Errors
-    /// What the tool that talks to the kernel said.
+    /// When `conntrack` fails.
     async fn end_stale_flows(&self, _ruleset: &Ruleset) -> Result<(), String> {
         Ok(())
     }
 
-    /// Forgets all connections from and to `address`.
+    /// Deletes the conntrack entries of all connections from and to `address`.
     ///
     /// # Errors
     /// As [`apply`](Self::apply).
@@ -78,7 +81,7 @@ pub trait RulesetSink: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Makes packets between two ports of a bridge pass the rules.
+    /// Makes packets between two ports of a bridge pass through netfilter.
     ///
     /// # Errors
     /// When the kernel can't do this.
@@ -89,7 +92,7 @@ pub trait RulesetSink: Send + Sync + 'static {
 
 pub(crate) struct ServiceProxy {
     context: Arc<Context>,
-    /// One for each family that the cluster has.
+    /// One table for each address family of the cluster.
     tables: Vec<Table>,
     slices: Store<EndpointSlice>,
     sink: Arc<dyn RulesetSink>,
@@ -122,7 +125,7 @@ impl ServiceProxy {
         }
     }
 
-    /// Runs until dropped.
+    /// Keeps the rules in sync with Services and EndpointSlices, until dropped.
     pub async fn run(mut self) {
         let context = Arc::clone(&self.context);
         let mut service_changes = context.services.subscribe();
@@ -131,7 +134,7 @@ impl ServiceProxy {
         tokio::join!(context.services.synced(), self.slices.synced());
         let mut backoff = Backoff::new(RETRY_FIRST, RECHECK, context.env.random.clone());
         let mut health = HealthServers::new(&context.env);
-        let mut refusals = Refusals::default();
+        let mut rejections = RejectionEvents::default();
         loop {
             while let Some(change) = service_changes.try_recv() {
                 self.take_service(&change);
@@ -146,10 +149,10 @@ impl ServiceProxy {
                 result = result.and(table.sync(self.sink.as_ref()).await);
             }
             Rules::Services.report(&context, &result);
-            refusals.report(
+            rejections.report(
                 &context,
                 &context.services,
-                self.tables.iter().flat_map(|table| table.rules.refused()),
+                self.tables.iter().flat_map(|table| table.rules.rejected()),
             );
             let pause = if result.is_ok() {
                 backoff.reset();
@@ -157,7 +160,7 @@ impl ServiceProxy {
             } else {
                 backoff.delay()
             };
-            let rested = Instant::now() + GATHER;
+            let rested = Instant::now() + DEBOUNCE;
             health.set(health_checks(
                 &context.services.list(),
                 &self.slices.list(),
@@ -166,9 +169,9 @@ impl ServiceProxy {
             tokio::select! {
                 biased;
                 seen = self.sink.interference(Watched::Services) => {
-                    let belief = Rules::Services.after(&context, seen);
+                    let table_state = Rules::Services.after(&context, seen);
                     for table in &mut self.tables {
-                        table.belief = table.belief.min(belief);
+                        table.table_state = table.table_state.min(table_state);
                     }
                 }
                 () = tokio::time::sleep(pause) => {}
@@ -197,21 +200,21 @@ impl ServiceProxy {
 /// The rules of one family.
 struct Table {
     rules: Ruleset,
-    belief: Belief,
+    table_state: TableState,
 }
 
 impl Table {
     fn new(settings: ProxySettings) -> Self {
         Self {
             rules: Ruleset::new(settings),
-            belief: Belief::Lost,
+            table_state: TableState::Lost,
         }
     }
 
     async fn sync(&mut self, sink: &dyn RulesetSink) -> Result<(), String> {
         let mut changes_udp_endpoints = false;
-        self.belief.check(sink, &self.rules.probe()).await;
-        if self.belief != Belief::Lost
+        self.table_state.check(sink, &self.rules.probe()).await;
+        if self.table_state != TableState::Lost
             && let Some(change) = self.rules.change()
         {
             changes_udp_endpoints = change.changes_udp_endpoints;
@@ -223,16 +226,19 @@ impl Table {
                     error,
                     "failed to change the rules for Services; writing all of them"
                 );
-                self.belief = Belief::Lost;
+                self.table_state = TableState::Lost;
             }
         }
-        if self.belief == Belief::Lost {
+        if self.table_state == TableState::Lost {
             sink.apply(&self.rules.full()).await?;
-            self.belief = Belief::Present(Instant::now());
+            self.table_state = TableState::Present(Instant::now());
             changes_udp_endpoints = true;
         }
         if changes_udp_endpoints && let Err(error) = sink.end_stale_flows(&self.rules).await {
-            tracing::warn!(error, "failed to end UDP flows to removed endpoints");
+            tracing::warn!(
+                error,
+                "failed to delete the conntrack entries of removed UDP endpoints"
+            );
         }
         Ok(())
     }

@@ -19,26 +19,26 @@ use tonic::body::Body;
 use tonic::codegen::Service;
 use tower::ServiceExt as _;
 
-/// Bytes on their way between a client and the service.
+/// The size of the buffer between a client's connection and the service.
 const BUFFER: usize = 16 << 10;
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Serves `kubelet.sock` in a folder until dropped. Other sockets there are removed first: their programs take that for
-/// the sign of a new agent.
-pub(crate) async fn serve<S>(context: &Context, folder: &Path, service: S)
+/// Serves `kubelet.sock` in `dir` until dropped. Other sockets there are removed first, which tells their plugins to
+/// register again.
+pub(crate) async fn serve<S>(context: &Context, dir: &Path, service: S)
 where
     S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible>,
     S: Clone + Send + 'static,
     S::Future: Send,
 {
     loop {
-        let served = match context.host.clear_sockets(folder).await {
-            Ok(true) => listen(context, &folder.join("kubelet.sock"), service.clone()).await,
+        let served = match context.host.clear_sockets(dir).await {
+            Ok(true) => listen(context, &dir.join("kubelet.sock"), service.clone()).await,
             Ok(false) => return std::future::pending().await,
             Err(error) => Err(error),
         };
         if let Err(error) = served {
-            tracing::warn!(%error, "nobody can connect to kubelet.sock in {}", folder.display());
+            tracing::warn!(%error, "failed to serve kubelet.sock in {}; retrying", dir.display());
         }
         sleep(RETRY).await;
     }
@@ -60,14 +60,14 @@ where
         let (near, far) = duplex(BUFFER);
         panics::spawn("connection", async move {
             if let Err(error) = authority::relay(client, far).await {
-                tracing::debug!(%error, "a connection on a unix socket ended");
+                tracing::debug!(%error, "a connection on a unix socket ended with an error");
             }
         });
         let service = service.clone();
         let service = service_fn(move |request: http::Request<Incoming>| {
             service.clone().oneshot(request.map(Body::new))
         });
-        // tonic's own server starts its tasks without a boundary for panics.
+        // Use hyper directly, because tonic's server spawns tasks whose panics we can't contain.
         let served = http2::Builder::new(EXECUTOR).serve_connection(TokioIo::new(near), service);
         panics::spawn("connection", served);
     }

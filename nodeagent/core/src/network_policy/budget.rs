@@ -1,12 +1,13 @@
 //! Limits on what policies expand to on one node, for each address family.
 //!
-//! An entry is one range of addresses or ports. Rules and sets count for more, by the time that `nft` needs for them.
+//! An entry is one range of addresses or ports. Rules and sets count as several entries, in proportion to the time
+//! that `nft` needs for them.
 
-use super::PolicyRefusal;
+use super::PolicyError;
 
 pub(super) const JUMP: usize = 2;
 pub(super) const RULE: usize = 20;
-/// The kernel needs quadratic time in the number of sets.
+/// A set is expensive, because the kernel's load time is quadratic in the number of sets.
 pub(super) const SET: usize = 200;
 
 /// The limits of one namespace. One policy may use half, so that it can't block the others.
@@ -14,18 +15,18 @@ const ENTRIES: usize = 200_000;
 const COMPARISONS: usize = 10_000_000;
 /// Entries that each namespace gets, whatever other namespaces use.
 const RESERVED_ENTRIES: usize = 5_000;
-/// Further entries come from this pool.
+/// The pool that all namespaces share for entries beyond their reservation.
 const SHARED_ENTRIES: usize = 400_000;
 
-/// What a node has left.
+/// The remaining budget of a node.
 pub(super) struct Budget {
     shared: usize,
-    /// The use of the current namespace.
+    /// The entries that the current namespace has used.
     entries: usize,
     comparisons: usize,
 }
 
-/// What one policy may use, and has used.
+/// The limits of one policy, and its usage so far.
 pub(super) struct Meter {
     entries: usize,
     max_entries: usize,
@@ -50,11 +51,11 @@ impl Budget {
         };
     }
 
-    /// Expands one policy. A refused policy uses no entries, but the comparisons that it made still count.
+    /// Expands one policy. A rejected policy uses no entries, but the comparisons that it made still count.
     pub fn spend<T>(
         &mut self,
-        expand: impl FnOnce(&mut Meter) -> Result<T, PolicyRefusal>,
-    ) -> Result<T, PolicyRefusal> {
+        expand: impl FnOnce(&mut Meter) -> Result<T, PolicyError>,
+    ) -> Result<T, PolicyError> {
         let entries = ENTRIES.min(RESERVED_ENTRIES + self.shared);
         let mut meter = Meter {
             entries: 0,
@@ -69,22 +70,22 @@ impl Budget {
 }
 
 impl Meter {
-    pub fn has_room(&self, entries: usize) -> Result<(), PolicyRefusal> {
+    pub fn has_room(&self, entries: usize) -> Result<(), PolicyError> {
         if self.entries.saturating_add(entries) > self.max_entries {
-            return Err(PolicyRefusal::TooLarge(self.max_entries));
+            return Err(PolicyError::TooLarge(self.max_entries));
         }
         Ok(())
     }
 
-    pub fn add_entries(&mut self, count: usize) -> Result<(), PolicyRefusal> {
+    pub fn add_entries(&mut self, count: usize) -> Result<(), PolicyError> {
         self.has_room(count).map(|()| self.entries += count)
     }
 
-    /// Must be called before the comparisons are made.
-    pub fn add_comparisons(&mut self, count: usize) -> Result<(), PolicyRefusal> {
+    /// Charges `count` selector comparisons. Call it before making them.
+    pub fn add_comparisons(&mut self, count: usize) -> Result<(), PolicyError> {
         let total = self.comparisons.saturating_add(count);
         if total > self.max_comparisons {
-            return Err(PolicyRefusal::TooSlow(self.max_comparisons));
+            return Err(PolicyError::TooSlow(self.max_comparisons));
         }
         self.comparisons = total;
         Ok(())

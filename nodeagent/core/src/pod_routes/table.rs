@@ -1,6 +1,6 @@
 //! The difference between the kernel's routes and the plan, as input for `ip -batch`.
 //!
-//! A packet to a pod that no route leads to is refused on this machine. It never leaves by the default route.
+//! A packet to a pod address without a route is rejected on this machine. It never leaves by the default route.
 
 use super::devices::gateway_v6;
 use super::{Carrier, OVERLAY, PodRoutes, RouteOrigin, TUNNEL};
@@ -8,10 +8,11 @@ use ipnet::{IpNet, Ipv4Net};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-/// Marks our routes in the kernel's tables, so that we remove no one else's. Unassigned by the kernel and by routing
-/// daemons.
+/// The protocol number that marks our routes, so that we never remove others. Neither the kernel nor routing daemons
+/// use it.
 pub const ROUTE_PROTOCOL: u8 = 177;
-/// The table that leads from pods to other machines through WireGuard, and the priority of its rule.
+/// The routing table for traffic from pods to other machines through WireGuard. It is also the priority of the
+/// table's rule.
 pub const TUNNEL_TABLE: u8 = 177;
 
 /// Commands for `ip`, each with the node that it is for.
@@ -25,7 +26,7 @@ enum Table {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Target {
-    Refusal,
+    Unreachable,
     Gateway(IpAddr),
     Overlay(IpAddr),
     Tunnel,
@@ -39,13 +40,13 @@ struct Route {
     source: Option<Ipv4Addr>,
 }
 
-/// `routes` is the output of `ip route show table all proto 177` for both families, and `rules` that of
-/// `ip rule show table 177`.
+/// Compares the kernel's routes and rules with the plan. `routes` is the output of
+/// `ip route show table all proto 177` for both families, and `rules` that of `ip rule show table 177`.
 pub fn route_changes(origin: &RouteOrigin, plan: &PodRoutes, routes: &str, rules: &str) -> RouteChanges {
     let present: BTreeSet<Route> = routes.lines().filter_map(Route::parse).collect();
     let wanted = wanted(origin, plan);
-    let places: BTreeSet<_> = wanted.keys().map(Route::place).collect();
-    let stale = present.iter().filter(|route| !places.contains(&route.place()));
+    let keys: BTreeSet<_> = wanted.keys().map(Route::key).collect();
+    let stale = present.iter().filter(|route| !keys.contains(&route.key()));
     let missing = wanted.iter().filter(|(route, _)| !present.contains(route));
     let mut changes = RouteChanges::new();
     changes.extend(missing.map(|(route, node)| (route.command("replace"), node.map(str::to_owned))));
@@ -64,11 +65,12 @@ pub fn route_changes(origin: &RouteOrigin, plan: &PodRoutes, routes: &str, rules
     changes
 }
 
-/// The ranges of all pods, according to the same `routes`.
-pub fn refused_ranges(routes: &str) -> Vec<IpNet> {
-    let refusals = routes.lines().filter_map(Route::parse);
-    let refusals = refusals.filter(|route| route.target == Target::Refusal);
-    refusals.map(|route| route.range).collect()
+/// Returns the destinations of our `unreachable` routes, which are the cluster's pod CIDRs. `routes` is as for
+/// [`route_changes`].
+pub fn unreachable_ranges(routes: &str) -> Vec<IpNet> {
+    let unreachable = routes.lines().filter_map(Route::parse);
+    let unreachable = unreachable.filter(|route| route.target == Target::Unreachable);
+    unreachable.map(|route| route.range).collect()
 }
 
 fn wanted<'a>(origin: &RouteOrigin, plan: &'a PodRoutes) -> BTreeMap<Route, Option<&'a str>> {
@@ -79,7 +81,7 @@ fn wanted<'a>(origin: &RouteOrigin, plan: &'a PodRoutes) -> BTreeMap<Route, Opti
         source: None,
     };
     let mut wanted = BTreeMap::new();
-    // A machine without pods has no address on a tunnel, and the kernel would take one of any device.
+    // A machine without pods has no address on the tunnel, so the kernel would pick an arbitrary source address.
     let is_local = origin.uplink.device.is_some();
     let source = (plan.own.is_none() && is_local).then_some(origin.address);
     for (range, route) in &plan.others {
@@ -103,28 +105,28 @@ fn wanted<'a>(origin: &RouteOrigin, plan: &'a PodRoutes) -> BTreeMap<Route, Opti
         let table = Table::Tunnel;
         wanted.insert(Route { table, ..route }, None);
     }
-    // In a cluster with room for one node, the refusal would replace the route to its pods.
+    // If one node's pod CIDR is the whole cluster CIDR, the `unreachable` route would replace the route to its pods.
     let taken: BTreeSet<IpNet> = wanted
         .keys()
         .map(|route| route.range)
         .chain(plan.own_ranges())
         .collect();
-    let refused = origin.cluster.iter().map(IpNet::trunc);
-    let refused = refused.filter(|range| !taken.contains(range));
-    wanted.extend(refused.map(|range| (main(range, Target::Refusal), None)));
+    let unreachable = origin.cluster.iter().map(IpNet::trunc);
+    let unreachable = unreachable.filter(|range| !taken.contains(range));
+    wanted.extend(unreachable.map(|range| (main(range, Target::Unreachable), None)));
     wanted
 }
 
 impl Route {
-    /// The kernel has one of our routes for each of these.
-    fn place(&self) -> (Table, IpNet) {
+    /// Identifies a route: the kernel holds at most one of ours for each table and destination.
+    fn key(&self) -> (Table, IpNet) {
         (self.table, self.range)
     }
 
     fn command(&self, verb: &str) -> String {
         let range = self.range;
         let mut command = match self.target {
-            Target::Refusal => format!("route {verb} unreachable {range}"),
+            Target::Unreachable => format!("route {verb} unreachable {range}"),
             Target::Gateway(gateway) => format!("route {verb} {range} via {gateway}"),
             Target::Overlay(IpAddr::V4(gateway)) => {
                 format!("route {verb} {range} via {gateway} dev {OVERLAY} onlink")
@@ -140,10 +142,10 @@ impl Route {
     }
 
     fn parse(line: &str) -> Option<Self> {
-        let refused = line.strip_prefix("unreachable ");
+        let unreachable = line.strip_prefix("unreachable ");
         let gateway = after(line, "via").and_then(|gateway| gateway.parse().ok());
         let target = match (gateway, after(line, "dev")) {
-            _ if refused.is_some() => Target::Refusal,
+            _ if unreachable.is_some() => Target::Unreachable,
             (Some(gateway), Some(OVERLAY)) => Target::Overlay(gateway),
             (Some(gateway), _) => Target::Gateway(gateway),
             (None, Some(TUNNEL)) => Target::Tunnel,
@@ -151,14 +153,14 @@ impl Route {
         };
         Some(Self {
             table: after(line, "table").map_or(Table::Main, |_| Table::Tunnel),
-            range: range(refused.unwrap_or(line).split_whitespace().next()?)?,
+            range: range(unreachable.unwrap_or(line).split_whitespace().next()?)?,
             target,
             source: after(line, "src").and_then(|source| source.parse().ok()),
         })
     }
 }
 
-/// A single address is shown without its length.
+/// Parses a destination. `ip` prints a single address without a prefix length.
 fn range(text: &str) -> Option<IpNet> {
     let single = || text.parse::<IpAddr>().ok().map(IpNet::from);
     text.parse().ok().or_else(single)
@@ -172,7 +174,7 @@ pub(super) fn after<'a>(line: &'a str, word: &str) -> Option<&'a str> {
 mod tests {
     use super::super::tests::{node, origin};
     use super::super::{PodRoutes, plan};
-    use super::{refused_ranges, route_changes};
+    use super::{route_changes, unreachable_ranges};
 
     fn three_nodes() -> PodRoutes {
         let nodes = [
@@ -194,7 +196,7 @@ mod tests {
             10.244.3.0/24 via 10.9.0.3 dev trireme-pods onlink \n";
         assert!(commands(&three_nodes(), shown, "").is_empty());
         assert_eq!(commands(&three_nodes(), "", "").len(), 3);
-        assert_eq!(refused_ranges(shown), origin(None).cluster);
+        assert_eq!(unreachable_ranges(shown), origin(None).cluster);
 
         let changed = shown.replace("10.0.0.2", "10.0.0.7")
             + "10.0.0.2 dev trireme-wg table 177 scope link \n\

@@ -28,7 +28,7 @@ pub(super) fn part<'a>(
     slices: impl Iterator<Item = &'a Arc<EndpointSlice>> + Clone,
 ) -> Part {
     let mut part = Part::default();
-    let Some(spec) = service.spec.as_ref().filter(|_| is_carried(service)) else {
+    let Some(spec) = service.spec.as_ref().filter(|_| is_proxied(service)) else {
         return part;
     };
     let has_family = |families: &Vec<String>| families.iter().any(|name| name == settings.family.name());
@@ -52,7 +52,7 @@ fn protocol(port: &ServicePort) -> &'static str {
 }
 
 /// Whether the Service is served by this proxy and not by another one.
-pub(super) fn is_carried(service: &Service) -> bool {
+pub(super) fn is_proxied(service: &Service) -> bool {
     let labels = service.metadata.labels.as_ref();
     labels.is_none_or(|labels| !labels.contains_key(OTHER_PROXY))
 }
@@ -75,10 +75,10 @@ fn add_port(
         let seconds = config
             .and_then(|c| c.timeout_seconds)
             .unwrap_or(DEFAULT_AFFINITY_SECONDS);
-        Choice::Remembered(seconds.clamp(1, MAX_AFFINITY_SECONDS).unsigned_abs())
+        Choice::ClientAffinity(seconds.clamp(1, MAX_AFFINITY_SECONDS).unsigned_abs())
     };
     let choice = if stays { remembered() } else { Choice::Random };
-    // Only a client on this node can be sent to itself here.
+    // Hairpin traffic, where a client is sent to itself, can only involve endpoints on this node.
     for address in backends.may_be_here() {
         part.insert(HAIRPIN, format!("{address} . {address}"), String::new());
     }
@@ -91,7 +91,7 @@ fn add_port(
 
     for address in cluster_addresses(spec).into_iter().filter(usable) {
         let chosen = backends.for_policy(internal_local);
-        let refusal = if backends.is_empty() { REJECTED } else { DROPPED };
+        let fallback_set = if backends.is_empty() { REJECTED } else { DROPPED };
         let structure = Structure {
             by: Match::Address,
             protocol,
@@ -99,7 +99,14 @@ fn add_port(
             choice,
             masquerade: false,
         };
-        add_frontend(part, SERVICES, refusal, &frontend(address), structure, &chosen);
+        add_frontend(
+            part,
+            SERVICES,
+            fallback_set,
+            &frontend(address),
+            structure,
+            &chosen,
+        );
     }
     let chosen = backends.for_policy(external_local);
     let external = |by| Structure {
@@ -109,7 +116,7 @@ fn add_port(
         choice,
         masquerade: !external_local,
     };
-    // The local policy is for clients outside; pods and the node itself are sent to any endpoint.
+    // `externalTrafficPolicy: Local` applies only to external clients. Pods and the node itself can reach any endpoint.
     let all = backends.for_policy(false);
     let inside = |by| Structure {
         by,
@@ -133,18 +140,18 @@ fn add_port(
                 &all,
             );
         }
-        let refusal = if backends.is_empty() { REJECTED } else { DROPPED };
+        let fallback_set = if backends.is_empty() { REJECTED } else { DROPPED };
         add_frontend(
             part,
             SERVICES,
-            refusal,
+            fallback_set,
             &frontend(address),
             external(Match::Address),
             &chosen,
         );
     }
     if let Some(node_port) = port.node_port.and_then(port_number) {
-        let refusal = if backends.is_empty() {
+        let fallback_set = if backends.is_empty() {
             REJECTED_PORTS
         } else {
             DROPPED_PORTS
@@ -156,7 +163,7 @@ fn add_port(
         add_frontend(
             part,
             NODE_PORTS,
-            refusal,
+            fallback_set,
             &key,
             external(Match::NodePort),
             &chosen,
@@ -167,13 +174,13 @@ fn add_port(
 fn add_frontend(
     part: &mut Part,
     dispatch: &str,
-    refusal: &str,
+    fallback_set: &str,
     frontend: &str,
     structure: Structure,
     chosen: &[Backend],
 ) {
     if chosen.is_empty() {
-        part.insert(refusal, frontend.to_owned(), String::new());
+        part.insert(fallback_set, frontend.to_owned(), String::new());
         return;
     }
     add_endpoints(part, dispatch, frontend, structure, chosen);
@@ -195,7 +202,7 @@ fn add_endpoints(part: &mut Part, dispatch: &str, frontend: &str, structure: Str
             part.insert(&map, format!("{destination} . {index}"), endpoint);
             continue;
         };
-        // Two endpoints with one mark would be one to their clients.
+        // Marks must be unique, because session affinity identifies an endpoint by its mark.
         let mark = (0..MARKS)
             .map(|n| mark(*backend, n))
             .find(|mark| marks.insert(*mark));
@@ -248,7 +255,7 @@ fn limit_sources(
     part.insert(allowed, destination, ranges.addresses(settings.family).join(" "));
 }
 
-/// The key of a frontend in maps and sets for its protocol.
+/// Removes the protocol from a frontend's key, for maps and sets that are specific to one protocol.
 fn without_protocol(frontend: &str, protocol: &str) -> String {
     frontend.replacen(&format!("{protocol} . "), "", 1)
 }
@@ -258,7 +265,7 @@ fn cluster_addresses(spec: &ServiceSpec) -> BTreeSet<IpAddr> {
         return BTreeSet::new();
     }
     let listed = spec.cluster_ips.iter().flatten();
-    // "None", of a headless Service, is no address.
+    // The cluster IP "None" of a headless Service doesn't parse and is skipped.
     listed
         .chain(spec.cluster_ip.iter())
         .filter_map(|address| address.parse().ok())
@@ -271,7 +278,7 @@ fn external_addresses(service: &Service, spec: &ServiceSpec) -> BTreeSet<IpAddr>
     own.chain(balancer_addresses(service)).collect()
 }
 
-/// Addresses that a load balancer leads here as they are.
+/// Returns the load balancer IPs whose traffic arrives with its destination unchanged (all except `ipMode: Proxy`).
 fn balancer_addresses(service: &Service) -> BTreeSet<IpAddr> {
     let balancer = service.status.as_ref().and_then(|s| s.load_balancer.as_ref());
     let ingress = balancer.into_iter().flat_map(|b| b.ingress.iter().flatten());
@@ -281,14 +288,14 @@ fn balancer_addresses(service: &Service) -> BTreeSet<IpAddr> {
     virtual_ones.filter_map(|address| address.parse().ok()).collect()
 }
 
-/// The UDP ports of a Service with the endpoints that serve behind them.
+/// Returns the UDP frontends of a Service, each with its serving endpoints.
 pub(super) fn udp_endpoints<'a>(
     settings: &ProxySettings,
     service: &Service,
     slices: impl Iterator<Item = &'a Arc<EndpointSlice>> + Clone,
 ) -> UdpEndpoints {
     let mut found = UdpEndpoints::default();
-    let Some(spec) = service.spec.as_ref().filter(|_| is_carried(service)) else {
+    let Some(spec) = service.spec.as_ref().filter(|_| is_proxied(service)) else {
         return found;
     };
     let ports = spec.ports.iter().flatten();

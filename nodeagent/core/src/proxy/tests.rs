@@ -1,6 +1,6 @@
 //! The rules of whole Services, and how they follow changes.
 
-use super::ServiceRefusal;
+use super::ServiceLimitError;
 use super::ruleset::{Ruleset, SERVICE_NAME};
 use super::settings::ProxySettings;
 use crate::family::Family;
@@ -108,7 +108,7 @@ fn the_local_policy_keeps_the_source_and_never_leaves_the_node() {
     );
     let elsewhere = ruleset(&service(spec), &slice(&[("10.244.2.2", "n2", true)]));
     assert_eq!(element(&elsewhere, "dropped_ports", "tcp . 30080"), Some(""));
-    // Pods and the node itself are sent on all the same.
+    // Pods and the node itself still reach the remote endpoints.
     assert_eq!(
         element(&elsewhere, "inside_nodeports", "tcp . 30080"),
         Some("goto tcp_port1_m")
@@ -136,7 +136,7 @@ fn a_change_of_one_endpoint_is_a_change_of_its_elements() {
         change.contains("add element ip trireme-proxy tcp_ep1 { 10.96.0.5 . 80 . 0 : 10.244.1.3 . 8080 }")
     );
     assert!(!change.contains("add map"), "{change}");
-    // The same again, as after a new list.
+    // Setting the same slice again, as after a relist, changes nothing.
     rules.set_slice("ns/web-0", Some(&slices[1]), Some(Arc::clone(&slices[1])));
     assert_eq!(rules.change(), None);
 }
@@ -195,7 +195,7 @@ fn a_ruleset_that_followed_changes_equals_a_new_one() {
     }
 }
 
-/// What `nft` would do: the elements that are there after the text. Panics where the kernel would refuse.
+/// Applies a transaction to the set of elements in `kernel`, as `nft` would. Panics where the kernel would reject it.
 fn apply(kernel: &mut BTreeSet<String>, text: &str) {
     for line in text.lines() {
         let Some((verb, rest)) = line.split_once(" element ip trireme-proxy ") else {
@@ -288,7 +288,7 @@ fn endpoints_that_are_meant_for_this_node_or_zone_are_preferred_while_there_are_
     assert_eq!(chosen(zones("b", "c")), [first, second], "none is for this zone");
     let nodes = ["n1", "n2"].map(|node| json!({"forNodes": [{"name": node}], "forZones": [{"name": "a"}]}));
     assert_eq!(chosen(nodes), [first]);
-    // Some have no hints: they are being written, or can't be.
+    // Hints are ignored while some endpoints have none.
     assert_eq!(
         chosen([json!({"forZones": [{"name": "a"}]}), json!({})]),
         [first, second]
@@ -385,19 +385,19 @@ fn a_service_beyond_a_limit_has_no_rules_until_it_shrinks() {
     wide["externalIPs"] = (1..=250).map(|last| format!("192.0.2.{last}")).collect();
     sticky["sessionAffinity"] = json!("ClientIP");
     for (spec, endpoints, refusal) in [
-        (wide, 1000, ServiceRefusal::TooLarge),
-        (sticky, 16_384, ServiceRefusal::TooManyEndpoints),
+        (wide, 1000, ServiceLimitError::TooLarge),
+        (sticky, 16_384, ServiceLimitError::TooManyEndpoints),
     ] {
         let (few, many) = (many_endpoints(1), many_endpoints(endpoints));
         let mut rules = ruleset(&service(spec), &few);
         let before = rules.full();
         rules.set_slice("ns/web-0", Some(&few), Some(Arc::clone(&many)));
         rules.change().expect("a change");
-        assert_eq!(Vec::from_iter(rules.refused()), [("ns/web", refusal)]);
+        assert_eq!(Vec::from_iter(rules.rejected()), [("ns/web", refusal)]);
         assert!(!rules.full().contains("add element"));
         rules.set_slice("ns/web-0", Some(&many), Some(few));
         assert_eq!(rules.full(), before);
-        assert_eq!(rules.refused().count(), 0);
+        assert_eq!(rules.rejected().count(), 0);
     }
 }
 

@@ -9,7 +9,7 @@ use std::path::Path;
 
 const ELF: &[u8] = b"\x7fELF";
 
-/// Imports them unless they are all there. Returns whether it did.
+/// Imports the built-in images if any is missing. Returns whether it imported them.
 pub(super) async fn restore(runtime: &CriRuntime, importer: &Importer) -> io::Result<bool> {
     let mut is_complete = true;
     for name in builtin_names() {
@@ -21,9 +21,10 @@ pub(super) async fn restore(runtime: &CriRuntime, importer: &Importer) -> io::Re
     Ok(!is_complete)
 }
 
-/// Removes them if a power loss has damaged their unpacked files, which containerd doesn't sync. Sandboxes and their
-/// containers go too: they keep those files in use, and none of them can be running. `folder` is a free mount point.
-pub(super) async fn discard_damaged(runtime: &CriRuntime, folder: &Path) -> io::Result<()> {
+/// Removes the built-in images if a power loss has damaged their unpacked files, which containerd doesn't sync.
+/// Sandboxes and containers are removed too: they keep those files in use, and none of them can be running. `dir` is
+/// an unused mount point.
+pub(super) async fn discard_damaged(runtime: &CriRuntime, dir: &Path) -> io::Result<()> {
     if runtime.image(PAUSE).await.map_err(io::Error::other)?.is_none() {
         return Ok(());
     }
@@ -34,16 +35,16 @@ pub(super) async fn discard_damaged(runtime: &CriRuntime, folder: &Path) -> io::
     {
         return Ok(());
     }
-    std::fs::create_dir_all(folder)?;
-    let mounted = mount_image(runtime.socket(), PAUSE, folder).await;
-    let program = std::fs::read(folder.join(PROGRAM_PATH));
-    let unmount = ["images", "unmount", "--rm", &folder.to_string_lossy()];
+    std::fs::create_dir_all(dir)?;
+    let mounted = mount_image(runtime.socket(), PAUSE, dir).await;
+    let program = std::fs::read(dir.join(PROGRAM_PATH));
+    let unmount = ["images", "unmount", "--rm", &dir.to_string_lossy()];
     let unmounted = ctr(runtime.socket(), &unmount, Vec::new()).await;
     mounted.and(unmounted)?;
     if program.is_ok_and(|program| is_whole(&program)) {
         return Ok(());
     }
-    tracing::warn!("the pause image is damaged and is replaced");
+    tracing::warn!("the pause image is damaged; importing it again");
     runtime.remove_sandboxes().await.map_err(io::Error::other)?;
     for name in builtin_names() {
         runtime.remove_image(name).await.map_err(io::Error::other)?;
@@ -51,8 +52,8 @@ pub(super) async fn discard_damaged(runtime: &CriRuntime, folder: &Path) -> io::
     Ok(())
 }
 
-/// Whether a 64-bit ELF file has its start and its end, the table of sections. The program can't be compared with our
-/// own, because another release may have imported it.
+/// Whether a 64-bit ELF file has both its header and its section table, which is at the end. The program can't be
+/// compared with our own, because another release may have imported it.
 fn is_whole(program: &[u8]) -> bool {
     let number = |at: usize, bytes: usize| {
         let digits = program.get(at..at + bytes)?.iter().rev();

@@ -1,4 +1,4 @@
-//! How device plugins become known, and how long they are there.
+//! Registers device plugins, and watches their devices until they disconnect.
 
 use super::DevicePlugins;
 use super::plugin::Plugin;
@@ -18,42 +18,42 @@ const VERSION: &str = "v1beta1";
 
 /// A plugin that has registered.
 pub(super) struct Registered {
-    /// Greater than those of earlier ones.
+    /// The sequence number. Later registrations have greater numbers.
     pub number: u64,
     pub resource: String,
     pub plugin: Plugin,
 }
 
-/// Serves the socket on which plugins register, and follows their devices. Until dropped.
+/// Serves the registration socket and watches the devices of each registered plugin, until dropped.
 pub(crate) async fn run(context: Arc<Context>) {
     let mut registered = context.device_plugins.registered.lock().await;
-    let follow_all = async {
-        let mut followed = JoinSet::new();
+    let watch_all = async {
+        let mut watches = JoinSet::new();
         loop {
             tokio::select! {
                 Some(registered) = registered.recv() => {
                     let context = Arc::clone(&context);
-                    followed.spawn(async move {
-                        panics::supervise("device plugin", || follow(&context, &registered)).await;
+                    watches.spawn(async move {
+                        panics::supervise("device plugin", || watch_devices(&context, &registered)).await;
                     });
                 }
-                Some(_) = followed.join_next(), if !followed.is_empty() => {}
+                Some(_) = watches.join_next(), if !watches.is_empty() => {}
             }
         }
     };
-    let ((), ()) = tokio::join!(serve(&context), follow_all);
+    let ((), ()) = tokio::join!(serve(&context), watch_all);
 }
 
 async fn serve(context: &Arc<Context>) {
-    let folder = context.config.kubelet_dir.join("device-plugins");
+    let dir = context.config.kubelet_dir.join("device-plugins");
     let service = RegistrationServer::new(Service {
         context: Arc::clone(context),
-        folder: folder.clone(),
+        dir: dir.clone(),
     });
-    unix_server::serve(context, &folder, service).await;
+    unix_server::serve(context, &dir, service).await;
 }
 
-async fn follow(context: &Context, from: &Registered) {
+async fn watch_devices(context: &Context, from: &Registered) {
     let plugins = &context.device_plugins;
     match from.plugin.devices().await {
         Ok(mut lists) => {
@@ -62,17 +62,17 @@ async fn follow(context: &Context, from: &Registered) {
             }
         }
         Err(error) => {
-            tracing::warn!(resource = from.resource, %error, "a device plugin doesn't list its devices");
+            tracing::warn!(resource = from.resource, %error, "failed to watch the devices of a device plugin");
         }
     }
     plugins.gone(context, from);
 }
 
 impl DevicePlugins {
-    /// Takes in the plugin behind a socket.
+    /// Registers the plugin at `socket`.
     ///
     /// # Errors
-    /// When it can't be used.
+    /// When its version or resource name is invalid, or it can't be reached.
     pub async fn register(&self, versions: &[String], resource: &str, socket: &Path) -> Result<(), Status> {
         static REGISTRATIONS: AtomicU64 = AtomicU64::new(1);
         if !versions.iter().any(|version| version == VERSION) {
@@ -92,27 +92,27 @@ impl DevicePlugins {
             plugin,
         };
         let sent = self.registrations.send(registered).await;
-        sent.map_err(|_| Status::unavailable("the node agent ends"))
+        sent.map_err(|_| Status::unavailable("the node agent is stopping"))
     }
 }
 
 #[derive(Clone)]
 struct Service {
     context: Arc<Context>,
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 #[tonic::async_trait]
 impl Registration for Service {
     async fn register(&self, request: Request<RegisterRequest>) -> Result<Response<Empty>, Status> {
         let request = request.into_inner();
-        let socket = self.folder.join(&request.endpoint);
+        let socket = self.dir.join(&request.endpoint);
         let plugins = &self.context.device_plugins;
         let registered = plugins
             .register(&[request.version], &request.resource_name, &socket)
             .await;
         if let Err(error) = &registered {
-            tracing::warn!(resource = request.resource_name, %error, "a device plugin isn't registered");
+            tracing::warn!(resource = request.resource_name, %error, "failed to register a device plugin");
         }
         registered.map(|()| Response::new(Empty {}))
     }

@@ -1,4 +1,4 @@
-//! Questions in one datagram.
+//! DNS over UDP.
 
 use super::Shared;
 use super::upstream::Transport;
@@ -7,27 +7,27 @@ use std::sync::Arc;
 use tokio::net::UdpSocket;
 use tokio::sync::Semaphore;
 
-/// Number of concurrent queries. Only forwarded ones take time. If this many wait for silent resolvers, further ones
-/// are dropped, and clients repeat them.
-const MAX_QUESTIONS: usize = 512;
-/// Larger than any question.
+/// The maximum number of concurrent queries. Only forwarded ones take time. Further queries are dropped, and clients
+/// retry them.
+const MAX_QUERIES: usize = 512;
+/// The size of the receive buffer, which is larger than any query.
 const BUFFER: usize = 4096;
 
-/// Simulated networks carry TCP alone: this one is always real.
+/// Binds a real socket, because simulated networks support only TCP.
 pub(super) async fn bind(address: SocketAddr) -> std::io::Result<UdpSocket> {
     UdpSocket::bind(address).await
 }
 
 pub(super) async fn serve(socket: UdpSocket, shared: Arc<Shared>) {
     let socket = Arc::new(socket);
-    let permits = Arc::new(Semaphore::new(MAX_QUESTIONS));
+    let permits = Arc::new(Semaphore::new(MAX_QUERIES));
     let mut buffer = vec![0; BUFFER];
     loop {
         let (length, client) = match socket.recv_from(&mut buffer).await {
             Ok(received) => received,
             Err(error) => {
-                // A client that is gone already shows up here as an error of the next read.
-                tracing::debug!(%error, "DNS read failed");
+                // A client that has already gone causes an error in the next read.
+                tracing::debug!(%error, "failed to receive a DNS query");
                 tokio::task::yield_now().await;
                 continue;
             }
@@ -38,9 +38,9 @@ pub(super) async fn serve(socket: UdpSocket, shared: Arc<Shared>) {
         let query = buffer[..length].to_vec();
         let (socket, shared) = (Arc::clone(&socket), Arc::clone(&shared));
         support::panics::spawn("DNS query", async move {
-            if let Some(answer) = shared.answer(&query, Transport::Udp).await {
-                // The client asks again if this is lost.
-                let _ = socket.send_to(&answer, client).await;
+            if let Some(response) = shared.handle(&query, Transport::Udp).await {
+                // The client retries if the response is lost.
+                let _ = socket.send_to(&response, client).await;
             }
             drop(permit);
         });

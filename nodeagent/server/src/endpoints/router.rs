@@ -11,7 +11,7 @@ use percent_encoding::percent_decode_str;
 use std::sync::Arc;
 use support::tls::PeerIdentity;
 
-/// The query's pairs in their order; names may repeat.
+/// The query parameters in their original order. Names may repeat.
 pub(super) struct Query(Vec<(String, String)>);
 
 impl Query {
@@ -30,28 +30,28 @@ impl Query {
         found.map(|(_, v)| v.clone()).collect()
     }
 
-    /// `1`, `true` and the like; either of two names.
+    /// Whether any of the named parameters is `1`, `true` or another of Go's spellings of true.
     pub fn flag(&self, names: &[&str]) -> bool {
         let on = |v: &str| matches!(v, "1" | "t" | "T" | "true" | "TRUE" | "True");
         names.iter().any(|name| self.get(name).is_some_and(on))
     }
 }
 
-pub(super) async fn answer(
+pub(super) async fn handle(
     endpoints: Arc<Endpoints>,
     request: Request<Incoming>,
     identity: Option<&PeerIdentity>,
 ) -> Response {
-    if let Err(refusal) = endpoints
+    if let Err(rejection) = endpoints
         .access
         .check(&endpoints.context, &request, identity)
         .await
     {
-        return refusal;
+        return rejection;
     }
     let path = request.uri().path().to_owned();
     let query = Query::parse(request.uri().query());
-    // Decoded after it was split: a name may not hold a slash, whatever its form.
+    // Decode after splitting, so that an encoded slash doesn't act as a separator.
     let decode = |part| percent_decode_str(part).decode_utf8_lossy().into_owned();
     let parts: Vec<String> = path.trim_matches('/').split('/').map(decode).collect();
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
@@ -60,17 +60,17 @@ pub(super) async fn answer(
         ["pods"] => pods(&endpoints, false),
         ["runningpods"] => pods(&endpoints, true),
         ["containerLogs", namespace, pod, container] => {
-            logs::answer(&endpoints, namespace, pod, container, &query).await
+            logs::handle(&endpoints, namespace, pod, container, &query).await
         }
         ["exec", namespace, pod, .., container] => {
             let target = remote_command::Target::new(namespace, pod, container, false);
-            remote_command::answer(endpoints, request, &query, target).await
+            remote_command::handle(endpoints, request, &query, target).await
         }
         ["attach", namespace, pod, .., container] => {
             let target = remote_command::Target::new(namespace, pod, container, true);
-            remote_command::answer(endpoints, request, &query, target).await
+            remote_command::handle(endpoints, request, &query, target).await
         }
-        ["portForward", namespace, pod, ..] => port_forward::answer(endpoints, request, namespace, pod).await,
+        ["portForward", namespace, pod, ..] => port_forward::handle(endpoints, request, namespace, pod).await,
         ["images", "import"] if request.method() == Method::POST => {
             images::import(&endpoints, request.into_body()).await
         }

@@ -1,4 +1,4 @@
-//! Connections that change their protocol: WebSocket in its Kubernetes sub-protocols, or raw SPDY.
+//! Upgrades HTTP connections to WebSocket or SPDY.
 
 use super::response::{self, Response};
 use bytes::Bytes;
@@ -18,7 +18,7 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig
 
 pub(super) type WebSocket = WebSocketStream<TokioIo<Upgraded>>;
 
-/// Bytes between a tunnel's socket and its protocol.
+/// The size of the buffer between a WebSocket and the protocol that it tunnels.
 const TUNNEL_BUFFER: usize = 64 << 10;
 /// The largest WebSocket message. Some clients send a whole file in one.
 const MAX_MESSAGE_BYTES: usize = 32 << 20;
@@ -26,10 +26,10 @@ const MAX_MESSAGE_BYTES: usize = 32 << 20;
 const MAX_UNSENT_BYTES: usize = 1 << 20;
 
 /// The protocol to which the client wants to switch.
-pub(super) enum Wanted {
+pub(super) enum UpgradeRequest {
     WebSocket {
         key: String,
-        /// In the client's order of preference.
+        /// The offered subprotocols, in the client's order of preference.
         protocols: Vec<String>,
     },
     Spdy {
@@ -38,7 +38,7 @@ pub(super) enum Wanted {
     Nothing,
 }
 
-pub(super) fn wanted(request: &Request<Incoming>) -> Wanted {
+pub(super) fn requested(request: &Request<Incoming>) -> UpgradeRequest {
     let lists = |name: &str| -> Vec<String> {
         let values = request.headers().get_all(name).iter();
         let values = values.filter_map(|v| v.to_str().ok());
@@ -53,18 +53,18 @@ pub(super) fn wanted(request: &Request<Incoming>) -> Wanted {
         .to_ascii_lowercase();
     let key = request.headers().get(header::SEC_WEBSOCKET_KEY);
     match (upgrade.as_str(), key.and_then(|k| k.to_str().ok())) {
-        ("websocket", Some(key)) => Wanted::WebSocket {
+        ("websocket", Some(key)) => UpgradeRequest::WebSocket {
             key: key.to_owned(),
             protocols: lists("sec-websocket-protocol"),
         },
-        ("spdy/3.1", _) => Wanted::Spdy {
+        ("spdy/3.1", _) => UpgradeRequest::Spdy {
             protocols: lists("x-stream-protocol-version"),
         },
-        _ => Wanted::Nothing,
+        _ => UpgradeRequest::Nothing,
     }
 }
 
-/// The first of the client's protocols that we speak. A client that names none speaks the one without a name.
+/// Returns the first of the client's protocols that we support. A client that names none gets the unnamed protocol.
 pub(super) fn choose<'a>(ours: &[&'a str], theirs: &[String]) -> Option<&'a str> {
     if theirs.is_empty() {
         return ours.iter().find(|own| own.is_empty()).copied();
@@ -81,7 +81,7 @@ pub(super) fn must_upgrade() -> Response {
     response::text(StatusCode::BAD_REQUEST, "Upgrade request required")
 }
 
-/// Answers the WebSocket handshake; `serve` gets the socket once the answer is out.
+/// Accepts a WebSocket handshake. `serve` gets the socket once the response has been sent.
 pub(super) fn web_socket<F>(
     request: &mut Request<Incoming>,
     key: &str,
@@ -91,7 +91,7 @@ pub(super) fn web_socket<F>(
 where
     F: Future<Output = ()> + Send,
 {
-    let mut answer = response::switching("websocket");
+    let mut response = response::switching("websocket");
     let accept = derive_accept_key(key.as_bytes());
     let pairs = [
         (header::SEC_WEBSOCKET_ACCEPT, accept.as_str()),
@@ -99,7 +99,7 @@ where
     ];
     for (name, value) in pairs.into_iter().filter(|(_, value)| !value.is_empty()) {
         if let Ok(value) = HeaderValue::from_str(value) {
-            answer.headers_mut().insert(name, value);
+            response.headers_mut().insert(name, value);
         }
     }
     let upgrade = hyper::upgrade::on(request);
@@ -112,13 +112,13 @@ where
                     .max_write_buffer_size(MAX_UNSENT_BYTES);
                 serve(WebSocketStream::from_raw_socket(io, Role::Server, Some(config)).await).await;
             }
-            Err(error) => tracing::debug!(%error, "the client did not upgrade"),
+            Err(error) => tracing::debug!(%error, "failed to upgrade a connection"),
         }
     });
-    answer
+    response
 }
 
-/// Answers a SPDY upgrade; `serve` gets the raw connection once the answer is out.
+/// Accepts a SPDY upgrade. `serve` gets the raw connection once the response has been sent.
 pub(super) fn spdy<F>(
     request: &mut Request<Incoming>,
     protocol: &str,
@@ -127,34 +127,34 @@ pub(super) fn spdy<F>(
 where
     F: Future<Output = ()> + Send,
 {
-    let mut answer = response::switching("SPDY/3.1");
+    let mut response = response::switching("SPDY/3.1");
     if let Ok(value) = HeaderValue::from_str(protocol) {
-        answer.headers_mut().insert("x-stream-protocol-version", value);
+        response.headers_mut().insert("x-stream-protocol-version", value);
     }
     let upgrade = hyper::upgrade::on(request);
     panics::spawn("stream", async move {
         match upgrade.await {
             Ok(io) => serve(Box::new(TokioIo::new(io))).await,
-            Err(error) => tracing::debug!(%error, "the client did not upgrade"),
+            Err(error) => tracing::debug!(%error, "failed to upgrade a connection"),
         }
     });
-    answer
+    response
 }
 
 /// A close message with the code for success. Without it, kubectl reports an error.
-pub(super) fn goodbye() -> Message {
+pub(super) fn close_message() -> Message {
     Message::Close(Some(CloseFrame {
         code: CloseCode::Normal,
         reason: "".into(),
     }))
 }
 
-/// The bytes inside a WebSocket's binary messages as a stream of their own.
+/// Exposes the payload of a WebSocket's binary messages as a byte stream.
 pub(super) fn tunnel(socket: WebSocket) -> BoxedIo {
     let (near, far) = tokio::io::duplex(TUNNEL_BUFFER);
     panics::spawn("stream", async move {
         if let Err(error) = pump(socket, far).await {
-            tracing::debug!(%error, "tunnel ended");
+            tracing::debug!(%error, "a WebSocket tunnel ended with an error");
         }
     });
     Box::new(near)
@@ -178,7 +178,7 @@ async fn pump(socket: WebSocket, io: tokio::io::DuplexStream) -> io::Result<()> 
         loop {
             let length = read.read(&mut buffer).await?;
             if length == 0 {
-                return sink.send(goodbye()).await.map_err(io::Error::other);
+                return sink.send(close_message()).await.map_err(io::Error::other);
             }
             let data = Bytes::copy_from_slice(&buffer[..length]);
             sink.send(Message::Binary(data)).await.map_err(io::Error::other)?;

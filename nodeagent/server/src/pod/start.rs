@@ -1,4 +1,4 @@
-//! Starting one container: image, configuration, create, start, postStart.
+//! Starts one container: pulls its image, builds its configuration, creates and starts it, and runs its postStart hook.
 
 use super::images;
 use super::log_files;
@@ -49,7 +49,7 @@ pub(super) async fn start(
             context.event(model, Some(&target.name), EventKind::Warning, "BackOff", text);
         }
     }
-    let wanted = images::Wanted {
+    let wanted = images::ImageRequest {
         reference: container.spec.image.as_deref().unwrap_or_default(),
         pull_policy: container.spec.image_pull_policy.as_deref(),
         container: Some(container.name()),
@@ -59,7 +59,7 @@ pub(super) async fn start(
         .await
         .map_err(|error| shared.failure(&target.name, "ContainerCreating", error.to_string()))?;
     let id = create(context, model, observed, shared, target, container, &image).await?;
-    log_files::announce(context, model, &target.name, target.attempt, &id).await;
+    log_files::create_link(context, model, &target.name, target.attempt, &id).await;
     if shared.pulls.ending.is_cancelled() {
         return Err(Failure::ending());
     }
@@ -96,7 +96,7 @@ async fn create(
     container: &PodContainer,
     image: &crate::runtime::ImageInfo,
 ) -> Result<String, Failure> {
-    let _turn = shared.creating.lock().await;
+    let _guard = shared.creating.lock().await;
     let name = container.name();
     if has_se_linux_options(model, container) {
         // Upstream runs such pods on nodes without SELinux, and common charts rely on that.
@@ -150,7 +150,7 @@ async fn create(
     if let Some(target_name) = &container.target {
         paths.target_id = observed.latest(target_name).map(|c| c.id.clone());
     }
-    let facts = context.node_facts();
+    let facts = context.node_info();
     let mut config = container_config(model, container, target.attempt, &sources, &paths, &facts)
         .map_err(|error| config_error(error.to_string()))?;
     add_devices(context, model, container, &mut config)
@@ -175,7 +175,7 @@ async fn create(
     Ok(id)
 }
 
-/// Those of the claims that the container names, and those of the resources that it asks for.
+/// Adds the container's devices, both from ResourceClaims and from device plugins.
 async fn add_devices(
     context: &Context,
     model: &PodModel,
@@ -188,7 +188,7 @@ async fn add_devices(
     context.device_plugins.pre_start(model, container).await
 }
 
-/// `/etc/hosts` and the termination message file.
+/// Writes the container's `/etc/hosts` and its empty termination message file.
 async fn prepare_files(
     context: &Context,
     model: &PodModel,
@@ -213,7 +213,7 @@ async fn prepare_files(
     context.host.write_file(&hosts, text.as_bytes(), 0o644).await?;
     paths.hosts_file = Some(hosts.to_string_lossy().into_owned());
     let log = steps::termination_log(context, model, &target.name, target.attempt);
-    // Any user of the container may write its last words.
+    // The container must be able to write its termination message as any user.
     context.host.write_file(&log, b"", 0o666).await?;
     paths.termination_log = Some(log.to_string_lossy().into_owned());
     Ok(())
@@ -252,8 +252,8 @@ async fn sub_paths(
     Ok(result)
 }
 
-/// `subPathExpr` with the container's variables. One that is empty would mean the whole volume, and is refused as one
-/// that is missing.
+/// Expands `subPathExpr` with the container's variables. An empty variable is rejected like a missing one, because it
+/// could expose the whole volume.
 fn expand_sub_path(expression: &str, variables: &BTreeMap<String, String>) -> Result<String, String> {
     let mut missing = Vec::new();
     let mut budget = Budget::new("the variables in subPathExpr", MAX_PATH_BYTES);
@@ -273,7 +273,7 @@ fn expand_sub_path(expression: &str, variables: &BTreeMap<String, String>) -> Re
     }
 }
 
-/// A container whose postStart hook fails is killed.
+/// Runs the container's postStart hook, and stops the container if the hook fails.
 async fn post_start(
     context: &Context,
     model: &PodModel,

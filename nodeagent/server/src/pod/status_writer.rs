@@ -1,4 +1,4 @@
-//! Writing a pod's status.
+//! Writes a pod's status to the API server.
 
 use crate::context::Context;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
@@ -9,14 +9,14 @@ use std::sync::Arc;
 const ATTEMPTS: usize = 4;
 
 pub(super) enum Written {
-    /// With the object as it is now.
+    /// The status was written. This holds the updated pod.
     Yes(Arc<Pod>),
     /// The pod no longer exists, or another one has its name.
     Gone,
     No,
 }
 
-/// Replaces the status under the version that was read; on a conflict reads again and keeps what others
+/// Updates the pod's status with optimistic concurrency. On a conflict, reads the pod again and keeps what others
 /// wrote.
 pub(super) async fn write(context: &Context, pod: &Pod, status: &PodStatus) -> Written {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
@@ -29,10 +29,10 @@ pub(super) async fn write(context: &Context, pod: &Pod, status: &PodStatus) -> W
         base.status = Some(next);
         match pods.replace_status(name, &PostParams::default(), &base).await {
             Ok(written) => return Written::Yes(Arc::new(written)),
-            Err(kube::Error::Api(answer)) if answer.is_not_found() => return Written::Gone,
-            Err(kube::Error::Api(answer)) if answer.is_conflict() => {}
+            Err(kube::Error::Api(response)) if response.is_not_found() => return Written::Gone,
+            Err(kube::Error::Api(response)) if response.is_conflict() => {}
             Err(error) => {
-                tracing::warn!(pod = name, namespace, %error, "status cannot be written");
+                tracing::warn!(pod = name, namespace, %error, "failed to update a pod's status");
                 return Written::No;
             }
         }
@@ -40,7 +40,7 @@ pub(super) async fn write(context: &Context, pod: &Pod, status: &PodStatus) -> W
             Ok(Some(fresh)) if fresh.metadata.uid == pod.metadata.uid => base = fresh,
             Ok(_) => return Written::Gone,
             Err(error) => {
-                tracing::warn!(pod = name, namespace, %error, "pod cannot be read");
+                tracing::warn!(pod = name, namespace, %error, "failed to read a pod after a conflict on its status");
                 return Written::No;
             }
         }

@@ -1,4 +1,4 @@
-//! A connection and its streams.
+//! A SPDY connection and its streams.
 
 use super::frame::{
     self, FIN, Frame, FrameReader, GOAWAY, HEADERS, MAX_DATA, PING, RST_STREAM, SYN_REPLY, SYN_STREAM,
@@ -14,33 +14,33 @@ use tokio::io::{AsyncWriteExt as _, ReadHalf, WriteHalf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::task::AbortOnDropHandle;
 
-/// Frames that wait to be written; senders wait when it is full.
+/// The capacity of the queue of outgoing frames. Senders wait when it is full.
 const WRITE_BACKLOG: usize = 32;
-/// Data frames that wait for a slow reader of one stream; then the whole connection waits, as there are no
-/// windows to hold back one stream alone.
+/// The number of data frames that are buffered for one stream. Beyond it the whole connection waits, because there is
+/// no flow control per stream.
 const READ_BACKLOG: usize = 64;
-/// Streams that wait to be taken.
+/// The number of incoming streams that can wait to be accepted.
 const ACCEPT_BACKLOG: usize = 64;
-/// Bytes that wait for the readers of all streams together; then the whole connection waits.
+/// The limit for the unread bytes of all streams together. Beyond it, the whole connection waits.
 const MAX_UNREAD_BYTES: usize = 8 << 20;
-/// Streams that the peer may have open. A forwarded connection has two. Further ones are refused.
+/// The maximum number of streams that the peer may have open. Each forwarded connection needs two.
 const MAX_STREAMS: usize = 2048;
 const REFUSED_STREAM: u32 = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// Opens the connection: odd ids.
+    /// The side that opened the connection. It uses odd stream IDs.
     Client,
     Server,
 }
 
-/// Data with its share of [`MAX_UNREAD_BYTES`].
+/// Received data, with a permit for its share of [`MAX_UNREAD_BYTES`].
 type Unread = (Bytes, OwnedSemaphorePermit);
 type Readers = Arc<Mutex<BTreeMap<u32, mpsc::Sender<Unread>>>>;
 
-enum Order {
+enum Outgoing {
     Frame(Vec<u8>),
-    /// Encoded by the writer, in the order of the wire: compression has a history.
+    /// Headers that the writer task encodes, because the compression state depends on their order on the wire.
     Headers {
         kind: u16,
         prefix: Vec<u8>,
@@ -48,9 +48,9 @@ enum Order {
     },
 }
 
-/// Ends the connection when dropped.
+/// A SPDY connection. Dropping it closes the connection.
 pub(crate) struct Session {
-    orders: mpsc::Sender<Order>,
+    outgoing: mpsc::Sender<Outgoing>,
     readers: Readers,
     next_id: u32,
     incoming: mpsc::Receiver<Stream>,
@@ -58,40 +58,40 @@ pub(crate) struct Session {
     _writer: AbortOnDropHandle<Result<(), Panicked>>,
 }
 
-/// One stream. Both halves are finished when it is dropped.
+/// One bidirectional stream of a session.
 pub(crate) struct Stream {
     pub id: u32,
     pub headers: Headers,
     data: mpsc::Receiver<Unread>,
     /// Counts a stream of the peer against [`MAX_STREAMS`].
-    _place: Option<OwnedSemaphorePermit>,
+    _permit: Option<OwnedSemaphorePermit>,
     writer: StreamWriter,
 }
 
-/// The sending half, on its own.
+/// A handle for the sending half of a stream.
 #[derive(Clone)]
 pub(crate) struct StreamWriter {
     id: u32,
-    orders: mpsc::Sender<Order>,
+    outgoing: mpsc::Sender<Outgoing>,
 }
 
 impl Session {
     pub fn start(io: BoxedIo, role: Role) -> io::Result<Self> {
         let (read, write) = tokio::io::split(io);
-        let (orders, receiver) = mpsc::channel(WRITE_BACKLOG);
+        let (outgoing, receiver) = mpsc::channel(WRITE_BACKLOG);
         let (accept, incoming) = mpsc::channel(ACCEPT_BACKLOG);
         let readers = Readers::default();
         let reader = Reader {
             io: read,
             decoder: Decoder::new()?,
-            orders: orders.clone(),
+            outgoing: outgoing.clone(),
             readers: Arc::clone(&readers),
             accept,
-            places: Arc::new(Semaphore::new(MAX_STREAMS)),
+            stream_permits: Arc::new(Semaphore::new(MAX_STREAMS)),
             room: Arc::new(Semaphore::new(MAX_UNREAD_BYTES)),
         };
         Ok(Self {
-            orders,
+            outgoing,
             readers,
             next_id: if role == Role::Client { 1 } else { 2 },
             incoming,
@@ -100,11 +100,14 @@ impl Session {
         })
     }
 
-    /// The next stream that the peer opened; it was answered already. `None` at the end.
+    /// Returns the next stream that the peer opened, which is already acknowledged. `None` when the connection has
+    /// ended.
     pub async fn accept(&mut self) -> Option<Stream> {
         self.incoming.recv().await
     }
 
+    /// Opens a new stream.
+    ///
     /// # Errors
     /// When the connection has ended.
     pub async fn open(&mut self, headers: Headers) -> io::Result<Stream> {
@@ -114,28 +117,28 @@ impl Session {
         lock(&self.readers).insert(id, sender);
         let mut prefix = id.to_be_bytes().to_vec();
         prefix.extend_from_slice(&[0; 6]);
-        let order = Order::Headers {
+        let message = Outgoing::Headers {
             kind: SYN_STREAM,
             prefix,
             headers: headers.clone(),
         };
-        send(&self.orders, order).await?;
+        send(&self.outgoing, message).await?;
         let writer = StreamWriter {
             id,
-            orders: self.orders.clone(),
+            outgoing: self.outgoing.clone(),
         };
         Ok(Stream {
             id,
             headers,
             data,
-            _place: None,
+            _permit: None,
             writer,
         })
     }
 }
 
 impl Stream {
-    /// The next bytes. `None` when the peer has finished.
+    /// Receives the next bytes. Returns `None` when the peer has closed its half.
     pub async fn recv(&mut self) -> Option<Bytes> {
         self.data.recv().await.map(|(data, _)| data)
     }
@@ -146,24 +149,26 @@ impl Stream {
 }
 
 impl StreamWriter {
+    /// Sends data on the stream.
+    ///
     /// # Errors
     /// When the connection has ended.
     pub async fn send(&self, data: &[u8]) -> io::Result<()> {
         for chunk in data.chunks(MAX_DATA) {
-            send(&self.orders, Order::Frame(frame::data(self.id, 0, chunk))).await?;
+            send(&self.outgoing, Outgoing::Frame(frame::data(self.id, 0, chunk))).await?;
         }
         Ok(())
     }
 
-    /// This half is closed. The other half stays open.
+    /// Closes the sending half. The receiving half stays open.
     pub async fn finish(&self) {
-        // A connection that has ended is finished too.
-        let _ = send(&self.orders, Order::Frame(frame::data(self.id, FIN, &[]))).await;
+        // If the connection has ended, the stream is already closed.
+        let _ = send(&self.outgoing, Outgoing::Frame(frame::data(self.id, FIN, &[]))).await;
     }
 }
 
-async fn send(orders: &mpsc::Sender<Order>, order: Order) -> io::Result<()> {
-    let sent = orders.send(order).await;
+async fn send(outgoing: &mpsc::Sender<Outgoing>, message: Outgoing) -> io::Result<()> {
+    let sent = outgoing.send(message).await;
     sent.map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))
 }
 
@@ -171,12 +176,12 @@ fn lock(readers: &Readers) -> std::sync::MutexGuard<'_, BTreeMap<u32, mpsc::Send
     readers.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-async fn write_all(mut io: WriteHalf<BoxedIo>, mut orders: mpsc::Receiver<Order>) {
+async fn write_all(mut io: WriteHalf<BoxedIo>, mut outgoing: mpsc::Receiver<Outgoing>) {
     let mut encoder = Encoder::default();
-    while let Some(order) = orders.recv().await {
-        let frame = match order {
-            Order::Frame(frame) => frame,
-            Order::Headers {
+    while let Some(message) = outgoing.recv().await {
+        let frame = match message {
+            Outgoing::Frame(frame) => frame,
+            Outgoing::Headers {
                 kind,
                 mut prefix,
                 headers,
@@ -194,19 +199,19 @@ async fn write_all(mut io: WriteHalf<BoxedIo>, mut orders: mpsc::Receiver<Order>
 struct Reader {
     io: ReadHalf<BoxedIo>,
     decoder: Decoder,
-    orders: mpsc::Sender<Order>,
+    outgoing: mpsc::Sender<Outgoing>,
     readers: Readers,
     accept: mpsc::Sender<Stream>,
-    places: Arc<Semaphore>,
+    stream_permits: Arc<Semaphore>,
     room: Arc<Semaphore>,
 }
 
 impl Reader {
     async fn run(mut self) {
         if let Ok(Err(error)) = panics::contained("stream", self.read_all()).await {
-            tracing::debug!(%error, "SPDY connection ended");
+            tracing::debug!(%error, "a SPDY connection ended with an error");
         }
-        // Readers get the end of the stream.
+        // Dropping the senders ends all streams for their readers.
         lock(&self.readers).clear();
     }
 
@@ -235,7 +240,7 @@ impl Reader {
             && let Ok(room) = Arc::clone(&self.room).acquire_many_owned(bytes).await
             && sender.send((data, room)).await.is_err()
         {
-            // Its reader is gone, so further data is dropped.
+            // The stream's reader is gone, so further data is dropped.
             lock(&self.readers).remove(&stream);
         }
         if flags & FIN != 0 {
@@ -248,7 +253,7 @@ impl Reader {
             SYN_STREAM => self.opened(flags, body).await,
             SYN_REPLY => {
                 let id = frame::leading_id(body)?;
-                // Read for the sake of the compression's history.
+                // The headers are unused, but must be decoded to keep the compression state in sync.
                 self.decoder.decode(body.get(4..).unwrap_or_default())?;
                 if flags & FIN != 0 {
                     lock(&self.readers).remove(&id);
@@ -260,9 +265,9 @@ impl Reader {
                 lock(&self.readers).remove(&id);
                 Ok(())
             }
-            PING => send(&self.orders, Order::Frame(frame::control(PING, 0, body))).await,
+            PING => send(&self.outgoing, Outgoing::Frame(frame::control(PING, 0, body))).await,
             HEADERS => self.decoder.decode(body.get(4..).unwrap_or_default()).map(drop),
-            // SETTINGS, WINDOW_UPDATE: nothing that matters here.
+            // Other frames, such as SETTINGS and WINDOW_UPDATE, are ignored.
             _ => Ok(()),
         }
     }
@@ -270,33 +275,37 @@ impl Reader {
     async fn opened(&mut self, flags: u8, body: &[u8]) -> io::Result<()> {
         let id = frame::leading_id(body)?;
         let headers = self.decoder.decode(body.get(10..).unwrap_or_default())?;
-        let Ok(place) = Arc::clone(&self.places).try_acquire_owned() else {
+        let Ok(permit) = Arc::clone(&self.stream_permits).try_acquire_owned() else {
             let body = [id.to_be_bytes(), REFUSED_STREAM.to_be_bytes()].concat();
-            return send(&self.orders, Order::Frame(frame::control(RST_STREAM, 0, &body))).await;
+            return send(
+                &self.outgoing,
+                Outgoing::Frame(frame::control(RST_STREAM, 0, &body)),
+            )
+            .await;
         };
         lock(&self.readers).retain(|_, reader| !reader.is_closed());
         let (sender, data) = mpsc::channel(READ_BACKLOG);
         if flags & FIN == 0 {
             lock(&self.readers).insert(id, sender);
         }
-        let reply = Order::Headers {
+        let reply = Outgoing::Headers {
             kind: SYN_REPLY,
             prefix: id.to_be_bytes().to_vec(),
             headers: Headers::default(),
         };
-        send(&self.orders, reply).await?;
+        send(&self.outgoing, reply).await?;
         let writer = StreamWriter {
             id,
-            orders: self.orders.clone(),
+            outgoing: self.outgoing.clone(),
         };
         let stream = Stream {
             id,
             headers,
             data,
-            _place: Some(place),
+            _permit: Some(permit),
             writer,
         };
-        // The session is ending and accepts no more streams.
+        // This only fails if the session is ending and accepts no more streams.
         let _ = self.accept.send(stream).await;
         Ok(())
     }
@@ -304,7 +313,7 @@ impl Reader {
 
 #[cfg(test)]
 mod tests {
-    use super::{FIN, Headers, MAX_DATA, MAX_STREAMS, Order, Role, Session, frame, send};
+    use super::{FIN, Headers, MAX_DATA, MAX_STREAMS, Outgoing, Role, Session, frame, send};
 
     #[tokio::test]
     async fn streams_carry_bytes_both_ways_and_halves_end_apart() {
@@ -346,7 +355,9 @@ mod tests {
         let (mut client, mut server) = connected();
         let ours = client.open(Headers::default()).await.expect("a stream");
         let large = frame::data(ours.id, FIN, &vec![7; 2 * MAX_DATA + 1]);
-        send(&client.orders, Order::Frame(large)).await.expect("sent");
+        send(&client.outgoing, Outgoing::Frame(large))
+            .await
+            .expect("sent");
         let mut theirs = server.accept().await.expect("a stream");
         for expected in [Some(MAX_DATA), Some(MAX_DATA), Some(1), None] {
             assert_eq!(theirs.recv().await.map(|data| data.len()), expected);

@@ -1,19 +1,19 @@
-//! Lets programs in Go, and others, talk to services on unix sockets.
+//! Rewrites the `:authority` header of gRPC requests on unix sockets.
 //!
-//! grpc-go and others send the path of the socket as the host of a request (`:authority`). That is no host name, so h2
-//! ends the request. Here the headers of all requests are read and written again, with `localhost` for the host. The rest
-//! of a connection (RFC 9113) is passed on as it is.
+//! grpc-go and other clients send the socket's path as `:authority`. That isn't a valid host name, so h2 resets the
+//! request. This module re-encodes the headers of all requests with `localhost` as the host, and passes the rest of
+//! the connection (RFC 9113) on unchanged.
 
 use loona_hpack::Decoder;
 use std::io;
 use support::BoxedIo;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream, copy, split};
 
-/// What every client begins with.
+/// The length of the HTTP/2 connection preface.
 const PREFACE: usize = 24;
-/// The longest frame, unless the server allows more; it doesn't.
+/// HTTP/2's default maximum frame size, which our server doesn't raise.
 const MAX_FRAME: usize = 16 << 10;
-/// Bytes of one request's headers. Those of gRPC have a few hundred.
+/// The size limit for one request's headers. Those of gRPC have a few hundred bytes.
 const MAX_HEADERS: usize = 8 << 10;
 
 const HEADERS: u8 = 1;
@@ -25,15 +25,15 @@ const PRIORITY: u8 = 0x20;
 
 /// Connects a client to a server until both have ended.
 pub async fn relay(client: BoxedIo, server: DuplexStream) -> io::Result<()> {
-    let (mut requests, mut answers_to) = split(client);
-    let (mut answers, mut requests_to) = split(server);
+    let (mut requests, mut responses_to) = split(client);
+    let (mut responses, mut requests_to) = split(server);
     let forth = async {
         pass_requests(&mut requests, &mut requests_to).await?;
         requests_to.shutdown().await
     };
     let back = async {
-        copy(&mut answers, &mut answers_to).await?;
-        answers_to.shutdown().await
+        copy(&mut responses, &mut responses_to).await?;
+        responses_to.shutdown().await
     };
     tokio::try_join!(forth, back).map(drop)
 }
@@ -71,7 +71,7 @@ async fn pass_requests(
     Ok(())
 }
 
-/// `None` when the client has no more to say.
+/// Reads one frame. Returns `None` when the client has closed the connection.
 async fn read(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Frame>> {
     let mut head = [0; 9];
     if from.read(&mut head[..1]).await? == 0 {
@@ -81,7 +81,7 @@ async fn read(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Frame>> 
     let [a, b, c, kind, flags, d, e, f, g] = head;
     let length = u32::from_be_bytes([0, a, b, c]) as usize;
     if length > MAX_FRAME {
-        return Err(invalid("a frame is too long"));
+        return Err(invalid("an HTTP/2 frame is too long"));
     }
     let mut payload = vec![0; length];
     from.read_exact(&mut payload).await?;
@@ -94,7 +94,7 @@ async fn read(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Frame>> 
 }
 
 async fn write(to: &mut (impl AsyncWrite + Unpin), frame: &Frame) -> io::Result<()> {
-    let length = u32::try_from(frame.payload.len()).map_err(|_| invalid("a frame is too long"))?;
+    let length = u32::try_from(frame.payload.len()).map_err(|_| invalid("an HTTP/2 frame is too long"))?;
     let mut bytes = length.to_be_bytes()[1..].to_vec();
     bytes.extend([frame.kind, frame.flags]);
     bytes.extend(frame.stream.to_be_bytes());
@@ -102,18 +102,22 @@ async fn write(to: &mut (impl AsyncWrite + Unpin), frame: &Frame) -> io::Result<
     to.write_all(&bytes).await
 }
 
-/// The headers that begin with a frame, without padding and priority.
+/// Reads the header block that starts in `first`, including CONTINUATION frames, without padding and priority.
 async fn header_block(from: &mut (impl AsyncRead + Unpin), first: Frame) -> io::Result<Vec<u8>> {
     let mut block = first.payload;
     if first.flags & PADDED != 0 {
-        let padding = usize::from(*block.first().ok_or_else(|| invalid("padding is missing"))?);
+        let padding = usize::from(
+            *block
+                .first()
+                .ok_or_else(|| invalid("a padded HEADERS frame has no pad length"))?,
+        );
         let end = block.len().checked_sub(padding).filter(|end| *end > 0);
-        block.truncate(end.ok_or_else(|| invalid("too much padding"))?);
+        block.truncate(end.ok_or_else(|| invalid("a HEADERS frame has more padding than payload"))?);
         block.remove(0);
     }
     if first.flags & PRIORITY != 0 {
         if block.len() < 5 {
-            return Err(invalid("a priority is cut off"));
+            return Err(invalid("the priority of a HEADERS frame is truncated"));
         }
         block.drain(..5);
     }
@@ -121,18 +125,18 @@ async fn header_block(from: &mut (impl AsyncRead + Unpin), first: Frame) -> io::
     while flags & END_HEADERS == 0 {
         let next = read(from).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
         if next.kind != CONTINUATION || next.stream != first.stream {
-            return Err(invalid("headers are broken off"));
+            return Err(invalid("expected a CONTINUATION frame"));
         }
         flags = next.flags;
         block.extend(next.payload);
         if block.len() > MAX_HEADERS {
-            return Err(invalid("the headers are too long"));
+            return Err(invalid("the HTTP/2 headers are too long"));
         }
     }
     Ok(block)
 }
 
-/// The same headers for `localhost`, in a form that the receiver needn't remember anything for.
+/// Re-encodes a header block with `localhost` as `:authority`, using only literals that bypass HPACK's dynamic table.
 fn for_localhost(decoder: &mut Decoder<'_>, block: &[u8]) -> io::Result<Vec<u8>> {
     let mut written = Vec::with_capacity(block.len() * 2);
     let decoded = decoder.decode_with_cb(block, |name, value| {
@@ -141,21 +145,21 @@ fn for_localhost(decoder: &mut Decoder<'_>, block: &[u8]) -> io::Result<Vec<u8>>
         } else {
             &value
         };
-        // A few bytes may stand for thousands that were sent before.
+        // Bound the output, because a few bytes of HPACK can refer to thousands that were sent before.
         if written.len() <= MAX_HEADERS {
             written.push(0);
             add_text(&mut written, &name);
             add_text(&mut written, value);
         }
     });
-    decoded.map_err(|error| invalid(&format!("headers can't be read: {error}")))?;
+    decoded.map_err(|error| invalid(&format!("failed to decode the HTTP/2 headers: {error}")))?;
     if written.len() > MAX_HEADERS {
-        return Err(invalid("the headers are too long"));
+        return Err(invalid("the HTTP/2 headers are too long"));
     }
     Ok(written)
 }
 
-/// A string as RFC 7541 has it (5.2), without Huffman's code.
+/// Appends an HPACK string literal without Huffman coding (RFC 7541, section 5.2).
 fn add_text(to: &mut Vec<u8>, text: &[u8]) {
     const FULL: usize = 0x7f;
     if let Some(short) = u8::try_from(text.len())
@@ -261,6 +265,6 @@ mod tests {
         add_text(&mut block, &[b'x'; 3000]);
         block.extend([0x80 | 62; 1000]);
         let refused = for_localhost(&mut Decoder::new(), &block).expect_err("3 MB of headers");
-        assert_eq!(refused.to_string(), "the headers are too long");
+        assert_eq!(refused.to_string(), "the HTTP/2 headers are too long");
     }
 }

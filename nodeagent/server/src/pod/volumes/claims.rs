@@ -1,4 +1,4 @@
-//! Claims whose volume no driver mounts: folders and disks of this node (`hostPath`, `local`), and NFS.
+//! Mounts PVCs whose volume has no CSI driver: `hostPath`, `local` and `nfs`.
 
 use super::{MountError, provisioned};
 use crate::context::Context;
@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeSpec, PodSecu
 use nodeagent_core::{NfsShare, PodModel, check_binding};
 use std::path::{Path, PathBuf};
 
-/// The volume that a claim is bound to.
+/// Fetches the PersistentVolume that a PVC is bound to, and checks the binding.
 pub(super) async fn find(
     context: &Context,
     model: &PodModel,
@@ -22,7 +22,7 @@ pub(super) async fn find(
     Ok(bound)
 }
 
-/// The share that the kernel's NFS client mounts for the volume.
+/// Returns the volume's NFS share, if it has one.
 pub(super) fn share(volume: &PersistentVolume) -> Option<NfsShare> {
     let spec = volume.spec.as_ref()?;
     let options = spec.mount_options.clone().unwrap_or_default();
@@ -35,7 +35,7 @@ pub(super) async fn set_up(
     security: Option<&PodSecurityContext>,
 ) -> Result<PathBuf, MountError> {
     let spec = volume.spec.unwrap_or_default();
-    let (path, kind) = folder(&spec).ok_or_else(|| {
+    let (path, kind) = dir(&spec).ok_or_else(|| {
         let text = "only hostPath, local, nfs and csi persistent volumes are supported";
         MountError::Text(text.to_owned())
     })?;
@@ -53,12 +53,12 @@ pub(super) async fn set_up(
             group,
             only_if_root_differs: policy == Some("OnRootMismatch"),
         };
-        context.host.give_to_group(Path::new(&path), ownership).await?;
+        context.host.apply_fs_group(Path::new(&path), ownership).await?;
     }
     Ok(path)
 }
 
-fn folder(spec: &PersistentVolumeSpec) -> Option<(&str, &str)> {
+fn dir(spec: &PersistentVolumeSpec) -> Option<(&str, &str)> {
     if let Some(host) = &spec.host_path {
         return Some((&host.path, host.type_.as_deref().unwrap_or("DirectoryOrCreate")));
     }

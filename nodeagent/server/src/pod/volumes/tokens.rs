@@ -1,4 +1,4 @@
-//! Service account tokens in projected volumes: requested, kept, and replaced before they end.
+//! Requests and caches the service account tokens of projected volumes, and rotates them before they expire.
 
 use super::MountError;
 use crate::context::Context;
@@ -10,11 +10,11 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use tokio::time::{Duration, Instant};
 
-/// A token is replaced after this share of its life, or after a day.
+/// A token is rotated after this fraction of its lifetime, or after a day if that is sooner.
 const ROTATE_AFTER: f64 = 0.8;
 const ROTATE_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// By volume and path.
+/// The cached tokens by volume name and path.
 #[derive(Default)]
 pub(super) struct Tokens(Mutex<BTreeMap<(String, String), Token>>);
 
@@ -25,7 +25,7 @@ struct Token {
 }
 
 impl Tokens {
-    /// The files of a volume, including its tokens.
+    /// Adds the current tokens to a volume's `files`.
     pub async fn add(
         &self,
         context: &Context,
@@ -66,10 +66,10 @@ impl Tokens {
                 self.locked().insert(key, token);
                 Ok(text)
             }
-            // An old token is better than none while it lasts.
+            // Keep the old token, which may still be valid.
             Err(error) => match kept {
                 Some(kept) => {
-                    tracing::warn!(pod = %model.name, %error, "token cannot be renewed yet");
+                    tracing::warn!(pod = %model.name, %error, "failed to renew a service account token; keeping the old one");
                     Ok(kept.text)
                 }
                 None => Err(MountError::Text(format!("failed to fetch token: {error}"))),
@@ -87,19 +87,19 @@ async fn request(context: &Context, model: &PodModel, wanted: &TokenProjection) 
     let status = fetch(context, model, wanted.audience.as_deref(), Some(seconds)).await?;
     let text = status
         .token
-        .ok_or_else(|| MountError::Text("the answer holds none".to_owned()))?;
+        .ok_or_else(|| MountError::Text("the API server's response contains no token".to_owned()))?;
     let asked = Duration::from_secs(u64::try_from(seconds).unwrap_or(3600));
     let life = status
         .expiration_timestamp
         .map(|t| t.0.duration_since(context.env.clock.now()))
         .and_then(|life| Duration::try_from(life).ok())
-        // A clock that is behind must not make the token seem to live longer than was asked for.
+        // A clock that is behind must not extend the lifetime beyond the requested one.
         .map_or(asked, |life| life.min(asked));
     let rotate_at = Instant::now() + life.mul_f64(ROTATE_AFTER).min(ROTATE_MAX);
     Ok(Token { text, rotate_at })
 }
 
-/// A token of the pod's account that is good as long as the pod.
+/// Requests a token for the pod's service account that is bound to the pod.
 pub(super) async fn fetch(
     context: &Context,
     model: &PodModel,
@@ -126,9 +126,9 @@ pub(super) async fn fetch(
         }),
         ..TokenRequest::default()
     };
-    let answer = context
+    let response = context
         .objects
         .token(&model.namespace, &account, &request)
         .await?;
-    Ok(answer.status.unwrap_or_default())
+    Ok(response.status.unwrap_or_default())
 }

@@ -7,7 +7,7 @@ use kube::api::{Api, PostParams};
 use kubeclient::EventKind;
 use nodeagent_core::{CsiVolume, PodModel, check_binding, expanded, growth};
 
-pub(super) async fn keep(
+pub(super) async fn maintain(
     context: &Context,
     model: &PodModel,
     volume: &Volume,
@@ -24,7 +24,7 @@ pub(super) async fn keep(
     let Some((claim, Some(bound))) = context.objects.claim(&model.namespace, &name).await? else {
         return Ok(());
     };
-    // Folders of the node have the room of their disk.
+    // Only CSI volumes need maintenance. A local directory can already use its whole disk.
     let Some(source) = CsiVolume::persistent(&bound) else {
         return Ok(());
     };

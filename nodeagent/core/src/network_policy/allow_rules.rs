@@ -1,6 +1,6 @@
 //! The nftables rules that accept what one policy allows in one direction.
 
-use super::PolicyRefusal;
+use super::PolicyError;
 use super::budget::{Meter, RULE, SET};
 use super::peers::{Member, Peers};
 use super::selection::{Direction, namespace};
@@ -10,7 +10,7 @@ use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, Network
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) struct Allowance<'a> {
+pub(super) struct AllowRules<'a> {
     pub policy: &'a NetworkPolicy,
     pub direction: Direction,
     /// The pods of this node that the policy selects.
@@ -25,15 +25,15 @@ struct Ports<'a> {
     names: BTreeSet<&'a str>,
 }
 
-/// A part of a rule. The default matches every packet.
+/// A match expression of an nftables rule. The default matches every packet.
 #[derive(Default)]
 struct Condition {
     text: String,
     entries: usize,
 }
 
-impl Allowance<'_> {
-    pub fn rules(&self, meter: &mut Meter) -> Result<String, PolicyRefusal> {
+impl AllowRules<'_> {
+    pub fn rules(&self, meter: &mut Meter) -> Result<String, PolicyError> {
         let spec = self.policy.spec.iter();
         let rules: Vec<_> = match self.direction {
             Direction::Ingress => {
@@ -55,17 +55,17 @@ impl Allowance<'_> {
             .collect()
     }
 
-    /// An empty list of peers or ports means any.
+    /// Generates the nftables rules for one policy rule. An empty list of peers or ports matches everything.
     fn rule(
         &self,
         peers: &[NetworkPolicyPeer],
         ports: &[NetworkPolicyPort],
         meter: &mut Meter,
-    ) -> Result<String, PolicyRefusal> {
+    ) -> Result<String, PolicyError> {
         let family = self.peers.family;
-        let home = namespace(&self.policy.metadata);
+        let policy_namespace = namespace(&self.policy.metadata);
         let addresses = (!peers.is_empty())
-            .then(|| self.peers.addresses(home, peers, meter))
+            .then(|| self.peers.addresses(policy_namespace, peers, meter))
             .transpose()?;
         let ports = self.port_conditions(ports, addresses.as_ref(), meter)?;
         let field = match self.direction {
@@ -86,13 +86,13 @@ impl Allowance<'_> {
         rules.collect()
     }
 
-    /// At most two alternatives for each protocol, however many ports there are.
+    /// Returns the alternative port matches: at most two per protocol, however many ports there are.
     fn port_conditions(
         &self,
         ports: &[NetworkPolicyPort],
         peers: Option<&Ranges>,
         meter: &mut Meter,
-    ) -> Result<Vec<Condition>, PolicyRefusal> {
+    ) -> Result<Vec<Condition>, PolicyError> {
         if ports.is_empty() {
             return Ok(vec![Condition::default()]);
         }
@@ -103,7 +103,7 @@ impl Allowance<'_> {
             if names.is_empty() {
                 continue;
             }
-            // A name means a port of the destination.
+            // A named port refers to a container port of the destination pod.
             let destinations = match self.direction {
                 Direction::Ingress => self.selected.to_vec(),
                 Direction::Egress => self.peers.at(peers, meter)?,
@@ -130,7 +130,7 @@ impl Allowance<'_> {
 }
 
 impl Condition {
-    /// `None` if nothing can match.
+    /// Builds a match for any of `elements`. Returns `None` if there are none.
     fn one_of(field: &str, elements: &[String]) -> Option<Self> {
         match elements {
             [single] => Some(Self {
@@ -149,10 +149,10 @@ impl Condition {
     }
 }
 
-fn by_protocol(ports: &[NetworkPolicyPort]) -> Result<BTreeMap<&'static str, Ports<'_>>, PolicyRefusal> {
+fn by_protocol(ports: &[NetworkPolicyPort]) -> Result<BTreeMap<&'static str, Ports<'_>>, PolicyError> {
     let mut found: BTreeMap<&str, Ports<'_>> = BTreeMap::new();
     for port in ports {
-        let protocol = protocol_name(port.protocol.as_deref()).ok_or(PolicyRefusal::Invalid("protocol"))?;
+        let protocol = protocol_name(port.protocol.as_deref()).ok_or(PolicyError::Invalid("protocol"))?;
         let ports = found.entry(protocol).or_default();
         match (&port.port, port.end_port) {
             (None, None) => ports.numbers.push((0, u16::MAX.into())),
@@ -160,10 +160,10 @@ fn by_protocol(ports: &[NetworkPolicyPort]) -> Result<BTreeMap<&'static str, Por
             (Some(IntOrString::Int(first)), last) => {
                 let range = port_number(*first).zip(port_number(last.unwrap_or(*first)));
                 let range = range.filter(|(first, last)| first <= last);
-                let (first, last) = range.ok_or(PolicyRefusal::Invalid("port"))?;
+                let (first, last) = range.ok_or(PolicyError::Invalid("port"))?;
                 ports.numbers.push((first.into(), last.into()));
             }
-            (_, Some(_)) => return Err(PolicyRefusal::Invalid("endPort")),
+            (_, Some(_)) => return Err(PolicyError::Invalid("endPort")),
         }
     }
     Ok(found)

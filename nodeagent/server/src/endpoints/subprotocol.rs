@@ -1,7 +1,7 @@
-//! The forms in which exec and attach travel over WebSockets.
+//! The WebSocket subprotocols of exec and attach.
 //!
-//! Each message belongs to a channel. `v4` and `v5` send a `Status` on the error channel at the end; the first versions send
-//! text there, and only when the command failed. Follows apimachinery's `pkg/util/remotecommand` and
+//! Each message belongs to a channel. `v4` and `v5` send a `Status` on the error channel at the end; the first
+//! versions send text there, and only when the command failed. Follows apimachinery's `pkg/util/remotecommand` and
 //! `pkg/util/httpstream/wsstream` (Kubernetes 1.36).
 
 use base64::Engine as _;
@@ -12,7 +12,7 @@ use tokio_tungstenite::tungstenite::Message;
 
 /// The protocol of a client that doesn't name one.
 const FIRST: &str = "";
-/// Every sub-protocol that is understood.
+/// All supported subprotocols.
 pub(super) const NAMES: [&str; 6] = [
     "v5.channel.k8s.io",
     "v4.channel.k8s.io",
@@ -23,15 +23,16 @@ pub(super) const NAMES: [&str; 6] = [
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Dialect {
-    /// Text: the channel as a digit, the data in base64. Otherwise binary: the channel as a byte, the data as it is.
+pub(super) struct Subprotocol {
+    /// Whether messages are text, with the channel as a digit and the data in base64. Otherwise they are binary, with
+    /// the channel as the first byte.
     base64: bool,
-    /// Whether the outcome is a `Status`.
+    /// Whether the command's result is sent as a `Status` object.
     has_status: bool,
 }
 
-impl Dialect {
-    /// `protocol` is one of [`NAMES`].
+impl Subprotocol {
+    /// Returns the properties of `protocol`, which is one of [`NAMES`].
     pub fn of(protocol: &str) -> Self {
         Self {
             base64: protocol.contains("base64."),
@@ -50,7 +51,7 @@ impl Dialect {
         Message::Binary(bytes.freeze())
     }
 
-    /// The runtime's `status` in this client's protocol, if it contains one.
+    /// Converts the runtime's final `Status` for this subprotocol. `None` if nothing is to be sent.
     pub fn outcome(self, status: Vec<u8>) -> Option<Vec<u8>> {
         if self.has_status || status.is_empty() {
             return Some(status).filter(|status| !status.is_empty());
@@ -62,7 +63,7 @@ impl Dialect {
         }
     }
 
-    /// Channel and data of a message; `None` for what isn't data.
+    /// Decodes a message into its channel and data. Returns `None` for control and malformed messages.
     pub fn read(self, message: Message) -> Option<(u8, Bytes)> {
         match message {
             Message::Binary(data) if !self.base64 && !data.is_empty() => Some((data[0], data.slice(1..))),
@@ -78,25 +79,25 @@ impl Dialect {
 
 #[cfg(test)]
 mod tests {
-    use super::{Dialect, NAMES};
+    use super::{NAMES, Subprotocol};
     use bytes::Bytes;
     use tokio_tungstenite::tungstenite::Message;
 
     #[test]
     fn what_is_written_is_read_in_every_form() {
         for name in NAMES {
-            let dialect = Dialect::of(name);
-            let message = dialect.message(1, b"hi\xff");
+            let subprotocol = Subprotocol::of(name);
+            let message = subprotocol.message(1, b"hi\xff");
             assert_eq!(
-                dialect.read(message),
+                subprotocol.read(message),
                 Some((1, Bytes::from_static(b"hi\xff"))),
                 "{name}"
             );
         }
-        let text = Dialect::of("base64.channel.k8s.io").message(2, b"hi");
+        let text = Subprotocol::of("base64.channel.k8s.io").message(2, b"hi");
         assert_eq!(text, Message::Text("2aGk=".into()));
         assert_eq!(
-            Dialect::of("channel.k8s.io").message(2, b"hi"),
+            Subprotocol::of("channel.k8s.io").message(2, b"hi"),
             Message::Binary(Bytes::from_static(b"\x02hi"))
         );
     }
@@ -107,7 +108,10 @@ mod tests {
             br#"{"status":"Success"}"#.to_vec(),
             br#"{"status":"Failure","message":"exit code 3"}"#.to_vec(),
         );
-        let (first, fourth) = (Dialect::of("channel.k8s.io"), Dialect::of("v4.channel.k8s.io"));
+        let (first, fourth) = (
+            Subprotocol::of("channel.k8s.io"),
+            Subprotocol::of("v4.channel.k8s.io"),
+        );
         assert_eq!(first.outcome(success.clone()), None);
         assert_eq!(first.outcome(failure), Some(b"exit code 3".to_vec()));
         assert_eq!(fourth.outcome(success.clone()), Some(success));
