@@ -38,7 +38,7 @@ pub enum FaultKind {
     Loss,
     /// A machine is cut off from everyone until its node was given up; its pods keep running. For whole clusters
     /// only.
-    Exile,
+    LongPartition,
     /// A member is asked to stop, as by SIGTERM, and started again.
     Restart,
     /// The same for the leader.
@@ -106,7 +106,7 @@ impl FaultKind {
 
     /// Newer kinds, drawn last in worlds of whole clusters.
     pub fn latest_of_clusters() -> impl Iterator<Item = Self> {
-        Self::LATEST.into_iter().chain([Self::Exile])
+        Self::LATEST.into_iter().chain([Self::LongPartition])
     }
 
     /// Kinds that both sorts of worlds draw after all of the above.
@@ -147,7 +147,7 @@ impl FaultKind {
                 | Self::PauseLeader
                 | Self::RestartLeader
                 | Self::Wipe
-                | Self::Exile
+                | Self::LongPartition
                 | Self::Roll
                 | Self::Unlink
                 | Self::CutLinks
@@ -177,7 +177,7 @@ impl fmt::Display for FaultKind {
             Self::BadDisk => "bad-disk",
             Self::Loss => "loss",
             Self::ClockJump => "clock-jump",
-            Self::Exile => "exile",
+            Self::LongPartition => "exile",
             Self::Roll => "roll",
             Self::Unlink => "unlink",
             Self::Restart => "restart",

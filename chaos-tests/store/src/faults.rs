@@ -35,7 +35,7 @@ const TURN: std::ops::Range<u64> = 1_500..5_000;
 const RECOVERED: Duration = Duration::from_secs(2);
 
 /// Faults begin this long after the world is up.
-const PEACE: Duration = Duration::from_secs(2);
+const WARM_UP: Duration = Duration::from_secs(2);
 
 /// How often progress is checked.
 const CHECK: Duration = Duration::from_millis(100);
@@ -97,11 +97,11 @@ pub struct Faults {
     /// Whether a member has already lost its disk.
     has_wiped: bool,
     /// Members whose disk has failed since their last start.
-    troubled: BTreeSet<&'static str>,
+    failed_disks: BTreeSet<&'static str>,
     /// All hosts that were hit, with the time of the first fault.
     hit: BTreeMap<&'static str, Duration>,
     /// When the last fault ended.
-    whole_since: Duration,
+    healed_since: Duration,
     leader_hits: Vec<LeaderHit>,
     /// Active faults by number.
     incidents: BTreeMap<u64, Incident>,
@@ -128,16 +128,16 @@ impl Faults {
             next_check: Duration::ZERO,
             disk_loss: None,
             disk_bug: None,
-            next: PEACE,
+            next: WARM_UP,
             number: 0,
             on: BTreeMap::new(),
             down: BTreeSet::new(),
             stopping: BTreeSet::new(),
             turns: VecDeque::new(),
             has_wiped: false,
-            troubled: BTreeSet::new(),
+            failed_disks: BTreeSet::new(),
             hit: BTreeMap::new(),
-            whole_since: Duration::ZERO,
+            healed_since: Duration::ZERO,
             leader_hits: Vec::new(),
             incidents: BTreeMap::new(),
             log: Vec::new(),
@@ -188,7 +188,7 @@ impl Faults {
     /// Ends all faults.
     fn heal(&mut self, sim: &mut Sim<'_>) {
         self.turns.clear();
-        self.whole_since = sim.elapsed();
+        self.healed_since = sim.elapsed();
         for number in self.on.keys().copied().collect::<Vec<_>>() {
             self.end(sim, number);
         }
@@ -205,8 +205,8 @@ impl Faults {
             self.health.impair(member, member, sim.elapsed());
             self.down.remove(member);
             // If the disk still fails, it will stop the member again.
-            if !self.has_disk_trouble(member) {
-                self.troubled.remove(member);
+            if !self.has_disk_fault(member) {
+                self.failed_disks.remove(member);
             }
             self.log.push(format!("{:?} {member} starts", sim.elapsed()));
             sim.bounce(member);
@@ -270,7 +270,7 @@ impl Faults {
                 self.board.enter(Stage::Healed);
             }
             Stage::Trouble => self.step(sim),
-            Stage::Healed if now >= ends.max(self.whole_since) + aftermath => self.board.enter(Stage::Quiet),
+            Stage::Healed if now >= ends.max(self.healed_since) + aftermath => self.board.enter(Stage::Quiet),
             _ => {}
         }
     }
@@ -293,16 +293,16 @@ impl Faults {
         if self.targets.replacements.is_retired(member) && left_out {
             return true;
         }
-        if !self.troubled.contains(member) {
+        if !self.failed_disks.contains(member) {
             return false;
         }
-        if !self.has_disk_trouble(member) {
+        if !self.has_disk_fault(member) {
             self.restart(sim, member);
         }
         true
     }
 
-    fn has_disk_trouble(&self, member: &'static str) -> bool {
+    fn has_disk_fault(&self, member: &'static str) -> bool {
         let still = |fault: &Fault| fault.kind.is_about_disks() && fault.members.contains(&member);
         self.on.values().any(still)
     }
@@ -350,7 +350,7 @@ impl Faults {
     }
 
     /// Deviation of a clock: less than a lease or more than any grace period, in both directions.
-    fn any_mistake(&self) -> SignedDuration {
+    fn any_skew(&self) -> SignedDuration {
         let scale = 1_000 << (self.random.below(0..4) * 3);
         let millis = i64::try_from(self.random.below(0..scale.min(600_000))).unwrap_or(0);
         SignedDuration::from_millis(if self.random.below(0..2) == 0 {
@@ -397,7 +397,9 @@ impl Faults {
 
     fn duration_of(&self, kind: FaultKind) -> Duration {
         match kind {
-            FaultKind::Loss | FaultKind::Exile => Duration::from_millis(self.random.below(15_000..40_000)),
+            FaultKind::Loss | FaultKind::LongPartition => {
+                Duration::from_millis(self.random.below(15_000..40_000))
+            }
             FaultKind::ClockJump => Duration::from_millis(self.random.below(1_000..30_000)),
             FaultKind::Unlink | FaultKind::Resets => Duration::from_millis(self.random.below(1_000..8_000)),
             // It must outlast the time for which a watch may be silent.
@@ -469,7 +471,7 @@ impl Faults {
         let alone = self.on.is_empty()
             && self.disk_loss.is_none()
             && self.targets.replacements.is_empty()
-            && now >= self.whole_since + RECOVERED;
+            && now >= self.healed_since + RECOVERED;
         if alone && self.board.leader().is_some_and(|leader| members == [leader]) {
             self.leader_hits.push(LeaderHit {
                 at: now,
@@ -501,7 +503,7 @@ impl Faults {
                     self.crash(sim, member);
                 }
             }
-            FaultKind::Isolate | FaultKind::IsolateLeader | FaultKind::Exile => {
+            FaultKind::Isolate | FaultKind::IsolateLeader | FaultKind::LongPartition => {
                 self.links.begin(sim, number, Break::Cut(members.clone(), others));
             }
             FaultKind::Unlink => {
@@ -550,14 +552,14 @@ impl Faults {
             }
             FaultKind::FullDisk => {
                 for member in &members {
-                    self.troubled.insert(member);
+                    self.failed_disks.insert(member);
                     let disk = &self.targets.disks[member];
                     disk.limit(Some(disk.used() + self.random.below(0..2_000)));
                 }
             }
             FaultKind::BadDisk => {
                 for member in &members {
-                    self.troubled.insert(member);
+                    self.failed_disks.insert(member);
                     self.targets.disks[member].fail();
                 }
             }
@@ -578,7 +580,7 @@ impl Faults {
             }
             FaultKind::ClockJump => {
                 for member in &members {
-                    self.targets.clocks[member].set(self.any_mistake());
+                    self.targets.clocks[member].set(self.any_skew());
                 }
             }
             // These have several steps.
@@ -617,7 +619,7 @@ impl Faults {
         let Some(fault) = self.on.remove(&number) else {
             return;
         };
-        self.whole_since = sim.elapsed();
+        self.healed_since = sim.elapsed();
         if let Some(incident) = self.incidents.get_mut(&number) {
             incident.ended = Some(sim.elapsed());
         }
@@ -646,7 +648,7 @@ impl Faults {
             }
             FaultKind::Isolate
             | FaultKind::IsolateLeader
-            | FaultKind::Exile
+            | FaultKind::LongPartition
             | FaultKind::Split
             | FaultKind::Unlink
             | FaultKind::CutLinks

@@ -24,7 +24,7 @@ impl Incident {
             FaultKind::Crash | FaultKind::CrashLeader | FaultKind::Loss | FaultKind::Wipe => true,
             FaultKind::Isolate
             | FaultKind::IsolateLeader
-            | FaultKind::Exile
+            | FaultKind::LongPartition
             | FaultKind::Pause
             | FaultKind::PauseLeader => self.lasted(least),
             _ => false,

@@ -7,13 +7,13 @@
 //! The modules in order: [`Options`] (what a seed decides) → `world` (builds and runs) → `workload` and `faults` (what
 //! happens) → `observer` (liveness) → `oracles` (safety) → [`Report`].
 
+pub mod bootstrap;
 pub mod chronicle;
 pub mod client;
 mod environment;
 mod failover;
 mod fault_kind;
 mod faults;
-pub mod founding;
 pub mod history;
 mod incident;
 mod links;

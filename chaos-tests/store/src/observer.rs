@@ -20,10 +20,10 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
 /// How often members are asked for the leader.
-const LOOK: Duration = Duration::from_millis(150);
+const POLL_INTERVAL: Duration = Duration::from_millis(150);
 const CALL: Duration = Duration::from_millis(1_000);
 /// A condition that isn't met by then counts as broken. Much longer than an election, a lease and a reconnection.
-const BOUND: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The key of the observer's own writes.
 const KEY: &str = "observer";
 
@@ -69,7 +69,7 @@ pub async fn observe(
     }
     let looking = tokio::spawn(look(env.clone(), members, board.clone(), report.clone()));
     while board.stage() < Stage::Quiet {
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
     let since = now();
     let judged = conditions(&env, members, &board, &history).await;
@@ -108,7 +108,7 @@ pub async fn look(env: Env, members: &'static [&'static str], board: Board, repo
         if leader.is_some() {
             board.name_leader(leader.map(|(_, member)| member));
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -126,7 +126,7 @@ async fn futures_of<T, F: Future<Output = T>>(
 
 /// Waits until `look` succeeds.
 async fn eventually<T>(condition: &str, look: impl AsyncFn() -> Result<T, String>) -> Result<T, Violation> {
-    let (began, bound) = (Instant::now(), patience(BOUND, 20));
+    let (began, bound) = (Instant::now(), patience(TIMEOUT, 20));
     loop {
         let complaint = match look().await {
             Ok(found) => return Ok(found),
@@ -138,7 +138,7 @@ async fn eventually<T>(condition: &str, look: impl AsyncFn() -> Result<T, String
                 format!("not within {bound:?} after the last fault: {complaint}"),
             ));
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -14,8 +14,8 @@ use crate::outcome::Violation;
 /// The first violation found.
 pub fn judge(operations: &[Operation], sessions: &[WatchSession]) -> Result<i64, Violation> {
     let chronicle = Chronicle::of(sessions)?;
-    let makers = linearizability::check(operations, &chronicle)?;
-    leases::check(operations, &chronicle, &makers)?;
+    let causes = linearizability::check(operations, &chronicle)?;
+    leases::check(operations, &chronicle, &causes)?;
     watches::check(operations, sessions, &chronicle)?;
     Ok(chronicle.last())
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// How often a silent watch is compared with what was written.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -96,7 +96,7 @@ impl Progress {
         let mut revisions = std::pin::pin!(revisions);
         let (mut reached, mut heard) = (from, now());
         loop {
-            match timeout(LOOK, revisions.next()).await {
+            match timeout(POLL_INTERVAL, revisions.next()).await {
                 Ok(Some(revision)) => (reached, heard) = (reached.max(revision), now()),
                 Ok(None) => return,
                 Err(_) => {}

@@ -3,7 +3,7 @@
 //! A bug of the disk is a disk that breaks its promise. A bug of the code is a check at the place where the bug would
 //! be (`support::Sabotage`), which only a simulation can enable.
 
-use crate::founding::FOUNDING_BUGS;
+use crate::bootstrap::BOOTSTRAP_BUGS;
 
 /// Where the bug is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -450,7 +450,7 @@ const BOATS_ALONE: &[&str] = &[
 /// # Errors
 /// When there is none. The error lists the known ones.
 pub fn find(name: &str) -> Result<&'static Bug, String> {
-    let all = || BUGS.iter().chain(CLUSTER_BUGS).chain(FOUNDING_BUGS);
+    let all = || BUGS.iter().chain(CLUSTER_BUGS).chain(BOOTSTRAP_BUGS);
     all().find(|bug| bug.name == name).ok_or_else(|| {
         let known: Vec<&str> = all().map(|bug| bug.name).collect();
         format!("unknown bug `{name}`; the known ones are {}", known.join(" "))

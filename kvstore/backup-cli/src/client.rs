@@ -27,7 +27,7 @@ pub enum ConnectError {
         source: std::io::Error,
     },
     #[error("an https endpoint needs --cacert")]
-    NoAuthority,
+    MissingCa,
     #[error("the certificates are refused: {0}")]
     Tls(#[from] TlsError),
     #[error("--user {0:?} has no password: give `name:password` or --password")]
@@ -61,7 +61,7 @@ impl ConnectOptions {
         }
         let (scheme, address) = endpoint.split_once("://").unwrap_or(("", endpoint));
         let tls = match (&self.cacert, scheme) {
-            (None, "https") => return Err(ConnectError::NoAuthority),
+            (None, "https") => return Err(ConnectError::MissingCa),
             (None, _) | (Some(_), "http") => None,
             (Some(cacert), _) => Some(self.tls(cacert)?),
         };
@@ -94,8 +94,8 @@ impl ConnectOptions {
             name: name.to_owned(),
             password: password.to_owned(),
         };
-        let answer = AuthClient::new(channel).authenticate(request).await;
-        let token = answer.map_err(ConnectError::Authenticate)?.into_inner().token;
+        let response = AuthClient::new(channel).authenticate(request).await;
+        let token = response.map_err(ConnectError::Authenticate)?.into_inner().token;
         let value = token
             .parse()
             .map_err(|_| ConnectError::Authenticate(Status::internal("a token that can't be sent")))?;

@@ -8,7 +8,7 @@ use kvstore_backup::{
     Checked, ChecksumError, Database, FormatError, ImportError, RevisionBump, Target, import, verify,
 };
 use kvstore_core::{Batch, Read};
-use kvstore_server::{ClusterPeer, FoundError, found_restored_cluster};
+use kvstore_server::{BootstrapError, ClusterPeer, bootstrap_restored_cluster};
 use kvstore_storage::{Engine, RocksEngine, RocksOptions, StorageError, UNFINISHED_RESTORE, store_directory};
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -55,9 +55,9 @@ pub enum RestoreError {
     #[error(transparent)]
     Storage(#[from] StorageError),
     #[error(transparent)]
-    Found(#[from] FoundError),
+    Bootstrap(#[from] BootstrapError),
     #[error("making {path}: {source}")]
-    Folder {
+    Directory {
         path: String,
         #[source]
         source: std::io::Error,
@@ -102,7 +102,7 @@ pub fn restore(options: &RestoreOptions) -> Result<Restored, RestoreError> {
     }
     let peers = parse_initial_cluster(&options.initial_cluster)?;
     check_own_urls(options, &peers)?;
-    refuse_used(&options.data_dir)?;
+    check_empty(&options.data_dir)?;
     let file = File::open(&options.file).map_err(|source| RestoreError::Open {
         path: options.file.display().to_string(),
         source,
@@ -111,38 +111,38 @@ pub fn restore(options: &RestoreOptions) -> Result<Restored, RestoreError> {
         return Err(RestoreError::NoChecksum);
     }
     let database = Database::open(file)?;
-    let folder = Unfinished::create(&options.data_dir)?;
-    let restored = fill(&folder.path, &database, &peers, options)?;
-    folder.finish()?;
+    let dir = Unfinished::create(&options.data_dir)?;
+    let restored = fill(&dir.path, &database, &peers, options)?;
+    dir.finish()?;
     Ok(restored)
 }
 
 fn fill(
-    folder: &Path,
+    dir: &Path,
     database: &Database<File>,
     peers: &[ClusterPeer],
     options: &RestoreOptions,
 ) -> Result<Restored, RestoreError> {
-    let target = Folder(Arc::new(RocksEngine::open(folder, RocksOptions::default())?));
+    let target = EngineTarget(Arc::new(RocksEngine::open(dir, RocksOptions::default())?));
     let bump = options
         .mark_compacted
         .then_some(RevisionBump(options.bump_revision));
     let imported = import(database, bump, &target)?;
-    let founded = found_restored_cluster(&target.0, &options.initial_cluster_token, peers, &options.name)?;
+    let ids = bootstrap_restored_cluster(&target.0, &options.initial_cluster_token, peers, &options.name)?;
     target.0.sync()?;
     Ok(Restored {
         revision: imported.revision,
         events: imported.events,
         leases: imported.leases,
-        member: founded.member,
-        cluster: founded.cluster,
+        member: ids.member,
+        cluster: ids.cluster,
     })
 }
 
 /// The engine that receives the backup.
-struct Folder(Arc<dyn Engine>);
+struct EngineTarget(Arc<dyn Engine>);
 
-impl Target for Folder {
+impl Target for EngineTarget {
     type Error = StorageError;
 
     fn write(&self, batch: &Batch) -> Result<(), StorageError> {
@@ -184,7 +184,7 @@ impl Unfinished {
 
     fn finish(mut self) -> Result<(), RestoreError> {
         let moved = || {
-            let sync = |folder: &Path| File::open(folder)?.sync_all();
+            let sync = |dir: &Path| File::open(dir)?.sync_all();
             sync(&self.path)?;
             for entry in std::fs::read_dir(&self.path)? {
                 let entry = entry?;
@@ -236,27 +236,27 @@ fn clear_unfinished(target: &Path) -> std::io::Result<()> {
 }
 
 fn failed(path: &Path, source: std::io::Error) -> RestoreError {
-    RestoreError::Folder {
+    RestoreError::Directory {
         path: path.display().to_string(),
         source,
     }
 }
 
 /// A folder that only contains an unfinished restore, or a folder of the file system, counts as empty.
-fn refuse_used(folder: &Path) -> Result<(), RestoreError> {
-    let free = match std::fs::read_dir(folder) {
+fn check_empty(dir: &Path) -> Result<(), RestoreError> {
+    let free = match std::fs::read_dir(dir) {
         Ok(mut entries) => {
             let is_file = |entry: std::io::Result<std::fs::DirEntry>| {
                 entry.is_ok_and(|entry| entry.file_name() != LOST_AND_FOUND)
             };
-            folder.join(UNFINISHED_RESTORE).exists() || !entries.any(is_file)
+            dir.join(UNFINISHED_RESTORE).exists() || !entries.any(is_file)
         }
         Err(error) => error.kind() == std::io::ErrorKind::NotFound,
     };
     if free {
         return Ok(());
     }
-    Err(RestoreError::NotEmpty(folder.to_owned()))
+    Err(RestoreError::NotEmpty(dir.to_owned()))
 }
 
 /// etcd `client/pkg/types/urlsmap.go`, `NewURLsMap`.

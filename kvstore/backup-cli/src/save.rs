@@ -17,7 +17,7 @@ const CHECKSUM_BYTES: usize = 32;
 #[derive(Debug, thiserror::Error)]
 pub enum SaveError {
     #[error("the member refused to send a snapshot: {}", .0.message())]
-    Refused(Status),
+    Rejected(Status),
     #[error("the stream broke off: {}", .0.message())]
     Broken(Status),
     #[error("the stream ended {0} bytes early")]
@@ -69,8 +69,8 @@ pub async fn save_into(mut client: Client, mut file: &File, path: &Path) -> Resu
         Ok(()) => Ok(bytes.len() as u64),
         Err(source) => Err(failed(path, source)),
     };
-    let answer = client.snapshot(SnapshotRequest {}).await;
-    let mut messages = answer.map_err(SaveError::Refused)?.into_inner();
+    let response = client.snapshot(SnapshotRequest {}).await;
+    let mut messages = response.map_err(SaveError::Rejected)?.into_inner();
     let mut digest = Sha256::new();
     // The newest message. Only the end of the stream shows that it is the checksum.
     let mut last: Option<(Vec<u8>, u64)> = None;

@@ -2,7 +2,7 @@
 
 use crate::bolt::{BoltWriter, WriteError};
 use crate::schema::{self, LeaseMessage, RevisionKey};
-use kvstore_core::{KeptAuth, KeptEvent, KeptMeta, Read, ReadError, each_event, each_lease};
+use kvstore_core::{Read, ReadError, StoredAuth, StoredEvent, StoredMeta, each_event, each_lease};
 use prost::Message as _;
 use proto::mvccpb::KeyValue;
 use std::io::{Seek, Write};
@@ -46,7 +46,7 @@ pub struct OriginMember {
 /// # Errors
 /// When the store can't be read or `out` can't be written.
 pub fn export<W: Write + Seek>(view: &dyn Read, origin: &Origin, out: W) -> Result<(W, u64), ExportError> {
-    let meta = KeptMeta::read(view)?;
+    let meta = StoredMeta::read(view)?;
     let mut file = BoltWriter::new(out)?;
     file.bucket(schema::ALARM)?;
     let mut alarms: Vec<Vec<u8>> = meta.alarms.iter().map(|alarm| alarm.encode_to_vec()).collect();
@@ -54,7 +54,7 @@ pub fn export<W: Write + Seek>(view: &dyn Read, origin: &Origin, out: W) -> Resu
     for alarm in alarms {
         file.put(&alarm, &[])?;
     }
-    let auth = KeptAuth::read(view)?;
+    let auth = StoredAuth::read(view)?;
     file.bucket(schema::AUTH)?;
     file.put(schema::AUTH_ENABLED, &[u8::from(auth.state.enabled)])?;
     file.put(schema::AUTH_REVISION, &auth.state.revision.to_be_bytes())?;
@@ -93,7 +93,7 @@ pub fn export<W: Write + Seek>(view: &dyn Read, origin: &Origin, out: W) -> Resu
 }
 
 /// An event as a record of the bucket `key`.
-fn record_of(event: KeptEvent) -> (Vec<u8>, Vec<u8>) {
+fn record_of(event: StoredEvent) -> (Vec<u8>, Vec<u8>) {
     let key = RevisionKey {
         main: event.revision,
         sub: i64::from(event.sub),
@@ -112,7 +112,7 @@ fn record_of(event: KeptEvent) -> (Vec<u8>, Vec<u8>) {
 }
 
 /// The records of the bucket `meta`, in their order.
-fn meta_records(meta: &KeptMeta, origin: &Origin) -> Vec<(&'static [u8], Vec<u8>)> {
+fn meta_records(meta: &StoredMeta, origin: &Origin) -> Vec<(&'static [u8], Vec<u8>)> {
     let voters: Vec<u64> = origin
         .members
         .iter()

@@ -7,7 +7,7 @@ use sha2::{Digest as _, Sha256};
 pub struct Fingerprint(u128);
 
 impl Fingerprint {
-    pub fn of(key: &[u8]) -> Self {
+    pub fn from_key(key: &[u8]) -> Self {
         let digest = Sha256::digest(key);
         let mut half = [0; 16];
         half.copy_from_slice(&digest[..16]);

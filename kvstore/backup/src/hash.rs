@@ -66,7 +66,7 @@ pub fn hash_history<S: Source>(
             return Ok(());
         }
         let kv = KeyValue::decode(value).map_err(|_| StatusError::Value(at.main))?;
-        let print = Fingerprint::of(&kv.key);
+        let print = Fingerprint::from_key(&kv.key);
         if at.tombstone {
             kept.remove(&print);
         } else {
@@ -88,7 +88,7 @@ pub fn hash_history<S: Source>(
         }
         if old {
             let kv = KeyValue::decode(value).map_err(|_| StatusError::Value(at.main))?;
-            if kept.get(&Fingerprint::of(&kv.key)) != Some(&(at.main, at.sub)) {
+            if kept.get(&Fingerprint::from_key(&kv.key)) != Some(&(at.main, at.sub)) {
                 return Ok(());
             }
         }

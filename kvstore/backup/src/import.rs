@@ -3,7 +3,7 @@
 use crate::bolt::{Bucket, Database, FormatError, Source};
 use crate::schema::{self, LeaseMessage, RevisionKey};
 use kvstore_core::{
-    AuthState, Batch, KeptAuth, KeptEvent, KeptMeta, LeaseRecord, Read, ReadError, restore_auth,
+    AuthState, Batch, LeaseRecord, Read, ReadError, StoredAuth, StoredEvent, StoredMeta, restore_auth,
     restore_derived, restore_event, restore_lease, restore_meta,
 };
 use prost::Message as _;
@@ -171,7 +171,7 @@ impl<S: Source> Buckets<'_, S> {
     }
 
     /// Users, roles, and whether requests are judged by them.
-    fn auth<E: std::error::Error>(&self) -> Result<KeptAuth, ImportError<E>> {
+    fn auth<E: std::error::Error>(&self) -> Result<StoredAuth, ImportError<E>> {
         let enabled = self.get(schema::AUTH, schema::AUTH_ENABLED)?;
         let revision = match self.get(schema::AUTH, schema::AUTH_REVISION)? {
             None => 1,
@@ -183,7 +183,7 @@ impl<S: Source> Buckets<'_, S> {
                 u64::from_be_bytes(bytes)
             }
         };
-        Ok(KeptAuth {
+        Ok(StoredAuth {
             state: AuthState {
                 enabled: enabled.is_some_and(|value| value == [1]),
                 // Before there are any users etcd stores none, or zero.
@@ -256,7 +256,7 @@ impl<S: Source> Buckets<'_, S> {
     }
 
     /// The bounds of compaction.
-    fn meta<E: std::error::Error>(&self) -> Result<KeptMeta, ImportError<E>> {
+    fn meta<E: std::error::Error>(&self) -> Result<StoredMeta, ImportError<E>> {
         let bound = |name: &[u8]| -> Result<Option<i64>, ImportError<E>> {
             match self.get(schema::META, name)? {
                 None => Ok(None),
@@ -272,7 +272,7 @@ impl<S: Source> Buckets<'_, S> {
         };
         let finished = bound(schema::FINISHED_COMPACTION)?;
         let scheduled = bound(schema::SCHEDULED_COMPACTION)?;
-        Ok(KeptMeta {
+        Ok(StoredMeta {
             revision: 0,
             compacted: finished.max(scheduled).unwrap_or(-1),
             compaction_done: finished.unwrap_or(0),
@@ -297,7 +297,7 @@ impl<S: Source> Buckets<'_, S> {
 }
 
 /// The event of a record, when all of it agrees.
-fn event_of(at: RevisionKey, value: &[u8]) -> Result<KeptEvent, &'static str> {
+fn event_of(at: RevisionKey, value: &[u8]) -> Result<StoredEvent, &'static str> {
     let mut kv = KeyValue::decode(value).map_err(|_| "not a key-value pair")?;
     if kv.key.is_empty() {
         return Err("an empty key");
@@ -313,7 +313,7 @@ fn event_of(at: RevisionKey, value: &[u8]) -> Result<KeptEvent, &'static str> {
     } else if kv.create_revision <= 0 || kv.create_revision > at.main || kv.version <= 0 {
         return Err("a pair whose revisions contradict each other");
     }
-    Ok(KeptEvent {
+    Ok(StoredEvent {
         revision: at.main,
         sub: u32::try_from(at.sub).map_err(|_| "a revision with too many parts")?,
         tombstone: at.tombstone,

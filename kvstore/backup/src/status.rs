@@ -61,7 +61,7 @@ pub fn status<S: Source>(database: &Database<S>) -> Result<BackupStatus, StatusE
             let at = RevisionKey::parse(key).ok_or_else(|| StatusError::Revision(key.to_vec()))?;
             let kv = KeyValue::decode(value).map_err(|_| StatusError::Value(at.main))?;
             found.revision = at.main;
-            let print = Fingerprint::of(&kv.key);
+            let print = Fingerprint::from_key(&kv.key);
             if at.tombstone {
                 live.remove(&print);
             } else {

@@ -6,8 +6,8 @@ use kvstore_backup::{
     import, status,
 };
 use kvstore_core::{
-    Batch, Command, KeptMeta, KeyRange, MIN_LEASE_TTL, Meta, Overlay, PageLimits, Read, ReadError, Space,
-    StoredBytes, apply, compaction_step, each_event, event_bytes, history_page, range,
+    Batch, Command, KeyRange, MIN_LEASE_TTL, Meta, Overlay, PageLimits, Read, ReadError, Space, StoredBytes,
+    StoredMeta, apply, compaction_step, each_event, event_bytes, history_page, range,
 };
 use kvstore_storage::{Engine, MemoryDisk, MemoryEngine, StorageError};
 use proptest::prelude::*;
@@ -189,8 +189,8 @@ proptest! {
             prop_assert_eq!(restored.records(space), state.records(space), "{:?}", space);
         }
         let (old, new) = (
-            KeptMeta::read(&*state.0.view()).expect("reads"),
-            KeptMeta::read(&*restored.0.view()).expect("reads"),
+            StoredMeta::read(&*state.0.view()).expect("reads"),
+            StoredMeta::read(&*restored.0.view()).expect("reads"),
         );
         prop_assert_eq!(&new, &old);
         prop_assert_eq!(imported.revision, old.revision);

@@ -10,7 +10,7 @@ mod member;
 mod security;
 mod tuning;
 
-use crate::flag::{Flag, Kind, Standing};
+use crate::flag::{Flag, Kind, Support};
 use std::collections::BTreeMap;
 
 /// Flags under a heading of `--help`.
@@ -76,31 +76,31 @@ const fn flag(
     name: &'static str,
     kind: Kind,
     default: &'static str,
-    standing: Standing,
+    support: Support,
     help: &'static str,
 ) -> Flag {
     Flag {
         name,
         kind,
         default,
-        standing,
+        support,
         help,
     }
 }
 
 /// A flag that works as in etcd.
-const fn served(name: &'static str, kind: Kind, default: &'static str, help: &'static str) -> Flag {
-    flag(name, kind, default, Standing::Served, help)
+const fn supported(name: &'static str, kind: Kind, default: &'static str, help: &'static str) -> Flag {
+    flag(name, kind, default, Support::Supported, help)
 }
 
 /// A flag that is accepted without effect.
-const fn idle(name: &'static str, kind: Kind, default: &'static str, reason: &'static str) -> Flag {
-    flag(name, kind, default, Standing::Idle(reason), "")
+const fn no_effect(name: &'static str, kind: Kind, default: &'static str, reason: &'static str) -> Flag {
+    flag(name, kind, default, Support::NoEffect(reason), "")
 }
 
 /// A flag that is only accepted with its default value.
-const fn refused(name: &'static str, kind: Kind, default: &'static str, reason: &'static str) -> Flag {
-    flag(name, kind, default, Standing::Refused(reason), "")
+const fn unsupported(name: &'static str, kind: Kind, default: &'static str, reason: &'static str) -> Flag {
+    flag(name, kind, default, Support::Unsupported(reason), "")
 }
 
 pub fn all() -> impl Iterator<Item = &'static Flag> {
@@ -140,7 +140,7 @@ pub fn gate_is_open(set: &BTreeMap<String, bool>, name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{all, check_gates, find, gate_is_open};
-    use crate::flag::Standing;
+    use crate::flag::Support;
     use crate::value::gates;
     use std::collections::BTreeSet;
 
@@ -152,19 +152,19 @@ mod tests {
             flag.kind
                 .parse(flag.default)
                 .unwrap_or_else(|reason| panic!("{}: {reason}", flag.name));
-            match flag.standing {
-                Standing::Renamed(name) => {
+            match flag.support {
+                Support::Renamed(name) => {
                     let successor = find(name).unwrap_or_else(|| panic!("{name} is no flag"));
                     assert_eq!(successor.kind, flag.kind, "{}", flag.name);
                 }
-                Standing::Idle(reason) | Standing::Refused(reason) => assert!(!reason.is_empty()),
-                Standing::Gate(name) => {
+                Support::NoEffect(reason) | Support::Unsupported(reason) => assert!(!reason.is_empty()),
+                Support::Gate(name) => {
                     assert_eq!(
                         check_gates(&gates(&format!("{name}=true")).expect("a gate")),
                         Ok(())
                     );
                 }
-                Standing::Served => assert!(!flag.help.is_empty(), "{} has no help", flag.name),
+                Support::Supported => assert!(!flag.help.is_empty(), "{} has no help", flag.name),
             }
         }
     }

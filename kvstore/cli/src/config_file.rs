@@ -5,7 +5,7 @@
 
 use crate::catalogue;
 use crate::flag::{Flag, Kind};
-use crate::options::Refusal;
+use crate::options::ConfigError;
 use crate::settings::{Settings, Source};
 use yaml::{Content, Document, Node, Scalar};
 
@@ -50,7 +50,7 @@ struct Entry<'a> {
 ///
 /// # Errors
 /// When the text isn't YAML, or a value is invalid.
-pub fn parse(text: impl AsRef<[u8]>) -> Result<Settings, Refusal> {
+pub fn parse(text: impl AsRef<[u8]>) -> Result<Settings, ConfigError> {
     let mut settings = Settings::default();
     let document = Document::parse(text.as_ref())?;
     for part in document.ignored() {
@@ -75,7 +75,7 @@ pub fn parse(text: impl AsRef<[u8]>) -> Result<Settings, Refusal> {
     Ok(settings)
 }
 
-impl From<yaml::Error> for Refusal {
+impl From<yaml::Error> for ConfigError {
     fn from(error: yaml::Error) -> Self {
         Self(format!("error unmarshaling YAML: {error}"))
     }
@@ -87,7 +87,7 @@ fn security(key: &str) -> Option<(&'static str, &'static str)> {
     found.map(|&(_, client, peer)| (client, peer))
 }
 
-fn entries<'a>(group: &str, map: &'a Node) -> Result<Vec<Entry<'a>>, Refusal> {
+fn entries<'a>(group: &str, map: &'a Node) -> Result<Vec<Entry<'a>>, ConfigError> {
     let mut entries = map.entries(group)?;
     // If a key is there in two spellings, etcd takes the one in lower case.
     entries.sort_by_key(|(key, _)| !key.contains(char::is_uppercase));
@@ -100,7 +100,7 @@ fn entries<'a>(group: &str, map: &'a Node) -> Result<Vec<Entry<'a>>, Refusal> {
     Ok(entries.collect())
 }
 
-fn put(name: Option<&str>, entry: &Entry<'_>, settings: &mut Settings) -> Result<(), Refusal> {
+fn put(name: Option<&str>, entry: &Entry<'_>, settings: &mut Settings) -> Result<(), ConfigError> {
     let Entry { path, value, .. } = entry;
     let Some(flag) = name.and_then(catalogue::find) else {
         // etcd ignores them silently.
@@ -123,7 +123,7 @@ fn put(name: Option<&str>, entry: &Entry<'_>, settings: &mut Settings) -> Result
     }
     settings
         .set(flag, &text, Source::File)
-        .map_err(|reason| Refusal(format!("invalid value {text:?} for {path}: {reason}")))
+        .map_err(|reason| ConfigError(format!("invalid value {text:?} for {path}: {reason}")))
 }
 
 fn takes_list(flag: &Flag) -> bool {
@@ -191,16 +191,16 @@ mod tests {
 
     #[test]
     fn a_bad_file_is_refused_with_the_key() {
-        let refusal = |text: &str| parse(text).expect_err("a bad file").to_string();
+        let error = |text: &str| parse(text).expect_err("a bad file").to_string();
         assert_eq!(
-            refusal("heartbeat-interval: soon"),
+            error("heartbeat-interval: soon"),
             "invalid value \"soon\" for heartbeat-interval: parse error"
         );
         assert_eq!(
-            refusal("peer-transport-security: x"),
+            error("peer-transport-security: x"),
             "error unmarshaling YAML: line 1: peer-transport-security: expected a map, found a string"
         );
-        assert!(refusal("name: [").starts_with("error unmarshaling YAML"));
+        assert!(error("name: [").starts_with("error unmarshaling YAML"));
         assert!(parse("").is_ok());
     }
 

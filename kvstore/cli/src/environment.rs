@@ -1,7 +1,7 @@
 //! `ETCD_*` variables, which set what no flag has set (etcd `pkg/flags/flag.go`).
 
 use crate::catalogue;
-use crate::options::Refusal;
+use crate::options::ConfigError;
 use crate::settings::{Settings, Source};
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 ///
 /// # Errors
 /// When a value is invalid.
-pub fn apply(variables: &BTreeMap<String, String>, settings: &mut Settings) -> Result<(), Refusal> {
+pub fn apply(variables: &BTreeMap<String, String>, settings: &mut Settings) -> Result<(), ConfigError> {
     let mut used = Vec::new();
     for flag in catalogue::all() {
         let variable = flag.variable();
@@ -32,7 +32,7 @@ pub fn apply(variables: &BTreeMap<String, String>, settings: &mut Settings) -> R
         }
         settings
             .set(flag, value, Source::Environment)
-            .map_err(|reason| Refusal(format!("invalid value {value:?} for {variable}: {reason}")))?;
+            .map_err(|reason| ConfigError(format!("invalid value {value:?} for {variable}: {reason}")))?;
         settings.remark(format!(
             "recognized and used environment variable {variable}={value}"
         ));

@@ -9,7 +9,7 @@ pub struct Flag {
     pub kind: Kind,
     /// The default, in the syntax of `kind`, as in etcd.
     pub default: &'static str,
-    pub standing: Standing,
+    pub support: Support,
     /// A sentence for `--help`. If it is empty, the flag isn't listed.
     pub help: &'static str,
 }
@@ -42,13 +42,13 @@ pub enum Kind {
 
 /// The effect of a flag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
+pub enum Support {
     /// It works as in etcd.
-    Served,
+    Supported,
     /// It is accepted without effect, for this reason.
-    Idle(&'static str),
+    NoEffect(&'static str),
     /// Any value except the default is rejected, for this reason.
-    Refused(&'static str),
+    Unsupported(&'static str),
     /// An alias of another flag.
     Renamed(&'static str),
     /// A flag that has become a feature gate.

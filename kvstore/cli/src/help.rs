@@ -1,7 +1,7 @@
 //! `--help` and `--version`.
 
 use crate::catalogue::{self, GROUPS};
-use crate::flag::{Kind, Standing};
+use crate::flag::{Kind, Support};
 use kvstore_server::ETCD_VERSION;
 use std::fmt::Write as _;
 
@@ -35,25 +35,25 @@ pub fn usage(program: &str) -> String {
         }
     }
     text.push_str("\nTaken, and without effect when set:\n\n");
-    text.push_str(&names(|standing| matches!(standing, Standing::Idle(_))));
+    text.push_str(&names(|support| matches!(support, Support::NoEffect(_))));
     text.push_str("\nRefused unless at their defaults:\n\n");
-    text.push_str(&names(|standing| matches!(standing, Standing::Refused(_))));
+    text.push_str(&names(|support| matches!(support, Support::Unsupported(_))));
     text.push_str("\nOlder names, still taken:\n\n");
-    text.push_str(&names(|standing| {
-        matches!(standing, Standing::Renamed(_) | Standing::Gate(_))
+    text.push_str(&names(|support| {
+        matches!(support, Support::Renamed(_) | Support::Gate(_))
     }));
     text
 }
 
 /// Lists the flags with the given status, one on each line.
-fn names(wanted: impl Fn(Standing) -> bool) -> String {
+fn names(wanted: impl Fn(Support) -> bool) -> String {
     let mut text = String::new();
-    for flag in catalogue::all().filter(|flag| wanted(flag.standing)) {
-        let remark = match flag.standing {
-            Standing::Idle(reason) | Standing::Refused(reason) => reason.to_owned(),
-            Standing::Renamed(name) => format!("--{name}"),
-            Standing::Gate(name) => format!("--feature-gates={name}"),
-            Standing::Served => String::new(),
+    for flag in catalogue::all().filter(|flag| wanted(flag.support)) {
+        let remark = match flag.support {
+            Support::NoEffect(reason) | Support::Unsupported(reason) => reason.to_owned(),
+            Support::Renamed(name) => format!("--{name}"),
+            Support::Gate(name) => format!("--feature-gates={name}"),
+            Support::Supported => String::new(),
         };
         let _ = writeln!(text, "  --{}: {remark}", flag.name);
     }

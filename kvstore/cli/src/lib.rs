@@ -27,7 +27,7 @@ mod url;
 mod validation;
 mod value;
 
-pub use options::{Options, Refusal};
+pub use options::{ConfigError, Options};
 pub use readiness::notify;
 pub use run::{Surroundings, main, options};
 pub use settings::Settings;

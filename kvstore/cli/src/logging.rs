@@ -4,7 +4,7 @@ use crate::settings::Settings;
 use support::telemetry::{Format, INFO, Logging, Output, SILENCED};
 
 /// Log level, format and target. Invalid values count as etcd's default.
-pub fn of(settings: &Settings) -> Logging {
+pub fn from_settings(settings: &Settings) -> Logging {
     let format = match settings.text("log-format").as_str() {
         "console" => Format::Text,
         _ => Format::Etcd,

@@ -1,6 +1,6 @@
 //! Converts options to the configuration of a member.
 
-use crate::options::{Options, Refusal};
+use crate::options::{ConfigError, Options};
 use crate::url::Url;
 use crate::value;
 use kvstore_server::{
@@ -21,11 +21,11 @@ impl Options {
     ///
     /// # Errors
     /// When a file can't be read, or settings contradict each other.
-    pub fn member(&self, env: &Env) -> Result<MemberConfig, Refusal> {
+    pub fn member(&self, env: &Env) -> Result<MemberConfig, ConfigError> {
         let data = DataDir::Directory(self.data_dir.clone(), RocksOptions::default());
         let mut config = MemberConfig::single(&self.name, data, "");
         config.log_dir = Some(self.settings.text("wal-dir"))
-            .filter(|folder| !folder.is_empty())
+            .filter(|dir| !dir.is_empty())
             .map(PathBuf::from);
         config.client_listen = Vec::new();
         config.client_listeners = self.client_listeners();
@@ -60,7 +60,7 @@ impl Options {
         self.cluster(&mut config);
         self.clocks(&mut config);
         self.limits(&mut config);
-        self.upkeep(&mut config)?;
+        self.maintenance(&mut config)?;
         Ok(config)
     }
 
@@ -150,7 +150,7 @@ impl Options {
         config.client_cert_auth = settings.bool("client-cert-auth");
     }
 
-    fn upkeep(&self, config: &mut MemberConfig) -> Result<(), Refusal> {
+    fn maintenance(&self, config: &mut MemberConfig) -> Result<(), ConfigError> {
         let settings = &self.settings;
         config.auto_compaction = retention(
             &settings.text("auto-compaction-mode"),
@@ -199,7 +199,7 @@ fn texts(urls: &[Url]) -> Vec<String> {
 }
 
 /// etcd `embed.parseCompactionRetention`: a plain number means hours or revisions.
-fn retention(mode: &str, text: &str) -> Result<AutoCompaction, Refusal> {
+fn retention(mode: &str, text: &str) -> Result<AutoCompaction, ConfigError> {
     let text = if text.is_empty() { "0" } else { text };
     let nanoseconds = match (text.parse::<u64>(), mode) {
         (Ok(0), _) => 0,
@@ -209,7 +209,7 @@ fn retention(mode: &str, text: &str) -> Result<AutoCompaction, Refusal> {
             .and_then(|hours| hours.checked_mul(3_600_000_000_000))
             .unwrap_or(i64::MAX),
         (Err(_), _) => value::duration(text).map_err(|_| {
-            Refusal(format!(
+            ConfigError(format!(
                 "error parsing CompactionRetention: time: invalid duration {text:?}"
             ))
         })?,

@@ -1,7 +1,7 @@
 //! The complete configuration: settings, and values derived from several of them.
 
 use crate::catalogue;
-use crate::flag::Standing;
+use crate::flag::Support;
 use crate::settings::{Settings, Source};
 use crate::url::{Scheme, Url};
 use std::collections::BTreeMap;
@@ -10,9 +10,9 @@ use std::path::PathBuf;
 /// Why a configuration is invalid. The messages are etcd's where etcd rejects the same.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Refusal(pub String);
+pub struct ConfigError(pub String);
 
-impl Refusal {
+impl ConfigError {
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }
@@ -50,7 +50,7 @@ impl Options {
     ///
     /// # Errors
     /// When a value is invalid.
-    pub fn new(mut settings: Settings, host: Option<&str>) -> Result<Self, Refusal> {
+    pub fn new(mut settings: Settings, host: Option<&str>) -> Result<Self, ConfigError> {
         let with_keys = settings.is_set("pki");
         expand_pki(&mut settings)?;
         // With keys, the default scheme is https.
@@ -60,14 +60,14 @@ impl Options {
             if settings.is_set(name) || !with_keys {
                 return urls;
             }
-            urls.iter().map(|url| Url::of(scheme, url.host())).collect()
+            urls.iter().map(|url| Url::new(scheme, url.host())).collect()
         };
         let (listen_client, listen_peer) = (urls("listen-client-urls"), urls("listen-peer-urls"));
         let advertised = |name: &str, listen: &[Url]| -> Vec<Url> {
             // etcd `UpdateDefaultClusterFromName`: 0.0.0.0 can't be reached.
             match (listen.first(), host) {
                 (Some(first), Some(host)) if !settings.is_set(name) && first.hostname() == "0.0.0.0" => {
-                    vec![Url::of(scheme, &format!("{host}:{}", first.port()))]
+                    vec![Url::new(scheme, &format!("{host}:{}", first.port()))]
                 }
                 _ => urls(name),
             }
@@ -104,17 +104,17 @@ impl Options {
     ///
     /// # Errors
     /// When a flag has a value that would be ignored silently.
-    pub fn check_supported(&self) -> Result<Vec<String>, Refusal> {
+    pub fn check_supported(&self) -> Result<Vec<String>, ConfigError> {
         let mut remarks = self.settings.remarks().to_vec();
         for (flag, value) in self.settings.iter() {
             if *value == flag.default_value() {
                 continue;
             }
-            match flag.standing {
-                Standing::Refused(reason) => {
-                    return Err(Refusal(format!("--{} is not supported: {reason}", flag.name)));
+            match flag.support {
+                Support::Unsupported(reason) => {
+                    return Err(ConfigError(format!("--{} is not supported: {reason}", flag.name)));
                 }
-                Standing::Idle(reason) => remarks.push(format!("--{} has no effect: {reason}", flag.name)),
+                Support::NoEffect(reason) => remarks.push(format!("--{} has no effect: {reason}", flag.name)),
                 _ => {}
             }
         }
@@ -134,7 +134,7 @@ fn initial_cluster(
     name: &str,
     with_keys: bool,
     advertise_peer: &[Url],
-) -> Result<BTreeMap<String, Vec<Url>>, Refusal> {
+) -> Result<BTreeMap<String, Vec<Url>>, ConfigError> {
     let text = if settings.is_set("initial-cluster") {
         settings.text("initial-cluster")
     } else if with_keys || name != "default" || !settings.is_set("initial-advertise-peer-urls") {
@@ -147,7 +147,7 @@ fn initial_cluster(
     for member in text.split(',').filter(|member| !member.is_empty()) {
         let (name, url) = member.split_once('=').unwrap_or((member, ""));
         let url = Url::parse(url.trim())
-            .map_err(|reason| Refusal(format!("error setting up initial cluster: {reason}")))?;
+            .map_err(|reason| ConfigError(format!("error setting up initial cluster: {reason}")))?;
         cluster.entry(name.to_owned()).or_default().push(url);
     }
     cluster.values_mut().for_each(|urls| urls.sort());
@@ -155,20 +155,20 @@ fn initial_cluster(
 }
 
 /// A folder with keys stands for the files in it. Flags for single files take precedence.
-fn expand_pki(settings: &mut Settings) -> Result<(), Refusal> {
+fn expand_pki(settings: &mut Settings) -> Result<(), ConfigError> {
     if !settings.is_set("pki") {
         return Ok(());
     }
-    let folder = PathBuf::from(settings.text("pki"));
+    let dir = PathBuf::from(settings.text("pki"));
     let mut put = |name: &str, value: &str| {
         let flag = catalogue::find(name).expect("these are flags, which a test proves");
         if settings.is_set(name) {
             return Ok(());
         }
-        settings.set(flag, value, Source::Flag).map_err(Refusal)
+        settings.set(flag, value, Source::Flag).map_err(ConfigError)
     };
     for (name, file) in PKI_FILES {
-        put(name, &folder.join(file).to_string_lossy())?;
+        put(name, &dir.join(file).to_string_lossy())?;
     }
     put("client-cert-auth", "true")?;
     put("peer-client-cert-auth", "true")

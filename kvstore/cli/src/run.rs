@@ -1,7 +1,7 @@
 //! Runs a member according to its arguments.
 
 use crate::command_line::{self, ArgumentError};
-use crate::options::{Options, Refusal};
+use crate::options::{ConfigError, Options};
 use crate::settings::Settings;
 use crate::url::Url;
 use crate::{config_file, environment, gateway, help, logging, readiness, tracing_flags, validation};
@@ -54,16 +54,21 @@ fn own_address() -> Option<String> {
 ///
 /// # Errors
 /// When they are invalid.
-pub fn options(arguments: &[String], surroundings: &Surroundings) -> Result<Options, Refusal> {
+pub fn options(arguments: &[String], surroundings: &Surroundings) -> Result<Options, ConfigError> {
     let mut settings = Settings::default();
-    let rest = command_line::parse(arguments, &mut settings).map_err(|error| Refusal(error.to_string()))?;
+    let rest =
+        command_line::parse(arguments, &mut settings).map_err(|error| ConfigError(error.to_string()))?;
     check(gather(settings, rest, surroundings)?, surroundings)
 }
 
 /// Adds environment and file to the settings of the command line.
-fn gather(mut settings: Settings, rest: &[String], surroundings: &Surroundings) -> Result<Settings, Refusal> {
+fn gather(
+    mut settings: Settings,
+    rest: &[String],
+    surroundings: &Surroundings,
+) -> Result<Settings, ConfigError> {
     if let Some(word) = rest.first() {
-        return Err(Refusal(match OTHER_COMMANDS.contains(&word.as_str()) {
+        return Err(ConfigError(match OTHER_COMMANDS.contains(&word.as_str()) {
             true => format!("{word:?} is not supported: use a stock etcd for it"),
             false => format!("{word:?} is not a valid flag"),
         }));
@@ -77,20 +82,20 @@ fn gather(mut settings: Settings, rest: &[String], surroundings: &Surroundings) 
         environment::apply(variables, &mut settings)?;
         return Ok(settings);
     }
-    let text = std::fs::read(&file).map_err(|error| Refusal(format!("open {file}: {error}")))?;
-    let mut settings = config_file::parse(text).map_err(|error| Refusal(format!("{file}: {error}")))?;
+    let text = std::fs::read(&file).map_err(|error| ConfigError(format!("open {file}: {error}")))?;
+    let mut settings = config_file::parse(text).map_err(|error| ConfigError(format!("{file}: {error}")))?;
     settings.remark(format!(
         "loaded server configuration from {file}; other flags and environment variables are ignored"
     ));
     Ok(settings)
 }
 
-fn check(settings: Settings, surroundings: &Surroundings) -> Result<Options, Refusal> {
+fn check(settings: Settings, surroundings: &Surroundings) -> Result<Options, ConfigError> {
     let options = Options::new(settings, surroundings.host.as_deref())?;
     validation::validate(&options)?;
     // The initial cluster is only checked once. Later, the member's data contains its cluster.
     if !options.data_dir.join("CURRENT").exists() {
-        validation::data_of_another(&options)?;
+        validation::check_no_etcd_data(&options)?;
         validation::bootstrap(&options, |host| {
             let mut found: Vec<String> = host
                 .to_socket_addrs()?
@@ -137,10 +142,10 @@ pub fn main(program: &str, arguments: &[String]) -> ExitCode {
             tracing::error!(error = chain(error.as_ref()), "the member failed");
             ExitCode::FAILURE
         }
-        Err(refusal) => {
+        Err(rejection) => {
             // This doesn't duplicate a message: the log starts here, unless the error came late.
             telemetry::init(telemetry::Format::Etcd);
-            tracing::error!(error = %refusal, "failed to verify flags");
+            tracing::error!(error = %rejection, "failed to verify flags");
             ExitCode::FAILURE
         }
     }
@@ -151,16 +156,18 @@ fn prepare(
     rest: &[String],
     surroundings: &Surroundings,
     env: &Env,
-) -> Result<(MemberConfig, Option<TraceExport>), Refusal> {
+) -> Result<(MemberConfig, Option<TraceExport>), ConfigError> {
     let settings = gather(settings, rest, surroundings)?;
-    telemetry::init_with(&logging::of(&settings)).map_err(|error| Refusal(error.to_string()))?;
+    telemetry::init_with(&logging::from_settings(&settings))
+        .map_err(|error| ConfigError(error.to_string()))?;
     support::panics::install_hook();
     let options = check(settings, surroundings)?;
     announce(&options);
     for remark in options.check_supported()? {
         tracing::warn!("{remark}");
     }
-    let traces = tracing_flags::of(&options.settings).map_err(|error| Refusal(error.to_string()))?;
+    let traces =
+        tracing_flags::from_settings(&options.settings).map_err(|error| ConfigError(error.to_string()))?;
     Ok((options.member(env)?, traces))
 }
 

@@ -1,7 +1,7 @@
 //! Values that have been set, with their sources. Everything else has etcd's default.
 
 use crate::catalogue;
-use crate::flag::{Flag, Standing};
+use crate::flag::{Flag, Support};
 use crate::value::{self, Value};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,14 +28,14 @@ impl Settings {
     /// # Errors
     /// When the value is invalid.
     pub fn set(&mut self, flag: &'static Flag, text: &str, source: Source) -> Result<(), String> {
-        match flag.standing {
-            Standing::Renamed(name) => {
+        match flag.support {
+            Support::Renamed(name) => {
                 let successor =
                     catalogue::find(name).expect("a successor is a flag, which a test proves for every name");
                 self.set(successor, text, source)?;
                 self.remark(format!("--{} is deprecated: use --{name}", flag.name));
             }
-            Standing::Gate(name) => {
+            Support::Gate(name) => {
                 let enabled = value::boolean(text)?;
                 let mut gates = self.gates();
                 gates.insert(name.to_owned(), enabled);

@@ -9,7 +9,7 @@ const MILLION: u32 = 1_000_000;
 ///
 /// # Errors
 /// When the settings are invalid.
-pub fn of(settings: &Settings) -> Result<Option<TraceExport>, TraceError> {
+pub fn from_settings(settings: &Settings) -> Result<Option<TraceExport>, TraceError> {
     let service = settings.text("distributed-tracing-service-name");
     if !settings.bool("enable-distributed-tracing") {
         return TraceExport::from_environment(&service);
@@ -25,7 +25,7 @@ pub fn of(settings: &Settings) -> Result<Option<TraceExport>, TraceError> {
 
 #[cfg(test)]
 mod tests {
-    use super::of;
+    use super::from_settings;
     use crate::command_line::parse;
     use crate::settings::Settings;
 
@@ -39,7 +39,7 @@ mod tests {
             ];
             let mut settings = Settings::default();
             parse(&arguments, &mut settings).expect("valid");
-            let export = of(&settings).expect("valid").expect("enabled");
+            let export = from_settings(&settings).expect("valid").expect("enabled");
             assert_eq!(export.endpoint, "http://collector:4317");
             assert_eq!(export.service, "etcd");
             assert_eq!(export.samples_per_million, Some(2000));

@@ -1,7 +1,7 @@
 //! TLS for clients and peers, from the files named by flags or from generated certificates (etcd
 //! `client/pkg/transport/listener.go`).
 
-use crate::options::{Options, Refusal};
+use crate::options::{ConfigError, Options};
 use crate::settings::Settings;
 use crate::url::{Scheme, Url};
 use kvstore_server::PeerTls;
@@ -76,7 +76,7 @@ impl Side<'_> {
         (!path.is_empty()).then(|| path.into())
     }
 
-    fn policy(&self) -> Result<TlsPolicy, Refusal> {
+    fn policy(&self) -> Result<TlsPolicy, ConfigError> {
         let names = |what: &str| self.settings.list(&format!("{}cert-allowed-{what}", self.about));
         let allowed = match (names("cn"), names("hostname")) {
             (names, hosts) if names.is_empty() && hosts.is_empty() => Allowed::Anyone,
@@ -110,7 +110,7 @@ impl Options {
     }
 
     /// TLS for clients; `None` if no listener needs it.
-    pub(crate) fn client_tls(&self, env: &Env) -> Result<Option<ServerTls>, Refusal> {
+    pub(crate) fn client_tls(&self, env: &Env) -> Result<Option<ServerTls>, ConfigError> {
         let listeners: Vec<&Url> = self
             .listen_client
             .iter()
@@ -132,11 +132,11 @@ impl Options {
         };
         ServerTls::from_files(files, side.policy()?)
             .map(Some)
-            .map_err(refusal)
+            .map_err(tls_error)
     }
 
     /// TLS between members; `None` if they don't use it.
-    pub(crate) fn peer_tls(&self, env: &Env) -> Result<Option<PeerTls>, Refusal> {
+    pub(crate) fn peer_tls(&self, env: &Env) -> Result<Option<PeerTls>, ConfigError> {
         let remote: Vec<&Url> = self
             .initial_cluster
             .values()
@@ -145,7 +145,7 @@ impl Options {
             .collect();
         let secure = remote.iter().any(|url| url.is_secure());
         if secure && let Some(url) = remote.iter().find(|url| url.scheme() == Scheme::Http) {
-            return Err(Refusal(format!(
+            return Err(ConfigError(format!(
                 "peer URLs must all use http or all use https (http: {url})"
             )));
         }
@@ -161,7 +161,7 @@ impl Options {
                 self.made("peer", &self.listen_peer.iter().collect::<Vec<_>>(), env)?
             }
             None => {
-                return Err(Refusal::new(
+                return Err(ConfigError::new(
                     "peer URLs are https, but there is neither --peer-cert-file nor --peer-auto-tls",
                 ));
             }
@@ -185,17 +185,17 @@ impl Options {
         };
         let policy = side.policy()?;
         Ok(Some(PeerTls {
-            server: ServerTls::from_files(server, policy.clone()).map_err(refusal)?,
-            client: ClientTls::from_files(client, policy).map_err(refusal)?,
+            server: ServerTls::from_files(server, policy.clone()).map_err(tls_error)?,
+            client: ClientTls::from_files(client, policy).map_err(tls_error)?,
         }))
     }
 
     /// A certificate for these listeners, created at the first start and kept in the data folder.
-    fn made(&self, side: &str, listeners: &[&Url], env: &Env) -> Result<IdentityFiles, Refusal> {
-        let folder = self.data_dir.join("fixtures").join(side);
+    fn made(&self, side: &str, listeners: &[&Url], env: &Env) -> Result<IdentityFiles, ConfigError> {
+        let dir = self.data_dir.join("fixtures").join(side);
         let files = IdentityFiles {
-            cert: folder.join("cert.pem"),
-            key: folder.join("key.pem"),
+            cert: dir.join("cert.pem"),
+            key: dir.join("key.pem"),
         };
         if files.cert.exists() && files.key.exists() {
             return Ok(files);
@@ -211,7 +211,7 @@ impl Options {
         names.dedup();
         let years = u32::try_from(self.settings.uint("self-signed-cert-validity")).unwrap_or(u32::MAX);
         if years == 0 {
-            return Err(Refusal::new(
+            return Err(ConfigError::new(
                 "selfSignedCertValidity is invalid,it should be greater than 0",
             ));
         }
@@ -222,7 +222,7 @@ impl Options {
             usage: Usage::Peer,
             validity: YEAR.saturating_mul(years.min(1_000)),
         };
-        let identity = self_signed(&request, env.clock.now()).map_err(refusal)?;
+        let identity = self_signed(&request, env.clock.now()).map_err(tls_error)?;
         // The key is written first, because a certificate without its key would look complete.
         write(&files.key, &identity.key_pem, 0o600)?;
         write(&files.cert, &identity.cert_pem, 0o644)?;
@@ -240,7 +240,7 @@ fn version(text: &str) -> Option<TlsVersion> {
 }
 
 /// IANA's names. Go abbreviates two of them.
-fn suites(names: Vec<String>) -> Result<Vec<String>, Refusal> {
+fn suites(names: Vec<String>) -> Result<Vec<String>, ConfigError> {
     names
         .into_iter()
         .map(|name| {
@@ -252,7 +252,7 @@ fn suites(names: Vec<String>) -> Result<Vec<String>, Refusal> {
             if is_cipher_suite(&name) {
                 return Ok(name);
             }
-            Err(Refusal(match UNSOUND_SUITES.contains(&name.as_str()) {
+            Err(ConfigError(match UNSOUND_SUITES.contains(&name.as_str()) {
                 true => format!("TLS cipher suite {name:?} is not supported: it is no longer sound"),
                 false => format!("unexpected TLS cipher suite {name:?}"),
             }))
@@ -260,7 +260,7 @@ fn suites(names: Vec<String>) -> Result<Vec<String>, Refusal> {
         .collect()
 }
 
-fn write(path: &Path, text: &str, mode: u32) -> Result<(), Refusal> {
+fn write(path: &Path, text: &str, mode: u32) -> Result<(), ConfigError> {
     let written = (|| {
         kvstore_storage::store_directory(path.parent().unwrap_or(Path::new(".")))?;
         let mut file = fs::File::options()
@@ -272,13 +272,13 @@ fn write(path: &Path, text: &str, mode: u32) -> Result<(), Refusal> {
         file.write_all(text.as_bytes())?;
         file.sync_all()
     })();
-    written.map_err(|error| Refusal(format!("{}: {error}", path.display())))
+    written.map_err(|error| ConfigError(format!("{}: {error}", path.display())))
 }
 
 /// The message includes the reason, such as a missing file.
-fn refusal(error: TlsError) -> Refusal {
+fn tls_error(error: TlsError) -> ConfigError {
     match error.source() {
-        Some(source) => Refusal(format!("{error}: {source}")),
-        None => Refusal(error.to_string()),
+        Some(source) => ConfigError(format!("{error}: {source}")),
+        None => ConfigError(error.to_string()),
     }
 }

@@ -65,7 +65,7 @@ impl Url {
     }
 
     /// `http://` or `https://` and this `host:port`.
-    pub fn of(scheme: Scheme, host: &str) -> Self {
+    pub fn new(scheme: Scheme, host: &str) -> Self {
         let prefix = if scheme == Scheme::Https { "https" } else { "http" };
         Self {
             scheme,
@@ -154,19 +154,19 @@ impl Ord for Url {
 
 /// The scheme, and what follows its colon.
 fn split_scheme(text: &str) -> Result<(&str, &str), String> {
-    let refuse = |reason: &str| Err(format!("parse {text:?}: {reason}"));
+    let reject = |reason: &str| Err(format!("parse {text:?}: {reason}"));
     for (at, character) in text.char_indices() {
         match character {
             'a'..='z' | 'A'..='Z' => {}
             '0'..='9' | '+' | '-' | '.' if at > 0 => {}
-            ':' if at == 0 => return refuse("missing protocol scheme"),
+            ':' if at == 0 => return reject("missing protocol scheme"),
             ':' => return Ok((&text[..at], &text[at + 1..])),
             _ => break,
         }
     }
     let segment = text.split('/').next().unwrap_or_default();
     if segment.contains(':') {
-        return refuse("first path segment in URL cannot contain colon");
+        return reject("first path segment in URL cannot contain colon");
     }
     Ok(("", text))
 }
@@ -200,37 +200,37 @@ fn split_host_port(text: &str) -> Option<(&str, &str)> {
 mod tests {
     use super::Url;
 
-    fn refusal(text: &str) -> String {
+    fn error(text: &str) -> String {
         Url::parse(text).expect_err("not a URL for etcd")
     }
 
     #[test]
     fn what_etcd_refuses_is_refused_in_its_words() {
         assert_eq!(
-            refusal("127.0.0.1:2379"),
+            error("127.0.0.1:2379"),
             "parse \"127.0.0.1:2379\": first path segment in URL cannot contain colon"
         );
         assert_eq!(
-            refusal("localhost:2379"),
+            error("localhost:2379"),
             "URL scheme must be http, https, unix, or unixs: localhost:2379"
         );
         assert_eq!(
-            refusal("http://127.0.0.1"),
+            error("http://127.0.0.1"),
             "URL address does not have the form \"host:port\": http://127.0.0.1"
         );
         assert_eq!(
-            refusal("http://127.0.0.1:2379/path"),
+            error("http://127.0.0.1:2379/path"),
             "URL must not contain a path: http://127.0.0.1:2379/path"
         );
         assert_eq!(
-            refusal("ftp://a:1"),
+            error("ftp://a:1"),
             "URL scheme must be http, https, unix, or unixs: ftp://a:1"
         );
         assert_eq!(
-            refusal("http://a:b"),
+            error("http://a:b"),
             "parse \"http://a:b\": invalid port \":b\" after host"
         );
-        assert_eq!(refusal(":1"), "parse \":1\": missing protocol scheme");
+        assert_eq!(error(":1"), "parse \":1\": missing protocol scheme");
     }
 
     #[test]

@@ -7,12 +7,12 @@ use world::{Member, etcdctl, kvstore, member, succeed, wait};
 
 #[test]
 fn a_gateway_passes_clients_on_to_a_member_that_lives() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a folder");
     let (client, peer, nobody, entrance) = (free_port(), free_port(), free_port(), free_port());
     let url = |port: u16| format!("http://127.0.0.1:{port}");
     let (client, peer) = (url(client), url(peer));
     let cluster = format!("m1={peer}");
-    let member = Member::start(member(folder.path(), "m1", &client, &peer, &cluster));
+    let member = Member::start(member(dir.path(), "m1", &client, &peer, &cluster));
     assert!(wait(|| member.says("ready to serve client requests")));
     let mut command = kvstore();
     let endpoints = format!("--endpoints={},{}", url(nobody), client);

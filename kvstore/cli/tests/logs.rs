@@ -10,12 +10,12 @@ use world::{Member, etcdctl, member, succeed, wait};
 /// etcd `tests/e2e/{zap_logging,etcd_config,promote_experimental_flag}_test.go`.
 #[test]
 fn what_etcds_tests_wait_for_is_said() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a folder");
     let (plain, secure, peer) = (free_port(), free_port(), free_port());
     let clients = format!("http://127.0.0.1:{plain},https://127.0.0.1:{secure}");
     let peers = format!("https://127.0.0.1:{peer}");
     let cluster = format!("m1={peers}");
-    let mut command = member(folder.path(), "m1", &clients, &peers, &cluster);
+    let mut command = member(dir.path(), "m1", &clients, &peers, &cluster);
     command.args(["--auto-tls", "--peer-auto-tls"]);
     command.args([
         "--snapshot-catchup-entries=1000",

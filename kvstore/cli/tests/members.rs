@@ -6,31 +6,31 @@ use std::path::Path;
 use test_ports::free_port;
 use world::{Member, etcdctl, member, succeed, wait};
 
-/// The peer URL of a member on a socket in `folder`.
-fn socket(folder: &Path, name: &str) -> String {
-    format!("unix://{}", folder.join(format!("{name}.peer")).display())
+/// The peer URL of a member on a socket in `dir`.
+fn socket(dir: &Path, name: &str) -> String {
+    format!("unix://{}", dir.join(format!("{name}.peer")).display())
 }
 
-fn start(folder: &Path, name: &str, port: u16, cluster: &str) -> Member {
+fn start(dir: &Path, name: &str, port: u16, cluster: &str) -> Member {
     let client = format!("http://localhost:{port}");
-    let peer = socket(folder, name);
-    Member::start(member(folder, name, &client, &peer, cluster))
+    let peer = socket(dir, name);
+    Member::start(member(dir, name, &client, &peer, cluster))
 }
 
 /// Starts three members and waits until they serve.
-fn three(folder: &Path) -> (Vec<Member>, impl Fn(&str) -> Member, [u16; 3]) {
+fn three(dir: &Path) -> (Vec<Member>, impl Fn(&str) -> Member, [u16; 3]) {
     let names = ["m0", "m1", "m2"];
     let cluster = names
-        .map(|name| format!("{name}={}", socket(folder, name)))
+        .map(|name| format!("{name}={}", socket(dir, name)))
         .join(",");
     let ports = names.map(|_| free_port());
-    let folder = folder.to_owned();
+    let dir = dir.to_owned();
     let start = move |name: &str| {
         let number = names
             .iter()
             .position(|known| *known == name)
             .expect("one of the three");
-        start(&folder, name, ports[number], &cluster)
+        start(&dir, name, ports[number], &cluster)
     };
     let members: Vec<Member> = names.iter().map(|name| start(name)).collect();
     for member in &members {
@@ -42,8 +42,8 @@ fn three(folder: &Path) -> (Vec<Member>, impl Fn(&str) -> Member, [u16; 3]) {
 /// etcd `tests/common/member_test.go`, `tests/e2e/ctl_v3_test.go` (`TestClusterVersion`, with peers on sockets).
 #[test]
 fn a_cluster_that_was_just_started_takes_no_new_member_yet() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (members, _, ports) = three(folder.path());
+    let dir = tempfile::tempdir().expect("a folder");
+    let (members, _, ports) = three(dir.path());
     let endpoint = format!("localhost:{}", ports[0]);
     let add = || {
         let mut command = etcdctl(&endpoint);
@@ -63,8 +63,8 @@ fn a_cluster_that_was_just_started_takes_no_new_member_yet() {
 
 #[test]
 fn a_member_that_falls_silent_is_logged_once_and_so_is_its_return() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (mut members, start, _) = three(folder.path());
+    let dir = tempfile::tempdir().expect("a folder");
+    let (mut members, start, _) = three(dir.path());
     drop(members.pop());
     let says = |members: &[Member], text: &str| members.iter().any(|member| member.says(text));
     assert!(wait(|| says(&members, "\"msg\":\"peer became inactive\"")));

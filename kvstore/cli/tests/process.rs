@@ -16,7 +16,7 @@ fn url(scheme: &str, port: u16) -> String {
 }
 
 /// Writes a server's certificate and key, and the authority that signed them.
-fn issue(folder: &Path) -> CertificateAuthority {
+fn issue(dir: &Path) -> CertificateAuthority {
     let now = support::Env::production().clock.now();
     let authority = CertificateAuthority::generate("store", now).expect("an authority");
     let request = |name: &str, usage| CertificateRequest {
@@ -30,32 +30,32 @@ fn issue(folder: &Path) -> CertificateAuthority {
         let identity = authority
             .issue(&request(name, usage), now)
             .expect("a certificate");
-        std::fs::write(folder.join(format!("{name}.key")), identity.key_pem).expect("written");
-        std::fs::write(folder.join(format!("{name}.crt")), identity.cert_pem).expect("written");
+        std::fs::write(dir.join(format!("{name}.key")), identity.key_pem).expect("written");
+        std::fs::write(dir.join(format!("{name}.crt")), identity.cert_pem).expect("written");
     }
-    std::fs::write(folder.join("ca.crt"), authority.cert_pem()).expect("written");
+    std::fs::write(dir.join("ca.crt"), authority.cert_pem()).expect("written");
     authority
 }
 
-/// `etcdctl` with the client's certificate of `folder`.
-fn secure(folder: &Path, endpoint: &str) -> Command {
+/// `etcdctl` with the client's certificate of `dir`.
+fn secure(dir: &Path, endpoint: &str) -> Command {
     let mut command = etcdctl(endpoint);
-    command.arg("--cacert").arg(folder.join("ca.crt"));
-    command.arg("--cert").arg(folder.join("client.crt"));
-    command.arg("--key").arg(folder.join("client.key"));
+    command.arg("--cacert").arg(dir.join("ca.crt"));
+    command.arg("--cert").arg(dir.join("client.crt"));
+    command.arg("--key").arg(dir.join("client.key"));
     command
 }
 
 #[test]
 fn a_member_serves_by_flags_and_variables_and_stops_in_order() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a folder");
     let (client, peer) = (free_port(), free_port());
-    let manager = UnixDatagram::bind(folder.path().join("notify")).expect("a socket");
+    let manager = UnixDatagram::bind(dir.path().join("notify")).expect("a socket");
     let mut command = kvstore();
     command
         .env("ETCD_NAME", "m1")
-        .env("ETCD_DATA_DIR", folder.path().join("data"))
-        .env("NOTIFY_SOCKET", folder.path().join("notify"));
+        .env("ETCD_DATA_DIR", dir.path().join("data"))
+        .env("NOTIFY_SOCKET", dir.path().join("notify"));
     command.args(["-listen-client-urls", &url("http", client)]);
     command.arg(format!("--advertise-client-urls={}", url("http", client)));
     command.args(["--listen-peer-urls", &url("http", peer)]);
@@ -80,11 +80,11 @@ fn a_member_serves_by_flags_and_variables_and_stops_in_order() {
 
 #[test]
 fn the_raft_log_can_be_on_a_disk_of_its_own() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let wal = folder.path().join("wal");
+    let dir = tempfile::tempdir().expect("a folder");
+    let wal = dir.path().join("wal");
     let (client, peer) = (url("http", free_port()), url("http", free_port()));
     let start = |wal: Option<&Path>| {
-        let mut command = member(folder.path(), "m1", &client, &peer, &format!("m1={peer}"));
+        let mut command = member(dir.path(), "m1", &client, &peer, &format!("m1={peer}"));
         command.args(wal.map(|wal| format!("--wal-dir={}", wal.display())));
         command
     };
@@ -105,11 +105,11 @@ fn the_raft_log_can_be_on_a_disk_of_its_own() {
 
 #[test]
 fn data_and_wal_directories_are_private_even_if_they_were_not() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (data, wal) = (folder.path().join("m1"), folder.path().join("wal"));
+    let dir = tempfile::tempdir().expect("a folder");
+    let (data, wal) = (dir.path().join("m1"), dir.path().join("wal"));
     let (client, peer) = (url("http", free_port()), url("http", free_port()));
     for case in ["new", "existing"] {
-        let mut command = member(folder.path(), "m1", &client, &peer, &format!("m1={peer}"));
+        let mut command = member(dir.path(), "m1", &client, &peer, &format!("m1={peer}"));
         command.arg("--wal-dir").arg(&wal);
         let member = Member::start(command);
         assert!(wait(|| member.says("ready to serve client requests")));
@@ -123,13 +123,13 @@ fn data_and_wal_directories_are_private_even_if_they_were_not() {
 
 #[test]
 fn certificates_are_followed_and_strangers_turned_away() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (old, new) = (folder.path().join("old"), folder.path().join("new"));
-    for folder in [&old, &new] {
-        std::fs::create_dir(folder).expect("a folder");
-        issue(folder);
+    let dir = tempfile::tempdir().expect("a folder");
+    let (old, new) = (dir.path().join("old"), dir.path().join("new"));
+    for dir in [&old, &new] {
+        std::fs::create_dir(dir).expect("a folder");
+        issue(dir);
     }
-    let used = folder.path().join("used");
+    let used = dir.path().join("used");
     std::fs::create_dir(&used).expect("a folder");
     let install = |from: &Path, file: &str| {
         std::fs::copy(from.join(file), used.join(file)).expect("copied");
@@ -138,13 +138,13 @@ fn certificates_are_followed_and_strangers_turned_away() {
         install(&old, file);
     }
     let (client, peer) = (free_port(), free_port());
-    let file = folder.path().join("etcd.yaml");
+    let file = dir.path().join("etcd.yaml");
     let text = format!(
         "name: m1\ndata-dir: {data}\nlisten-client-urls: {client}\nadvertise-client-urls: {client}\n\
          listen-peer-urls: {peer}\ninitial-advertise-peer-urls: {peer}\ninitial-cluster: m1={peer}\n\
          client-transport-security:\n  cert-file: {used}/server.crt\n  key-file: {used}/server.key\n  \
          trusted-ca-file: {used}/ca.crt\n  client-cert-auth: true\n",
-        data = folder.path().join("data").display(),
+        data = dir.path().join("data").display(),
         client = url("https", client),
         peer = url("http", peer),
         used = used.display(),
@@ -155,8 +155,8 @@ fn certificates_are_followed_and_strangers_turned_away() {
     let member = Member::start(command);
     assert!(wait(|| member.says("ready to serve client requests")));
     let endpoint = url("https", client);
-    let works = |folder: &Path| {
-        let mut command = secure(folder, &endpoint);
+    let works = |dir: &Path| {
+        let mut command = secure(dir, &endpoint);
         command.args(["--dial-timeout=1s", "--command-timeout=2s", "get", "key"]);
         command.output().expect("etcdctl").status.success()
     };
@@ -175,24 +175,24 @@ fn certificates_are_followed_and_strangers_turned_away() {
 
 #[test]
 fn plain_and_tls_share_a_port_and_http_has_its_own() {
-    let folder = tempfile::tempdir().expect("a folder");
-    issue(folder.path());
+    let dir = tempfile::tempdir().expect("a folder");
+    issue(dir.path());
     let (client, peer, http) = (free_port(), free_port(), free_port());
     let both = format!("{},{}", url("http", client), url("https", client));
     let mut command = kvstore();
     command
         .args(["--name=m1", "--data-dir"])
-        .arg(folder.path().join("data"));
+        .arg(dir.path().join("data"));
     command.args(["--listen-client-urls", &both, "--advertise-client-urls", &both]);
     command.args(["--listen-client-http-urls", &url("http", http)]);
     command.args(["--listen-peer-urls", &url("http", peer)]);
     command.args(["--initial-advertise-peer-urls", &url("http", peer)]);
-    command.arg("--cert-file").arg(folder.path().join("server.crt"));
-    command.arg("--key-file").arg(folder.path().join("server.key"));
+    command.arg("--cert-file").arg(dir.path().join("server.crt"));
+    command.arg("--key-file").arg(dir.path().join("server.key"));
     let member = Member::start(command);
     assert!(wait(|| member.says("ready to serve client requests")));
     succeed(etcdctl(&url("http", client)).args(["put", "key", "value"]));
-    let mut ctl = secure(folder.path(), &url("https", client));
+    let mut ctl = secure(dir.path(), &url("https", client));
     assert_eq!(succeed(ctl.args(["get", "key"])), "key\nvalue\n");
     let health = |port: u16| {
         let mut curl = Command::new("curl");
@@ -213,7 +213,7 @@ fn plain_and_tls_share_a_port_and_http_has_its_own() {
 
 #[test]
 fn three_members_talk_with_certificates_that_they_made() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a folder");
     let ports: Vec<(u16, u16)> = (0..3).map(|_| (free_port(), free_port())).collect();
     let cluster: Vec<String> = ports
         .iter()
@@ -226,7 +226,7 @@ fn three_members_talk_with_certificates_that_they_made() {
         .map(|(number, (client, peer))| {
             let (client, peer) = (url("https", *client), url("https", *peer));
             let name = format!("m{number}");
-            let mut command = member(folder.path(), &name, &client, &peer, &cluster.join(","));
+            let mut command = member(dir.path(), &name, &client, &peer, &cluster.join(","));
             command.args(["--auto-tls", "--peer-auto-tls"]);
             Member::start(command)
         })
@@ -238,7 +238,7 @@ fn three_members_talk_with_certificates_that_they_made() {
         let mut command = etcdctl(&url("https", *client));
         command
             .arg("--cacert")
-            .arg(folder.path().join(format!("m{number}/fixtures/client/cert.pem")));
+            .arg(dir.path().join(format!("m{number}/fixtures/client/cert.pem")));
         succeed(command.args(["put", &format!("k{number}"), "value"]));
     }
 }

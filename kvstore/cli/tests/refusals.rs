@@ -257,8 +257,8 @@ fn a_bad_variable_is_refused_by_name() {
 
 #[test]
 fn a_file_counts_alone() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("etcd.yaml");
+    let dir = tempfile::tempdir().expect("a folder");
+    let file = dir.path().join("etcd.yaml");
     // A default in a file for advertised URLs takes precedence even over listeners.
     let text = "name: from-file\nlisten-client-urls: http://127.0.0.1:1\n";
     std::fs::write(&file, text).expect("written");
@@ -276,8 +276,8 @@ fn a_file_counts_alone() {
 
 #[test]
 fn a_file_may_be_in_utf_16_and_a_wrong_type_names_file_and_key() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("etcd.yaml");
+    let dir = tempfile::tempdir().expect("a folder");
+    let file = dir.path().join("etcd.yaml");
     let flag = format!("--config-file={}", file.display());
     let wide: Vec<u8> = "\u{feff}name: wide\r\n"
         .encode_utf16()
@@ -329,8 +329,8 @@ fn a_folder_of_keys_stands_for_its_files_and_makes_https_the_default() {
 /// etcd `etcd.conf.yml.sample`, which `tests/e2e/etcd_config_test.go` starts a member with.
 #[test]
 fn what_etcds_sample_file_leaves_over_from_older_versions_is_ignored() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("etcd.yaml");
+    let dir = tempfile::tempdir().expect("a folder");
+    let file = dir.path().join("etcd.yaml");
     let text =
         "wal-dir:\ncors:\ndiscovery:\ndiscovery-fallback: 'proxy'\ndiscovery-proxy:\ninitial-cluster:\n";
     std::fs::write(&file, text).expect("written");
@@ -344,16 +344,16 @@ fn what_etcds_sample_file_leaves_over_from_older_versions_is_ignored() {
 
 #[test]
 fn a_folder_in_which_etcd_has_its_data_is_not_taken_for_an_empty_one() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().to_str().expect("UTF-8");
+    let dir = tempfile::tempdir().expect("a folder");
+    let path = dir.path().to_str().expect("UTF-8");
     let flag = format!("--data-dir={path}");
     taken(&[&flag]);
-    std::fs::create_dir_all(folder.path().join("member/snap")).expect("made");
+    std::fs::create_dir_all(dir.path().join("member/snap")).expect("made");
     let words = format!(
         "--data-dir {path} holds the data of an etcd member, which can't be opened: restore a snapshot that etcd \
          saved, or {path}/member/snap/db with --skip-hash-check, into another folder (`snapshot restore`)"
     );
     refused(&[(&[&flag], &words)]);
-    std::fs::write(folder.path().join("CURRENT"), "").expect("written");
+    std::fs::write(dir.path().join("CURRENT"), "").expect("written");
     taken(&[&flag]);
 }

@@ -5,7 +5,7 @@ use crate::meta::Meta;
 use crate::mutation::Mutation;
 use crate::overlay::Overlay;
 use crate::read::ReadError;
-use crate::refusal::{Error, Refusal};
+use crate::rejection::{Error, Rejection};
 use crate::{alarm, auth, compaction, lease, meta, removed_member, txn};
 use proto::etcdserverpb::{
     AlarmResponse, AlarmType, AuthenticateResponse, CompactionResponse, DeleteRangeResponse,
@@ -32,7 +32,7 @@ pub enum Response {
 /// The result of a command.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Applied {
-    pub reply: Result<Response, Refusal>,
+    pub reply: Result<Response, Rejection>,
     /// The revision after the command.
     pub revision: i64,
     /// The events of the command with previous values, all of `revision`.
@@ -46,7 +46,7 @@ pub struct Applied {
 pub fn apply(state: &mut Overlay<'_>, command: &Command) -> Result<Applied, ReadError> {
     let (reply, events) = match Error::split(run(state, command))? {
         Ok((response, events)) => (Ok(response), events),
-        Err(refusal) => (Err(refusal), Vec::new()),
+        Err(rejection) => (Err(rejection), Vec::new()),
     };
     Ok(Applied {
         reply,
@@ -56,7 +56,7 @@ pub fn apply(state: &mut Overlay<'_>, command: &Command) -> Result<Applied, Read
 }
 
 fn run(state: &mut Overlay<'_>, command: &Command) -> Result<(Response, Vec<Event>), Error> {
-    refuse_under_alarm(state, command)?;
+    check_alarms(state, command)?;
     if let Some(request) = &command.put {
         // A single put checks the lease first, a put in a transaction checks the key first, as in etcd.
         txn::check_lease(state, request)?;
@@ -118,14 +118,14 @@ fn run(state: &mut Overlay<'_>, command: &Command) -> Result<(Response, Vec<Even
     if let Some(response) = auth::run(state, command)? {
         return Ok((response, Vec::new()));
     }
-    Err(Refusal::UnsupportedCommand.into())
+    Err(Rejection::UnsupportedCommand.into())
 }
 
 /// A corrupt cluster rejects all writes, a full one those that make it grow (etcd `applierV3Corrupt`,
 /// `applierV3Capped`). A single corrupt member is no reason to reject writes, because it stops serving.
 ///
 /// etcd does this before it checks the sender's permission.
-pub(crate) fn refuse_under_alarm(state: &Overlay<'_>, command: &Command) -> Result<(), Error> {
+pub(crate) fn check_alarms(state: &Overlay<'_>, command: &Command) -> Result<(), Error> {
     let grows = match command {
         Command { put: Some(_), .. }
         | Command {
@@ -147,8 +147,8 @@ pub(crate) fn refuse_under_alarm(state: &Overlay<'_>, command: &Command) -> Resu
     };
     for alarm in meta::read_alarms(state)?.alarms {
         match alarm.alarm() {
-            AlarmType::Corrupt if alarm.member_id == 0 => return Err(Refusal::Corrupt.into()),
-            AlarmType::Nospace if grows => return Err(Refusal::NoSpace.into()),
+            AlarmType::Corrupt if alarm.member_id == 0 => return Err(Rejection::Corrupt.into()),
+            AlarmType::Nospace if grows => return Err(Rejection::NoSpace.into()),
             _ => {}
         }
     }

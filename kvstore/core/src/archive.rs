@@ -18,7 +18,7 @@ use proto::mvccpb::KeyValue;
 
 /// An event of the history.
 #[derive(Debug, Clone, PartialEq)]
-pub struct KeptEvent {
+pub struct StoredEvent {
     pub revision: i64,
     /// The position within its revision, starting at 0.
     pub sub: u32,
@@ -29,7 +29,7 @@ pub struct KeptEvent {
 
 /// The scalars of a state, without those that belong to a single member.
 #[derive(Debug, Clone, PartialEq)]
-pub struct KeptMeta {
+pub struct StoredMeta {
     pub revision: i64,
     /// The oldest revision that can be read; -1 before the first compaction.
     pub compacted: i64,
@@ -38,7 +38,7 @@ pub struct KeptMeta {
     pub alarms: Vec<AlarmMember>,
 }
 
-impl KeptMeta {
+impl StoredMeta {
     /// # Errors
     /// When the store can't be read.
     pub fn read(view: &dyn Read) -> Result<Self, ReadError> {
@@ -58,14 +58,14 @@ impl KeptMeta {
 /// When the store can't be read, or the visitor's own.
 pub fn each_event<E: From<ReadError>>(
     view: &dyn Read,
-    mut visit: impl FnMut(KeptEvent) -> Result<(), E>,
+    mut visit: impl FnMut(StoredEvent) -> Result<(), E>,
 ) -> Result<(), E> {
     let mut cursor = view.scan(Space::History);
     cursor.seek(&[])?;
     while let Some((key, value)) = cursor.entry() {
         let Position { revision, sub } = encoding::parse_history_key(key)?;
         let (kind, kv) = encoding::parse_history_value(value)?;
-        visit(KeptEvent {
+        visit(StoredEvent {
             revision,
             sub,
             tombstone: kind == Kind::Tombstone,
@@ -95,8 +95,8 @@ pub fn each_lease<E: From<ReadError>>(
 
 /// Adds an event to a state under construction. Events must be added in order, because the last event of a key
 /// decides whether the key exists. Returns the size that the event adds to the store.
-pub fn restore_event(batch: &mut Batch, event: &KeptEvent) -> u64 {
-    let KeptEvent { revision, sub, .. } = *event;
+pub fn restore_event(batch: &mut Batch, event: &StoredEvent) -> u64 {
+    let StoredEvent { revision, sub, .. } = *event;
     let kind = if event.tombstone {
         Kind::Tombstone
     } else {
@@ -126,7 +126,7 @@ pub fn restore_lease(batch: &mut Batch, record: LeaseRecord) {
 }
 
 /// Writes the scalars of a state under construction. `stored_bytes` is the total size of its events.
-pub fn restore_meta(batch: &mut Batch, kept: &KeptMeta, stored_bytes: u64) {
+pub fn restore_meta(batch: &mut Batch, kept: &StoredMeta, stored_bytes: u64) {
     meta::restore(batch, kept.revision, kept.compacted, kept.compaction_done);
     meta::restore_bytes_added(batch, stored_bytes);
     if !kept.alarms.is_empty() {

@@ -7,17 +7,17 @@
 //!   point. All members therefore agree on which commands were refused.
 //! - Passwords arrive hashed. Tokens are never part of the state: the server creates and remembers them.
 
+mod authorizer;
 mod gate;
 mod intervals;
-mod judge;
 mod management;
+mod permissions;
 mod record;
-mod rights;
 
-pub use gate::{Gate, RightsCache};
-pub use judge::{Identity, Judge};
+pub use authorizer::{Authorizer, Identity};
+pub use gate::{Gate, PermissionCache};
 pub use management::{credentials, role_permissions, run};
-pub use record::{AuthState, KeptAuth, User, auth_state, restore_auth, role_names, user, user_names};
+pub use record::{AuthState, StoredAuth, User, auth_state, restore_auth, role_names, user, user_names};
 
 #[cfg(test)]
 mod tests;

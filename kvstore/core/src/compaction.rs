@@ -8,17 +8,17 @@ use crate::encoding::{self, Kind, Position};
 use crate::meta::{self, Meta};
 use crate::overlay::Overlay;
 use crate::read::{Batch, Cursor, Read, ReadError, Space};
-use crate::refusal::{Error, Refusal};
+use crate::rejection::{Error, Rejection};
 use crate::usage;
 
 /// Sets the compacted revision. Reads before `revision` are rejected from now on.
 pub fn compact(state: &mut Overlay<'_>, revision: i64) -> Result<(), Error> {
     let meta = Meta::read(state)?;
     if revision <= meta.compacted {
-        return Err(Refusal::Compacted.into());
+        return Err(Rejection::Compacted.into());
     }
     if revision > meta.revision {
-        return Err(Refusal::FutureRevision.into());
+        return Err(Rejection::FutureRevision.into());
     }
     meta::set_compacted(state, revision);
     Ok(())

@@ -3,7 +3,7 @@
 use crate::key_range::KeyRange;
 use crate::range::range;
 use crate::read::{Read, ReadError};
-use crate::refusal::Error;
+use crate::rejection::Error;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::{Compare, RangeRequest};
 use proto::mvccpb::KeyValue;
@@ -31,7 +31,7 @@ fn holds(view: &dyn Read, compare: &Compare) -> Result<bool, ReadError> {
         };
         match range(view, &request) {
             Ok(response) => response.kvs,
-            Err(Error::Refused(_)) => return Ok(false),
+            Err(Error::Rejected(_)) => return Ok(false),
             Err(Error::Read(error)) => return Err(error),
         }
     };

@@ -1,6 +1,6 @@
 //! Exact counts of live keys without visiting all of them.
 //!
-//! The key space is divided into stretches of at most [`MAX_STRETCH`] live keys. `Counts` stores the number of live
+//! The key space is divided into stretches of at most [`MAX_BUCKET_KEYS`] live keys. `Counts` stores the number of live
 //! keys of each stretch under its first possible key; the first stretch starts at the empty key. A count adds up whole
 //! stretches and visits keys only in the two at the ends of the range: for a million keys, a few thousand small records
 //! instead of a million values.
@@ -14,13 +14,13 @@ use bytes::Bytes;
 
 /// A stretch is split when it becomes larger than this. It is large enough to keep the table small, and small enough
 /// to visit a stretch within microseconds.
-const MAX_STRETCH: u64 = 512;
+const MAX_BUCKET_KEYS: u64 = 512;
 
 /// Records that `key` exists now. Call it after writing the live record.
 pub fn add(state: &mut Overlay<'_>, key: &[u8]) -> Result<(), ReadError> {
-    let (start, count) = stretch(state, key)?;
+    let (start, count) = bucket(state, key)?;
     let count = count + 1;
-    if count <= MAX_STRETCH {
+    if count <= MAX_BUCKET_KEYS {
         write(state, start, count);
         return Ok(());
     }
@@ -40,7 +40,7 @@ pub fn add(state: &mut Overlay<'_>, key: &[u8]) -> Result<(), ReadError> {
 
 /// Records that `key` doesn't exist any more.
 pub fn remove(state: &mut Overlay<'_>, key: &[u8]) -> Result<(), ReadError> {
-    let (start, count) = stretch(state, key)?;
+    let (start, count) = bucket(state, key)?;
     let count = count
         .checked_sub(1)
         .ok_or_else(|| ReadError::corrupt(Space::Counts, "a stretch with a negative count"))?;
@@ -105,7 +105,7 @@ pub struct Rebuild {
 
 impl Rebuild {
     /// The size of a stretch after a split.
-    const FILL: u64 = MAX_STRETCH / 2;
+    const FILL: u64 = MAX_BUCKET_KEYS / 2;
 
     pub fn add(&mut self, key: &[u8], batch: &mut Batch) {
         if self.count == Self::FILL {
@@ -139,7 +139,7 @@ fn visit(view: &dyn Read, from: &[u8], range: &KeyRange) -> Result<u64, ReadErro
 }
 
 /// The stretch that `key` belongs to.
-fn stretch(state: &Overlay<'_>, key: &[u8]) -> Result<(Bytes, u64), ReadError> {
+fn bucket(state: &Overlay<'_>, key: &[u8]) -> Result<(Bytes, u64), ReadError> {
     let mut cursor = state.cursor(Space::Counts);
     cursor.seek_back(key)?;
     match cursor.entry() {

@@ -6,7 +6,7 @@
 use crate::encoding::{self, Kind, Position};
 use crate::meta::{self, Meta};
 use crate::read::{Cursor, Read, ReadError, Space};
-use crate::refusal::{Error, Refusal};
+use crate::rejection::{Error, Rejection};
 
 /// The version of the definition of [`state_hash`]. Hashes of different versions can't be compared.
 pub const STATE_HASH_DEFINITION: u32 = 1;
@@ -37,15 +37,15 @@ pub struct Crc {
 /// format. `None` if the computation was stopped.
 ///
 /// # Errors
-/// [`Refusal::Compacted`], [`Refusal::FutureRevision`]; or when the store can't be read.
+/// [`Rejection::Compacted`], [`Rejection::FutureRevision`]; or when the store can't be read.
 pub fn hash_kv(view: &dyn Read, revision: i64, on_slice: OnSlice<'_>) -> Result<Option<Crc>, Error> {
     let meta = Meta::read(view)?;
     let revision = if revision == 0 { meta.revision } else { revision };
     if revision < meta.compacted {
-        return Err(Refusal::Compacted.into());
+        return Err(Rejection::Compacted.into());
     }
     if revision > meta.revision {
-        return Err(Refusal::FutureRevision.into());
+        return Err(Rejection::FutureRevision.into());
     }
     let mut sum = Sum::new(on_slice);
     sum.add(HISTORY_NAME, &[]);

@@ -5,7 +5,7 @@ use crate::key_range::KeyRange;
 use crate::mutation::Mutation;
 use crate::overlay::Overlay;
 use crate::read::{Batch, Read, ReadError, Space};
-use crate::refusal::{Error, Refusal};
+use crate::rejection::{Error, Rejection};
 use bytes::{Buf as _, Bytes};
 use proto::mvccpb::Event;
 
@@ -72,14 +72,14 @@ pub fn lease_keys(view: &dyn Read, id: i64) -> Result<Vec<Bytes>, ReadError> {
 /// Grants a lease and returns its time to live.
 pub fn grant(state: &mut Overlay<'_>, id: i64, ttl: i64) -> Result<i64, Error> {
     if ttl > MAX_LEASE_TTL {
-        return Err(Refusal::LeaseTtlTooLarge.into());
+        return Err(Rejection::LeaseTtlTooLarge.into());
     }
     // A server chooses the id before it proposes the command, so zero never arrives here.
     if id == 0 {
-        return Err(Refusal::LeaseNotFound.into());
+        return Err(Rejection::LeaseNotFound.into());
     }
     if lease(state, id)?.is_some() {
-        return Err(Refusal::LeaseExists.into());
+        return Err(Rejection::LeaseExists.into());
     }
     let ttl = effective_ttl(ttl);
     state.put(
@@ -93,7 +93,7 @@ pub fn grant(state: &mut Overlay<'_>, id: i64, ttl: i64) -> Result<i64, Error> {
 /// Deletes a lease and all its keys in one revision, in key order.
 pub fn revoke(state: &mut Overlay<'_>, id: i64) -> Result<Vec<Event>, Error> {
     if lease(state, id)?.is_none() {
-        return Err(Refusal::LeaseNotFound.into());
+        return Err(Rejection::LeaseNotFound.into());
     }
     let keys = lease_keys(state, id)?;
     let mut mutation = Mutation::begin(state)?;

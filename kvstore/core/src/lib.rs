@@ -26,7 +26,7 @@ mod overlay;
 mod quota;
 mod range;
 mod read;
-mod refusal;
+mod rejection;
 mod removed_member;
 mod request_check;
 mod txn;
@@ -37,11 +37,12 @@ mod watch_index;
 pub use alarm::{ALARM_CORRUPT, ALARM_NOSPACE, alarms, stops_member};
 pub use apply::{Applied, Response, apply};
 pub use archive::{
-    KeptEvent, KeptMeta, each_event, each_lease, restore_derived, restore_event, restore_lease, restore_meta,
+    StoredEvent, StoredMeta, each_event, each_lease, restore_derived, restore_event, restore_lease,
+    restore_meta,
 };
 pub use auth::{
-    AuthState, Gate, Identity, Judge, KeptAuth, RightsCache, User, auth_state, credentials, restore_auth,
-    role_names, role_permissions, user, user_names,
+    AuthState, Authorizer, Gate, Identity, PermissionCache, StoredAuth, User, auth_state, credentials,
+    restore_auth, role_names, role_permissions, user, user_names,
 };
 pub use bounded_read::BoundedRead;
 pub use command::{Command, is_read_only, may_take_long};
@@ -58,10 +59,10 @@ pub use overlay::Overlay;
 pub use quota::{LEASE_COST, put_cost, txn_cost};
 pub use range::{EncodedRange, RangeOutcome, encoded_range, range};
 pub use read::{Batch, Cursor, Read, ReadError, Space, Write};
-pub use refusal::{Code, Error, Refusal};
+pub use rejection::{Code, Error, Rejection};
 pub use removed_member::{is_removed_member, remove_member};
 pub use request_check::{check_delete, check_put, check_range, check_txn};
 pub use txn::read_only_txn;
 pub use usage::{StoredBytes, event_bytes, write_added};
-pub use verdict::{Verdict, judge};
+pub use verdict::{Verdict, compare_hashes};
 pub use watch_index::WatchIndex;

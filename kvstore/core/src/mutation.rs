@@ -76,8 +76,8 @@ impl<'a, 'b> Mutation<'a, 'b> {
 
     /// Deletes all keys of `range` and returns them in key order.
     pub fn delete(&mut self, range: &KeyRange) -> Result<Vec<KeyValue>, ReadError> {
-        let doomed = self.live(range)?;
-        for previous in &doomed {
+        let deleted = self.live(range)?;
+        for previous in &deleted {
             let tombstone = KeyValue {
                 key: previous.key.clone(),
                 mod_revision: self.before + 1,
@@ -93,7 +93,7 @@ impl<'a, 'b> Mutation<'a, 'b> {
                 prev_kv: Some(previous.clone()),
             });
         }
-        Ok(doomed)
+        Ok(deleted)
     }
 
     fn live(&self, range: &KeyRange) -> Result<Vec<KeyValue>, ReadError> {

@@ -5,7 +5,7 @@ use crate::encoding::{self, Kind, Position};
 use crate::key_range::KeyRange;
 use crate::meta::Meta;
 use crate::read::{Read, ReadError, Space};
-use crate::refusal::{Error, Refusal};
+use crate::rejection::{Error, Rejection};
 use bytes::{BufMut as _, Bytes, BytesMut};
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
@@ -23,7 +23,7 @@ const KVS_TAG: u8 = 2 << 3 | 2;
 const KV_OVERHEAD: usize = 11;
 
 /// The size of a chunk of an encoded response. A larger record gets its own chunk.
-const PIECE: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// The response to a range. Only the revision in its header is set; the server sets the rest.
 pub type RangeOutcome = RangeResponse;
@@ -31,7 +31,7 @@ pub type RangeOutcome = RangeResponse;
 /// Executes `request` on `view`.
 ///
 /// # Errors
-/// [`Refusal::Compacted`] and [`Refusal::FutureRevision`]; or when the store can't be read.
+/// [`Rejection::Compacted`] and [`Rejection::FutureRevision`]; or when the store can't be read.
 pub fn range(view: &dyn Read, request: &RangeRequest) -> Result<RangeOutcome, Error> {
     let meta = Meta::read(view)?;
     range_at(view, request, meta, meta.revision)
@@ -54,7 +54,7 @@ pub struct EncodedRange {
 /// # Errors
 /// As [`range`].
 pub fn encoded_range(view: &dyn Read, request: &RangeRequest) -> Result<Option<EncodedRange>, Error> {
-    let selection = Selection::of(request);
+    let selection = Selection::new(request);
     if !selection.is_plain() || selection.order != SortOrder::None || request.keys_only || request.count_only
     {
         return Ok(None);
@@ -63,21 +63,21 @@ pub fn encoded_range(view: &dyn Read, request: &RangeRequest) -> Result<Option<E
     let current = meta.revision;
     let revision = readable(request, meta, current)?;
     let range = KeyRange::new(request.key.clone(), request.range_end.clone());
-    let mut answer = EncodedRange {
+    let mut response = EncodedRange {
         revision: current,
         kvs: Vec::new(),
         more: false,
         count: 0,
     };
     if range.is_empty() {
-        return Ok(Some(answer));
+        return Ok(Some(response));
     }
     let mut taken = 0;
-    let mut pieces = Pieces::default();
+    let mut chunks = Chunks::default();
     let collect = |record: &[u8]| {
         taken += 1;
         if taken <= selection.limit {
-            pieces.push(record);
+            chunks.push(record);
         }
         Ok(())
     };
@@ -87,29 +87,29 @@ pub fn encoded_range(view: &dyn Read, request: &RangeRequest) -> Result<Option<E
     } else {
         past(view, &range, revision, take, collect)?;
     }
-    answer.kvs = pieces.finish();
-    answer.more = taken > selection.limit;
-    answer.count = if answer.more {
+    response.kvs = chunks.finish();
+    response.more = taken > selection.limit;
+    response.count = if response.more {
         count_at(view, &range, revision, current)?
     } else {
         i64::try_from(taken).unwrap_or(i64::MAX)
     };
-    Ok(Some(answer))
+    Ok(Some(response))
 }
 
 /// Collects `kvs` fields. A full chunk stays where it is, so that a long response is never copied to a larger buffer
 /// and needs no huge allocations.
 #[derive(Default)]
-struct Pieces {
+struct Chunks {
     full: Vec<Bytes>,
     last: BytesMut,
 }
 
-impl Pieces {
+impl Chunks {
     fn push(&mut self, record: &[u8]) {
         let needed = record.len() + KV_OVERHEAD;
-        if !self.last.is_empty() && self.last.len() + needed > PIECE {
-            let next = BytesMut::with_capacity(needed.max(PIECE));
+        if !self.last.is_empty() && self.last.len() + needed > CHUNK_BYTES {
+            let next = BytesMut::with_capacity(needed.max(CHUNK_BYTES));
             self.full.push(std::mem::replace(&mut self.last, next).freeze());
         }
         self.last.reserve(needed);
@@ -127,17 +127,17 @@ impl Pieces {
 }
 
 /// The revision that `request` reads, if it is available.
-fn readable(request: &RangeRequest, meta: Meta, current: i64) -> Result<i64, Refusal> {
+fn readable(request: &RangeRequest, meta: Meta, current: i64) -> Result<i64, Rejection> {
     let revision = if request.revision <= 0 {
         current
     } else {
         request.revision
     };
     if revision > current {
-        return Err(Refusal::FutureRevision);
+        return Err(Rejection::FutureRevision);
     }
     if revision < meta.compacted {
-        return Err(Refusal::Compacted);
+        return Err(Rejection::Compacted);
     }
     Ok(revision)
 }
@@ -170,7 +170,7 @@ pub fn range_at(
     if range.is_empty() {
         return Ok(response);
     }
-    let selection = Selection::of(request);
+    let selection = Selection::new(request);
     let mut kvs = Vec::new();
     if !request.count_only {
         let take = if selection.is_plain() {
@@ -215,7 +215,7 @@ struct Selection<'a> {
 }
 
 impl<'a> Selection<'a> {
-    fn of(request: &'a RangeRequest) -> Self {
+    fn new(request: &'a RangeRequest) -> Self {
         let mut order = request.sort_order();
         if request.sort_target() != SortTarget::Key && order == SortOrder::None {
             order = SortOrder::Ascend;
@@ -427,7 +427,7 @@ fn stored(view: &dyn Read, position: Position) -> Result<Bytes, ReadError> {
 
 #[cfg(test)]
 mod tests {
-    use super::{PIECE, Pieces};
+    use super::{CHUNK_BYTES, Chunks};
     use prost::Message as _;
     use proto::etcdserverpb::RangeResponse;
     use proto::mvccpb::KeyValue;
@@ -442,18 +442,22 @@ mod tests {
                 ..KeyValue::default()
             })
             .collect();
-        let mut pieces = Pieces::default();
+        let mut chunks = Chunks::default();
         for record in &records {
-            pieces.push(&record.encode_to_vec());
+            chunks.push(&record.encode_to_vec());
         }
-        let pieces = pieces.finish();
+        let chunks = chunks.finish();
         let mut found = Vec::new();
-        for piece in pieces {
+        for piece in chunks {
             let kvs = RangeResponse::decode(piece.clone()).expect("whole fields").kvs;
-            assert!(piece.len() <= PIECE || kvs.len() == 1, "{} bytes", piece.len());
+            assert!(
+                piece.len() <= CHUNK_BYTES || kvs.len() == 1,
+                "{} bytes",
+                piece.len()
+            );
             found.extend(kvs);
         }
         assert_eq!(found, records);
-        assert!(Pieces::default().finish().is_empty());
+        assert!(Chunks::default().finish().is_empty());
     }
 }

@@ -1,43 +1,43 @@
 //! Checks that don't need the state (etcd `server/etcdserver/api/v3rpc/key.go`).
 
 use crate::key_range::KeyRange;
-use crate::refusal::Refusal;
+use crate::rejection::Rejection;
 use bytes::Bytes;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, request_op};
 use std::collections::BTreeSet;
 
 /// # Errors
-/// [`Refusal::EmptyKey`], [`Refusal::InvalidSortOption`].
-pub fn check_range(request: &RangeRequest) -> Result<(), Refusal> {
+/// [`Rejection::EmptyKey`], [`Rejection::InvalidSortOption`].
+pub fn check_range(request: &RangeRequest) -> Result<(), Rejection> {
     if request.key.is_empty() {
-        return Err(Refusal::EmptyKey);
+        return Err(Rejection::EmptyKey);
     }
-    SortOrder::try_from(request.sort_order).map_err(|_| Refusal::InvalidSortOption)?;
-    SortTarget::try_from(request.sort_target).map_err(|_| Refusal::InvalidSortOption)?;
+    SortOrder::try_from(request.sort_order).map_err(|_| Rejection::InvalidSortOption)?;
+    SortTarget::try_from(request.sort_target).map_err(|_| Rejection::InvalidSortOption)?;
     Ok(())
 }
 
 /// # Errors
-/// [`Refusal::EmptyKey`], [`Refusal::ValueProvided`], [`Refusal::LeaseProvided`].
-pub fn check_put(request: &PutRequest) -> Result<(), Refusal> {
+/// [`Rejection::EmptyKey`], [`Rejection::ValueProvided`], [`Rejection::LeaseProvided`].
+pub fn check_put(request: &PutRequest) -> Result<(), Rejection> {
     if request.key.is_empty() {
-        return Err(Refusal::EmptyKey);
+        return Err(Rejection::EmptyKey);
     }
     if request.ignore_value && !request.value.is_empty() {
-        return Err(Refusal::ValueProvided);
+        return Err(Rejection::ValueProvided);
     }
     if request.ignore_lease && request.lease != 0 {
-        return Err(Refusal::LeaseProvided);
+        return Err(Rejection::LeaseProvided);
     }
     Ok(())
 }
 
 /// # Errors
-/// [`Refusal::EmptyKey`].
-pub fn check_delete(request: &DeleteRangeRequest) -> Result<(), Refusal> {
+/// [`Rejection::EmptyKey`].
+pub fn check_delete(request: &DeleteRangeRequest) -> Result<(), Rejection> {
     if request.key.is_empty() {
-        return Err(Refusal::EmptyKey);
+        return Err(Rejection::EmptyKey);
     }
     Ok(())
 }
@@ -46,23 +46,23 @@ pub fn check_delete(request: &DeleteRangeRequest) -> Result<(), Refusal> {
 /// lists get the remainder), and a branch may not write a key twice.
 ///
 /// # Errors
-/// [`Refusal::TooManyOps`], [`Refusal::DuplicateKey`], or what is wrong with an operation.
-pub fn check_txn(request: &TxnRequest, max_ops: usize) -> Result<(), Refusal> {
+/// [`Rejection::TooManyOps`], [`Rejection::DuplicateKey`], or what is wrong with an operation.
+pub fn check_txn(request: &TxnRequest, max_ops: usize) -> Result<(), Rejection> {
     check_ops(request, max_ops)?;
     writes(&request.success)?;
     writes(&request.failure)?;
     Ok(())
 }
 
-fn check_ops(request: &TxnRequest, max_ops: usize) -> Result<(), Refusal> {
+fn check_ops(request: &TxnRequest, max_ops: usize) -> Result<(), Rejection> {
     let longest = request
         .compare
         .len()
         .max(request.success.len())
         .max(request.failure.len());
-    let left = max_ops.checked_sub(longest).ok_or(Refusal::TooManyOps)?;
+    let left = max_ops.checked_sub(longest).ok_or(Rejection::TooManyOps)?;
     if request.compare.iter().any(|compare| compare.key.is_empty()) {
-        return Err(Refusal::EmptyKey);
+        return Err(Rejection::EmptyKey);
     }
     for op in request.success.iter().chain(&request.failure) {
         match &op.request {
@@ -70,7 +70,7 @@ fn check_ops(request: &TxnRequest, max_ops: usize) -> Result<(), Refusal> {
             Some(request_op::Request::RequestPut(put)) => check_put(put)?,
             Some(request_op::Request::RequestDeleteRange(delete)) => check_delete(delete)?,
             Some(request_op::Request::RequestTxn(txn)) => check_ops(txn, left)?,
-            None => return Err(Refusal::KeyNotFound),
+            None => return Err(Rejection::KeyNotFound),
         }
     }
     Ok(())
@@ -91,7 +91,7 @@ impl Writes {
 /// etcd's `checkIntervals` with one difference: etcd treats a delete with an open end as empty here and so allows a
 /// key to be written twice in a revision. A key may be put at most once, and no put may overlap with a delete. The
 /// two branches of a nested transaction exclude each other, so both may put the same key.
-fn writes(ops: &[RequestOp]) -> Result<Writes, Refusal> {
+fn writes(ops: &[RequestOp]) -> Result<Writes, Rejection> {
     let mut all = Writes {
         puts: BTreeSet::new(),
         deletes: Vec::new(),
@@ -110,12 +110,12 @@ fn writes(ops: &[RequestOp]) -> Result<Writes, Refusal> {
         let otherwise = writes(&txn.failure)?;
         for key in &then.puts {
             if all.puts.contains(key) || all.deletes(key) {
-                return Err(Refusal::DuplicateKey);
+                return Err(Rejection::DuplicateKey);
             }
         }
         for key in &otherwise.puts {
             if all.puts.contains(key) || all.deletes(key) {
-                return Err(Refusal::DuplicateKey);
+                return Err(Rejection::DuplicateKey);
             }
         }
         all.puts.extend(then.puts);
@@ -127,7 +127,7 @@ fn writes(ops: &[RequestOp]) -> Result<Writes, Refusal> {
         if let Some(request_op::Request::RequestPut(put)) = &op.request
             && (all.deletes(&put.key) || !all.puts.insert(put.key.clone()))
         {
-            return Err(Refusal::DuplicateKey);
+            return Err(Rejection::DuplicateKey);
         }
     }
     Ok(all)
@@ -136,7 +136,7 @@ fn writes(ops: &[RequestOp]) -> Result<Writes, Refusal> {
 #[cfg(test)]
 mod tests {
     use super::check_txn;
-    use crate::refusal::Refusal;
+    use crate::rejection::Rejection;
     use bytes::Bytes;
     use proto::etcdserverpb::request_op::Request;
     use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn a_branch_puts_a_key_at_most_once_and_never_beside_a_delete_of_it() {
-        let refused = [
+        let rejected = [
             vec![put("a"), put("a")],
             vec![put("a"), delete("a", "")],
             vec![delete("a", "c"), put("b")],
@@ -184,8 +184,8 @@ mod tests {
             vec![nested(vec![put("a")], vec![]), nested(vec![], vec![put("a")])],
             vec![nested(vec![delete("a", "\0")], vec![]), put("b")],
         ];
-        for ops in refused {
-            assert_eq!(check_txn(&txn(vec![], ops), 128), Err(Refusal::DuplicateKey));
+        for ops in rejected {
+            assert_eq!(check_txn(&txn(vec![], ops), 128), Err(Rejection::DuplicateKey));
         }
         let allowed = [
             vec![delete("a", "c"), delete("a", "b"), put("c")],
@@ -202,11 +202,11 @@ mod tests {
         assert_eq!(check_txn(&txn(vec![inner(), put("a")], vec![]), 4), Ok(()));
         assert_eq!(
             check_txn(&txn(vec![inner(), put("a")], vec![]), 3),
-            Err(Refusal::TooManyOps)
+            Err(Rejection::TooManyOps)
         );
         assert_eq!(
             check_txn(&txn(vec![RequestOp { request: None }], vec![]), 3),
-            Err(Refusal::KeyNotFound)
+            Err(Rejection::KeyNotFound)
         );
     }
 }

@@ -9,7 +9,7 @@ use crate::mutation::Mutation;
 use crate::overlay::Overlay;
 use crate::range::{range, range_at};
 use crate::read::{Read, Space};
-use crate::refusal::{Error, Refusal};
+use crate::rejection::{Error, Rejection};
 use proto::etcdserverpb::{
     DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RequestOp,
     ResponseHeader, ResponseOp, TxnRequest, TxnResponse, request_op, response_op,
@@ -50,7 +50,7 @@ pub fn read_only_txn(view: &dyn Read, request: &TxnRequest) -> Result<TxnRespons
                 response_op::Response::ResponseTxn(read_only_txn(view, nested)?)
             }
             // The caller has checked that there are no writes.
-            _ => return Err(Refusal::KeyNotFound.into()),
+            _ => return Err(Rejection::KeyNotFound.into()),
         };
         responses.push(ResponseOp {
             response: Some(response),
@@ -66,7 +66,7 @@ pub fn read_only_txn(view: &dyn Read, request: &TxnRequest) -> Result<TxnRespons
 /// Checks a put against `view`: its lease must exist, and so must the key if the put keeps its value or lease.
 pub fn check_put_state(view: &dyn Read, put: &PutRequest) -> Result<(), Error> {
     if (put.ignore_value || put.ignore_lease) && view.get(Space::Live, &put.key)?.is_none() {
-        return Err(Refusal::KeyNotFound.into());
+        return Err(Rejection::KeyNotFound.into());
     }
     check_lease(view, put)
 }
@@ -74,7 +74,7 @@ pub fn check_put_state(view: &dyn Read, put: &PutRequest) -> Result<(), Error> {
 /// Checks that the lease of `put` exists, if it has one.
 pub fn check_lease(view: &dyn Read, put: &PutRequest) -> Result<(), Error> {
     if put.lease != 0 && lease::lease(view, put.lease)?.is_none() {
-        return Err(Refusal::LeaseNotFound.into());
+        return Err(Rejection::LeaseNotFound.into());
     }
     Ok(())
 }
@@ -168,10 +168,10 @@ impl<'a> Branch<'a> {
             match &op.request {
                 Some(request_op::Request::RequestRange(RangeRequest { revision, .. })) => {
                     if *revision > meta.revision {
-                        return Err(Refusal::FutureRevision.into());
+                        return Err(Rejection::FutureRevision.into());
                     }
                     if *revision != 0 && *revision < meta.compacted {
-                        return Err(Refusal::Compacted.into());
+                        return Err(Rejection::Compacted.into());
                     }
                 }
                 Some(request_op::Request::RequestTxn(_)) => {
@@ -201,9 +201,9 @@ fn run(mutation: &mut Mutation<'_, '_>, meta: Meta, branch: &Branch<'_>) -> Resu
             }
             Some(request_op::Request::RequestTxn(_)) => match nested.next() {
                 Some(branch) => response_op::Response::ResponseTxn(run(mutation, meta, branch)?),
-                None => return Err(Refusal::KeyNotFound.into()),
+                None => return Err(Rejection::KeyNotFound.into()),
             },
-            None => return Err(Refusal::KeyNotFound.into()),
+            None => return Err(Rejection::KeyNotFound.into()),
         };
         responses.push(ResponseOp {
             response: Some(response),

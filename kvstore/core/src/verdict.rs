@@ -15,7 +15,7 @@ pub enum Verdict {
 }
 
 /// Compares the hashes of the members that answered. `members` is the total number.
-pub fn judge(hashes: &BTreeMap<u64, u32>, members: usize) -> Verdict {
+pub fn compare_hashes(hashes: &BTreeMap<u64, u32>, members: usize) -> Verdict {
     let mut groups: BTreeMap<u32, Vec<u64>> = BTreeMap::new();
     for (id, hash) in hashes {
         groups.entry(*hash).or_default().push(*id);
@@ -39,10 +39,10 @@ pub fn judge(hashes: &BTreeMap<u64, u32>, members: usize) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use super::{Verdict, judge};
+    use super::{Verdict, compare_hashes};
 
     fn verdict(hashes: &[(u64, u32)], members: usize) -> Verdict {
-        judge(&hashes.iter().copied().collect(), members)
+        compare_hashes(&hashes.iter().copied().collect(), members)
     }
 
     #[test]

@@ -24,15 +24,15 @@ const WRITERS: u64 = 16;
 
 /// The addresses of the members, passed to their processes as one argument.
 struct Plan {
-    folder: String,
+    dir: String,
     clients: Vec<String>,
     peers: Vec<String>,
 }
 
 impl Plan {
-    fn make(folder: &Path) -> Self {
+    fn make(dir: &Path) -> Self {
         Self {
-            folder: folder.display().to_string(),
+            dir: dir.display().to_string(),
             clients: (0..3).map(|_| free_address()).collect(),
             peers: (0..3).map(|_| free_address()).collect(),
         }
@@ -40,7 +40,7 @@ impl Plan {
 
     fn encode(&self) -> String {
         [
-            std::slice::from_ref(&self.folder),
+            std::slice::from_ref(&self.dir),
             &self.clients[..],
             &self.peers[..],
         ]
@@ -51,7 +51,7 @@ impl Plan {
     fn decode(text: &str) -> Self {
         let parts: Vec<String> = text.split(',').map(str::to_owned).collect();
         Self {
-            folder: parts[0].clone(),
+            dir: parts[0].clone(),
             clients: parts[1..4].to_vec(),
             peers: parts[4..7].to_vec(),
         }
@@ -71,8 +71,8 @@ impl Plan {
             .enumerate()
             .map(|(at, peer)| ClusterPeer::new(at.to_string(), format!("http://{peer}")))
             .collect();
-        let folder = Path::new(&self.folder).join(member.to_string());
-        let data = DataDir::Directory(folder, RocksOptions::default());
+        let dir = Path::new(&self.dir).join(member.to_string());
+        let data = DataDir::Directory(dir, RocksOptions::default());
         let config = MemberConfig {
             peer_listen: Some(self.peers[member].clone()),
             initial_cluster: initial,
@@ -146,8 +146,8 @@ async fn fill(plan: &Plan, mebibytes: u64) {
 }
 
 async fn measure(mebibytes: u64) {
-    let folder = tempfile::tempdir_in(".").unwrap();
-    let plan = Plan::make(folder.path());
+    let dir = tempfile::tempdir_in(".").unwrap();
+    let plan = Plan::make(dir.path());
     let mut members: Vec<Child> = (0..3).map(|member| plan.start(member)).collect();
     while plan.revision(2).await == 0 || plan.status(0).await.is_none_or(|status| status.leader == 0) {
         tokio::time::sleep(Duration::from_millis(50)).await;

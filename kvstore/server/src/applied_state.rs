@@ -41,7 +41,7 @@ mod tests {
         engine.write(&batch).unwrap();
         assert_eq!(read(&*engine.view()).unwrap(), applied);
         let record = engine.view().get(Space::Meta, APPLIED_KEY).unwrap().unwrap();
-        let mut refused = 0;
+        let mut rejected = 0;
         for at in 0..record.len() {
             for bit in 0..8 {
                 let mut damaged = record.to_vec();
@@ -51,10 +51,10 @@ mod tests {
                 engine.write(&batch).unwrap();
                 if let Err(error) = read(&*engine.view()) {
                     assert!(error.to_string().contains("corrupt record in meta"), "{error}");
-                    refused += 1;
+                    rejected += 1;
                 }
             }
         }
-        assert!(refused > 0);
+        assert!(rejected > 0);
     }
 }

@@ -175,15 +175,15 @@ fn replaced(frame: &[u8]) -> Option<BytesMut> {
         before += 5;
     }
     let block = payload.get(before..payload.len().checked_sub(padding)?)?;
-    let Authority { value, place } = header_block::authority(block)?;
+    let Authority { value, span } = header_block::authority(block)?;
     if http::uri::Authority::try_from(&value[..]).is_ok() {
         return None;
     }
     let replacement: Vec<u8> = value.iter().map(|byte| harmless(*byte)).collect();
     let mut changed = BytesMut::from(frame);
-    changed.truncate(FRAME_HEAD + before + place.start);
+    changed.truncate(FRAME_HEAD + before + span.start);
     header_block::put_string(&mut changed, &replacement);
-    changed.extend_from_slice(&payload[before + place.end..]);
+    changed.extend_from_slice(&payload[before + span.end..]);
     let length = changed.len() - FRAME_HEAD;
     if length > LARGEST_FRAME {
         return None;

@@ -6,7 +6,7 @@
 use crate::config::AutoCompaction;
 use crate::consensus::Consensus;
 use crate::store::Store;
-use kvstore_core::{Command, Refusal};
+use kvstore_core::{Command, Rejection};
 use proto::etcdserverpb::CompactionRequest;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ pub async fn run(mode: AutoCompaction, consensus: Consensus, store: Arc<Store>, 
         if !consensus.view().is_leader {
             continue;
         }
-        let Some(revision) = plan.wish(store.hub.revision(), Instant::now()) else {
+        let Some(revision) = plan.due_revision(store.hub.revision(), Instant::now()) else {
             continue;
         };
         let command = Command {
@@ -53,11 +53,11 @@ pub async fn run(mode: AutoCompaction, consensus: Consensus, store: Arc<Store>, 
         };
         match consensus.propose(&command).await {
             // Another compaction was faster.
-            Ok(Ok(_) | Err(Refusal::Compacted)) => {
+            Ok(Ok(_) | Err(Rejection::Compacted)) => {
                 tracing::info!(revision, "automatic compaction finished");
                 plan.done(revision, Instant::now());
             }
-            Ok(Err(refusal)) => tracing::warn!(%refusal, revision, "automatic compaction failed"),
+            Ok(Err(rejection)) => tracing::warn!(%rejection, revision, "automatic compaction failed"),
             Err(status) => tracing::warn!(%status, revision, "automatic compaction failed"),
         }
     }
@@ -83,11 +83,11 @@ impl Plan {
     }
 
     /// The revision to compact now, if any.
-    fn wish(&self, revision: i64, now: Instant) -> Option<i64> {
+    fn due_revision(&self, revision: i64, now: Instant) -> Option<i64> {
         match self {
-            Self::Periodic(periodic) => periodic.wish(now),
+            Self::Periodic(periodic) => periodic.due_revision(now),
             Self::Revisions { kept, last } => {
-                Some(revision.saturating_sub(*kept)).filter(|wish| *wish > 0 && wish != last)
+                Some(revision.saturating_sub(*kept)).filter(|target| *target > 0 && target != last)
             }
         }
     }
@@ -133,7 +133,7 @@ impl Periodic {
         }
     }
 
-    fn wish(&self, now: Instant) -> Option<i64> {
+    fn due_revision(&self, now: Instant) -> Option<i64> {
         let wait = if self.first {
             self.period
         } else {
@@ -165,7 +165,7 @@ mod tests {
         for at in 0..intervals {
             plan.note(i64::from(at) * 10 + 1);
             let now = start + plan.interval() * (at + 1);
-            if let Some(revision) = plan.wish(now) {
+            if let Some(revision) = plan.due_revision(now) {
                 plan.done(revision, now);
                 compacted.push((at + 1, revision));
             }
@@ -189,10 +189,10 @@ mod tests {
     async fn the_newest_revisions_are_kept() {
         let mut plan = Plan::Revisions { kept: 100, last: 0 };
         let now = Instant::now();
-        assert_eq!(plan.wish(100, now), None);
-        assert_eq!(plan.wish(150, now), Some(50));
+        assert_eq!(plan.due_revision(100, now), None);
+        assert_eq!(plan.due_revision(150, now), Some(50));
         plan.done(50, now);
-        assert_eq!(plan.wish(150, now), None, "nothing new");
-        assert_eq!(plan.wish(151, now), Some(51));
+        assert_eq!(plan.due_revision(150, now), None, "nothing new");
+        assert_eq!(plan.due_revision(151, now), Some(51));
     }
 }

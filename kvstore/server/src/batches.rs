@@ -26,18 +26,18 @@ pub async fn run<P, F>(
 ) where
     F: Future<Output = ()> + Send + 'static,
 {
-    let places = Arc::new(Semaphore::new(IN_FLIGHT));
+    let permits = Arc::new(Semaphore::new(IN_FLIGHT));
     let further = Arc::new(Semaphore::new(SLOW_IN_FLIGHT));
     while let Some(first) = proposals.recv().await {
-        let place = tokio::select! {
+        let permit = tokio::select! {
             biased;
-            place = Arc::clone(&places).acquire_owned() => place,
-            place = async {
+            permit = Arc::clone(&permits).acquire_owned() => permit,
+            permit = async {
                 tokio::time::sleep(LONGEST_WAIT).await;
                 Arc::clone(&further).acquire_owned().await
-            } => place,
+            } => permit,
         };
-        let Ok(place) = place else {
+        let Ok(permit) = permit else {
             return;
         };
         let mut bytes = size(&first);
@@ -52,7 +52,7 @@ pub async fn run<P, F>(
         let delivery = deliver(batch);
         tokio::spawn(async move {
             delivery.await;
-            drop(place);
+            drop(permit);
         });
     }
 }

@@ -3,7 +3,7 @@
 //! A member takes a view immediately when it applies a checkpoint, before anything after it is applied. Members with
 //! equal data get the same hash, even if they reach the checkpoint at different times.
 
-use crate::aside::{self, Aside};
+use crate::background_read::{self, BackgroundRead};
 use crate::store::Store;
 use kvstore_core::{ReadError, STATE_HASH_DEFINITION, state_hash};
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ pub enum Checkpoint {
 }
 
 enum Stage {
-    Hashing(Aside<Hash>),
+    Hashing(BackgroundRead<Hash>),
     Done(Option<u32>),
 }
 
@@ -62,7 +62,7 @@ impl Checkpoints {
             tracing::info!(index, busy, definition, "skipping a checkpoint");
             return;
         }
-        let work = aside::start(store, |view, on_slice| state_hash(view, on_slice));
+        let work = background_read::start(store, |view, on_slice| state_hash(view, on_slice));
         stages.insert(index, Stage::Hashing(work));
         while stages.len() > KEPT {
             stages.pop_first();
@@ -70,7 +70,7 @@ impl Checkpoints {
     }
 
     /// The state of the checkpoint at `index`, where `applied` is the index of the last applied entry.
-    pub fn look(&self, index: u64, applied: u64) -> Checkpoint {
+    pub fn status(&self, index: u64, applied: u64) -> Checkpoint {
         let mut stages = self.lock();
         let Some(stage) = stages.get_mut(&index) else {
             return if applied < index {

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The minimum pause between two steps, as a multiple of the last step's duration. Compaction therefore uses at most
 /// a quarter of the disk's time.
-const REST: u32 = 3;
+const PAUSE_FACTOR: u32 = 3;
 
 /// Runs until `cancel` and processes each compaction in steps.
 ///
@@ -35,12 +35,12 @@ pub async fn run(
         if finished && let Some(first) = first.take() {
             metrics.finished(first.elapsed(), clock.now().as_second());
         }
-        let rest = pace.pause.max(began.elapsed() * REST);
+        let rest = pace.pause.max(began.elapsed() * PAUSE_FACTOR);
         tokio::select! {
             biased;
             () = cancel.cancelled() => return Ok(()),
             () = tokio::time::sleep(rest), if !finished => {}
-            () = store.upkeep.wanted.notified(), if finished => {}
+            () = store.maintenance.wanted.notified(), if finished => {}
         }
     }
 }
@@ -72,7 +72,7 @@ async fn step(store: &Arc<Store>, events: usize) -> Result<Step, StorageError> {
 }
 
 fn take(store: &Store, events: usize) -> Result<Step, StorageError> {
-    let planned = store.upkeep.replacements();
+    let planned = store.maintenance.replacements();
     let step = compaction_step(&*store.view(), events)?;
     if !step.batch.is_empty() {
         store.write_step(&step, planned)?;

@@ -1,10 +1,10 @@
 //! The configuration of a member.
 
 mod listener;
-mod upkeep;
+mod maintenance;
 
 pub use listener::{ClientListener, ConnectionLimits, ListenerSecurity, PeerListener, Serves};
-pub use upkeep::{AutoCompaction, CompactionPace, CorruptCheck};
+pub use maintenance::{AutoCompaction, CompactionPace, CorruptCheck};
 
 use kvstore_storage::RocksOptions;
 use std::path::PathBuf;

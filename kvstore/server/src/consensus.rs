@@ -4,11 +4,11 @@ mod cluster;
 mod forwarded;
 mod reading;
 
-pub use cluster::{Progress, Standing};
+pub use cluster::{ClusterStatus, Progress};
 
 use crate::election::{Contact, Voters};
 use crate::forwarder::{Forwarder, replaced};
-use crate::local_proposals::{Elsewhere, LocalProposals};
+use crate::local_proposals::{LocalError, LocalProposals};
 use crate::peers::Peers;
 use crate::raft::{CommandBytes, PeerNode, Raft, Runtime, TypeConfig};
 use crate::status;
@@ -36,7 +36,7 @@ const LEADER_RETRY: Duration = Duration::from_millis(10);
 /// A follower that lacks at most this many entries can catch up within milliseconds.
 const CLOSE: u64 = 500;
 /// After this number of election timeouts without contact, a leader no longer counts as the leader.
-const TIMEOUTS_IN_TOUCH: u32 = 2;
+const TIMEOUTS_CONNECTED: u32 = 2;
 
 /// A member that hasn't answered its leader for this long counts as disconnected.
 const SILENCE: Duration = Duration::from_secs(2);
@@ -132,14 +132,14 @@ impl Consensus {
     /// The leader, while this member is in contact with it: a follower must hear from it, a leader from a quorum.
     /// Raft itself remembers a lost leader until there is another one. (etcd forgets it when it starts an election,
     /// or through `CheckQuorum` if it is the leader itself.)
-    pub fn leader_in_touch(&self) -> Option<u64> {
+    pub fn connected_leader(&self) -> Option<u64> {
         self.with_metrics(|metrics| {
             let in_touch = match metrics.state {
                 ServerState::Leader => {
                     self.contact
-                        .has_quorum(metrics.current_term, voters_of(metrics), TIMEOUTS_IN_TOUCH)
+                        .has_quorum(metrics.current_term, voters_of(metrics), TIMEOUTS_CONNECTED)
                 }
-                _ => self.contact.silence() <= self.contact.timeout() * TIMEOUTS_IN_TOUCH,
+                _ => self.contact.silence() <= self.contact.timeout() * TIMEOUTS_CONNECTED,
             };
             metrics.current_leader.filter(|_| in_touch)
         })
@@ -147,7 +147,7 @@ impl Consensus {
 
     /// Whether this member leads, but a quorum doesn't respond. It takes no proposal then, because the next leader can
     /// give it a certain outcome.
-    fn leads_unheard(&self) -> bool {
+    fn leads_without_quorum(&self) -> bool {
         self.with_metrics(|metrics| {
             metrics.state == ServerState::Leader
                 && !self
@@ -196,17 +196,17 @@ impl Consensus {
     /// The best successor: the other voter with the longest log among those that still answer. Without a quorum, nobody
     /// can be elected.
     pub fn next_leader(&self) -> Option<u64> {
-        self.leader_in_touch()?;
+        self.connected_leader()?;
         self.with_metrics(|metrics| {
             let replication = metrics.replication.as_ref()?;
-            let patience = self.contact.timeout() + self.contact.round();
-            let answers = |id: &u64| {
+            let timeout = self.contact.timeout() + self.contact.round();
+            let responses = |id: &u64| {
                 let silence = self.contact.silence_of(metrics.current_term, *id);
-                silence.is_some_and(|silence| silence <= patience)
+                silence.is_some_and(|silence| silence <= timeout)
             };
             let voters = metrics.membership_config.voter_ids();
             voters
-                .filter(|id| *id != self.id && answers(id))
+                .filter(|id| *id != self.id && responses(id))
                 .filter_map(|id| Some((replication.get(&id)?.as_ref()?.index, id)))
                 .max()
                 .map(|(_, id)| id)
@@ -218,8 +218,8 @@ impl Consensus {
     /// until the target is level, which may never happen under load.
     ///
     /// # Errors
-    /// `Unavailable` if the target isn't the leader within `patience` and the time that an election takes here.
-    pub async fn transfer_leader(&self, target: u64, patience: Duration) -> Result<(), Status> {
+    /// `Unavailable` if the target isn't the leader within `timeout` and the time that an election takes here.
+    pub async fn transfer_leader(&self, target: u64, timeout: Duration) -> Result<(), Status> {
         let is_close = || {
             self.with_metrics(|metrics| {
                 let replication = metrics.replication.as_ref()?;
@@ -239,7 +239,7 @@ impl Consensus {
             }
             Ok(())
         };
-        tokio::time::timeout(patience + self.contact.round() * 2, transfer)
+        tokio::time::timeout(timeout + self.contact.round() * 2, transfer)
             .await
             .map_err(|_| status::transfer_timed_out())?
     }
@@ -285,19 +285,19 @@ impl Consensus {
                     Some(other) => Some(other),
                     None => match self.propose_here(bytes.clone()).await {
                         Ok((reply, _)) => return Ok(reply),
-                        Err(Elsewhere::Failed(status)) => return Err(status),
-                        Err(Elsewhere::Leader(leader)) => leader,
+                        Err(LocalError::Failed(status)) => return Err(status),
+                        Err(LocalError::Leader(leader)) => leader,
                     },
                 };
                 // While there is no leader, wait for the next one, as etcd does.
-                if self.leader_in_touch().is_some()
+                if self.connected_leader().is_some()
                     && let Some((id, node)) = leader.filter(|(id, _)| *id != self.id)
                 {
                     let number = || self.random.u64().max(1);
                     let forwarded =
                         forwarded.get_or_insert_with(|| Forwarded::new(command, &bytes, number(), &lost));
-                    if let Some(answer) = self.propose_at((id, &node), forwarded).await? {
-                        return Ok(answer);
+                    if let Some(response) = self.propose_at((id, &node), forwarded).await? {
+                        return Ok(response);
                     }
                 }
                 tokio::time::sleep(LEADER_RETRY).await;
@@ -319,9 +319,9 @@ impl Consensus {
             loop {
                 match self.propose_here(bytes.clone()).await {
                     Ok(done) => return Ok(done),
-                    Err(Elsewhere::Failed(status)) => return Err(status),
-                    Err(Elsewhere::Leader(_)) if !self.view().is_leader => return Err(status::not_leader()),
-                    Err(Elsewhere::Leader(_)) => tokio::time::sleep(LEADER_RETRY).await,
+                    Err(LocalError::Failed(status)) => return Err(status),
+                    Err(LocalError::Leader(_)) if !self.view().is_leader => return Err(status::not_leader()),
+                    Err(LocalError::Leader(_)) => tokio::time::sleep(LEADER_RETRY).await,
                 }
             }
         })
@@ -338,27 +338,27 @@ impl Consensus {
     ) -> Result<Vec<Result<(Reply, u64), Status>>, Status> {
         self.within(async {
             loop {
-                while self.leads_unheard() {
+                while self.leads_without_quorum() {
                     tokio::time::sleep(LEADER_RETRY).await;
                 }
                 let data = commands.iter().cloned().map(CommandBytes);
                 let write = self.raft.client_write_many(data);
                 let mut results = self.seeded(write).await.map_err(|_| status::stopped())?;
-                let mut answers = Vec::with_capacity(commands.len());
+                let mut responses = Vec::with_capacity(commands.len());
                 // Either all of them are written or none.
                 let mut written = true;
                 while let Some(result) = results.next().await {
                     match result.map_err(|_| status::stopped())? {
-                        Ok(done) => answers.push(Ok((done.response, done.log_id.index))),
+                        Ok(done) => responses.push(Ok((done.response, done.log_id.index))),
                         Err(ClientWriteError::ForwardToLeader(_)) => {
                             written = false;
                             break;
                         }
-                        Err(_) => answers.push(Err(status::leader_changed())),
+                        Err(_) => responses.push(Err(status::leader_changed())),
                     }
                 }
                 if written {
-                    return Ok(answers);
+                    return Ok(responses);
                 }
                 // A newly elected leader rejects proposals until a quorum has answered.
                 if !self.view().is_leader {
@@ -370,9 +370,9 @@ impl Consensus {
         .await
     }
 
-    async fn propose_here(&self, bytes: Bytes) -> Result<(Reply, u64), Elsewhere> {
-        if self.leads_unheard() {
-            return Err(Elsewhere::Leader(None));
+    async fn propose_here(&self, bytes: Bytes) -> Result<(Reply, u64), LocalError> {
+        if self.leads_without_quorum() {
+            return Err(LocalError::Leader(None));
         }
         self.proposals.propose(bytes).await
     }
@@ -392,7 +392,7 @@ impl Consensus {
         self.within(async {
             loop {
                 let view = self.view();
-                let answer = match view.leader {
+                let response = match view.leader {
                     Some(id) if id == self.id => here().await,
                     Some(id) => {
                         let node = self.members().remove(&id).unwrap_or_default();
@@ -401,11 +401,11 @@ impl Consensus {
                     }
                     None => Err(status::not_leader()),
                 };
-                match answer {
+                match response {
                     Err(status) if status.code() == Code::FailedPrecondition => {
                         tokio::time::sleep(LEADER_RETRY).await;
                     }
-                    Err(status) if status::is_lost_on_the_way(&status) => {
+                    Err(status) if status::is_transport_error(&status) => {
                         if let Some(id) = view.leader {
                             self.peers.reconnect(id);
                         }
@@ -416,7 +416,7 @@ impl Consensus {
             }
         })
         .await
-        .map_err(|status| match self.leader_in_touch() {
+        .map_err(|status| match self.connected_leader() {
             // etcd `server/etcdserver/v3_server.go`, `waitLeader`.
             None if status.code() == Code::Unavailable => status::no_leader(),
             _ => status,
@@ -431,7 +431,7 @@ impl Consensus {
     ) -> Result<T, Status> {
         tokio::select! {
             biased;
-            answer = asked => answer,
+            response = asked => response,
             () = replaced(&self.raft, id) => Err(status::not_leader()),
         }
     }
@@ -458,5 +458,5 @@ pub type LeaderClient = raftpb::leader_client::LeaderClient<tonic::transport::Ch
 
 /// The reply to a command without a reply of its own.
 pub fn done(reply: Reply) -> Result<Response, Status> {
-    reply.map_err(status::refused)
+    reply.map_err(status::rejected)
 }

@@ -12,7 +12,7 @@ use crate::consensus::{Consensus, LeaderClient};
 use crate::quota::propose_alarm;
 use crate::store::Store;
 use bytes::Bytes;
-use kvstore_core::{ALARM_CORRUPT, Command, STATE_HASH_DEFINITION, Verdict, judge};
+use kvstore_core::{ALARM_CORRUPT, Command, STATE_HASH_DEFINITION, Verdict, compare_hashes};
 use openraft::async_runtime::WatchReceiver as _;
 use prost::Message as _;
 use proto::etcdserverpb::alarm_request::AlarmAction;
@@ -27,19 +27,19 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// How often the leader checks whether a comparison is due.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum time between requested comparisons.
 const SPACING: Duration = Duration::from_secs(10);
 /// The interval at which a member that is still hashing is asked again.
-const ASK_AGAIN: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The timeout of a request.
-const ANSWER: Duration = Duration::from_secs(2);
+const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 /// A member that can't be reached this many times in a row is skipped.
 const FAILURES: u32 = 10;
 /// A member that is still hashing after this time is skipped. Only a store of several terabytes would take longer.
-const PATIENCE: Duration = Duration::from_secs(3600);
+const HASH_TIMEOUT: Duration = Duration::from_secs(3600);
 /// After a comparison, pause for this many times its duration.
-const REST: u32 = 10;
+const PAUSE_FACTOR: u32 = 10;
 /// Without a majority, or with silent members, this many comparisons in a row must have the same result.
 const INCONCLUSIVE: u32 = 3;
 
@@ -74,7 +74,7 @@ impl Checker {
                 biased;
                 () = cancel.cancelled() => return,
                 () = self.soon.notified() => wanted = true,
-                () = tokio::time::sleep(LOOK) => {}
+                () = tokio::time::sleep(CHECK_INTERVAL) => {}
             }
             let view = self.consensus.view();
             if !view.is_leader || self.consensus.members().len() < 2 {
@@ -84,7 +84,7 @@ impl Checker {
                 None => wanted || started.elapsed() >= self.options.interval,
                 Some(last) => {
                     let rested = last.ended.elapsed();
-                    let interval = self.options.interval.max(last.took * REST);
+                    let interval = self.options.interval.max(last.took * PAUSE_FACTOR);
                     let changed = self.store.applied.get() > last.applied;
                     (wanted && rested >= SPACING.max(last.took)) || (changed && rested >= interval)
                 }
@@ -134,50 +134,53 @@ impl Checker {
         };
         let members: BTreeSet<u64> = self.consensus.members().into_keys().collect();
         let asked = members.iter().map(|id| self.hash_of(*id, index));
-        let answers = futures::future::join_all(asked).await;
+        let responses = futures::future::join_all(asked).await;
         let hashes: BTreeMap<u64, u32> = members
             .iter()
-            .zip(answers)
+            .zip(responses)
             .filter_map(|(id, hash)| Some((*id, hash?)))
             .collect();
         if !self.consensus.view().is_leader {
             return None;
         }
         tracing::debug!(index, ?hashes, "members compared their data");
-        Some((judge(&hashes, members.len()), hashes.len() < members.len()))
+        Some((
+            compare_hashes(&hashes, members.len()),
+            hashes.len() < members.len(),
+        ))
     }
 
     /// The hash of a member at the checkpoint; `None` if it has none or doesn't answer.
     async fn hash_of(&self, id: u64, index: u64) -> Option<u32> {
         let mut failures = 0;
         let began = Instant::now();
-        while failures < FAILURES && began.elapsed() < PATIENCE && self.consensus.view().is_leader {
-            let answer = if id == self.consensus.id {
-                Some(self.store.checkpoints.look(index, self.store.applied.get()))
+        while failures < FAILURES && began.elapsed() < HASH_TIMEOUT && self.consensus.view().is_leader {
+            let response = if id == self.consensus.id {
+                Some(self.store.checkpoints.status(index, self.store.applied.get()))
             } else {
                 self.ask(id, index).await
             };
-            match answer {
+            match response {
                 Some(Checkpoint::Hash(hash)) => return Some(hash),
                 Some(Checkpoint::Unknown) => return None,
                 Some(Checkpoint::Pending) => failures = 0,
                 None => failures += 1,
             }
-            tokio::time::sleep(ASK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         None
     }
 
     async fn ask(&self, id: u64, index: u64) -> Option<Checkpoint> {
         let mut member = self.consensus.integrity_of(id)?;
-        let answer = member.state_hash(StateHashRequest { index });
-        match tokio::time::timeout(ANSWER, answer).await {
-            Ok(Ok(answer)) => {
-                let answer = answer.into_inner();
-                Some(match answer.progress() {
+        let response = member.state_hash(StateHashRequest { index });
+        match tokio::time::timeout(RPC_TIMEOUT, response).await {
+            Ok(Ok(response)) => {
+                let response = response.into_inner();
+                Some(match response.progress() {
                     Progress::Pending => Checkpoint::Pending,
-                    Progress::Done if answer.definition == STATE_HASH_DEFINITION => {
-                        Checkpoint::Hash(answer.hash)
+                    Progress::Done if response.definition == STATE_HASH_DEFINITION => {
+                        Checkpoint::Hash(response.hash)
                     }
                     Progress::Done | Progress::Unknown => Checkpoint::Unknown,
                 })
@@ -262,15 +265,15 @@ pub async fn ask_for_check(
                 Err(status) => tracing::debug!(%status, "requesting a consistency check failed"),
             },
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
 
 /// Prevents this member from leading while it is marked as corrupt and a majority isn't, until `cancel`.
-pub async fn step_aside(consensus: Consensus, store: Arc<Store>, cancel: CancellationToken) {
+pub async fn avoid_leading_if_corrupt(consensus: Consensus, store: Arc<Store>, cancel: CancellationToken) {
     let mut alarms = store.alarms.changes();
     let mut metrics = consensus.raft().server_metrics();
-    let mut aside = false;
+    let mut barred = false;
     loop {
         let corrupt: BTreeSet<u64> = alarms
             .borrow_and_update()
@@ -286,14 +289,14 @@ pub async fn step_aside(consensus: Consensus, store: Arc<Store>, cancel: Cancell
         let healthy: Vec<u64> = voters.difference(&corrupt).copied().collect();
         // If most members are suspects, one of them has to lead anyway, because an alarm is disarmed through the log.
         let now = corrupt.contains(&consensus.id) && healthy.len() * 2 > voters.len();
-        if now != aside {
-            tracing::warn!(aside = now, "changed whether this member may lead");
+        if now != barred {
+            tracing::warn!(barred = now, "changed whether this member may lead");
             consensus.contact().set_may_lead(!now);
-            aside = now;
+            barred = now;
         }
-        if aside && consensus.view().is_leader {
+        if barred && consensus.view().is_leader {
             for next in healthy {
-                if consensus.transfer_leader(next, ANSWER).await.is_ok() {
+                if consensus.transfer_leader(next, RPC_TIMEOUT).await.is_ok() {
                     break;
                 }
             }
@@ -302,7 +305,7 @@ pub async fn step_aside(consensus: Consensus, store: Arc<Store>, cancel: Cancell
             biased;
             () = cancel.cancelled() => return,
             changed = alarms.changed() => if changed.is_err() { return },
-            changed = metrics.changed(), if aside => if changed.is_err() { return },
+            changed = metrics.changed(), if barred => if changed.is_err() { return },
         }
     }
 }

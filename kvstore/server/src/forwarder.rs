@@ -19,7 +19,7 @@ use tonic::{Code, Status};
 /// The maximum number of queued proposals. Further ones are rejected, as by a leader that can't keep up.
 const QUEUE: usize = 16 * 1024;
 /// A former leader still answers for what it wrote. After this time, it isn't waited for.
-const LAST_ANSWERS: Duration = Duration::from_millis(200);
+const LAST_RESPONSES: Duration = Duration::from_millis(200);
 
 /// The presumed leader.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,33 +30,33 @@ pub struct Target {
 
 /// Why there is no response from the leader.
 #[derive(Debug, Clone)]
-pub enum Unanswered {
+pub enum ForwardError {
     /// The other member isn't the leader, and nothing was written.
     NotLeader,
     /// The leader rejected the command, and nothing was written.
-    Refused(Status),
+    Rejected(Status),
     /// The command may have been written, or may be written later.
     Lost,
 }
 
-type Answer = Result<ProposeResponse, Unanswered>;
+type ForwardResult = Result<ProposeResponse, ForwardError>;
 
 struct Proposal {
     command: Bytes,
-    answer: oneshot::Sender<Answer>,
+    responder: oneshot::Sender<ForwardResult>,
 }
 
 /// Sends proposals to the leader; cheap to clone.
 #[derive(Clone)]
 pub struct Forwarder {
-    line: Line,
+    sender: ProposalSender,
     queues: Arc<Mutex<BTreeMap<Target, mpsc::Sender<Proposal>>>>,
 }
 
 impl Forwarder {
     pub fn new(raft: Raft, peers: Peers, store: Arc<Store>) -> Self {
         Self {
-            line: Line { raft, peers, store },
+            sender: ProposalSender { raft, peers, store },
             queues: Arc::default(),
         }
     }
@@ -64,15 +64,15 @@ impl Forwarder {
     /// Sends `command` to the leader. Returns once this member has applied it too.
     ///
     /// # Errors
-    /// See [`Unanswered`].
-    pub async fn propose(&self, to: Target, command: Bytes) -> Answer {
-        let (answer, answered) = oneshot::channel();
+    /// See [`ForwardError`].
+    pub async fn propose(&self, to: Target, command: Bytes) -> ForwardResult {
+        let (responder, receiver) = oneshot::channel();
         self.queue(to)
-            .try_send(Proposal { command, answer })
-            .map_err(|_| Unanswered::Refused(status::too_many_requests()))?;
-        answered
+            .try_send(Proposal { command, responder })
+            .map_err(|_| ForwardError::Rejected(status::too_many_requests()))?;
+        receiver
             .await
-            .map_err(|_| Unanswered::Refused(status::stopped()))?
+            .map_err(|_| ForwardError::Rejected(status::stopped()))?
     }
 
     fn queue(&self, to: Target) -> mpsc::Sender<Proposal> {
@@ -80,7 +80,7 @@ impl Forwarder {
         let queue = queues.entry(to).or_insert_with_key(|target| {
             let (queue, proposals) = mpsc::channel(QUEUE);
             // Ends when the last handle to the queues is dropped.
-            tokio::spawn(self.line.clone().run(target.clone(), proposals));
+            tokio::spawn(self.sender.clone().run(target.clone(), proposals));
             queue
         });
         queue.clone()
@@ -89,21 +89,21 @@ impl Forwarder {
 
 /// The state that is needed to send proposals.
 #[derive(Clone)]
-struct Line {
+struct ProposalSender {
     raft: Raft,
     peers: Peers,
     store: Arc<Store>,
 }
 
-impl Line {
+impl ProposalSender {
     async fn run(self, target: Target, proposals: mpsc::Receiver<Proposal>) {
-        let line = Arc::new((self, target));
+        let sender = Arc::new((self, target));
         batches::run(
             proposals,
             |proposal| proposal.command.len(),
             |batch| {
-                let line = Arc::clone(&line);
-                async move { line.0.deliver(&line.1, batch).await }
+                let sender = Arc::clone(&sender);
+                async move { sender.0.deliver(&sender.1, batch).await }
             },
         )
         .await;
@@ -112,53 +112,57 @@ impl Line {
     async fn deliver(&self, target: &Target, batch: Vec<Proposal>) {
         let (commands, waiting): (Vec<_>, Vec<_>) = batch
             .into_iter()
-            .map(|proposal| (proposal.command, proposal.answer))
+            .map(|proposal| (proposal.command, proposal.responder))
             .unzip();
-        let mut answers = match self.send(target, commands).await {
-            Ok(answers) => Ok(answers.into_iter()),
-            Err(unanswered) => Err(unanswered),
+        let mut responses = match self.send(target, commands).await {
+            Ok(responses) => Ok(responses.into_iter()),
+            Err(error) => Err(error),
         };
         for waiting in waiting {
-            let answer = match &mut answers {
-                Err(unanswered) => Err(unanswered.clone()),
-                Ok(answers) => match answers.next() {
-                    None => Err(Unanswered::Refused(Status::internal(
+            let response = match &mut responses {
+                Err(error) => Err(error.clone()),
+                Ok(responses) => match responses.next() {
+                    None => Err(ForwardError::Rejected(Status::internal(
                         "the leader left out an answer",
                     ))),
-                    Some(answer) => judge(answer),
+                    Some(response) => classify(response),
                 },
             };
             // The client may have disconnected.
-            let _ = waiting.send(answer);
+            let _ = waiting.send(response);
         }
     }
 
-    async fn send(&self, target: &Target, commands: Vec<Bytes>) -> Result<Vec<ProposeResponse>, Unanswered> {
+    async fn send(
+        &self,
+        target: &Target,
+        commands: Vec<Bytes>,
+    ) -> Result<Vec<ProposeResponse>, ForwardError> {
         let mut leader = self.peers.leader(target.id, &target.urls);
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            answer = leader.propose_many(ProposeManyRequest { commands }) => answer,
+            response = leader.propose_many(ProposeManyRequest { commands }) => response,
             // It is unknown whether they were written before.
             () = async {
                 replaced(&self.raft, target.id).await;
-                tokio::time::sleep(LAST_ANSWERS).await;
+                tokio::time::sleep(LAST_RESPONSES).await;
             } => Err(status::leader_changed()),
         };
-        let answers = match answer {
-            Ok(answer) => answer.into_inner().answers,
-            Err(status) if status.code() == Code::FailedPrecondition => return Err(Unanswered::NotLeader),
+        let responses = match response {
+            Ok(response) => response.into_inner().answers,
+            Err(status) if status.code() == Code::FailedPrecondition => return Err(ForwardError::NotLeader),
             Err(status) => {
                 tracing::debug!(%status, "forwarding proposals failed");
                 self.peers.reconnect(target.id);
                 // They may have arrived, so their result is unknown.
-                return Err(Unanswered::Lost);
+                return Err(ForwardError::Lost);
             }
         };
         // Clients may read from this member next and expect to see their writes.
-        if let Some(last) = answers.iter().map(|answer| answer.index).max() {
+        if let Some(last) = responses.iter().map(|response| response.index).max() {
             self.store.applied.wait(last).await;
         }
-        Ok(answers)
+        Ok(responses)
     }
 }
 
@@ -175,10 +179,10 @@ pub async fn replaced(raft: &Raft, id: u64) {
 
 /// The leader's answer for one command. A command that it wrote before it was replaced or stopped may still be
 /// committed.
-fn judge(answer: ProposeResponse) -> Answer {
-    match Code::from_i32(answer.code) {
-        Code::Ok => Ok(answer),
-        Code::Unavailable => Err(Unanswered::Lost),
-        code => Err(Unanswered::Refused(Status::new(code, answer.message))),
+fn classify(response: ProposeResponse) -> ForwardResult {
+    match Code::from_i32(response.code) {
+        Code::Ok => Ok(response),
+        Code::Unavailable => Err(ForwardError::Lost),
+        code => Err(ForwardError::Rejected(Status::new(code, response.message))),
     }
 }

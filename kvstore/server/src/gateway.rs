@@ -71,7 +71,7 @@ impl Gateway {
     }
 
     /// Serves a request to `/v3/` followed by `path`.
-    pub async fn answer(&self, path: &str, request: http::Request<Body>, services: Local) -> Response<Body> {
+    pub async fn handle(&self, path: &str, request: http::Request<Body>, services: Local) -> Response<Body> {
         let Some(target) = self.targets.get(path) else {
             return reply::failure(&Status::not_found("Not Found"));
         };
@@ -82,13 +82,13 @@ impl Gateway {
             services,
         };
         if let Some(key) = websocket::key(&request) {
-            return websocket::answer(request, &key, call);
+            return websocket::handle(request, &key, call);
         }
         if request.method() != Method::POST {
             return reply::failure(&Status::unimplemented("Method Not Allowed"));
         }
         let (head, body) = request.into_parts();
-        call.answer(&head.headers, body).await
+        call.handle(&head.headers, body).await
     }
 }
 
@@ -101,7 +101,7 @@ struct Call {
 }
 
 impl Call {
-    async fn answer(self, headers: &HeaderMap, body: Body) -> Response<Body> {
+    async fn handle(self, headers: &HeaderMap, body: Body) -> Response<Body> {
         match self.make(headers, body).await {
             Ok(response) => response,
             Err(status) => reply::failure(&status),
@@ -113,8 +113,8 @@ impl Call {
         let metadata = metadata(headers);
         let mut requests = Requests::new(body, method.input(), self.limit);
         let first = requests.next().await?;
-        let place = self.streams.acquire_owned().await;
-        let place = place.map_err(|_| status::stopped())?;
+        let permit = self.streams.acquire_owned().await;
+        let permit = permit.map_err(|_| status::stopped())?;
         let codec = DynamicCodec {
             output: method.output(),
         };
@@ -131,7 +131,7 @@ impl Call {
             });
             let all = futures::stream::iter(first).chain(later);
             let call = services.streaming(with(metadata, all), path, codec);
-            return Ok(reply::stream(call.await?.into_inner(), place).await);
+            return Ok(reply::stream(call.await?.into_inner(), permit).await);
         }
         let request = with(
             metadata,
@@ -139,7 +139,7 @@ impl Call {
         );
         if method.is_server_streaming() {
             let call = services.server_streaming(request, path, codec);
-            return Ok(reply::stream(call.await?.into_inner(), place).await);
+            return Ok(reply::stream(call.await?.into_inner(), permit).await);
         }
         let call = services.unary(request, path, codec);
         Ok(reply::single(call.await?.get_ref()))

@@ -2,13 +2,13 @@
 
 use crate::authority::AnyAuthority;
 use crate::config::{ConnectionLimits, Serves};
-use crate::gathered::Gathered;
 use crate::http::HttpEndpoints;
 use crate::local::Local;
 pub use crate::metrics::Counted;
 use crate::metrics::Metrics;
 use crate::services::LearnerGuard;
-use crate::unary::{Answer, Call, Record, UnaryMethod, is_plain, too_large};
+use crate::unary::{Call, Record, ResponseBody, UnaryMethod, is_plain, too_large};
+use crate::write_coalescing::CoalescedStream;
 use bytes::Bytes;
 use futures::TryFutureExt as _;
 use http::{Request, Response};
@@ -125,8 +125,8 @@ impl Router {
     {
         let path = request.uri().path();
         let name = path.split('/').nth(1).unwrap_or_default();
-        if let Some(Err(refused)) = self.guard.as_ref().map(|guard| guard.check(path)) {
-            return refused.into_http::<Body>().map(Counted::plain);
+        if let Some(Err(rejected)) = self.guard.as_ref().map(|guard| guard.check(path)) {
+            return rejected.into_http::<Body>().map(Counted::plain);
         }
         let method = self.methods.get(path);
         let Some(route) = method.or_else(|| self.routes.get(name)).cloned() else {
@@ -137,7 +137,7 @@ impl Router {
         let started = metrics.and_then(|metrics| metrics.rpc.start(path, request.headers()));
         let Some(started) = started else {
             let Ok(response) = route.oneshot(request.map(Body::new)).await;
-            return in_the_words_of_grpc_go(response).map(Counted::plain);
+            return translate_size_error(response).map(Counted::plain);
         };
         let span = if started.is_unary() {
             Span::of_request(request.headers(), started.path().trim_start_matches('/'))
@@ -154,7 +154,7 @@ impl Router {
         }
         drop(span);
         started.warn_if_slower(self.slow);
-        let (head, body) = in_the_words_of_grpc_go(response).into_parts();
+        let (head, body) = translate_size_error(response).into_parts();
         let body = started.response(&head.headers, body);
         Response::from_parts(head, body)
     }
@@ -188,8 +188,8 @@ impl Router {
         identity: Option<Arc<PeerIdentity>>,
     ) -> Result<Response<Counted<Body>>, Infallible> {
         if self.serves == Serves::Http && is_grpc(&request) {
-            let refused = Status::unimplemented("this address serves HTTP only");
-            return Ok(refused.into_http::<Body>().map(Counted::plain));
+            let rejected = Status::unimplemented("this address serves HTTP only");
+            return Ok(rejected.into_http::<Body>().map(Counted::plain));
         }
         let name = request.uri().path().split('/').nth(1).unwrap_or_default();
         let known = self.routes.contains_key(name) || self.methods.contains_key(request.uri().path());
@@ -203,7 +203,7 @@ impl Router {
         let response = match &self.http {
             Some(http) => {
                 let services = Local::of_client(Arc::clone(&self));
-                http.answer(request.map(Body::new), services).await
+                http.handle(request.map(Body::new), services).await
             }
             None => {
                 let mut response = Response::new(Body::empty());
@@ -216,7 +216,7 @@ impl Router {
 }
 
 /// The codec rejects a request beyond the limit. etcd's clients know grpc-go's error message for it.
-fn in_the_words_of_grpc_go(response: Response<Body>) -> Response<Body> {
+fn translate_size_error(response: Response<Body>) -> Response<Body> {
     let too_large = Status::from_header_map(response.headers()).and_then(|status| {
         let numbers = status
             .message()
@@ -286,7 +286,7 @@ struct Requests {
 }
 
 impl hyper::service::Service<Request<Incoming>> for Requests {
-    type Response = Response<Answer>;
+    type Response = Response<ResponseBody>;
     type Error = Infallible;
     /// Boxed at once, because hyper moves it several times.
     type Future = Call;
@@ -299,7 +299,7 @@ impl hyper::service::Service<Request<Incoming>> for Requests {
             return method(request, record);
         }
         let answered = Arc::clone(&self.router).call(request, self.identity.clone());
-        Box::pin(answered.map_ok(|response| response.map(Answer::Other)))
+        Box::pin(answered.map_ok(|response| response.map(ResponseBody::Other)))
     }
 }
 
@@ -329,7 +329,7 @@ async fn connection(
         .max_pending_accept_reset_streams(limits.streams as usize)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW);
-    let output = Gathered::new(stream);
+    let output = CoalescedStream::new(stream);
     let stream = TokioIo::new(AnyAuthority::new(output.clone()));
     let connection = builder.serve_connection_with_upgrades(stream, requests);
     let mut connection = std::pin::pin!(connection);

@@ -51,9 +51,9 @@ impl HttpEndpoints {
     }
 
     /// Serves `request`. The gateway calls `services`.
-    pub async fn answer(&self, request: Request<Body>, services: Local) -> Response<Body> {
-        if let Err(refusal) = self.access.check_host(&request) {
-            return plain(StatusCode::MISDIRECTED_REQUEST, refusal);
+    pub async fn handle(&self, request: Request<Body>, services: Local) -> Response<Body> {
+        if let Err(rejection) = self.access.check_host(&request) {
+            return plain(StatusCode::MISDIRECTED_REQUEST, rejection);
         }
         let origin = access::origin(request.headers());
         let mut response = if request.method() == Method::OPTIONS {
@@ -81,7 +81,7 @@ impl HttpEndpoints {
             .strip_prefix("/v3/")
             .or_else(|| path.strip_prefix("/v3beta/"));
         if let (Some(below), Some(gateway)) = (below, &self.gateway) {
-            return gateway.answer(below, request, services).await;
+            return gateway.handle(below, request, services).await;
         }
         let query = uri.query().unwrap_or_default();
         let known = match path {
@@ -102,7 +102,7 @@ impl HttpEndpoints {
         match path {
             "/version" => state::version(&self.shared),
             "/debug/vars" => state::variables(&self.shared),
-            path => Health::new(&self.shared, query).answer(path).await,
+            path => Health::new(&self.shared, query).handle(path).await,
         }
     }
 }

@@ -17,7 +17,12 @@ use tokio_util::sync::CancellationToken;
 const REVOKE_BATCH: usize = 64;
 
 /// Starts the clock of the leases when this member becomes the leader, and stops it afterwards, until `cancel`.
-pub async fn follow(consensus: Consensus, store: Arc<Store>, extra: Duration, cancel: CancellationToken) {
+pub async fn run_lease_clock(
+    consensus: Consensus,
+    store: Arc<Store>,
+    extra: Duration,
+    cancel: CancellationToken,
+) {
     let mut metrics = consensus.raft().server_metrics();
     let mut leading_term = None;
     let left = |ttl| {
@@ -111,8 +116,8 @@ async fn revoke(consensus: &Consensus, id: i64, header: Option<RequestHeader>) -
         .await
     {
         Ok((reply, _)) => {
-            if let Err(refusal) = reply {
-                tracing::debug!(id, status = %status::refused(refusal), "revoking an expired lease failed");
+            if let Err(rejection) = reply {
+                tracing::debug!(id, status = %status::rejected(rejection), "revoking an expired lease failed");
             }
             true
         }

@@ -6,14 +6,15 @@
 //! - All sockets, time and randomness come from [`support::Env`], and the disk is an engine behind a trait, so a member
 //!   runs unchanged in a simulation.
 
-mod alarm_board;
+mod active_alarms;
 mod applied_index;
 mod applied_state;
-mod aside;
 mod auth;
 mod authority;
 mod auto_compaction;
 mod awaited_commands;
+mod background_read;
+mod background_tasks;
 mod batches;
 mod checkpoints;
 mod compactor;
@@ -21,11 +22,9 @@ mod config;
 mod consensus;
 mod corruption;
 mod descriptors;
-mod duties;
 mod election;
 mod forwarder;
 mod gateway;
-mod gathered;
 mod grpc_server;
 mod http;
 mod identity;
@@ -34,6 +33,7 @@ mod leadership;
 mod lessor;
 mod local;
 mod local_proposals;
+mod maintenance;
 mod member;
 mod membership;
 mod metrics;
@@ -49,8 +49,8 @@ mod services;
 mod status;
 mod store;
 mod unary;
-mod upkeep;
 mod watch;
+mod write_coalescing;
 
 pub use config::{
     AutoCompaction, ClientListener, ClusterPeer, CompactionPace, ConnectionLimits, CorruptCheck, DataDir,
@@ -59,5 +59,5 @@ pub use config::{
 pub use identity::{cluster_id, member_id};
 pub use member::{Member, MemberError, runtime};
 pub use recovered::{Recovered, RecoveryError, Succession, recover};
-pub use restored::{FoundError, Founded, found_restored_cluster};
+pub use restored::{BootstrapError, MemberIds, bootstrap_restored_cluster};
 pub use services::ETCD_VERSION;

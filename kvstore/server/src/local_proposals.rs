@@ -16,17 +16,17 @@ use tonic::Status;
 const QUEUE: usize = 16 * 1024;
 
 /// Why a proposal wasn't decided by this member.
-pub enum Elsewhere {
+pub enum LocalError {
     /// The leader, if known. Nothing was written.
     Leader(Option<(u64, PeerNode)>),
     Failed(Status),
 }
 
-type Answer = Result<(Reply, u64), Elsewhere>;
+type ProposalResult = Result<(Reply, u64), LocalError>;
 
 struct Proposal {
     command: Bytes,
-    answer: oneshot::Sender<Answer>,
+    responder: oneshot::Sender<ProposalResult>,
 }
 
 /// Proposes to this member's own Raft; cheap to clone.
@@ -55,42 +55,47 @@ impl LocalProposals {
     ///
     /// # Errors
     /// When this member isn't the leader, or the result is unknown.
-    pub async fn propose(&self, command: Bytes) -> Answer {
-        let (answer, answered) = oneshot::channel();
+    pub async fn propose(&self, command: Bytes) -> ProposalResult {
+        let (responder, receiver) = oneshot::channel();
         self.queue
-            .try_send(Proposal { command, answer })
-            .map_err(|_| Elsewhere::Failed(status::too_many_requests()))?;
-        answered.await.map_err(|_| Elsewhere::Failed(status::stopped()))?
+            .try_send(Proposal { command, responder })
+            .map_err(|_| LocalError::Failed(status::too_many_requests()))?;
+        receiver
+            .await
+            .map_err(|_| LocalError::Failed(status::stopped()))?
     }
 }
 
 async fn write(raft: Raft, batch: Vec<Proposal>) {
     let (commands, waiting): (Vec<_>, Vec<_>) = batch
         .into_iter()
-        .map(|proposal| (CommandBytes(proposal.command), proposal.answer))
+        .map(|proposal| (CommandBytes(proposal.command), proposal.responder))
         .unzip();
     let results = raft.client_write_many(commands).await.ok();
-    answer_in_turn(stream::iter(results).flatten().map(answer_of), waiting).await;
+    send_results(stream::iter(results).flatten().map(proposal_result), waiting).await;
 }
 
-fn answer_of(result: Result<WriteResult<TypeConfig>, Fatal<TypeConfig>>) -> Answer {
+fn proposal_result(result: Result<WriteResult<TypeConfig>, Fatal<TypeConfig>>) -> ProposalResult {
     match result {
         Ok(Ok(done)) => Ok((done.response, done.log_id.index)),
-        Ok(Err(ClientWriteError::ForwardToLeader(forward))) => Err(Elsewhere::Leader(leader_of(forward))),
+        Ok(Err(ClientWriteError::ForwardToLeader(forward))) => Err(LocalError::Leader(leader_of(forward))),
         // The next leader may still commit it, so it must not be repeated.
-        Ok(Err(_)) => Err(Elsewhere::Failed(status::leader_changed())),
-        Err(_) => Err(Elsewhere::Failed(status::stopped())),
+        Ok(Err(_)) => Err(LocalError::Failed(status::leader_changed())),
+        Err(_) => Err(LocalError::Failed(status::stopped())),
     }
 }
 
 /// When Raft stops, for example because the disk is full, it answers once more and then ignores everyone who is
 /// waiting.
-async fn answer_in_turn(answers: impl Stream<Item = Answer>, waiting: Vec<oneshot::Sender<Answer>>) {
-    let mut answers = std::pin::pin!(answers.fuse());
+async fn send_results(
+    responses: impl Stream<Item = ProposalResult>,
+    waiting: Vec<oneshot::Sender<ProposalResult>>,
+) {
+    let mut responses = std::pin::pin!(responses.fuse());
     for waiting in waiting {
-        let answer = answers.next().await;
+        let response = responses.next().await;
         // The client may have disconnected.
-        let _ = waiting.send(answer.unwrap_or_else(|| Err(Elsewhere::Failed(status::stopped()))));
+        let _ = waiting.send(response.unwrap_or_else(|| Err(LocalError::Failed(status::stopped()))));
     }
 }
 
@@ -101,7 +106,7 @@ pub fn leader_of(forward: ForwardToLeader<TypeConfig>) -> Option<(u64, PeerNode)
 
 #[cfg(test)]
 mod tests {
-    use super::{Answer, Elsewhere, answer_in_turn};
+    use super::{LocalError, ProposalResult, send_results};
     use crate::status;
     use futures::stream;
     use tokio::sync::oneshot;
@@ -110,14 +115,15 @@ mod tests {
     async fn who_waits_behind_the_last_answer_of_a_raft_that_stops_is_told_so() {
         // Like openraft's future, it must not be polled after completion.
         let last = stream::unfold(Some(()), |first| async move {
-            first.map(|()| (Err(Elsewhere::Failed(status::leader_changed())), None))
+            first.map(|()| (Err(LocalError::Failed(status::leader_changed())), None))
         });
-        let (waiting, answers): (Vec<_>, Vec<_>) = (0..4).map(|_| oneshot::channel::<Answer>()).unzip();
-        answer_in_turn(last, waiting).await;
+        let (waiting, responses): (Vec<_>, Vec<_>) =
+            (0..4).map(|_| oneshot::channel::<ProposalResult>()).unzip();
+        send_results(last, waiting).await;
         let mut texts = Vec::new();
-        for answer in answers {
-            match answer.await.expect("an answer") {
-                Err(Elsewhere::Failed(status)) => texts.push(status.message().to_owned()),
+        for response in responses {
+            match response.await.expect("an answer") {
+                Err(LocalError::Failed(status)) => texts.push(status.message().to_owned()),
                 _ => texts.push("done".to_owned()),
             }
         }

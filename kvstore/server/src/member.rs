@@ -3,13 +3,13 @@
 use crate::applied_state;
 use crate::auth::{AuthError, Settings};
 use crate::auto_compaction;
+use crate::background_tasks;
 use crate::compactor;
 use crate::config::{
     ClientListener, ConnectionLimits, DataDir, ListenerSecurity, MemberConfig, PeerListener,
 };
 use crate::consensus::Consensus;
 use crate::corruption::{self, Checker};
-use crate::duties;
 use crate::election::{Contact, Driver};
 use crate::gateway::Gateway;
 use crate::grpc_server::{self, Endpoint, Router};
@@ -18,8 +18,8 @@ use crate::late_service::LateService;
 use crate::leadership;
 use crate::local::Local;
 use crate::membership::{
-    Changes, Desk, MembershipService, Roster, Rules, force_new_cluster, newest_membership, place_of,
-    probe_peers, take_place, tend,
+    Changes, IdentityStore, MemberList, MembershipService, Rules, bootstrap_or_join, force_new_cluster,
+    initial_ids, newest_membership, probe_peers, reconcile,
 };
 use crate::peers::{MAX_PEER_MESSAGE, Peers};
 use crate::raft::{
@@ -112,7 +112,7 @@ pub struct Member {
     env: Env,
     store: Arc<Store>,
     log: RaftLog,
-    desk: Arc<Desk>,
+    identity_store: Arc<IdentityStore>,
     ready: CancellationToken,
     auth: Arc<Settings>,
 }
@@ -149,23 +149,23 @@ impl Member {
             DataDir::Simulated(disk, latency) => Arc::new(disk.open(*latency)),
         };
         let log = RaftLog::open_with(&engine, log_bug(env.sabotage))?;
-        let desk = Desk::open(Arc::clone(&engine), &env.random)?;
+        let identity_store = IdentityStore::open(Arc::clone(&engine), &env.random)?;
         let auth = Settings::new(&config, &env, engine.sync_style())?;
         let store = Arc::new(Store::open(engine, config.auth_token_ttl, env.sabotage)?);
-        let identity = desk.identity();
+        let identity = identity_store.identity();
         match identity.standing() {
             Standing::Removed => return Err(MemberError::Removed),
             Standing::Fresh => {
-                refuse_orphan(&log)?;
-                let (cluster, member) = place_of(&config)?;
-                desk.intend(cluster, member);
+                check_no_orphan_log(&log)?;
+                let (cluster, member) = initial_ids(&config)?;
+                identity_store.intend(cluster, member);
             }
             Standing::Founder | Standing::Admitted => {
-                refuse_lost_vote(&**store.engine(), &log, env.sabotage)?;
+                check_vote_present(&**store.engine(), &log, env.sabotage)?;
                 if config.force_new_cluster {
                     force_new_cluster(&**store.engine(), &log, identity.member)?;
                 }
-                refuse_foreign(&config, &**store.engine(), &log, &identity)?;
+                check_own_data(&config, &**store.engine(), &log, &identity)?;
             }
         }
         Ok(Self {
@@ -174,19 +174,19 @@ impl Member {
             log,
             config,
             env,
-            desk: Arc::new(desk),
+            identity_store: Arc::new(identity_store),
             ready: CancellationToken::new(),
         })
     }
 
     /// The id with which this member takes part. It can still change for a fresh folder.
     pub fn id(&self) -> u64 {
-        self.desk.identity().member
+        self.identity_store.identity().member
     }
 
     /// The id of its cluster; `None` for a fresh folder.
     pub fn cluster(&self) -> Option<u64> {
-        let identity = self.desk.identity();
+        let identity = self.identity_store.identity();
         (identity.standing() != Standing::Fresh).then_some(identity.cluster)
     }
 
@@ -274,9 +274,9 @@ impl Member {
             health_interval: self.config.health_interval,
         };
         let changes = Changes::new(consensus.clone(), rules, self.env.random.fork());
-        let is_founded_now = self.initialize(&raft, &identity).await?;
+        let just_bootstrapped = self.initialize(&raft, &identity).await?;
         consensus.learn_addresses();
-        self.desk.open_changes(changes.clone());
+        self.identity_store.open_changes(changes.clone());
         for_peers.open(&shared);
         gate.open(Inside {
             raft: raft.clone(),
@@ -305,61 +305,61 @@ impl Member {
             });
         }
         // The only voter needn't wait for another leader.
-        let standing = consensus.standing();
-        if standing.voters == [id] && !standing.leads && !is_founded_now {
+        let status = consensus.cluster_status();
+        if status.voters == [id] && !status.leads && !just_bootstrapped {
             raft.trigger()
                 .elect(false)
                 .await
                 .map_err(|error| MemberError::Raft(error.to_string()))?;
         }
-        let duties = services.clone();
+        let stop_tasks = services.clone();
         let (store, extra) = (Arc::clone(&self.store), self.config.election_timeout);
         tasks.spawn({
-            let (consensus, store, duties) = (consensus.clone(), Arc::clone(&store), duties.clone());
+            let (consensus, store, stop_tasks) = (consensus.clone(), Arc::clone(&store), stop_tasks.clone());
             async move {
-                leadership::follow(consensus, store, extra, duties).await;
+                leadership::run_lease_clock(consensus, store, extra, stop_tasks).await;
                 Ok(())
             }
         });
         tasks.spawn({
-            let (consensus, store, duties) = (consensus.clone(), Arc::clone(&store), duties.clone());
+            let (consensus, store, stop_tasks) = (consensus.clone(), Arc::clone(&store), stop_tasks.clone());
             async move {
-                leadership::expire_leases(consensus, store, duties).await;
+                leadership::expire_leases(consensus, store, stop_tasks).await;
                 Ok(())
             }
         });
         tasks.spawn({
-            let (store, duties) = (Arc::clone(&store), duties.clone());
+            let (store, stop_tasks) = (Arc::clone(&store), stop_tasks.clone());
             let (pace, clock) = (self.config.compaction_pace, Arc::clone(&self.env.clock));
-            async move { Ok(compactor::run(store, pace, clock, duties).await?) }
+            async move { Ok(compactor::run(store, pace, clock, stop_tasks).await?) }
         });
-        self.keep_in_order(&mut tasks, &shared, &duties);
+        self.spawn_maintenance(&mut tasks, &shared, &stop_tasks);
         tasks.spawn({
-            let (changes, duties) = (changes.clone(), duties.clone());
+            let (changes, stop_tasks) = (changes.clone(), stop_tasks.clone());
             async move {
-                tend(changes, duties).await;
+                reconcile(changes, stop_tasks).await;
                 Ok(())
             }
         });
         tasks.spawn(probe_peers(
             consensus.clone(),
-            Arc::clone(&self.desk),
-            duties.clone(),
+            Arc::clone(&self.identity_store),
+            stop_tasks.clone(),
         ));
         tasks.spawn({
-            let clock = driver.run(duties.clone());
+            let clock = driver.run(stop_tasks.clone());
             async move {
                 clock.await;
                 Ok(())
             }
         });
         tasks.spawn({
-            let published = duties::publish(
+            let published = background_tasks::publish(
                 self.config.clone(),
                 id,
                 consensus.clone(),
                 Arc::clone(&store),
-                duties.clone(),
+                stop_tasks.clone(),
             );
             let name = self.config.name.clone();
             let (barrier, ready) = (shared.barrier.clone(), self.ready.clone());
@@ -367,8 +367,8 @@ impl Member {
                 published.await?;
                 tokio::select! {
                     biased;
-                    () = duties.cancelled() => {}
-                    () = duties::in_step(barrier) => {
+                    () = stop_tasks.cancelled() => {}
+                    () = background_tasks::wait_until_caught_up(barrier) => {
                         tracing::info!(name, id = format!("{id:x}"), "ready to serve client requests");
                         ready.cancel();
                     }
@@ -376,7 +376,11 @@ impl Member {
                 Ok(())
             }
         });
-        tasks.spawn(duties::watch_health(raft.clone(), store, services.clone()));
+        tasks.spawn(background_tasks::watch_health(
+            raft.clone(),
+            store,
+            services.clone(),
+        ));
         let outcome = loop {
             tokio::select! {
                 biased;
@@ -391,7 +395,7 @@ impl Member {
             }
         };
         if outcome.is_ok() {
-            duties::hand_over(&consensus).await;
+            background_tasks::transfer_leadership(&consensus).await;
         }
         services.cancel();
         let drained = async { while tasks.join_next().await.is_some() {} };
@@ -409,11 +413,11 @@ impl Member {
     }
 
     /// Maintenance of the store while it serves: quota, compaction, comparing data with the other members.
-    fn keep_in_order(
+    fn spawn_maintenance(
         &self,
         tasks: &mut JoinSet<Result<(), MemberError>>,
         shared: &Shared,
-        duties: &CancellationToken,
+        stop_tasks: &CancellationToken,
     ) {
         let checker = Checker {
             options: self.config.corrupt_check,
@@ -422,34 +426,40 @@ impl Member {
             soon: Arc::clone(&shared.check_soon),
         };
         let (consensus, store) = (shared.consensus.clone(), Arc::clone(&shared.store));
-        let mut spawn = |duty: Pin<Box<dyn Future<Output = ()> + Send>>| {
+        let mut spawn = |task: Pin<Box<dyn Future<Output = ()> + Send>>| {
             tasks.spawn(async move {
-                duty.await;
+                task.await;
                 Ok(())
             });
         };
-        spawn(Box::pin(shared.quota.clone().watch(duties.clone())));
+        spawn(Box::pin(shared.quota.clone().watch(stop_tasks.clone())));
         spawn(Box::pin(auto_compaction::run(
             self.config.auto_compaction,
             consensus.clone(),
             Arc::clone(&store),
-            duties.clone(),
+            stop_tasks.clone(),
         )));
         spawn(Box::pin(corruption::ask_for_check(
             self.config.corrupt_check,
             consensus.clone(),
             Arc::clone(&shared.check_soon),
-            duties.clone(),
+            stop_tasks.clone(),
         )));
-        spawn(Box::pin(checker.run(duties.clone())));
-        spawn(Box::pin(corruption::step_aside(consensus, store, duties.clone())));
+        spawn(Box::pin(checker.run(stop_tasks.clone())));
+        spawn(Box::pin(corruption::avoid_leading_if_corrupt(
+            consensus,
+            store,
+            stop_tasks.clone(),
+        )));
     }
 
     /// The identity in the folder, or a new one for a fresh folder.
     async fn identify(&self, peers: &Peers) -> Result<Identity, MemberError> {
-        let identity = self.desk.identity();
+        let identity = self.identity_store.identity();
         match identity.standing() {
-            Standing::Fresh => take_place(&self.config, peers, &self.desk, self.env.sabotage).await,
+            Standing::Fresh => {
+                bootstrap_or_join(&self.config, peers, &self.identity_store, self.env.sabotage).await
+            }
             Standing::Founder | Standing::Admitted => Ok(identity),
             Standing::Removed => Err(MemberError::Removed),
         }
@@ -596,7 +606,7 @@ impl Member {
             Arc::clone(&self.store.metrics),
             stop.clone(),
         );
-        let membership = MembershipService::new(Arc::clone(&self.desk));
+        let membership = MembershipService::new(Arc::clone(&self.identity_store));
         async move {
             let router = Router::default()
                 .with(MembersServer::new(membership))
@@ -645,7 +655,7 @@ fn log_bug(sabotage: Sabotage) -> LogBug {
 }
 
 /// Rejects a folder with a log but without an identity, because it isn't known which member voted in it.
-fn refuse_orphan(log: &RaftLog) -> Result<(), MemberError> {
+fn check_no_orphan_log(log: &RaftLog) -> Result<(), MemberError> {
     if log.vote().is_some() || log.last().is_some() || log.purged().is_some() {
         return Err(MemberError::Config(
             "the data folder contains a Raft log, but not the identity of its member".to_owned(),
@@ -656,7 +666,7 @@ fn refuse_orphan(log: &RaftLog) -> Result<(), MemberError> {
 
 /// Rejects a state whose log has no vote, because a member votes before it applies anything. This finds the lost log of an
 /// earlier release, which didn't record where its log ends.
-fn refuse_lost_vote(engine: &dyn Engine, log: &RaftLog, sabotage: Sabotage) -> Result<(), StorageError> {
+fn check_vote_present(engine: &dyn Engine, log: &RaftLog, sabotage: Sabotage) -> Result<(), StorageError> {
     let is_checked = !sabotage.is(Bug::LostLogIgnored) && !sabotage.is(Bug::VoteNotPersisted);
     if is_checked && log.vote().is_none() && applied_state::read(&*engine.view())?.log_id.is_some() {
         return Err(StorageError::LostLog {
@@ -667,13 +677,13 @@ fn refuse_lost_vote(engine: &dyn Engine, log: &RaftLog, sabotage: Sabotage) -> R
 }
 
 /// Rejects a folder that belongs to another member according to its peer URLs.
-fn refuse_foreign(
+fn check_own_data(
     config: &MemberConfig,
     engine: &dyn Engine,
     log: &RaftLog,
     identity: &Identity,
 ) -> Result<(), MemberError> {
-    let roster = Roster::new(newest_membership(engine, log)?, BTreeMap::new());
+    let member_list = MemberList::new(newest_membership(engine, log)?, BTreeMap::new());
     let mut urls = if config.peer_advertise.is_empty() {
         let mut initial = config.initial_cluster.iter();
         let myself = initial.find(|peer| peer.name == config.name);
@@ -683,7 +693,7 @@ fn refuse_foreign(
     };
     urls.sort_unstable();
     let me = identity.member;
-    match roster.other_at(&urls, me) {
+    match member_list.other_at(&urls, me) {
         Some(id) if !urls.is_empty() => Err(MemberError::Config(format!(
             "the data folder is of member {me:x}; the peer URLs {urls:?} are of member {id:x}"
         ))),

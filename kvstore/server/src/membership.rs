@@ -12,25 +12,25 @@
 //! - The id of a removed member is never used again.
 
 mod admission;
-mod caretaker;
+mod bootstrap;
 mod change;
 mod changes;
-mod desk;
-mod founding;
+mod identity_store;
 mod joining;
+mod member_list;
+mod peer_health;
 mod peer_urls;
 mod probe;
+mod reconciler;
 mod reconfiguration;
 mod recovery;
-mod roster;
-mod steadiness;
 
-pub use caretaker::tend;
 pub use change::Change;
 pub use changes::{Changes, Rules};
-pub use desk::{Desk, MembershipService};
-pub use joining::{place_of, take_place};
+pub use identity_store::{IdentityStore, MembershipService};
+pub use joining::{bootstrap_or_join, initial_ids};
+pub use member_list::{MemberList, record_membership};
 pub use peer_urls::parse_peer_urls;
 pub use probe::probe_peers;
+pub use reconciler::reconcile;
 pub use recovery::{force_new_cluster, newest_membership};
-pub use roster::{Roster, record_membership};

@@ -34,19 +34,19 @@ pub enum Lane {
 struct Open {
     channel: Channel,
     /// When the connection last answered or was created.
-    answered: Instant,
+    responded: Instant,
 }
 
 /// The address of a member.
 #[derive(Default)]
-struct Known {
+struct PeerState {
     urls: Vec<String>,
     /// The index of the URL in use. After a failure, the next one is tried.
     at: usize,
     lanes: BTreeMap<Lane, Open>,
 }
 
-impl Known {
+impl PeerState {
     /// `host:port`; empty without a peer URL.
     fn address(&self) -> String {
         self.urls
@@ -67,7 +67,7 @@ impl Known {
 pub struct Peers {
     env: Env,
     tls: Option<ClientTls>,
-    known: Arc<Mutex<BTreeMap<u64, Known>>>,
+    known: Arc<Mutex<BTreeMap<u64, PeerState>>>,
 }
 
 impl Peers {
@@ -84,9 +84,9 @@ impl Peers {
         let mut known = self.lock();
         let member = known.entry(id).or_default();
         if !urls.is_empty() && member.urls != urls {
-            *member = Known {
+            *member = PeerState {
                 urls: urls.to_vec(),
-                ..Known::default()
+                ..PeerState::default()
             };
         }
     }
@@ -101,7 +101,7 @@ impl Peers {
                 Lane::Data => support::upload_channel(&self.env, &address, self.tls.clone()),
                 Lane::Control | Lane::Requests => self.connect(&address),
             },
-            answered: Instant::now(),
+            responded: Instant::now(),
         });
         Link {
             peers: self.clone(),
@@ -144,7 +144,7 @@ impl Peers {
     }
 
     /// Whether a peer URL is served with a certificate that isn't from the authority that this member trusts.
-    pub async fn is_stranger_at(&self, url: &str) -> bool {
+    pub async fn has_untrusted_certificate(&self, url: &str) -> bool {
         let (Some(tls), address) = (&self.tls, address_of(url)) else {
             return false;
         };
@@ -175,13 +175,13 @@ impl Peers {
         }
     }
 
-    fn answered(&self, id: u64, lane: Lane) {
+    fn responded(&self, id: u64, lane: Lane) {
         if let Some(open) = self
             .lock()
             .get_mut(&id)
             .and_then(|member| member.lanes.get_mut(&lane))
         {
-            open.answered = Instant::now();
+            open.responded = Instant::now();
         }
     }
 
@@ -192,7 +192,7 @@ impl Peers {
             && member
                 .lanes
                 .get(&lane)
-                .is_some_and(|open| open.answered.elapsed() >= silence)
+                .is_some_and(|open| open.responded.elapsed() >= silence)
         {
             member.lanes.remove(&lane);
         }
@@ -207,7 +207,7 @@ impl Peers {
         support::grpc_channel(&self.env, address, self.tls.clone())
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Known>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, PeerState>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

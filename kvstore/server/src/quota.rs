@@ -9,7 +9,7 @@
 use crate::consensus::Consensus;
 use crate::status;
 use crate::store::Store;
-use kvstore_core::{ALARM_NOSPACE, Command, Refusal};
+use kvstore_core::{ALARM_NOSPACE, Command, Rejection};
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmMember, AlarmRequest};
 use std::sync::Arc;
@@ -20,10 +20,10 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 /// How often an active alarm is checked.
-const LOOK: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The leader clears the alarms of other members after its own quota has had room for this long. Members normally do
 /// this themselves, but they may be down or gone.
-const PATIENCE: Duration = Duration::from_secs(10);
+const FOREIGN_ALARM_DELAY: Duration = Duration::from_secs(10);
 /// An alarm is cleared when at least this fraction of the quota is free and the rejected request would fit.
 /// Otherwise, the next put would raise the alarm again.
 const FREE_PART: u64 = 16;
@@ -45,21 +45,21 @@ pub struct Quota {
     consensus: Consensus,
     raising: Arc<AtomicBool>,
     /// The cost of the request that raised the alarm, limited to half of the quota.
-    wanted: Arc<AtomicU64>,
+    needed: Arc<AtomicU64>,
 }
 
 impl Quota {
     /// `limit` is the size of the stored versions in bytes; 0 means none.
     pub fn new(limit: u64, store: Arc<Store>, consensus: Consensus) -> Self {
         if limit > 0 {
-            store.upkeep.set_quota(limit);
+            store.maintenance.set_quota(limit);
         }
         Self {
             limit,
             store,
             consensus,
             raising: Arc::default(),
-            wanted: Arc::default(),
+            needed: Arc::default(),
         }
     }
 
@@ -70,19 +70,19 @@ impl Quota {
     /// Checks whether a request with this cost fits.
     ///
     /// # Errors
-    /// [`Refusal::NoSpace`], after raising the alarm.
+    /// [`Rejection::NoSpace`], after raising the alarm.
     pub async fn admit(&self, cost: u64) -> Result<(), Status> {
         if cost == 0 {
             return Ok(());
         }
-        let fits = self.limit == 0 || self.store.upkeep.in_use() + cost < self.limit;
+        let fits = self.limit == 0 || self.store.maintenance.in_use() + cost < self.limit;
         if fits && !self.store.alarms.is_full() {
             return Ok(());
         }
         if !fits {
             self.raise(cost).await?;
         }
-        Err(status::refused(Refusal::NoSpace))
+        Err(status::rejected(Rejection::NoSpace))
     }
 
     /// Raises the alarm because a request of this cost doesn't fit, unless the store is known to be full.
@@ -92,10 +92,10 @@ impl Quota {
             return Ok(());
         }
         let _until_done = Raising(&self.raising);
-        self.wanted.fetch_max(cost.min(self.limit / 2), Ordering::AcqRel);
+        self.needed.fetch_max(cost.min(self.limit / 2), Ordering::AcqRel);
         self.propose(self.alarm(), AlarmAction::Activate).await?;
         tracing::warn!(
-            in_use = self.store.upkeep.in_use(),
+            in_use = self.store.maintenance.in_use(),
             quota = self.limit,
             "the store has reached its quota"
         );
@@ -118,14 +118,14 @@ impl Quota {
                 .collect();
             if raised.is_empty() {
                 (room_since, full) = (None, None);
-                self.wanted.store(0, Ordering::Release);
-            } else if !self.has_room(*full.get_or_insert_with(|| self.store.upkeep.in_use())) {
+                self.needed.store(0, Ordering::Release);
+            } else if !self.has_room(*full.get_or_insert_with(|| self.store.maintenance.in_use())) {
                 room_since = None;
             } else {
                 let since = *room_since.get_or_insert_with(Instant::now);
-                let patient = since.elapsed() >= PATIENCE && self.consensus.view().is_leader;
+                let clears_all = since.elapsed() >= FOREIGN_ALARM_DELAY && self.consensus.view().is_leader;
                 for alarm in &raised {
-                    if *alarm == self.alarm() || patient {
+                    if *alarm == self.alarm() || clears_all {
                         self.clear(*alarm).await;
                     }
                 }
@@ -134,27 +134,27 @@ impl Quota {
                 biased;
                 () = cancel.cancelled() => return,
                 changed = changes.changed() => if changed.is_err() { return },
-                () = self.store.upkeep.over_quota() => if let Err(status) = self.raise(0).await {
+                () = self.store.maintenance.over_quota() => if let Err(status) = self.raise(0).await {
                     // The next write will raise it again.
                     tracing::debug!(%status, "raising an alarm failed");
                 },
-                () = tokio::time::sleep(LOOK), if !raised.is_empty() => {}
+                () = tokio::time::sleep(CHECK_INTERVAL), if !raised.is_empty() => {}
             }
         }
     }
 
     /// Whether enough has been removed since the store was `full` for the rejected request to fit.
     fn has_room(&self, full: u64) -> bool {
-        let in_use = self.store.upkeep.in_use();
-        let wanted = self.wanted.load(Ordering::Acquire).max(self.limit / FREE_PART);
-        self.limit == 0 || in_use < full && in_use + wanted < self.limit
+        let in_use = self.store.maintenance.in_use();
+        let needed = self.needed.load(Ordering::Acquire).max(self.limit / FREE_PART);
+        self.limit == 0 || in_use < full && in_use + needed < self.limit
     }
 
     async fn clear(&self, alarm: AlarmMember) {
         match self.propose(alarm, AlarmAction::Deactivate).await {
             Ok(()) => tracing::info!(
                 member = format!("{:x}", alarm.member_id),
-                in_use = self.store.upkeep.in_use(),
+                in_use = self.store.maintenance.in_use(),
                 quota = self.limit,
                 "the store is below its quota again"
             ),
@@ -193,5 +193,5 @@ pub async fn propose_alarm(
         ..Command::default()
     };
     let reply = consensus.propose(&command).await?;
-    reply.map(|_| ()).map_err(status::refused)
+    reply.map(|_| ()).map_err(status::rejected)
 }

@@ -9,13 +9,13 @@ mod heartbeats;
 mod log_cache;
 mod log_store;
 mod network;
-mod patience;
 mod service;
 mod settings;
 mod snapshot_receiver;
 mod snapshot_sender;
 mod state_machine;
 mod sync_queue;
+mod transfer_timeout;
 mod types;
 
 pub use convert::{log_id_out, membership_in, node_in, node_out};

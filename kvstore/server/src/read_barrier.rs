@@ -50,10 +50,10 @@ impl ReadBarrier {
         if self.sabotage.is(Bug::ReadWithoutBarrier) {
             return Ok(());
         }
-        let (reader, answer) = oneshot::channel();
+        let (reader, receiver) = oneshot::channel();
         self.queue
             .try_send(reader)
             .map_err(|_| status::too_many_requests())?;
-        answer.await.map_err(|_| status::stopped())?
+        receiver.await.map_err(|_| status::stopped())?
     }
 }

@@ -24,24 +24,24 @@ impl Default for LongReads {
 /// Answers `request` from `view`.
 ///
 /// # Errors
-/// Those of `answer`.
+/// Those of `handler`.
 pub async fn read<Q: Clone + Send + 'static, A: Send + 'static>(
     store: &Store,
     view: Arc<StateView>,
     request: &Q,
-    answer: fn(&dyn Read, &Q) -> Result<A, Error>,
+    handler: fn(&dyn Read, &Q) -> Result<A, Error>,
 ) -> Result<A, Error> {
     if let SyncStyle::Simulated(_) = store.engine().sync_style() {
-        return answer(&*view, request);
+        return handler(&*view, request);
     }
-    match answer(&BoundedRead::new(&*view, SHORT), request) {
+    match handler(&BoundedRead::new(&*view, SHORT), request) {
         Err(Error::Read(ReadError::Interrupted)) => {}
         answered => return answered,
     }
     // The semaphore is never closed.
     let _one_of_few = store.long_reads.0.acquire().await;
     let request = request.clone();
-    tokio::task::spawn_blocking(move || answer(&*view, &request))
+    tokio::task::spawn_blocking(move || handler(&*view, &request))
         .await
         .unwrap_or_else(|error| Err(ReadError::Io(error.to_string()).into()))
 }

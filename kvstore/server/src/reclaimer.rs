@@ -23,7 +23,7 @@ impl Reclaimer {
     }
 
     /// Starts a round, unless one is under way, and returns.
-    pub fn hurry(&self) {
+    pub fn start(&self) {
         if self.busy.swap(true, Ordering::AcqRel) {
             return;
         }

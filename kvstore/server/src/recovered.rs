@@ -13,7 +13,7 @@ use crate::config::{DataDir, MemberConfig};
 use crate::identity::{load_identity, save_identity};
 use crate::store::{Committed, Store};
 use kvstore_core::{
-    Command, Meta, Overlay, ReadError, Refusal, alarms, member_attributes, recovered_at, remove_member,
+    Command, Meta, Overlay, ReadError, Rejection, alarms, member_attributes, recovered_at, remove_member,
     skip_to_revision, stops_member, write_recovered_at,
 };
 use kvstore_storage::{Engine, RaftLog, RocksEngine, StorageError};
@@ -55,7 +55,7 @@ pub enum RecoveryError {
     #[error("the initial cluster doesn't name this member, {0:?}")]
     NotNamed(String),
     #[error("the store refused a write of the recovery: {0}")]
-    Refused(Refusal),
+    Rejected(Rejection),
     #[error(transparent)]
     Storage(#[from] StorageError),
     #[error(transparent)]
@@ -224,7 +224,7 @@ fn amend(state: &mut Overlay<'_>, puts: Vec<PutRequest>) -> Result<(), RecoveryE
     });
     for command in disarming.chain(writing) {
         let applied = kvstore_core::apply(state, &command)?;
-        applied.reply.map_err(RecoveryError::Refused)?;
+        applied.reply.map_err(RecoveryError::Rejected)?;
         if let Some(stored) = kvstore_core::StoredBytes::read(state)? {
             let added: u64 = applied.events.iter().map(kvstore_core::event_bytes).sum();
             kvstore_core::write_added(state, stored.added + added);
@@ -261,7 +261,7 @@ mod tests {
     use super::{Recovered, RecoveryError, next_revision, recover};
     use crate::config::{ClusterPeer, DataDir, MemberConfig};
     use crate::identity::load_identity;
-    use crate::restored::{Founded, found_restored_cluster};
+    use crate::restored::{MemberIds, bootstrap_restored_cluster};
     use kvstore_core::{Command, Meta, recovered_at};
     use kvstore_storage::{Engine, MemoryDisk, RaftLog};
     use prost::Message as _;
@@ -291,10 +291,10 @@ mod tests {
     }
 
     /// A member of three, with a write in its log that it hasn't applied.
-    fn survivor() -> (MemoryDisk, Founded) {
+    fn survivor() -> (MemoryDisk, MemberIds) {
         let disk = MemoryDisk::new();
         let engine = open(&disk);
-        let founded = found_restored_cluster(&engine, "t", &config(&disk).initial_cluster, "a").unwrap();
+        let founded = bootstrap_restored_cluster(&engine, "t", &config(&disk).initial_cluster, "a").unwrap();
         let command = Command {
             put: Some(put("acknowledged")),
             ..Command::default()
@@ -345,7 +345,7 @@ mod tests {
 
     #[test]
     fn an_empty_folder_is_not_recovered() {
-        let refused = recover(&config(&MemoryDisk::new()), &Env::production(), |_| Vec::new());
-        assert!(matches!(refused, Err(RecoveryError::Empty)), "{refused:?}");
+        let rejected = recover(&config(&MemoryDisk::new()), &Env::production(), |_| Vec::new());
+        assert!(matches!(rejected, Err(RecoveryError::Empty)), "{rejected:?}");
     }
 }

@@ -16,7 +16,7 @@ const START: raftpb::LogId = raftpb::LogId { term: 1, index: 1 };
 
 /// Why a folder can't be a member's.
 #[derive(Debug, thiserror::Error)]
-pub enum FoundError {
+pub enum BootstrapError {
     #[error("the initial cluster doesn't name this member, {0:?}")]
     NotNamed(String),
     #[error("two members have the same peer URLs")]
@@ -29,7 +29,7 @@ pub enum FoundError {
 
 /// The identity of a folder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Founded {
+pub struct MemberIds {
     pub cluster: u64,
     pub member: u64,
 }
@@ -39,17 +39,17 @@ pub struct Founded {
 ///
 /// # Errors
 /// When `name` isn't one of them, or the disk fails.
-pub fn found_restored_cluster(
+pub fn bootstrap_restored_cluster(
     engine: &Arc<dyn Engine>,
     cluster_token: &str,
     initial: &[ClusterPeer],
     name: &str,
-) -> Result<Founded, FoundError> {
+) -> Result<MemberIds, BootstrapError> {
     let me = initial
         .iter()
         .find(|peer| peer.name == name)
-        .ok_or_else(|| FoundError::NotNamed(name.to_owned()))?;
-    let founded = Founded {
+        .ok_or_else(|| BootstrapError::NotNamed(name.to_owned()))?;
+    let member_ids = MemberIds {
         cluster: cluster_id(cluster_token, initial),
         member: member_id(cluster_token, me),
     };
@@ -69,14 +69,14 @@ pub fn found_restored_cluster(
     members.sort_unstable_by_key(|member| member.id);
     members.dedup_by_key(|member| member.id);
     if members.len() < initial.len() {
-        return Err(FoundError::SameUrls);
+        return Err(BootstrapError::SameUrls);
     }
     let identity = raftpb::Identity {
         // The identity of the folder doesn't matter for a restored founder.
-        incarnation: founded.member,
+        incarnation: member_ids.member,
         standing: raftpb::Standing::Founder.into(),
-        cluster: founded.cluster,
-        member: founded.member,
+        cluster: member_ids.cluster,
+        member: member_ids.member,
         initial: members.clone(),
         ..raftpb::Identity::default()
     };
@@ -106,11 +106,11 @@ pub fn found_restored_cluster(
     log.set_vote(raftpb::Vote {
         leader: Some(raftpb::LeaderId {
             term: START.term,
-            node: founded.member,
+            node: member_ids.member,
         }),
         committed: false,
     })?;
     log.sync()?;
     save_identity(&**engine, &identity)?;
-    Ok(founded)
+    Ok(member_ids)
 }

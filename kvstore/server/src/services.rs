@@ -3,7 +3,6 @@
 mod auth;
 mod caller;
 mod cluster;
-mod contest;
 mod downgrade;
 mod election;
 mod encoded;
@@ -19,6 +18,7 @@ mod lock;
 mod maintenance;
 mod reply;
 mod snapshot_stream;
+mod wait_queue;
 mod watch;
 
 pub use auth::AuthService;
@@ -45,7 +45,7 @@ use crate::read_barrier::ReadBarrier;
 use crate::reclaimer::Reclaimer;
 use crate::status;
 use crate::store::Store;
-use kvstore_core::Refusal;
+use kvstore_core::Rejection;
 use snapshot_stream::Snapshots;
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,7 +61,7 @@ pub const ETCD_VERSION: &str = "3.6.5";
 pub const STORAGE_VERSION: &str = "3.6.0";
 
 /// Election timeouts without a leader before a stream that requires one ends.
-const LEADER_PATIENCE: u32 = 3;
+const LEADERLESS_CHECKS: u32 = 3;
 
 /// Minor version of the cluster in etcd's format (`3.6`). All members have the same one.
 pub fn cluster_version() -> &'static str {
@@ -127,9 +127,9 @@ impl Shared {
     /// Refuses requests that a corrupt member must not serve, and requests that require a leader if there is none.
     fn check_leader<T>(&self, request: &Request<T>) -> Result<(), Status> {
         if self.is_stopped() {
-            return Err(status::refused(Refusal::Corrupt));
+            return Err(status::rejected(Rejection::Corrupt));
         }
-        if requires_leader(request) && self.consensus.leader_in_touch().is_none() {
+        if requires_leader(request) && self.consensus.connected_leader().is_none() {
             return Err(status::no_leader());
         }
         Ok(())
@@ -142,9 +142,9 @@ impl Shared {
             return std::future::pending().await;
         }
         let mut missing = 0;
-        while missing < LEADER_PATIENCE {
-            tokio::time::sleep(self.consensus.failover_time() / LEADER_PATIENCE).await;
-            missing = match self.consensus.leader_in_touch() {
+        while missing < LEADERLESS_CHECKS {
+            tokio::time::sleep(self.consensus.failover_time() / LEADERLESS_CHECKS).await;
+            missing = match self.consensus.connected_leader() {
                 Some(_) => 0,
                 None => missing + 1,
             };

@@ -1,11 +1,11 @@
 //! The single table that maps errors to what etcd's clients see.
 
-use kvstore_core::{Code, Error, ReadError, Refusal};
+use kvstore_core::{Code, Error, ReadError, Rejection};
 use tonic::Status;
 
 /// A refusal as etcd's clients know it.
-pub fn refused(refusal: Refusal) -> Status {
-    let code = match refusal.code() {
+pub fn rejected(rejection: Rejection) -> Status {
+    let code = match rejection.code() {
         Code::Unknown => tonic::Code::Unknown,
         Code::InvalidArgument => tonic::Code::InvalidArgument,
         Code::NotFound => tonic::Code::NotFound,
@@ -18,12 +18,12 @@ pub fn refused(refusal: Refusal) -> Status {
         Code::PermissionDenied => tonic::Code::PermissionDenied,
         Code::Unauthenticated => tonic::Code::Unauthenticated,
     };
-    Status::new(code, refusal.to_string())
+    Status::new(code, rejection.to_string())
 }
 
 pub fn failed(error: &Error) -> Status {
     match error {
-        Error::Refused(refusal) => refused(*refusal),
+        Error::Rejected(rejection) => rejected(*rejection),
         Error::Read(error) => unreadable(error),
     }
 }
@@ -33,7 +33,7 @@ pub fn unreadable(error: &ReadError) -> Status {
 }
 
 /// Whether a member couldn't be reached, or the connection broke during the call. This has no code of its own.
-pub fn is_lost_on_the_way(status: &Status) -> bool {
+pub fn is_transport_error(status: &Status) -> bool {
     matches!(
         status.code(),
         tonic::Code::Unavailable | tonic::Code::Unknown | tonic::Code::Cancelled
@@ -122,7 +122,7 @@ pub fn bad_downgrade_target() -> Status {
 }
 
 /// Ours: no etcd opens our folders.
-pub fn no_way_back() -> Status {
+pub fn downgrade_unsupported() -> Status {
     Status::failed_precondition(
         "etcdserver: members can't be downgraded in place; save a snapshot and restore it with etcdutl of the older version",
     )

@@ -1,20 +1,20 @@
 //! The state machine of a member: the engine, the clock of the leases and the watchers, advanced together.
 
-use crate::alarm_board::AlarmBoard;
+use crate::active_alarms::ActiveAlarms;
 use crate::applied_index::AppliedIndex;
 use crate::applied_state;
 use crate::auth::AuthKeeper;
 use crate::awaited_commands::AwaitedCommands;
 use crate::checkpoints::Checkpoints;
 use crate::lessor::Lessor;
+use crate::maintenance::MaintenanceState;
 use crate::membership::record_membership;
 use crate::metrics::Metrics;
 use crate::raft::ReceivedState;
 use crate::reads::LongReads;
-use crate::upkeep::Upkeep;
 use crate::watch::{Published, WatchHub};
 use kvstore_core::{
-    Applied, Command, CompactionStep, Meta, Overlay, Refusal, Response, event_bytes, write_added,
+    Applied, Command, CompactionStep, Meta, Overlay, Rejection, Response, event_bytes, write_added,
 };
 use kvstore_storage::{Engine, StateCache, StateView, StorageError};
 use proto::raftpb;
@@ -24,7 +24,7 @@ use support::{Bug, Sabotage};
 use tokio::time::Instant;
 
 /// The result of a command: etcd's response or etcd's error.
-pub type Reply = Result<Response, Refusal>;
+pub type Reply = Result<Response, Rejection>;
 
 /// One committed log entry.
 pub enum Committed {
@@ -43,8 +43,8 @@ pub struct Store {
     pub applied: AppliedIndex,
     /// The commands that this member's clients have sent to leaders.
     pub awaited: AwaitedCommands,
-    pub alarms: AlarmBoard,
-    pub upkeep: Upkeep,
+    pub alarms: ActiveAlarms,
+    pub maintenance: MaintenanceState,
     pub checkpoints: Checkpoints,
     pub metrics: Arc<Metrics>,
     pub long_reads: LongReads,
@@ -70,8 +70,8 @@ impl Store {
             lessor: Lessor::default(),
             applied: AppliedIndex::new(applied.log_id.unwrap_or_default().index),
             awaited: AwaitedCommands::default(),
-            alarms: AlarmBoard::read(&*view)?,
-            upkeep: Upkeep::read(&*view, &**state.engine())?,
+            alarms: ActiveAlarms::read(&*view)?,
+            maintenance: MaintenanceState::read(&*view, &**state.engine())?,
             checkpoints: Checkpoints::default(),
             metrics: Arc::default(),
             long_reads: LongReads::default(),
@@ -99,7 +99,7 @@ impl Store {
     /// # Errors
     /// When the disk fails; the member must stop then.
     pub fn write_step(&self, step: &CompactionStep, planned: u64) -> Result<(), StorageError> {
-        self.upkeep
+        self.maintenance
             .write_step(step, planned, || self.state.write(&step.batch))
     }
 
@@ -121,7 +121,7 @@ impl Store {
         let mut published = Vec::new();
         let mut lease_changes = Vec::new();
         let (mut compactions, mut alarmed, mut checkpoint) = (Vec::new(), false, None);
-        let mut bytes_added = self.upkeep.added();
+        let mut bytes_added = self.maintenance.added();
         progress.log_id = Some(last);
         let mut gate = self.auth.gate();
         for (id, entry) in entries {
@@ -155,7 +155,7 @@ impl Store {
                 revision,
                 events,
             } = gate.apply(&mut state, &command)?;
-            self.auth.follow(&command, &mut reply, id.index);
+            self.auth.update_tokens(&command, &mut reply, id.index);
             self.metrics
                 .state
                 .applied(&command, &reply, &events, started.elapsed());
@@ -189,7 +189,7 @@ impl Store {
         self.state.write(&batch)?;
         self.auth.after(gate.state());
         self.metrics.state.committed(begun.elapsed(), written.elapsed());
-        self.upkeep.set_added(bytes_added);
+        self.maintenance.set_added(bytes_added);
         if let Some(checkpoint) = checkpoint {
             // Only this task applies: the view shows what is applied up to here and nothing else.
             self.checkpoints.take(self, last.index, checkpoint.definition);
@@ -204,10 +204,10 @@ impl Store {
             }
         }
         if !compactions.is_empty() {
-            self.upkeep.wanted.notify_one();
+            self.maintenance.wanted.notify_one();
         }
         for (at, before) in compactions {
-            self.upkeep.compaction(at, before);
+            self.maintenance.compaction(at, before);
         }
         if alarmed {
             self.alarms.update(&*self.view())?;
@@ -225,7 +225,7 @@ impl Store {
         self.auth.before_install();
         self.checkpoints.clear();
         let mut used = None;
-        self.upkeep.replace(|| {
+        self.maintenance.replace(|| {
             self.state.replace(|_| {
                 used = Some(state.promote()?);
                 Ok(())
@@ -243,7 +243,7 @@ impl Store {
         }
         self.hub.jump(meta.revision);
         self.applied.advance(applied.log_id.unwrap_or_default().index);
-        self.upkeep.wanted.notify_one();
+        self.maintenance.wanted.notify_one();
         Ok(())
     }
 }

@@ -25,7 +25,7 @@ use tonic::{Code, Status};
 const HEAD: usize = 5;
 
 /// A call in progress.
-pub type Call = Pin<Box<dyn Future<Output = Result<Response<Answer>, Infallible>> + Send>>;
+pub type Call = Pin<Box<dyn Future<Output = Result<Response<ResponseBody>, Infallible>> + Send>>;
 
 /// How a call is recorded: in the metrics, and in the log if it takes longer than the duration.
 pub type Record = (Started, Duration);
@@ -38,15 +38,15 @@ pub fn is_plain(request: &Request<Incoming>) -> bool {
     request.version() == http::Version::HTTP_2 && !request.headers().contains_key("grpc-encoding")
 }
 
-/// A method whose requests are at most `limit` bytes long and are answered by `answer`.
-pub fn method<M, A, F>(limit: usize, answer: A) -> UnaryMethod
+/// A method whose requests are at most `limit` bytes long and are answered by `handler`.
+pub fn method<M, A, F>(limit: usize, handler: A) -> UnaryMethod
 where
     M: Message + Default + 'static,
     A: Fn(tonic::Request<M>) -> F + Clone + Send + Sync + 'static,
     F: Future<Output = Result<Reply, Status>> + Send + 'static,
 {
     Arc::new(move |request, (started, slow)| {
-        let answer = answer.clone();
+        let handler = handler.clone();
         Box::pin(async move {
             let (head, body) = request.into_parts();
             let span = Span::of_request(&head.headers, started.path().trim_start_matches('/'));
@@ -57,7 +57,7 @@ where
                         Ok(message) => {
                             let metadata = MetadataMap::from_headers(head.headers);
                             let request = tonic::Request::from_parts(metadata, head.extensions, message);
-                            span.run(answer(request)).await
+                            span.run(handler(request)).await
                         }
                         Err(error) => Err(Status::internal(error.to_string())),
                     };
@@ -74,7 +74,7 @@ where
                 Err(status) => {
                     span.fail(status.message().to_owned());
                     started.finished(status.code(), received, 0);
-                    status.into_http::<Body>().map(Answer::from)
+                    status.into_http::<Body>().map(ResponseBody::from)
                 }
             })
         })
@@ -157,7 +157,7 @@ pub struct Reply {
 }
 
 impl Reply {
-    pub fn of(message: &impl Message) -> Result<Self, Status> {
+    pub fn encode(message: &impl Message) -> Result<Self, Status> {
         Self::joined(message, Vec::new(), &())
     }
 
@@ -199,8 +199,8 @@ impl Reply {
         })
     }
 
-    fn into_response(self) -> Response<Answer> {
-        let mut response = Response::new(Answer::Reply(Frames {
+    fn into_response(self) -> Response<ResponseBody> {
+        let mut response = Response::new(ResponseBody::Reply(Frames {
             first: Some(self.first),
             rest: self.rest.into_iter(),
             ended: false,
@@ -213,12 +213,12 @@ impl Reply {
 }
 
 /// The body of a response.
-pub enum Answer {
+pub enum ResponseBody {
     Reply(Frames),
     Other(Counted<Body>),
 }
 
-impl From<Body> for Answer {
+impl From<Body> for ResponseBody {
     fn from(body: Body) -> Self {
         Self::Other(Counted::plain(body))
     }
@@ -249,7 +249,7 @@ impl Frames {
     }
 }
 
-impl HttpBody for Answer {
+impl HttpBody for ResponseBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -277,7 +277,7 @@ impl HttpBody for Answer {
 
 #[cfg(test)]
 mod tests {
-    use super::{Answer, HEAD, Reply, length_of};
+    use super::{HEAD, Reply, ResponseBody, length_of};
     use bytes::Bytes;
     use http_body_util::BodyExt as _;
     use prost::Message as _;
@@ -311,7 +311,7 @@ mod tests {
         for parts in 0..4 {
             let reply = Reply::joined(&head, vec![part.clone(); parts], &tail).expect("a short message");
             let length = reply.length;
-            let body: Answer = reply.into_response().into_body();
+            let body: ResponseBody = reply.into_response().into_body();
             let body = body.collect().await.expect("a body");
             let ok = body.trailers().and_then(|trailers| trailers.get("grpc-status"));
             assert_eq!(ok.map(|status| status.as_bytes()), Some(&b"0"[..]));

@@ -63,8 +63,8 @@ fn measure(what: &str, engine: &dyn Engine, mut enough: impl FnMut(u64) -> bool)
     );
 }
 
-fn files(folder: &std::path::Path) -> u64 {
-    let entries = std::fs::read_dir(folder).unwrap();
+fn files(dir: &std::path::Path) -> u64 {
+    let entries = std::fs::read_dir(dir).unwrap();
     entries
         .map(|entry| entry.unwrap().metadata().map_or(0, |data| data.len()))
         .sum()
@@ -74,9 +74,8 @@ fn main() {
     let revisions = std::env::args()
         .find_map(|arg| arg.parse().ok())
         .unwrap_or(200_000_u64);
-    let folder = tempfile::tempdir().unwrap();
-    let engine: Arc<dyn Engine> =
-        Arc::new(RocksEngine::open(folder.path(), RocksOptions::default()).unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let engine: Arc<dyn Engine> = Arc::new(RocksEngine::open(dir.path(), RocksOptions::default()).unwrap());
     let began = Instant::now();
     for start in (0..revisions).step_by(500) {
         run(&*engine, (start..start + 500).map(put));
@@ -85,7 +84,7 @@ fn main() {
     println!(
         "{revisions} revisions written in {:?}, {} MB",
         began.elapsed(),
-        files(folder.path()) >> 20
+        files(dir.path()) >> 20
     );
     measure("alone", &*engine, |puts| puts == PUTS_ALONE);
 
@@ -123,12 +122,12 @@ fn main() {
     };
     measure("while compacting", &*engine, |_| finished.load(Ordering::Acquire));
     compactor.join().unwrap();
-    println!("after compaction: {} MB", files(folder.path()) >> 20);
+    println!("after compaction: {} MB", files(dir.path()) >> 20);
     let began = Instant::now();
     engine.reclaim(&mut || true).unwrap();
     println!(
         "after reclaiming for {:?}: {} MB",
         began.elapsed(),
-        files(folder.path()) >> 20
+        files(dir.path()) >> 20
     );
 }

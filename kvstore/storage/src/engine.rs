@@ -91,12 +91,12 @@ pub trait Engine: Send + Sync + 'static {
     fn size(&self) -> u64;
 
     /// Reclaims the space of deleted records piece by piece, without stopping anything else. This can take long and
-    /// blocks the thread. `go_on` is called after each piece; `false` ends the work.
+    /// blocks the thread. `keep_going` is called after each piece; `false` ends the work.
     ///
     /// # Errors
     /// When the disk fails; the engine is poisoned then.
-    fn reclaim(&self, go_on: &mut dyn FnMut() -> bool) -> Result<(), StorageError> {
-        let _ = go_on;
+    fn reclaim(&self, keep_going: &mut dyn FnMut() -> bool) -> Result<(), StorageError> {
+        let _ = keep_going;
         Ok(())
     }
 

@@ -73,14 +73,14 @@ const ENDING: &str = "raft";
 const NEWEST: &str = "RAFT-LOG";
 
 /// A folder of the file system.
-pub struct LogFolder {
+pub struct LogDir {
     path: PathBuf,
     /// The folder of the state.
     store: PathBuf,
     open: Mutex<BTreeMap<u64, Arc<File>>>,
 }
 
-impl LogFolder {
+impl LogDir {
     /// Opens or creates the folder for the log of the state in `store`.
     ///
     /// # Errors
@@ -119,12 +119,12 @@ impl LogFolder {
         Ok(file)
     }
 
-    fn sync_folder(&self) -> io::Result<()> {
+    fn sync_dir(&self) -> io::Result<()> {
         File::open(&self.path)?.sync_all()
     }
 }
 
-impl LogFiles for LogFolder {
+impl LogFiles for LogDir {
     fn file_size(&self) -> u64 {
         FILE_SIZE
     }
@@ -154,7 +154,7 @@ impl LogFiles for LogFolder {
             }
             file.sync_all()?;
         }
-        self.sync_folder()?;
+        self.sync_dir()?;
         self.files().insert(number, Arc::new(file));
         Ok(())
     }
@@ -162,7 +162,7 @@ impl LogFiles for LogFolder {
     fn remove(&self, number: u64) -> io::Result<()> {
         self.files().remove(&number);
         std::fs::remove_file(self.path_of(number))?;
-        self.sync_folder()
+        self.sync_dir()
     }
 
     fn read(&self, number: u64, offset: u64, length: usize) -> io::Result<Vec<u8>> {
@@ -206,10 +206,10 @@ impl LogFiles for LogFolder {
     }
 }
 
-/// The numbers and sizes of the files of the log in `folder`, in the order of their numbers.
-pub(crate) fn files_in(folder: &Path) -> io::Result<Vec<(u64, u64)>> {
+/// The numbers and sizes of the files of the log in `dir`, in the order of their numbers.
+pub(crate) fn files_in(dir: &Path) -> io::Result<Vec<(u64, u64)>> {
     let mut files = Vec::new();
-    for entry in std::fs::read_dir(folder)? {
+    for entry in std::fs::read_dir(dir)? {
         let entry = entry?;
         if let Some(number) = number_of(&entry.path()) {
             files.push((number, entry.metadata()?.len()));

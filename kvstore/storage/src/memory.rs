@@ -8,17 +8,17 @@
 //! [`MemoryDisk::tear`] break the promises of an [`Engine`]. No store can work on such a disk: they exist to prove that
 //! a simulation notices.
 
+mod disk_state;
 mod files;
-mod platter;
 mod view;
 
 use crate::engine::{Engine, SharedRead, SyncStyle};
 use crate::error::StorageError;
 use crate::log_files::LogFiles;
 use bytes::Bytes;
+use disk_state::DiskState;
 use files::MemoryFiles;
 use kvstore_core::{Batch, Read, ReadError, Space};
-use platter::Platter;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use view::{MemoryView, UNREADABLE};
@@ -29,13 +29,13 @@ const NO_SPACE: &str = "No space left on device (os error 28)";
 /// A disk that outlives the engines opened on it.
 #[derive(Clone, Default)]
 pub struct MemoryDisk {
-    platter: Arc<Mutex<Platter>>,
+    disk_state: Arc<Mutex<DiskState>>,
 }
 
 /// What was durable on a disk at one moment, like the snapshot of a virtual machine.
 #[derive(Clone)]
 pub struct DiskCopy {
-    state: Box<platter::Spaces>,
+    state: Box<disk_state::Spaces>,
     files: files::Files,
 }
 
@@ -47,12 +47,12 @@ impl MemoryDisk {
     /// Boots: drops unsynced writes and returns the engine of this boot. `sync_latency` is the duration of a sync in
     /// simulated time.
     pub fn open(&self, sync_latency: Duration) -> MemoryEngine {
-        let mut platter = self.lock();
-        platter.lose_unsynced();
-        platter.boot += 1;
+        let mut disk_state = self.lock();
+        disk_state.lose_unsynced();
+        disk_state.boot += 1;
         MemoryEngine {
             disk: self.clone(),
-            boot: platter.boot,
+            boot: disk_state.boot,
             sync_latency,
             poison: Mutex::new(None),
         }
@@ -61,18 +61,18 @@ impl MemoryDisk {
     /// Makes the first `writes` unsynced writes durable, as a real disk may do before a power failure. Of the Raft
     /// log, this keeps everything if nothing else is lost, nothing for zero writes, and otherwise any sectors.
     pub fn survive(&self, writes: usize) {
-        let mut platter = self.lock();
-        let everything = writes >= platter.pending.len() + platter.files.unsynced();
+        let mut disk_state = self.lock();
+        let everything = writes >= disk_state.pending.len() + disk_state.files.unsynced();
         if writes > 0 {
-            platter.files.survive(everything, writes);
+            disk_state.files.survive(everything, writes);
         }
-        platter.persist(writes);
+        disk_state.persist(writes);
     }
 
     /// The number of writes that a crash would lose now.
     pub fn unsynced(&self) -> usize {
-        let platter = self.lock();
-        platter.pending.len() + platter.files.unsynced()
+        let disk_state = self.lock();
+        disk_state.pending.len() + disk_state.files.unsynced()
     }
 
     /// Makes every write and sync fail until [`MemoryDisk::heal`].
@@ -93,8 +93,8 @@ impl MemoryDisk {
 
     /// Bytes of keys, values and files on the disk, unsynced ones included.
     pub fn used(&self) -> u64 {
-        let platter = self.lock();
-        platter.bytes + platter.files.bytes()
+        let disk_state = self.lock();
+        disk_state.bytes + disk_state.files.bytes()
     }
 
     /// Adds this duration to every sync, including the next one.
@@ -114,26 +114,26 @@ impl MemoryDisk {
 
     /// Copies what is durable.
     pub fn copy(&self) -> DiskCopy {
-        let platter = self.lock();
+        let disk_state = self.lock();
         DiskCopy {
-            state: Box::new(platter.durable.clone()),
-            files: platter.files.clone(),
+            state: Box::new(disk_state.durable.clone()),
+            files: disk_state.files.clone(),
         }
     }
 
     /// Replaces everything with a copy. Engines of earlier boots stay closed.
     pub fn put_back(&self, copy: &DiskCopy) {
-        let mut platter = self.lock();
-        platter.wipe();
-        platter.durable.clone_from(&copy.state);
-        platter.files = copy.files.clone();
-        platter.lose_unsynced();
+        let mut disk_state = self.lock();
+        disk_state.wipe();
+        disk_state.durable.clone_from(&copy.state);
+        disk_state.files = copy.files.clone();
+        disk_state.lose_unsynced();
     }
 
     /// Ends all of the above except a loss of data, so that the disk works for the next boot. An engine that has seen a
     /// failure stays closed, and damaged data stays damaged.
     pub fn heal(&self) {
-        self.lock().faults = platter::Faults::default();
+        self.lock().faults = disk_state::Faults::default();
     }
 
     /// The keys of a space in order, to choose one to damage.
@@ -144,10 +144,10 @@ impl MemoryDisk {
     /// Changes a stored value without the engine's knowledge; `false` if there is no such record. Readers don't
     /// notice it, as with damage that checksums don't detect.
     pub fn corrupt(&self, space: Space, key: &[u8], damage: impl Fn(&mut Vec<u8>)) -> bool {
-        let mut platter = self.lock();
-        let platter = &mut *platter;
+        let mut disk_state = self.lock();
+        let disk_state = &mut *disk_state;
         let mut found = false;
-        for spaces in [&mut platter.durable, &mut platter.current] {
+        for spaces in [&mut disk_state.durable, &mut disk_state.current] {
             let records = &mut spaces[space.number()];
             if let Some(value) = records.get(key) {
                 let mut bytes = value.to_vec();
@@ -168,12 +168,12 @@ impl MemoryDisk {
     /// Like [`MemoryDisk::survive`], but half of the next write survives too, as in a log without checksums. No store
     /// can cope with that.
     pub fn tear(&self, writes: usize) {
-        let mut platter = self.lock();
-        platter.persist(writes);
-        if let Some(platter::Pending::Batch(next)) = platter.pending.first_mut() {
+        let mut disk_state = self.lock();
+        disk_state.persist(writes);
+        if let Some(disk_state::Pending::Batch(next)) = disk_state.pending.first_mut() {
             let half = next.0.len() / 2;
             next.0.truncate(half);
-            platter.persist(1);
+            disk_state.persist(1);
         }
     }
 
@@ -188,8 +188,8 @@ impl MemoryDisk {
         self.lock().faults.unreadable
     }
 
-    fn lock(&self) -> MutexGuard<'_, Platter> {
-        self.platter.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, DiskState> {
+        self.disk_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -206,19 +206,19 @@ impl MemoryEngine {
     fn guarded(
         &self,
         name: &'static str,
-        operation: impl FnOnce(&mut Platter) -> Result<(), &'static str>,
+        operation: impl FnOnce(&mut DiskState) -> Result<(), &'static str>,
     ) -> Result<(), StorageError> {
         let mut poison = self.poison.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(reason) = poison.as_ref() {
             return Err(StorageError::Poisoned(reason.clone()));
         }
-        let mut platter = self.disk.lock();
-        let outcome = if platter.boot != self.boot {
+        let mut disk_state = self.disk.lock();
+        let outcome = if disk_state.boot != self.boot {
             Err("the disk was opened again")
-        } else if platter.faults.failing {
+        } else if disk_state.faults.failing {
             Err("simulated failure")
         } else {
-            operation(&mut platter)
+            operation(&mut disk_state)
         };
         outcome.map_err(|reason| {
             *poison = Some(reason.to_owned());
@@ -247,19 +247,19 @@ impl Engine for MemoryEngine {
     }
 
     fn write(&self, batch: &Batch) -> Result<(), StorageError> {
-        self.guarded("writing a batch", |platter| match platter.take(batch) {
+        self.guarded("writing a batch", |disk_state| match disk_state.take(batch) {
             true => Ok(()),
             false => Err(NO_SPACE),
         })
     }
 
     fn write_and_cut(&self, batch: &Batch, space: Space, from: &[u8], to: &[u8]) -> Result<(), StorageError> {
-        self.guarded("writing a batch", |platter| {
+        self.guarded("writing a batch", |disk_state| {
             let mut whole = batch.clone();
-            for key in platter.keys_between(space, from, to) {
+            for key in disk_state.keys_between(space, from, to) {
                 whole.delete(space, key);
             }
-            match platter.take(&whole) {
+            match disk_state.take(&whole) {
                 true => Ok(()),
                 false => Err(NO_SPACE),
             }
@@ -267,15 +267,15 @@ impl Engine for MemoryEngine {
     }
 
     fn clear_stage(&self) -> Result<(), StorageError> {
-        self.guarded("emptying the stage", |platter| {
-            platter.stage = Default::default();
+        self.guarded("emptying the stage", |disk_state| {
+            disk_state.stage = Default::default();
             Ok(())
         })
     }
 
     fn stage(&self, batch: &Batch) -> Result<(), StorageError> {
-        self.guarded("writing to the stage", |platter| {
-            match platter.take_staged(batch) {
+        self.guarded("writing to the stage", |disk_state| {
+            match disk_state.take_staged(batch) {
                 true => Ok(()),
                 false => Err(NO_SPACE),
             }
@@ -283,19 +283,19 @@ impl Engine for MemoryEngine {
     }
 
     fn promote_stage(&self) -> Result<(), StorageError> {
-        self.guarded("promoting the stage", |platter| {
-            platter.promote();
-            if !platter.faults.ignores_syncs {
-                platter.persist(usize::MAX);
+        self.guarded("promoting the stage", |disk_state| {
+            disk_state.promote();
+            if !disk_state.faults.ignores_syncs {
+                disk_state.persist(usize::MAX);
             }
             Ok(())
         })
     }
 
     fn sync(&self) -> Result<(), StorageError> {
-        self.guarded("syncing", |platter| {
-            if !platter.faults.ignores_syncs {
-                platter.persist(usize::MAX);
+        self.guarded("syncing", |disk_state| {
+            if !disk_state.faults.ignores_syncs {
+                disk_state.persist(usize::MAX);
             }
             Ok(())
         })

@@ -13,12 +13,12 @@
 //! - After a failed read, write or sync, the log accepts no more changes.
 
 mod compression;
-mod former;
+mod format_v1;
 mod frame;
 mod index;
 mod recovery;
 
-pub use former::{FORMAT, FORMAT_KEY, decode_entry, encode_entry};
+pub use format_v1::{FORMAT, FORMAT_KEY, decode_entry, encode_entry};
 
 use crate::applied;
 use crate::engine::Engine;
@@ -92,8 +92,8 @@ impl RaftLog {
     /// Those of [`RaftLog::open`].
     pub fn open_with(engine: &Arc<dyn Engine>, bug: LogBug) -> Result<Self, StorageError> {
         let files = engine.log_files();
-        let is_former = former::is_former(&**engine)?;
-        if is_former {
+        let is_v1 = format_v1::is_v1(&**engine)?;
+        if is_v1 {
             // The rest of an interrupted conversion, if there is anything.
             for (number, _) in files.list().map_err(failed("listing the files of the log"))? {
                 files
@@ -104,7 +104,7 @@ impl RaftLog {
         let recorded = files
             .recorded_newest()
             .map_err(failed("reading where the log ends"))?;
-        let ignored = is_former || cfg!(feature = "simulation") && bug == LogBug::IgnoresLoss;
+        let ignored = is_v1 || cfg!(feature = "simulation") && bug == LogBug::IgnoresLoss;
         let recorded = recorded.filter(|_| !ignored);
         let index = recovery::recover(&*files, recorded)?;
         let log = Self {
@@ -119,10 +119,10 @@ impl RaftLog {
                 bug,
             }),
         };
-        if is_former {
-            former::convert(&**engine, &log)?;
+        if is_v1 {
+            format_v1::convert(&**engine, &log)?;
         }
-        log.follow_state()?;
+        log.align_with_state()?;
         Ok(log)
     }
 
@@ -191,26 +191,26 @@ impl RaftLog {
 
     /// The id of the last entry in the log.
     pub fn last(&self) -> Option<LogId> {
-        self.picture().last
+        self.lock_index().last
     }
 
     /// The id of the last entry that was removed from the start of the log.
     pub fn purged(&self) -> Option<LogId> {
-        self.picture().purged
+        self.lock_index().purged
     }
 
     pub fn vote(&self) -> Option<Vote> {
-        self.picture().vote
+        self.lock_index().vote
     }
 
     /// The last entry known to be committed. After a restart, this may be an earlier one.
     pub fn committed(&self) -> Option<LogId> {
-        self.picture().committed
+        self.lock_index().committed
     }
 
     /// Remembers the last committed entry. It is stored with the next change.
     pub fn set_committed(&self, id: Option<LogId>) {
-        self.picture().committed = id;
+        self.lock_index().committed = id;
     }
 
     /// Removes all entries after `last`, or all.
@@ -363,7 +363,7 @@ impl RaftLog {
 
     /// Makes the log continue the state. After a crash, the state can be ahead, because it contains entries that were
     /// committed by others before they were durable here. The log may then end with entries that were replaced.
-    fn follow_state(&self) -> Result<(), StorageError> {
+    fn align_with_state(&self) -> Result<(), StorageError> {
         let Some(state) = applied::applied(&*self.shared.engine.view())?.log_id else {
             return match self.purged() {
                 None => Ok(()),
@@ -415,13 +415,13 @@ impl RaftLog {
         compression::entries(message).map_err(|error| corrupt(&error))
     }
 
-    fn picture(&self) -> MutexGuard<'_, Index> {
+    fn lock_index(&self) -> MutexGuard<'_, Index> {
         self.shared.index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The index, unless the disk has failed.
     fn index(&self) -> Result<MutexGuard<'_, Index>, StorageError> {
-        let index = self.picture();
+        let index = self.lock_index();
         match &index.failure {
             Some(reason) => Err(StorageError::Poisoned(reason.clone())),
             None => Ok(index),
@@ -436,7 +436,7 @@ impl RaftLog {
     fn checked<T>(&self, operation: &'static str, outcome: io::Result<T>) -> Result<T, StorageError> {
         outcome.map_err(|error| {
             tracing::error!(operation, %error, "disk failure; stopping the store");
-            self.picture().failure.get_or_insert_with(|| error.to_string());
+            self.lock_index().failure.get_or_insert_with(|| error.to_string());
             failed(operation)(error)
         })
     }

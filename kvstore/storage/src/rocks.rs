@@ -7,7 +7,7 @@
 //! families are written to files together, so a crash leaves the state as it was after one of the writes. Databases of
 //! format 1 have a write-ahead log, which is read once.
 
-mod log_place;
+mod log_location;
 mod reclaim;
 mod side;
 #[cfg(test)]
@@ -16,11 +16,11 @@ mod wal;
 
 use crate::engine::{Engine, SharedRead, SyncStyle};
 use crate::error::StorageError;
-use crate::log_files::{LogFiles, LogFolder};
+use crate::log_files::{LogDir, LogFiles};
 use crate::raft_log::{FORMAT, FORMAT_KEY};
 use bytes::Bytes;
 use kvstore_core::{Batch, Cursor, Read, ReadError, Space};
-use log_place::Place;
+use log_location::LogLocation;
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRawIterator,
     DBRecoveryMode, ErrorKind, FlushOptions, Options, ReadOptions, ReadTier, SnapshotWithThreadMode,
@@ -37,7 +37,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 const SIDE_KEY: &[u8] = b"side";
 
 /// The folder of the Raft log, if it is outside the store's.
-const PLACE_KEY: &[u8] = b"log_folder";
+const LOG_DIR_KEY: &[u8] = b"log_folder";
 
 /// A folder with this name inside a store's folder marks an unfinished restore.
 pub const UNFINISHED_RESTORE: &str = ".restoring";
@@ -75,7 +75,7 @@ impl Default for RocksOptions {
 /// A database directory.
 pub struct RocksEngine {
     db: DB,
-    log_files: Arc<LogFolder>,
+    log_files: Arc<LogDir>,
     state: side::Current,
     poison: Mutex<Option<String>>,
 }
@@ -137,9 +137,9 @@ impl RocksEngine {
         }
         let log = log.map(std::path::absolute).transpose();
         let log = log.map_err(|error| failed(error.to_string()))?;
-        let place = read_place(&db).map_err(failed)?;
-        let folder = place.choose(path, log.as_deref())?;
-        let log_files = LogFolder::open(folder, path).map_err(|error| failed(error.to_string()))?;
+        let location = read_log_location(&db).map_err(failed)?;
+        let dir = location.choose(path, log.as_deref())?;
+        let log_files = LogDir::open(dir, path).map_err(|error| failed(error.to_string()))?;
         let engine = Self {
             db,
             log_files: Arc::new(log_files),
@@ -148,22 +148,22 @@ impl RocksEngine {
         };
         engine.check_format()?;
         engine.find_state()?;
-        if place.outside != log {
-            engine.remember_place(log.as_deref())?;
+        if location.outside != log {
+            engine.save_log_location(log.as_deref())?;
         }
         Ok(engine)
     }
 
     /// Stores where the log is, before anything is written to it.
-    fn remember_place(&self, outside: Option<&Path>) -> Result<(), StorageError> {
+    fn save_log_location(&self, outside: Option<&Path>) -> Result<(), StorageError> {
         let mut record = Batch::default();
         match outside {
-            Some(folder) => record.put(
+            Some(dir) => record.put(
                 Space::RaftState,
-                PLACE_KEY,
-                folder.as_os_str().as_encoded_bytes().to_vec(),
+                LOG_DIR_KEY,
+                dir.as_os_str().as_encoded_bytes().to_vec(),
             ),
-            None => record.delete(Space::RaftState, PLACE_KEY),
+            None => record.delete(Space::RaftState, LOG_DIR_KEY),
         }
         self.write(&record)?;
         self.sync()
@@ -281,11 +281,11 @@ impl RocksEngine {
 
 impl Engine for RocksEngine {
     fn view(&self) -> Box<dyn Read + '_> {
-        Box::new(RocksView::of(self))
+        Box::new(RocksView::new(self))
     }
 
     fn shared_view(self: Arc<Self>) -> Box<dyn SharedRead> {
-        Box::new(SharedView::new(self, |engine| RocksView::of(engine)))
+        Box::new(SharedView::new(self, |engine| RocksView::new(engine)))
     }
 
     fn durable(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
@@ -386,8 +386,8 @@ impl Engine for RocksEngine {
             .sum()
     }
 
-    fn reclaim(&self, go_on: &mut dyn FnMut() -> bool) -> Result<(), StorageError> {
-        self.guarded("reclaiming space", || reclaim::reclaim(&self.db, go_on))
+    fn reclaim(&self, keep_going: &mut dyn FnMut() -> bool) -> Result<(), StorageError> {
+        self.guarded("reclaiming space", || reclaim::reclaim(&self.db, keep_going))
     }
 
     fn failure(&self) -> Option<StorageError> {
@@ -397,15 +397,17 @@ impl Engine for RocksEngine {
 }
 
 /// What the database says about the place of the log.
-fn read_place(db: &DB) -> Result<Place, String> {
+fn read_log_location(db: &DB) -> Result<LogLocation, String> {
     let name = Space::RaftState.name();
     let family = db
         .cf_handle(name)
         .ok_or_else(|| format!("no column family {name}"))?;
-    let outside = db.get_cf(family, PLACE_KEY).map_err(|error| error.to_string())?;
+    let outside = db
+        .get_cf(family, LOG_DIR_KEY)
+        .map_err(|error| error.to_string())?;
     let mut records = db.raw_iterator_cf(family);
     records.seek_to_first();
-    Ok(Place {
+    Ok(LogLocation {
         outside: outside.map(|path| PathBuf::from(OsString::from_vec(path))),
         is_new: !records.valid(),
     })
@@ -496,7 +498,7 @@ struct RocksView<'a> {
 }
 
 impl<'a> RocksView<'a> {
-    fn of(engine: &'a RocksEngine) -> Self {
+    fn new(engine: &'a RocksEngine) -> Self {
         // Taken together, because a promotion in between would combine the snapshot of one side with the name of the
         // other.
         loop {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use kvstore_core::{
-    Command, Crc, EncodedRange, Meta, Overlay, PageLimits, Read, Refusal, Response, Space, StoredBytes,
+    Command, Crc, EncodedRange, Meta, Overlay, PageLimits, Read, Rejection, Response, Space, StoredBytes,
     apply, check_txn, compaction_step, encoded_range, event_bytes, hash_kv, history_page, lease_keys, leases,
     range, state_hash, write_added,
 };
@@ -257,7 +257,7 @@ impl World {
     }
 
     /// Returns the reply, and checks that the events are those of `expected`.
-    fn apply(&self, command: &Command, expected: &[Event]) -> Result<Response, Refusal> {
+    fn apply(&self, command: &Command, expected: &[Event]) -> Result<Response, Rejection> {
         let [reply, other] = [&self.engine, &self.uncleaned].map(|engine| {
             let view = engine.view();
             let mut state = Overlay::new(&*view);
@@ -275,15 +275,15 @@ impl World {
     }
 
     /// The error for an invalid put outside of a transaction. Inside one, the key is checked first.
-    fn refusal(&self, put: &PutRequest, alone: bool) -> Option<Refusal> {
+    fn rejection(&self, put: &PutRequest, alone: bool) -> Option<Rejection> {
         let no_lease = put.lease != 0 && !self.leases.contains(&put.lease);
         let no_key = (put.ignore_value || put.ignore_lease) && !self.now().contains_key(put.key.as_ref());
         match (no_lease, no_key) {
             (false, false) => None,
-            (true, false) => Some(Refusal::LeaseNotFound),
-            (false, true) => Some(Refusal::KeyNotFound),
-            (true, true) if alone => Some(Refusal::LeaseNotFound),
-            (true, true) => Some(Refusal::KeyNotFound),
+            (true, false) => Some(Rejection::LeaseNotFound),
+            (false, true) => Some(Rejection::KeyNotFound),
+            (true, true) if alone => Some(Rejection::LeaseNotFound),
+            (true, true) => Some(Rejection::KeyNotFound),
         }
     }
 
@@ -298,11 +298,11 @@ impl World {
                     ..Command::default()
                 };
                 let expected = if id == 0 {
-                    Some(Refusal::LeaseNotFound)
+                    Some(Rejection::LeaseNotFound)
                 } else if self.leases.insert(id) {
                     None
                 } else {
-                    Some(Refusal::LeaseExists)
+                    Some(Rejection::LeaseExists)
                 };
                 assert_eq!(self.apply(&command, &[]).err(), expected);
             }
@@ -324,7 +324,7 @@ impl World {
                     }
                 }
                 let refused = self.apply(&command, &draft.events).err();
-                assert_eq!(refused, (!known).then_some(Refusal::LeaseNotFound));
+                assert_eq!(refused, (!known).then_some(Rejection::LeaseNotFound));
                 self.keep(draft);
             }
             Op::Compact(at) => {
@@ -337,9 +337,9 @@ impl World {
                     ..Command::default()
                 };
                 let expected = if at <= self.compacted {
-                    Some(Refusal::Compacted)
+                    Some(Rejection::Compacted)
                 } else if at > self.revision() {
-                    Some(Refusal::FutureRevision)
+                    Some(Rejection::FutureRevision)
                 } else {
                     self.compacted = at;
                     None
@@ -355,15 +355,15 @@ impl World {
         let mut draft = self.draft();
         match write.request() {
             Request::RequestPut(put) => {
-                let refusal = self.refusal(&put, true);
-                let previous = refusal.is_none().then(|| draft.put(&put));
+                let rejection = self.rejection(&put, true);
+                let previous = rejection.is_none().then(|| draft.put(&put));
                 let command = Command {
                     put: Some(put),
                     ..Command::default()
                 };
                 match self.apply(&command, &draft.events) {
                     Ok(Response::Put(answer)) => assert_eq!(Some(answer.prev_kv), previous),
-                    other => assert_eq!(other, Err(refusal.expect("a put is answered"))),
+                    other => assert_eq!(other, Err(rejection.expect("a put is answered"))),
                 }
             }
             Request::RequestDeleteRange(delete) => {
@@ -423,12 +423,12 @@ impl World {
         } else {
             &request.failure
         };
-        let refusal = chosen.iter().find_map(|op| match &op.request {
-            Some(Request::RequestPut(put)) => self.refusal(put, false),
+        let rejection = chosen.iter().find_map(|op| match &op.request {
+            Some(Request::RequestPut(put)) => self.rejection(put, false),
             _ => None,
         });
         let mut draft = self.draft();
-        if refusal.is_none() {
+        if rejection.is_none() {
             for op in chosen {
                 match &op.request {
                     Some(Request::RequestPut(put)) => {
@@ -447,7 +447,7 @@ impl World {
         };
         match self.apply(&command, &draft.events) {
             Ok(Response::Txn(answer)) => {
-                assert_eq!(refusal, None);
+                assert_eq!(rejection, None);
                 assert_eq!(answer.succeeded, succeeded);
                 let Some(response_op::Response::ResponseRange(look)) =
                     answer.responses.into_iter().last().and_then(|last| last.response)
@@ -460,7 +460,7 @@ impl World {
                     "a look at one's own writes"
                 );
             }
-            refused => assert_eq!(refused, Err(refusal.expect("a transaction is answered"))),
+            refused => assert_eq!(refused, Err(rejection.expect("a transaction is answered"))),
         }
         self.keep(draft);
     }
@@ -527,8 +527,8 @@ impl World {
             };
             let answer = range(&*view, &request);
             if revision < self.compacted {
-                assert_eq!(answer, Err(Refusal::Compacted.into()));
-                assert_eq!(encoded_range(&*view, &request), Err(Refusal::Compacted.into()));
+                assert_eq!(answer, Err(Rejection::Compacted.into()));
+                assert_eq!(encoded_range(&*view, &request), Err(Rejection::Compacted.into()));
                 continue;
             }
             let answer = answer.expect("not compacted");

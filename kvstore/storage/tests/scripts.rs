@@ -16,7 +16,7 @@
 
 use bytes::Bytes;
 use kvstore_core::{
-    Command, Error, KeyRange, Meta, Overlay, PageLimits, Refusal, Response, Space, apply, check_delete,
+    Command, Error, KeyRange, Meta, Overlay, PageLimits, Rejection, Response, Space, apply, check_delete,
     check_put, check_range, check_txn, compaction_step, hash_kv, history_page, lease_keys, leases, range,
 };
 use kvstore_storage::{Engine, MemoryDisk};
@@ -186,7 +186,7 @@ impl Stage {
         let meta = Meta::read(&*view).unwrap();
         let mut next = words.value("from").unwrap();
         if next < meta.compacted {
-            return Err(Refusal::Compacted.into());
+            return Err(Rejection::Compacted.into());
         }
         let watched = KeyRange::new(words.key(1), words.end());
         let limits = PageLimits {
@@ -481,9 +481,9 @@ fn play(script: &str) -> String {
 
 #[test]
 fn scripts_tell_the_truth() {
-    let folder = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap()).join("tests/scripts");
+    let dir = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap()).join("tests/scripts");
     let mut played = 0;
-    for entry in std::fs::read_dir(folder).unwrap() {
+    for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         let script = std::fs::read_to_string(&path).unwrap();
         let answered = play(&script);

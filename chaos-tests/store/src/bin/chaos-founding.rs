@@ -1,6 +1,6 @@
-//! Runs simulated worlds that check who may found a store; see `chaos_store::founding`.
+//! Runs simulated worlds that check who may found a store; see `chaos_store::bootstrap`.
 
-use chaos_store::founding::{FOUNDING_BUGS, Founding};
+use chaos_store::bootstrap::{BOOTSTRAP_BUGS, BootstrapWorld};
 use chaos_store::sabotage::Bug;
 use chaos_store::{Common, Options, Program, program};
 use clap::Parser;
@@ -18,14 +18,14 @@ struct Arguments {
 
 impl Program for Arguments {
     const PACKAGE: &'static str = "chaos-store --bin chaos-founding";
-    const BUGS: &'static [Bug] = FOUNDING_BUGS;
-    type World = Founding;
+    const BUGS: &'static [Bug] = BOOTSTRAP_BUGS;
+    type World = BootstrapWorld;
 
     fn common(&self) -> &Common {
         &self.common
     }
 
-    fn world(&self, seed: u64) -> Result<Founding, String> {
+    fn world(&self, seed: u64) -> Result<BootstrapWorld, String> {
         let members = self.members.unwrap_or(if seed.is_multiple_of(3) { 5 } else { 3 });
         if members != 3 && members != 5 {
             return Err(format!("a store has 3 or 5 members here, not {members}"));
@@ -41,7 +41,7 @@ impl Program for Arguments {
         if changed != usual || self.common.workload.is_some() {
             return Err("in these worlds, the seed alone determines what happens".to_owned());
         }
-        Ok(Founding {
+        Ok(BootstrapWorld {
             seed,
             members,
             sabotage,

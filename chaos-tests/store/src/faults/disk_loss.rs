@@ -13,9 +13,9 @@ use std::time::Duration;
 use turmoil::Sim;
 
 /// A member that hasn't stopped by this time after its start takes part in the store.
-const REFUSAL: Duration = Duration::from_secs(1);
+const TIME_TO_EXIT: Duration = Duration::from_secs(1);
 /// A step that takes longer has failed. Much longer than an election, a reconnection and a snapshot.
-const BOUND: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A loss in progress.
 pub(super) struct DiskLoss {
@@ -72,14 +72,14 @@ impl Faults {
                 self.start_after(sim, member, "goes back to an older copy of its disk");
                 (Step::Returning(member), now)
             }
-            Step::Refusing(member, _) if now > since + REFUSAL => {
+            Step::Refusing(member, _) if now > since + TIME_TO_EXIT => {
                 return Err(Violation::safety(
                     "a member that has lost its log doesn't take part",
                     format!("{member} was started at {since:?} and is still running"),
                 ));
             }
             Step::Returning(member) if serves(&member) => return Ok(()),
-            _ if now > since + patience(BOUND, 10) => {
+            _ if now > since + patience(TIMEOUT, 10) => {
                 let idle: Vec<&str> = members.into_iter().filter(|member| !serves(member)).collect();
                 return Err(Violation::liveness(
                     match step {

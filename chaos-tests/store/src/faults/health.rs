@@ -73,7 +73,7 @@ impl Faults {
             if breaks_connections
                 || !sim.is_host_running(host)
                 || self.stopping.contains(host)
-                || self.has_disk_trouble(host)
+                || self.has_disk_fault(host)
                 || self.targets.replacements.is_retired(host)
                 || self.targets.replacements.is_learner(host)
                 || self.health.refilling.contains_key(host)

@@ -4,7 +4,7 @@
 //! (<https://etcd.io/docs/v3.6/learning/api/#lease-api>). A grant or renewal is processed after the call, so the full
 //! time counts from the call.
 
-use super::linearizability::{Maker, Makers};
+use super::linearizability::{Cause, Causes};
 use crate::chronicle::Chronicle;
 use crate::history::{Answer, Operation, Outcome, Request};
 use crate::outcome::Violation;
@@ -26,7 +26,7 @@ struct Promise {
 
 /// # Errors
 /// The first lease that ended early, or that was used after its end.
-pub fn check(operations: &[Operation], chronicle: &Chronicle, makers: &Makers) -> Result<(), Violation> {
+pub fn check(operations: &[Operation], chronicle: &Chronicle, causes: &Causes) -> Result<(), Violation> {
     let mut leases: BTreeMap<i64, Promise> = BTreeMap::new();
     for operation in operations {
         if let Request::Revoke(id) = &operation.request
@@ -40,8 +40,8 @@ pub fn check(operations: &[Operation], chronicle: &Chronicle, makers: &Makers) -
         }
     }
     // In the order in which the promises became known, so that each end is compared with the promises before it.
-    for (revision, maker) in makers {
-        let Maker::LeaseEnd(id) = maker else { continue };
+    for (revision, cause) in causes {
+        let Cause::LeaseEnd(id) = cause else { continue };
         let seen = chronicle.pages[revision].seen;
         let lease = leases.entry(*id).or_default();
         lease.ended = Some(*revision);

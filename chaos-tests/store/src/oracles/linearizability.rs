@@ -23,7 +23,7 @@ use std::time::Duration;
 
 /// What caused a revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Maker {
+pub enum Cause {
     /// The operation with this number.
     Operation(usize),
     /// The end of this lease.
@@ -31,7 +31,7 @@ pub enum Maker {
 }
 
 /// The cause of each revision.
-pub type Makers = BTreeMap<i64, Maker>;
+pub type Causes = BTreeMap<i64, Cause>;
 
 const ORDER: &str = "a request that is called after another one returned comes after it";
 const ANSWER: &str = "every answer is that of a single store that executes one request after the other";
@@ -39,10 +39,10 @@ const MAKER: &str = "every revision has exactly one cause";
 
 /// # Errors
 /// The first contradiction.
-pub fn check(operations: &[Operation], chronicle: &Chronicle) -> Result<Makers, Violation> {
-    let makers = place(operations, chronicle)?;
-    in_real_time(operations, chronicle, &makers)?;
-    Ok(makers)
+pub fn check(operations: &[Operation], chronicle: &Chronicle) -> Result<Causes, Violation> {
+    let causes = place(operations, chronicle)?;
+    in_real_time(operations, chronicle, &causes)?;
+    Ok(causes)
 }
 
 fn describe(number: usize, operation: &Operation) -> String {
@@ -81,7 +81,7 @@ fn changed(answer: &Answer) -> bool {
 }
 
 /// Finds the cause of each revision, and checks every answer on the way.
-fn place(operations: &[Operation], chronicle: &Chronicle) -> Result<Makers, Violation> {
+fn place(operations: &[Operation], chronicle: &Chronicle) -> Result<Causes, Violation> {
     let mut writes: BTreeMap<i64, usize> = BTreeMap::new();
     let mut reads: BTreeMap<i64, Vec<usize>> = BTreeMap::new();
     let mut unknown: BTreeSet<usize> = BTreeSet::new();
@@ -129,17 +129,17 @@ fn place(operations: &[Operation], chronicle: &Chronicle) -> Result<Makers, Viol
             ));
         }
     }
-    let mut makers = Makers::new();
+    let mut causes = Causes::new();
     let mut state = State::default();
     judge_reads(operations, &reads, &state)?;
     for (revision, page) in &chronicle.pages {
-        let maker = match writes.get(revision) {
+        let cause = match writes.get(revision) {
             Some(number) => {
-                judge(*number, &operations[*number], &state, &page.events)?;
-                Maker::Operation(*number)
+                check_response(*number, &operations[*number], &state, &page.events)?;
+                Cause::Operation(*number)
             }
-            None => {
-                silent_maker(operations, &mut unknown, &state, page.seen, &page.events).ok_or_else(|| {
+            None => unreported_cause(operations, &mut unknown, &state, page.seen, &page.events).ok_or_else(
+                || {
                     let doubles = operations.iter().enumerate().filter(|(_, operation)| {
                         state
                             .evaluate(&operation.request)
@@ -160,14 +160,14 @@ fn place(operations: &[Operation], chronicle: &Chronicle) -> Result<Makers, Viol
                             }
                         ),
                     )
-                })?
-            }
+                },
+            )?,
         };
-        makers.insert(*revision, maker);
+        causes.insert(*revision, cause);
         state.advance(*revision, &page.events);
         judge_reads(operations, &reads, &state)?;
     }
-    Ok(makers)
+    Ok(causes)
 }
 
 fn judge_reads(
@@ -176,13 +176,18 @@ fn judge_reads(
     state: &State,
 ) -> Result<(), Violation> {
     for number in reads.get(&state.revision).into_iter().flatten() {
-        judge(*number, &operations[*number], state, &[])?;
+        check_response(*number, &operations[*number], state, &[])?;
     }
     Ok(())
 }
 
 /// Compares an answer, and the events of its revision, with the model's.
-fn judge(number: usize, operation: &Operation, state: &State, events: &[Event]) -> Result<(), Violation> {
+fn check_response(
+    number: usize,
+    operation: &Operation,
+    state: &State,
+    events: &[Event],
+) -> Result<(), Violation> {
     let Some(effect) = state.evaluate(&operation.request) else {
         return Ok(());
     };
@@ -209,13 +214,13 @@ fn same_events(a: &[Event], b: &[Event]) -> bool {
 }
 
 /// The cause of a revision that no answer reported.
-fn silent_maker(
+fn unreported_cause(
     operations: &[Operation],
     unknown: &mut BTreeSet<usize>,
     state: &State,
     seen: Duration,
     events: &[Event],
-) -> Option<Maker> {
+) -> Option<Cause> {
     // Identical requests are interchangeable, except that the one called first fits wherever another one does.
     let mut candidates: Vec<usize> = unknown
         .iter()
@@ -230,9 +235,9 @@ fn silent_maker(
     candidates.sort_by_key(|number| operations[*number].called);
     if let Some(number) = candidates.first() {
         unknown.remove(number);
-        return Some(Maker::Operation(*number));
+        return Some(Cause::Operation(*number));
     }
-    ended_lease(state, events).map(Maker::LeaseEnd)
+    ended_lease(state, events).map(Cause::LeaseEnd)
 }
 
 /// The lease to which exactly the keys were attached that `events` delete.
@@ -266,10 +271,10 @@ struct Placed {
 }
 
 /// Goes through time with the newest revision that anybody has seen.
-fn in_real_time(operations: &[Operation], chronicle: &Chronicle, makers: &Makers) -> Result<(), Violation> {
+fn in_real_time(operations: &[Operation], chronicle: &Chronicle, causes: &Causes) -> Result<(), Violation> {
     let mut placed: BTreeMap<usize, Placed> = BTreeMap::new();
-    for (revision, maker) in makers {
-        if let Maker::Operation(number) = maker {
+    for (revision, cause) in causes {
+        if let Cause::Operation(number) = cause {
             placed.insert(
                 *number,
                 Placed {

@@ -6,11 +6,11 @@ use kvstore_backup_cli::{history_hash, snapshot_status};
 use std::path::Path;
 
 /// Fills an etcd and saves it with its own tool and with ours. Returns its contents.
-async fn backed_up(folder: &Path, whole: bool) -> Content {
-    let etcd = Etcd::start(&folder.join("etcd"));
+async fn backed_up(dir: &Path, whole: bool) -> Content {
+    let etcd = Etcd::start(&dir.join("etcd"));
     wait_ready(&etcd.address).await;
     fill(&etcd.address, whole).await;
-    let theirs = folder.join("theirs.db");
+    let theirs = dir.join("theirs.db");
     etcdctl(&[
         "--endpoints",
         &etcd.address,
@@ -18,7 +18,7 @@ async fn backed_up(folder: &Path, whole: bool) -> Content {
         "save",
         theirs.to_str().unwrap(),
     ]);
-    let ours = folder.join("ours.db");
+    let ours = dir.join("ours.db");
     command(&[
         "save",
         ours.to_str().unwrap(),
@@ -39,10 +39,10 @@ fn oldest(file: &Path) -> i64 {
 fn a_backup_of_etcd_comes_back_with_every_key_lease_and_revision() {
     runtime().block_on(async {
         for whole in [true, false] {
-            let folder = tempfile::tempdir().unwrap();
-            let theirs = backed_up(folder.path(), whole).await;
+            let dir = tempfile::tempdir().unwrap();
+            let theirs = backed_up(dir.path(), whole).await;
             for file in ["theirs.db", "ours.db"] {
-                let file = folder.path().join(file);
+                let file = dir.path().join(file);
                 let data = file.with_extension("data");
                 command(&[
                     "restore",
@@ -70,11 +70,11 @@ fn a_backup_of_etcd_comes_back_with_every_key_lease_and_revision() {
 #[test]
 fn status_and_hash_are_those_that_etcd_gives() {
     runtime().block_on(async {
-        let folder = tempfile::tempdir().unwrap();
-        let etcd = Etcd::start(&folder.path().join("etcd"));
+        let dir = tempfile::tempdir().unwrap();
+        let etcd = Etcd::start(&dir.path().join("etcd"));
         wait_ready(&etcd.address).await;
         fill(&etcd.address, true).await;
-        let file = folder.path().join("ours.db");
+        let file = dir.path().join("ours.db");
         let file = file.to_str().unwrap();
         command(&["save", file, "--endpoints", &etcd.address])
             .await
@@ -111,9 +111,9 @@ fn status_and_hash_are_those_that_etcd_gives() {
 #[test]
 fn a_copy_from_a_data_folder_is_restored_when_its_hash_is_not_asked_for() {
     runtime().block_on(async {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         {
-            let etcd = Etcd::start(&folder.path().join("etcd"));
+            let etcd = Etcd::start(&dir.path().join("etcd"));
             wait_ready(&etcd.address).await;
             fill(&etcd.address, true).await;
             // etcd commits to the file ten times a second; a backup waits for that.
@@ -122,12 +122,12 @@ fn a_copy_from_a_data_folder_is_restored_when_its_hash_is_not_asked_for() {
                 &etcd.address,
                 "snapshot",
                 "save",
-                folder.path().join("x").to_str().unwrap(),
+                dir.path().join("x").to_str().unwrap(),
             ]);
         }
-        let file = folder.path().join("etcd/member/snap/db");
+        let file = dir.path().join("etcd/member/snap/db");
         let file = file.to_str().unwrap();
-        let data = folder.path().join("data");
+        let data = dir.path().join("data");
         let data = data.to_str().unwrap();
         let refused = command(&["restore", file, "--data-dir", data]).await.unwrap_err();
         assert!(refused.contains("--skip-hash-check"), "{refused}");
@@ -143,8 +143,8 @@ fn a_copy_from_a_data_folder_is_restored_when_its_hash_is_not_asked_for() {
 #[test]
 fn users_and_roles_come_along() {
     runtime().block_on(async {
-        let folder = tempfile::tempdir().unwrap();
-        let etcd = Etcd::start(&folder.path().join("etcd"));
+        let dir = tempfile::tempdir().unwrap();
+        let etcd = Etcd::start(&dir.path().join("etcd"));
         wait_ready(&etcd.address).await;
         let at = |address: &str, words: &[&str]| {
             let mut all = vec!["--endpoints", address];
@@ -163,7 +163,7 @@ fn users_and_roles_come_along() {
         at(&etcd.address, &["user", "grant-role", "reader", "readers"]);
         at(&etcd.address, &["put", "k", "v"]);
         at(&etcd.address, &["auth", "enable"]);
-        let file = folder.path().join("file.db");
+        let file = dir.path().join("file.db");
         let file = file.to_str().unwrap();
         let save = [
             "save",
@@ -186,7 +186,7 @@ fn users_and_roles_come_along() {
             let refused = String::from_utf8_lossy(&refused.stderr).into_owned();
             assert!(refused.contains("permission denied"), "{refused}");
         };
-        let data = folder.path().join("data");
+        let data = dir.path().join("data");
         command(&["restore", file, "--data-dir", data.to_str().unwrap()])
             .await
             .unwrap();
@@ -194,7 +194,7 @@ fn users_and_roles_come_along() {
         wait_ready(&member.address).await;
         check(&member.address);
         // And from ours into another of ours.
-        let again = folder.path().join("again.db");
+        let again = dir.path().join("again.db");
         let again = again.to_str().unwrap();
         let save = [
             "save",
@@ -205,7 +205,7 @@ fn users_and_roles_come_along() {
             "root:secret",
         ];
         command(&save).await.unwrap();
-        let data = folder.path().join("again");
+        let data = dir.path().join("again");
         command(&["restore", again, "--data-dir", data.to_str().unwrap()])
             .await
             .unwrap();

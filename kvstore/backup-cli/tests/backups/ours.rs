@@ -14,11 +14,11 @@ use std::path::Path;
 use test_ports::free_address;
 
 /// A file with the content of [`fill`].
-async fn backup(folder: &Path) -> String {
-    let member = Ours::start(&alone(&folder.join("first")));
+async fn backup(dir: &Path) -> String {
+    let member = Ours::start(&alone(&dir.join("first")));
     wait_ready(&member.address).await;
     fill(&member.address, true).await;
-    let file = folder.join("file.db");
+    let file = dir.join("file.db");
     let file = file.to_str().unwrap().to_owned();
     command(&["save", &file, "--endpoints", &member.address])
         .await
@@ -29,8 +29,8 @@ async fn backup(folder: &Path) -> String {
 #[test]
 fn three_members_restore_one_backup_and_serve_it() {
     runtime().block_on(async {
-        let folder = tempfile::tempdir().unwrap();
-        let file = backup(folder.path()).await;
+        let dir = tempfile::tempdir().unwrap();
+        let file = backup(dir.path()).await;
         let peers: Vec<ClusterPeer> = ["one", "two", "three"]
             .iter()
             .map(|name| ClusterPeer::new(*name, format!("http://{}", free_address())))
@@ -42,7 +42,7 @@ fn three_members_restore_one_backup_and_serve_it() {
         let initial = initial.join(",");
         let mut configs = Vec::new();
         for peer in &peers {
-            let data = folder.path().join(&peer.name);
+            let data = dir.path().join(&peer.name);
             let args = [
                 "restore",
                 &file,
@@ -93,9 +93,9 @@ fn three_members_restore_one_backup_and_serve_it() {
 #[test]
 fn an_empty_folder_is_restored_into_and_stays_the_same_one() {
     runtime().block_on(async {
-        let folder = tempfile::tempdir().unwrap();
-        let file = backup(folder.path()).await;
-        let data = folder.path().join("disk");
+        let dir = tempfile::tempdir().unwrap();
+        let file = backup(dir.path()).await;
+        let data = dir.path().join("disk");
         std::fs::create_dir_all(data.join("lost+found")).unwrap();
         let inode = std::fs::metadata(&data).unwrap().ino();
         let args = ["restore", &file, "--data-dir", data.to_str().unwrap()];
@@ -119,12 +119,12 @@ fn an_empty_folder_is_restored_into_and_stays_the_same_one() {
 #[test]
 fn a_snapshot_and_its_restored_directory_are_private() {
     runtime().block_on(async {
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join("file.db.part"), "a readable leftover").unwrap();
-        let file = backup(folder.path()).await;
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("file.db.part"), "a readable leftover").unwrap();
+        let file = backup(dir.path()).await;
         assert_eq!(std::fs::metadata(&file).unwrap().mode() & 0o777, 0o600);
-        std::fs::create_dir(folder.path().join("existing")).unwrap();
-        for data in ["new", "existing"].map(|name| folder.path().join(name)) {
+        std::fs::create_dir(dir.path().join("existing")).unwrap();
+        for data in ["new", "existing"].map(|name| dir.path().join(name)) {
             command(&["restore", &file, "--data-dir", data.to_str().unwrap()])
                 .await
                 .unwrap();
@@ -136,11 +136,11 @@ fn a_snapshot_and_its_restored_directory_are_private() {
 #[test]
 fn a_restore_that_fails_leaves_nothing() {
     runtime().block_on(async {
-        let folder = tempfile::tempdir().unwrap();
-        let file = backup(folder.path()).await;
+        let dir = tempfile::tempdir().unwrap();
+        let file = backup(dir.path()).await;
         let whole = std::fs::read(&file).unwrap();
         std::fs::write(&file, &whole[..whole.len() / 2]).unwrap();
-        let (absent, empty) = (folder.path().join("absent"), folder.path().join("empty"));
+        let (absent, empty) = (dir.path().join("absent"), dir.path().join("empty"));
         std::fs::create_dir(&empty).unwrap();
         for data in [&absent, &empty] {
             let args = [
@@ -160,10 +160,10 @@ fn a_restore_that_fails_leaves_nothing() {
 #[test]
 fn a_bumped_restore_never_shows_an_old_revision_again() {
     runtime().block_on(async {
-        let folder = tempfile::tempdir().unwrap();
-        let file = backup(folder.path()).await;
+        let dir = tempfile::tempdir().unwrap();
+        let file = backup(dir.path()).await;
         let before = snapshot_status(Path::new(&file)).unwrap().revision;
-        let data = folder.path().join("bumped");
+        let data = dir.path().join("bumped");
         let data = data.to_str().unwrap();
         let args = ["restore", &file, "--data-dir", data, "--bump-revision", "1000000"];
         let refused = command(&args).await.unwrap_err();
@@ -205,12 +205,12 @@ fn a_bumped_restore_never_shows_an_old_revision_again() {
 #[test]
 fn what_can_not_be_restored_is_refused_and_leaves_nothing_behind() {
     runtime().block_on(async {
-        let folder = tempfile::tempdir().unwrap();
-        let file = backup(folder.path()).await;
+        let dir = tempfile::tempdir().unwrap();
+        let file = backup(dir.path()).await;
         let good = std::fs::read(&file).unwrap();
-        let data = folder.path().join("data");
+        let data = dir.path().join("data");
         let data = data.to_str().unwrap();
-        let bad = folder.path().join("bad.db");
+        let bad = dir.path().join("bad.db");
         let path = bad.to_str().unwrap();
         for (at, what) in [
             (100, "a meta page"),
@@ -239,7 +239,7 @@ fn what_can_not_be_restored_is_refused_and_leaves_nothing_behind() {
             .unwrap_err();
         assert!(refused.contains("truncated"), "{refused}");
         assert!(!Path::new(data).exists());
-        assert!(!folder.path().join("data.restoring").exists());
+        assert!(!dir.path().join("data.restoring").exists());
 
         std::fs::create_dir(data).unwrap();
         std::fs::write(Path::new(data).join("somebody's"), "file").unwrap();
@@ -258,9 +258,9 @@ fn what_can_not_be_restored_is_refused_and_leaves_nothing_behind() {
 #[test]
 fn an_empty_folder_is_taken() {
     runtime().block_on(async {
-        let folder = tempfile::tempdir().unwrap();
-        let file = backup(folder.path()).await;
-        let data = folder.path().join("data");
+        let dir = tempfile::tempdir().unwrap();
+        let file = backup(dir.path()).await;
+        let data = dir.path().join("data");
         std::fs::create_dir(&data).unwrap();
         command(&["restore", &file, "--data-dir", data.to_str().unwrap()])
             .await
@@ -277,8 +277,8 @@ fn an_empty_folder_is_taken() {
 #[test]
 fn a_backup_under_writes_is_of_one_revision() {
     runtime().block_on(async {
-        let folder = tempfile::tempdir().unwrap();
-        let member = Ours::start(&alone(&folder.path().join("first")));
+        let dir = tempfile::tempdir().unwrap();
+        let member = Ours::start(&alone(&dir.path().join("first")));
         wait_ready(&member.address).await;
         fill(&member.address, true).await;
         let address = member.address.clone();
@@ -290,13 +290,13 @@ fn a_backup_under_writes_is_of_one_revision() {
             }
         });
         for round in 0..3 {
-            let file = folder.path().join(format!("{round}.db"));
+            let file = dir.path().join(format!("{round}.db"));
             let path = file.to_str().unwrap();
             command(&["save", path, "--endpoints", &member.address])
                 .await
                 .unwrap();
             let status = snapshot_status(&file).unwrap();
-            let data = folder.path().join(format!("data{round}"));
+            let data = dir.path().join(format!("data{round}"));
             command(&["restore", path, "--data-dir", data.to_str().unwrap()])
                 .await
                 .unwrap();
@@ -317,8 +317,8 @@ fn a_backup_under_writes_is_of_one_revision() {
 #[test]
 fn the_stream_counts_down_and_ends_with_the_hash() {
     runtime().block_on(async {
-        let folder = tempfile::tempdir().unwrap();
-        let member = Ours::start(&alone(&folder.path().join("first")));
+        let dir = tempfile::tempdir().unwrap();
+        let member = Ours::start(&alone(&dir.path().join("first")));
         wait_ready(&member.address).await;
         fill(&member.address, true).await;
         let mut client = MaintenanceClient::new(channel(&member.address));

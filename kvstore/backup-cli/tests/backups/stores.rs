@@ -46,9 +46,9 @@ pub struct Ours {
 }
 
 impl Ours {
-    /// A member alone, with its data in `folder`, called as etcd calls one by default.
-    pub fn alone(folder: &Path) -> Self {
-        Self::start(&alone(folder))
+    /// A member alone, with its data in `dir`, called as etcd calls one by default.
+    pub fn alone(dir: &Path) -> Self {
+        Self::start(&alone(dir))
     }
 
     pub fn start(config: &MemberConfig) -> Self {
@@ -84,8 +84,8 @@ impl Drop for Ours {
     }
 }
 
-pub fn alone(folder: &Path) -> MemberConfig {
-    let data = DataDir::Directory(folder.to_owned(), RocksOptions::default());
+pub fn alone(dir: &Path) -> MemberConfig {
+    let data = DataDir::Directory(dir.to_owned(), RocksOptions::default());
     MemberConfig {
         cluster_token: "etcd-cluster".to_owned(),
         initial_cluster: vec![ClusterPeer::new("default", "http://localhost:2380")],
@@ -100,12 +100,12 @@ pub struct Etcd {
 }
 
 impl Etcd {
-    /// One member, with its data in `folder`.
-    pub fn start(folder: &Path) -> Self {
+    /// One member, with its data in `dir`.
+    pub fn start(dir: &Path) -> Self {
         let (client, peer) = (free_address(), free_address());
         let child = std::process::Command::new("etcd")
             .arg("--data-dir")
-            .arg(folder)
+            .arg(dir)
             .args(["--listen-client-urls", &format!("http://{client}")])
             .args(["--advertise-client-urls", &format!("http://{client}")])
             .args(["--listen-peer-urls", &format!("http://{peer}")])

@@ -8,14 +8,14 @@ use kvstore_backup_cli::{history_hash, snapshot_status};
 fn etcd_restores_a_backup_of_ours_with_every_key_lease_and_revision() {
     runtime().block_on(async {
         for whole in [true, false] {
-            let folder = tempfile::tempdir().unwrap();
-            let member = Ours::start(&alone(&folder.path().join("ours")));
+            let dir = tempfile::tempdir().unwrap();
+            let member = Ours::start(&alone(&dir.path().join("ours")));
             wait_ready(&member.address).await;
             fill(&member.address, whole).await;
-            let theirs = folder.path().join("theirs.db");
+            let theirs = dir.path().join("theirs.db");
             let theirs = theirs.to_str().unwrap();
             etcdctl(&["--endpoints", &member.address, "snapshot", "save", theirs]);
-            let ours = folder.path().join("ours.db");
+            let ours = dir.path().join("ours.db");
             command(&["save", ours.to_str().unwrap(), "--endpoints", &member.address])
                 .await
                 .unwrap();
@@ -28,7 +28,7 @@ fn etcd_restores_a_backup_of_ours_with_every_key_lease_and_revision() {
                 "{status}"
             );
 
-            let data = folder.path().join("data");
+            let data = dir.path().join("data");
             etcdctl(&[
                 "snapshot",
                 "restore",

@@ -72,11 +72,11 @@ pub struct Database<S> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bucket {
     pub name: Vec<u8>,
-    place: Place,
+    location: Location,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Place {
+enum Location {
     Root(u64),
     Inline(Vec<u8>),
 }
@@ -107,21 +107,21 @@ impl<S: Source> Database<S> {
     /// When the file can't be read or is damaged.
     pub fn buckets(&self) -> Result<Vec<Bucket>, FormatError> {
         let mut found = Vec::new();
-        let mut entries = Entries::new(self, Place::Root(self.meta.root), true);
+        let mut entries = Entries::new(self, Location::Root(self.meta.root), true);
         while let Some((name, value)) = entries.next()? {
             let damaged = |what| FormatError::Page {
                 page: self.meta.root,
                 what,
             };
             let root = u64_at(value, 0).ok_or_else(|| damaged("a bucket without a root"))?;
-            let place = match value.get(BUCKET_HEADER..) {
-                Some(inline) if root == 0 => Place::Inline(inline.to_vec()),
-                Some(_) => Place::Root(root),
+            let location = match value.get(BUCKET_HEADER..) {
+                Some(inline) if root == 0 => Location::Inline(inline.to_vec()),
+                Some(_) => Location::Root(root),
                 None => return Err(damaged("a bucket cut short")),
             };
             found.push(Bucket {
                 name: name.to_vec(),
-                place,
+                location,
             });
         }
         Ok(found)
@@ -129,7 +129,7 @@ impl<S: Source> Database<S> {
 
     /// The entries of `bucket`, in order.
     pub fn entries(&self, bucket: &Bucket) -> Entries<'_, S> {
-        Entries::new(self, bucket.place.clone(), false)
+        Entries::new(self, bucket.location.clone(), false)
     }
 
     fn page(&self, id: u64, visited: &mut Visited) -> Result<Page, FormatError> {
@@ -275,7 +275,7 @@ pub type Item<'a> = (&'a [u8], &'a [u8]);
 /// Walks the entries of one bucket.
 pub struct Entries<'a, S> {
     database: &'a Database<S>,
-    start: Option<Place>,
+    start: Option<Location>,
     /// Whether the values are buckets.
     of_buckets: bool,
     /// The path from the root: pages, each with its next element.
@@ -285,7 +285,7 @@ pub struct Entries<'a, S> {
 }
 
 impl<'a, S: Source> Entries<'a, S> {
-    fn new(database: &'a Database<S>, start: Place, of_buckets: bool) -> Self {
+    fn new(database: &'a Database<S>, start: Location, of_buckets: bool) -> Self {
         Self {
             database,
             start: Some(start),
@@ -330,8 +330,8 @@ impl<'a, S: Source> Entries<'a, S> {
     fn settle(&mut self) -> Result<bool, FormatError> {
         if let Some(start) = self.start.take() {
             let page = match start {
-                Place::Root(id) => self.database.page(id, &mut self.visited)?,
-                Place::Inline(bytes) => {
+                Location::Root(id) => self.database.page(id, &mut self.visited)?,
+                Location::Inline(bytes) => {
                     let header = PageHeader::parse(&bytes).ok_or(FormatError::Page {
                         page: 0,
                         what: "an inline bucket without a page",

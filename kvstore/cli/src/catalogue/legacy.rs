@@ -1,21 +1,21 @@
 //! Names of etcd 3.4 to 3.6 and of long before.
 
-use super::{flag, idle, refused};
-use crate::flag::{Flag, Kind, Standing};
+use super::{flag, no_effect, unsupported};
+use crate::flag::{Flag, Kind, Support};
 
 const NO_V2: &str = "the v2 API is gone";
 const NO_PROXY: &str = "the v2 proxy is gone";
 
 const fn renamed(old: &'static str, kind: Kind, default: &'static str, new: &'static str) -> Flag {
-    flag(old, kind, default, Standing::Renamed(new), "")
+    flag(old, kind, default, Support::Renamed(new), "")
 }
 
 const fn gate(old: &'static str, default: &'static str, name: &'static str) -> Flag {
-    flag(old, Kind::Bool, default, Standing::Gate(name), "")
+    flag(old, Kind::Bool, default, Support::Gate(name), "")
 }
 
 const fn ignored(name: &'static str) -> Flag {
-    idle(name, Kind::Ignored, "", "etcd has been ignoring it for years")
+    no_effect(name, Kind::Ignored, "", "etcd has been ignoring it for years")
 }
 
 pub const FLAGS: &[Flag] = &[
@@ -156,36 +156,36 @@ pub const FLAGS: &[Flag] = &[
         "0",
         "distributed-tracing-sampling-rate",
     ),
-    idle(
+    no_effect(
         "experimental-wait-cluster-ready-timeout",
         Kind::Duration,
         "5s",
         "a member reports to be ready once it has a leader",
     ),
-    refused("experimental-enable-v2v3", Kind::Text, "", NO_V2),
-    refused("enable-v2", Kind::Bool, "false", NO_V2),
-    idle("v2-deprecation", Kind::Text, "", NO_V2),
-    refused(
+    unsupported("experimental-enable-v2v3", Kind::Text, "", NO_V2),
+    unsupported("enable-v2", Kind::Bool, "false", NO_V2),
+    no_effect("v2-deprecation", Kind::Text, "", NO_V2),
+    unsupported(
         "discovery",
         Kind::Text,
         "",
         "v2 discovery is gone: name the members with --initial-cluster",
     ),
-    refused("discovery-proxy", Kind::Text, "", "v2 discovery is gone"),
-    idle(
+    unsupported("discovery-proxy", Kind::Text, "", "v2 discovery is gone"),
+    no_effect(
         "discovery-fallback",
         Kind::Choice(&["exit", "proxy"]),
         "exit",
         "it only concerns discovery, which there is not",
     ),
-    refused("proxy", Kind::Choice(&["off", "readonly", "on"]), "off", NO_PROXY),
-    idle("proxy-failure-wait", Kind::Uint, "5000", NO_PROXY),
-    idle("proxy-refresh-interval", Kind::Uint, "30000", NO_PROXY),
-    idle("proxy-dial-timeout", Kind::Uint, "1000", NO_PROXY),
-    idle("proxy-write-timeout", Kind::Uint, "5000", NO_PROXY),
-    idle("proxy-read-timeout", Kind::Uint, "0", NO_PROXY),
-    idle("debug", Kind::Bool, "false", "say --log-level=debug"),
-    idle("log-package-levels", Kind::Text, "", "say --log-level"),
+    unsupported("proxy", Kind::Choice(&["off", "readonly", "on"]), "off", NO_PROXY),
+    no_effect("proxy-failure-wait", Kind::Uint, "5000", NO_PROXY),
+    no_effect("proxy-refresh-interval", Kind::Uint, "30000", NO_PROXY),
+    no_effect("proxy-dial-timeout", Kind::Uint, "1000", NO_PROXY),
+    no_effect("proxy-write-timeout", Kind::Uint, "5000", NO_PROXY),
+    no_effect("proxy-read-timeout", Kind::Uint, "0", NO_PROXY),
+    no_effect("debug", Kind::Bool, "false", "say --log-level=debug"),
+    no_effect("log-package-levels", Kind::Text, "", "say --log-level"),
     ignored("cluster-active-size"),
     ignored("cluster-remove-delay"),
     ignored("cluster-sync-interval"),

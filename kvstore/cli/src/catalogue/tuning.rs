@@ -1,169 +1,169 @@
 //! Logs, compaction, checks, metrics.
 
-use super::{idle, refused, served};
+use super::{no_effect, supported, unsupported};
 use crate::flag::{Flag, Kind};
 
 pub const FLAGS: &[Flag] = &[
-    served(
+    supported(
         "config-file",
         Kind::Text,
         "",
         "A YAML file with the configuration; flags and environment then don't count.",
     ),
-    served("version", Kind::Bool, "false", "Print the version and end."),
-    served(
+    supported("version", Kind::Bool, "false", "Print the version and end."),
+    supported(
         "log-level",
         Kind::Text,
         "info",
         "debug, info, warn, error, panic or fatal.",
     ),
-    served("log-format", Kind::Text, "json", "json or console."),
-    served(
+    supported("log-format", Kind::Text, "json", "json or console."),
+    supported(
         "log-outputs",
         Kind::Set,
         "default",
         "Where to log: stderr, stdout, systemd/journal, or a file; several are separated by commas.",
     ),
-    served("logger", Kind::Text, "zap", "Only zap."),
-    refused(
+    supported("logger", Kind::Text, "zap", "Only zap."),
+    unsupported(
         "enable-log-rotation",
         Kind::Bool,
         "false",
         "log files are rotated by logrotate or the like",
     ),
-    idle(
+    no_effect(
         "log-rotation-config-json",
         Kind::Text,
         r#"{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}"#,
         "log files are rotated by logrotate or the like",
     ),
-    served(
+    supported(
         "auto-compaction-mode",
         Kind::Text,
         "periodic",
         "What --auto-compaction-retention counts: periodic (time) or revision.",
     ),
-    served(
+    supported(
         "auto-compaction-retention",
         Kind::Text,
         "0",
         "How much history is kept: hours or a duration, or revisions; 0: all of it.",
     ),
-    served(
+    supported(
         "watch-progress-notify-interval",
         Kind::Duration,
         "10m",
         "How often idle watchers that request it get a progress notification.",
     ),
-    served(
+    supported(
         "corrupt-check-time",
         Kind::Duration,
         "0",
         "How often the members compare their data; 0: never.",
     ),
-    served(
+    supported(
         "compact-hash-check-time",
         Kind::Duration,
         "1m",
         "How often the leader compares the members' hashes of compacted data.",
     ),
-    served(
+    supported(
         "compaction-batch-limit",
         Kind::Int,
         "0",
         "Versions that one step of a compaction visits; 1000 when 0.",
     ),
-    served(
+    supported(
         "compaction-sleep-interval",
         Kind::Duration,
         "0",
         "Pause between two steps of a compaction; 5ms when not given.",
     ),
-    served(
+    supported(
         "feature-gates",
         Kind::Gates,
         "",
         "NAME=true or NAME=false, separated by commas: InitialCorruptCheck, CompactHashCheck.",
     ),
-    served(
+    supported(
         "enable-grpc-gateway",
         Kind::Bool,
         "true",
         "Serve JSON under /v3/.",
     ),
-    served(
+    supported(
         "metrics",
         Kind::Text,
         "basic",
         "'extensive' measures the time of gRPC calls as well.",
     ),
-    idle(
+    no_effect(
         "enable-pprof",
         Kind::Bool,
         "false",
         "there is no Go runtime to profile",
     ),
-    served(
+    supported(
         "enable-distributed-tracing",
         Kind::Bool,
         "false",
         "Export traces by OTLP over gRPC. OTEL_EXPORTER_OTLP_ENDPOINT enables it as well.",
     ),
-    served(
+    supported(
         "distributed-tracing-address",
         Kind::Text,
         "localhost:4317",
         "Address of the collector.",
     ),
-    served(
+    supported(
         "distributed-tracing-service-name",
         Kind::Text,
         "etcd",
         "The name of this service in traces; the same for all members.",
     ),
-    served(
+    supported(
         "distributed-tracing-instance-id",
         Kind::Text,
         "",
         "The name of this member in traces.",
     ),
-    served(
+    supported(
         "distributed-tracing-sampling-rate",
         Kind::Int,
         "0",
         "Of a million requests that belong to no trace, how many are traced.",
     ),
-    idle(
+    no_effect(
         "downgrade-check-time",
         Kind::Duration,
         "5s",
         "members decide about downgrades when they are asked",
     ),
-    idle(
+    no_effect(
         "warning-apply-duration",
         Kind::Duration,
         "100ms",
         "slow applies are counted, not logged",
     ),
-    served(
+    supported(
         "warning-unary-request-duration",
         Kind::Duration,
         "300ms",
         "Requests that take longer are logged, as \"request stats\"; 0: none.",
     ),
-    idle(
+    no_effect(
         "memory-mlock",
         Kind::Bool,
         "false",
         "the data are not mapped into memory",
     ),
-    idle(
+    no_effect(
         "bootstrap-defrag-threshold-megabytes",
         Kind::Uint,
         "0",
         "Skipping defragmentation: free space is given back while the member runs",
     ),
-    idle(
+    no_effect(
         "unsafe-no-fsync",
         Kind::Bool,
         "false",

@@ -20,11 +20,11 @@ pub fn kvstore() -> Command {
     command
 }
 
-/// A member with its data in `folder`, at these URLs.
-pub fn member(folder: &Path, name: &str, client: &str, peer: &str, cluster: &str) -> Command {
+/// A member with its data in `dir`, at these URLs.
+pub fn member(dir: &Path, name: &str, client: &str, peer: &str, cluster: &str) -> Command {
     let mut command = kvstore();
     command.args(["--name", name, "--data-dir"]);
-    command.arg(folder.join(name));
+    command.arg(dir.join(name));
     command.args(["--listen-client-urls", client]);
     command.args(["--advertise-client-urls", client]);
     command.args(["--listen-peer-urls", peer]);

@@ -1,14 +1,14 @@
 //! Authorizes commands before they change the state.
 
-use super::judge::{Identity, Judge, needs_admin};
+use super::authorizer::{Authorizer, Identity, needs_admin};
+use super::permissions::Permissions;
 use super::record::{self, AuthState};
-use super::rights::Rights;
-use crate::apply::{Applied, apply, refuse_under_alarm};
+use crate::apply::{Applied, apply, check_alarms};
 use crate::command::Command;
 use crate::meta::Meta;
 use crate::overlay::Overlay;
 use crate::read::{Read, ReadError};
-use crate::refusal::Error;
+use crate::rejection::Error;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -17,22 +17,22 @@ const MAX_USERS: usize = 10_000;
 
 /// Permissions of users, computed once for each auth revision.
 #[derive(Debug, Default)]
-pub struct RightsCache {
+pub struct PermissionCache {
     revision: u64,
-    users: BTreeMap<String, Arc<Rights>>,
+    users: BTreeMap<String, Arc<Permissions>>,
 }
 
-impl RightsCache {
+impl PermissionCache {
     /// The judge for `identity`, if its permissions at `state` are cached.
-    pub fn known(&self, state: AuthState, identity: &Identity) -> Option<Judge> {
+    pub fn cached(&self, state: AuthState, identity: &Identity) -> Option<Authorizer> {
         if self.revision != state.revision {
             return None;
         }
-        let rights = self.users.get(&identity.username)?;
-        Some(Judge {
+        let permissions = self.users.get(&identity.username)?;
+        Some(Authorizer {
             current: state,
             identity: identity.clone(),
-            rights: Some(Arc::clone(rights)),
+            permissions: Some(Arc::clone(permissions)),
         })
     }
 
@@ -40,27 +40,28 @@ impl RightsCache {
     ///
     /// # Errors
     /// When the store can't be read.
-    pub fn judge(
+    pub fn authorizer(
         &mut self,
         view: &dyn Read,
         state: AuthState,
         identity: Identity,
-    ) -> Result<Judge, ReadError> {
-        if let Some(judge) = self.known(state, &identity) {
-            return Ok(judge);
+    ) -> Result<Authorizer, ReadError> {
+        if let Some(authorizer) = self.cached(state, &identity) {
+            return Ok(authorizer);
         }
-        let rights = Rights::of(view, &identity.username)?.map(Arc::new);
+        let permissions = Permissions::load(view, &identity.username)?.map(Arc::new);
         if self.revision != state.revision || self.users.len() >= MAX_USERS {
             self.users.clear();
             self.revision = state.revision;
         }
-        if let Some(rights) = &rights {
-            self.users.insert(identity.username.clone(), Arc::clone(rights));
+        if let Some(permissions) = &permissions {
+            self.users
+                .insert(identity.username.clone(), Arc::clone(permissions));
         }
-        Ok(Judge {
+        Ok(Authorizer {
             current: state,
             identity,
-            rights,
+            permissions,
         })
     }
 }
@@ -69,7 +70,7 @@ impl RightsCache {
 #[derive(Debug)]
 pub struct Gate {
     state: AuthState,
-    rights: RightsCache,
+    permissions: PermissionCache,
 }
 
 impl Gate {
@@ -78,7 +79,7 @@ impl Gate {
     pub fn open(view: &dyn Read) -> Result<Self, ReadError> {
         Ok(Self {
             state: record::auth_state(view)?,
-            rights: RightsCache::default(),
+            permissions: PermissionCache::default(),
         })
     }
 
@@ -94,11 +95,11 @@ impl Gate {
     pub fn apply(&mut self, state: &mut Overlay<'_>, command: &Command) -> Result<Applied, ReadError> {
         if self.state.enabled {
             let identity = command.header.as_ref().map(Identity::from).unwrap_or_default();
-            let judge = self.rights.judge(state, self.state, identity)?;
-            let allowed = refuse_under_alarm(state, command).and_then(|()| judge.command(state, command));
-            if let Err(refusal) = Error::split(allowed)? {
+            let authorizer = self.permissions.authorizer(state, self.state, identity)?;
+            let allowed = check_alarms(state, command).and_then(|()| authorizer.command(state, command));
+            if let Err(rejection) = Error::split(allowed)? {
                 return Ok(Applied {
-                    reply: Err(refusal),
+                    reply: Err(rejection),
                     revision: Meta::read(state)?.revision,
                     events: Vec::new(),
                 });

@@ -6,7 +6,7 @@ use crate::command::Command;
 use crate::key_range::{End, KeyRange};
 use crate::overlay::Overlay;
 use crate::read::Read;
-use crate::refusal::{Error, Refusal};
+use crate::rejection::{Error, Rejection};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -27,7 +27,7 @@ pub fn run(state: &mut Overlay<'_>, command: &Command) -> Result<Option<Response
     if let Some(request) = &command.authenticate {
         // The server has already verified the password. This check makes all members agree.
         credentials(state, &request.name).map_err(|error| match error {
-            Error::Refused(Refusal::NoPasswordUser) => Refusal::AuthFailed.into(),
+            Error::Rejected(Rejection::NoPasswordUser) => Rejection::AuthFailed.into(),
             other => other,
         })?;
         return Ok(Some(Response::Authenticate(AuthenticateResponse::default())));
@@ -63,15 +63,15 @@ pub fn run(state: &mut Overlay<'_>, command: &Command) -> Result<Option<Response
 /// The password hash of a user who may log in with a password.
 ///
 /// # Errors
-/// [`Refusal::AuthNotEnabled`], [`Refusal::AuthFailed`], [`Refusal::NoPasswordUser`]; or when the store can't
+/// [`Rejection::AuthNotEnabled`], [`Rejection::AuthFailed`], [`Rejection::NoPasswordUser`]; or when the store can't
 /// be read.
 pub fn credentials(view: &dyn Read, name: &str) -> Result<Bytes, Error> {
     if !record::auth_state(view)?.enabled {
-        return Err(Refusal::AuthNotEnabled.into());
+        return Err(Rejection::AuthNotEnabled.into());
     }
-    let user = record::user(view, name)?.ok_or(Refusal::AuthFailed)?;
+    let user = record::user(view, name)?.ok_or(Rejection::AuthFailed)?;
     if without_password(&user) {
-        return Err(Refusal::NoPasswordUser.into());
+        return Err(Rejection::NoPasswordUser.into());
     }
     Ok(user.password)
 }
@@ -79,9 +79,9 @@ pub fn credentials(view: &dyn Read, name: &str) -> Result<Bytes, Error> {
 /// The permissions of a role, sorted by key.
 ///
 /// # Errors
-/// [`Refusal::RoleNotFound`], or when the store can't be read.
+/// [`Rejection::RoleNotFound`], or when the store can't be read.
 pub fn role_permissions(view: &dyn Read, name: &str) -> Result<Vec<Permission>, Error> {
-    let role = record::role(view, name)?.ok_or(Refusal::RoleNotFound)?;
+    let role = record::role(view, name)?.ok_or(Rejection::RoleNotFound)?;
     if name == ROOT {
         return Ok(vec![Permission {
             perm_type: permission::Type::Readwrite as i32,
@@ -97,9 +97,9 @@ fn enable(state: &mut Overlay<'_>) -> Result<(), Error> {
     if before.enabled {
         return Ok(());
     }
-    let root = record::user(state, ROOT)?.ok_or(Refusal::RootUserNotExist)?;
+    let root = record::user(state, ROOT)?.ok_or(Rejection::RootUserNotExist)?;
     if !root.roles.iter().any(|role| role == ROOT) {
-        return Err(Refusal::RootRoleNotExist.into());
+        return Err(Rejection::RootRoleNotExist.into());
     }
     let enabled = AuthState {
         enabled: true,
@@ -123,10 +123,10 @@ fn disable(state: &mut Overlay<'_>) -> Result<(), Error> {
 
 fn add_user(state: &mut Overlay<'_>, request: &AuthUserAddRequest) -> Result<(), Error> {
     if request.name.is_empty() {
-        return Err(Refusal::UserEmpty.into());
+        return Err(Rejection::UserEmpty.into());
     }
     if record::user(state, &request.name)?.is_some() {
-        return Err(Refusal::UserExists.into());
+        return Err(Rejection::UserExists.into());
     }
     let options = request.options.unwrap_or_default();
     let password = if options.no_password {
@@ -146,7 +146,7 @@ fn add_user(state: &mut Overlay<'_>, request: &AuthUserAddRequest) -> Result<(),
 
 fn delete_user(state: &mut Overlay<'_>, name: &str) -> Result<(), Error> {
     if name == ROOT && record::auth_state(state)?.enabled {
-        return Err(Refusal::InvalidAuthManagement.into());
+        return Err(Rejection::InvalidAuthManagement.into());
     }
     existing_user(state, name)?;
     record::delete_user(state, name);
@@ -167,7 +167,7 @@ fn change_password(state: &mut Overlay<'_>, request: &AuthUserChangePasswordRequ
 fn grant_role(state: &mut Overlay<'_>, request: &AuthUserGrantRoleRequest) -> Result<(), Error> {
     let mut user = existing_user(state, &request.user)?;
     if request.role != ROOT && record::role(state, &request.role)?.is_none() {
-        return Err(Refusal::RoleNotFound.into());
+        return Err(Rejection::RoleNotFound.into());
     }
     let Err(at) = user.roles.binary_search(&request.role) else {
         // The user already has the role, so neither the state nor the auth revision changes.
@@ -180,11 +180,11 @@ fn grant_role(state: &mut Overlay<'_>, request: &AuthUserGrantRoleRequest) -> Re
 
 fn revoke_role(state: &mut Overlay<'_>, request: &AuthUserRevokeRoleRequest) -> Result<(), Error> {
     if request.name == ROOT && request.role == ROOT && record::auth_state(state)?.enabled {
-        return Err(Refusal::InvalidAuthManagement.into());
+        return Err(Rejection::InvalidAuthManagement.into());
     }
     let mut user = existing_user(state, &request.name)?;
     if !drop_role(&mut user, &request.role) {
-        return Err(Refusal::RoleNotGranted.into());
+        return Err(Rejection::RoleNotGranted.into());
     }
     record::put_user(state, &user);
     Ok(record::bump(state)?)
@@ -192,10 +192,10 @@ fn revoke_role(state: &mut Overlay<'_>, request: &AuthUserRevokeRoleRequest) -> 
 
 fn add_role(state: &mut Overlay<'_>, name: &str) -> Result<(), Error> {
     if name.is_empty() {
-        return Err(Refusal::RoleEmpty.into());
+        return Err(Rejection::RoleEmpty.into());
     }
     if record::role(state, name)?.is_some() {
-        return Err(Refusal::RoleExists.into());
+        return Err(Rejection::RoleExists.into());
     }
     let role = Role {
         name: name_bytes(name),
@@ -208,7 +208,7 @@ fn add_role(state: &mut Overlay<'_>, name: &str) -> Result<(), Error> {
 /// Also revokes the role from all users who have it.
 fn delete_role(state: &mut Overlay<'_>, name: &str) -> Result<(), Error> {
     if name == ROOT && record::auth_state(state)?.enabled {
-        return Err(Refusal::InvalidAuthManagement.into());
+        return Err(Rejection::InvalidAuthManagement.into());
     }
     existing_role(state, name)?;
     record::delete_role(state, name);
@@ -223,9 +223,9 @@ fn delete_role(state: &mut Overlay<'_>, name: &str) -> Result<(), Error> {
 }
 
 fn grant_permission(state: &mut Overlay<'_>, request: &AuthRoleGrantPermissionRequest) -> Result<(), Error> {
-    let wanted = request.perm.clone().ok_or(Refusal::PermissionNotGiven)?;
+    let wanted = request.perm.clone().ok_or(Rejection::PermissionNotGiven)?;
     if !is_grantable(&wanted) {
-        return Err(Refusal::InvalidAuthManagement.into());
+        return Err(Rejection::InvalidAuthManagement.into());
     }
     let mut role = existing_role(state, &request.name)?;
     let held = &mut role.key_permission;
@@ -250,18 +250,18 @@ fn revoke_permission(
     role.key_permission
         .retain(|held| held.key != request.key || held.range_end != request.range_end);
     if role.key_permission.len() == before {
-        return Err(Refusal::PermissionNotGranted.into());
+        return Err(Rejection::PermissionNotGranted.into());
     }
     record::put_role(state, &role);
     Ok(record::bump(state)?)
 }
 
 fn existing_user(state: &Overlay<'_>, name: &str) -> Result<User, Error> {
-    Ok(record::user(state, name)?.ok_or(Refusal::UserNotFound)?)
+    Ok(record::user(state, name)?.ok_or(Rejection::UserNotFound)?)
 }
 
 fn existing_role(state: &Overlay<'_>, name: &str) -> Result<Role, Error> {
-    Ok(record::role(state, name)?.ok_or(Refusal::RoleNotFound)?)
+    Ok(record::role(state, name)?.ok_or(Rejection::RoleNotFound)?)
 }
 
 fn drop_role(user: &mut User, role: &str) -> bool {
@@ -275,8 +275,8 @@ fn without_password(user: &User) -> bool {
 }
 
 /// Decodes the base64 of a hash created by a server.
-fn hash_of(hashed: &str) -> Result<Bytes, Refusal> {
-    let hash = STANDARD.decode(hashed).map_err(|_| Refusal::NoPasswordUser)?;
+fn hash_of(hashed: &str) -> Result<Bytes, Rejection> {
+    let hash = STANDARD.decode(hashed).map_err(|_| Rejection::NoPasswordUser)?;
     Ok(Bytes::from(hash))
 }
 

@@ -19,7 +19,7 @@ const ROLE: &[u8] = b"auth/role/";
 
 /// All stored auth state: users, roles and settings.
 #[derive(Debug, Clone, PartialEq)]
-pub struct KeptAuth {
+pub struct StoredAuth {
     pub state: AuthState,
     /// Sorted by name.
     pub users: Vec<User>,
@@ -27,7 +27,7 @@ pub struct KeptAuth {
     pub roles: Vec<Role>,
 }
 
-impl KeptAuth {
+impl StoredAuth {
     /// # Errors
     /// When the store can't be read, or was written by a newer release.
     pub fn read(view: &dyn Read) -> Result<Self, ReadError> {
@@ -49,7 +49,7 @@ impl KeptAuth {
 }
 
 /// Writes the auth state to a state under construction.
-pub fn restore_auth(batch: &mut Batch, kept: &KeptAuth) {
+pub fn restore_auth(batch: &mut Batch, kept: &StoredAuth) {
     batch.put(Space::Meta, STATE, state_record(kept.state));
     for user in &kept.users {
         batch.put(Space::Meta, [USER, &user.name].concat(), user.encode_to_vec());

@@ -1,12 +1,12 @@
 //! Test scripts about users and roles. A line is `who: action => outcome`, where `who` is a user at the current auth
 //! revision, `user@revision`, or `-` for an unauthenticated client.
 
-use super::{Gate, Identity, RightsCache, auth_state};
+use super::{Gate, Identity, PermissionCache, auth_state};
 use crate::apply::Response;
 use crate::command::Command;
 use crate::overlay::Overlay;
 use crate::read::{Cursor, Read, ReadError, Space};
-use crate::refusal::Error;
+use crate::rejection::Error;
 use bytes::Bytes;
 use proto::authpb::{Permission, UserAddOptions, permission::Type};
 use proto::etcdserverpb::alarm_request::AlarmAction;
@@ -220,8 +220,8 @@ fn command(words: &[&str]) -> Command {
 fn outcome<T>(result: Result<T, Error>) -> String {
     match result {
         Ok(_) => "ok".to_owned(),
-        Err(Error::Refused(refusal)) => {
-            let text = refusal.to_string();
+        Err(Error::Rejected(rejection)) => {
+            let text = rejection.to_string();
             text.trim_start_matches("etcdserver: ").to_owned()
         }
         Err(error) => panic!("{error}"),
@@ -231,7 +231,7 @@ fn outcome<T>(result: Result<T, Error>) -> String {
 fn tell(story: &str) {
     let mut state = Overlay::new(&Nothing);
     let mut gate = Gate::open(&state).unwrap();
-    let mut cache = RightsCache::default();
+    let mut cache = PermissionCache::default();
     for line in story.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let (who, rest) = line.split_once(": ").unwrap();
         let (action, expected) = rest.split_once(" => ").unwrap();
@@ -254,18 +254,18 @@ fn tell(story: &str) {
             "get" => {
                 let (key, range_end) = range(words[1]);
                 if auth.enabled {
-                    let judge = cache.judge(&state, auth, identity).unwrap();
-                    outcome(judge.read(&key, &range_end).map_err(Error::from))
+                    let authorizer = cache.authorizer(&state, auth, identity).unwrap();
+                    outcome(authorizer.read(&key, &range_end).map_err(Error::from))
                 } else {
                     "ok".to_owned()
                 }
             }
             "see-user" | "see-role" | "see-lease" => {
-                let judge = cache.judge(&state, auth, identity).unwrap();
+                let authorizer = cache.authorizer(&state, auth, identity).unwrap();
                 outcome(match words[0] {
-                    "see-user" => judge.see_user(words[1]).map_err(Error::from),
-                    "see-role" => judge.see_role(words[1]).map_err(Error::from),
-                    _ => judge.lease_reads(&state, words[1].parse().unwrap()),
+                    "see-user" => authorizer.read_user(words[1]).map_err(Error::from),
+                    "see-role" => authorizer.read_role(words[1]).map_err(Error::from),
+                    _ => authorizer.lease_reads(&state, words[1].parse().unwrap()),
                 })
             }
             _ => {

@@ -40,7 +40,7 @@ struct Member {
 pub struct Cluster {
     program: Vec<String>,
     cell: Cell,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     members: Vec<Member>,
     _links: JoinSet<()>,
 }
@@ -69,7 +69,7 @@ impl Cluster {
         let mut cluster = Self {
             program: program.to_vec(),
             cell,
-            folder: tempfile::tempdir_in("/dev/shm").unwrap(),
+            dir: tempfile::tempdir_in("/dev/shm").unwrap(),
             members,
             _links: links,
         };
@@ -96,7 +96,7 @@ impl Cluster {
         let process = Command::new(words.next().unwrap())
             .args(words)
             .arg(format!("--name=m{number}"))
-            .arg(format!("--data-dir={}/{number}", self.folder.path().display()))
+            .arg(format!("--data-dir={}/{number}", self.dir.path().display()))
             .arg(format!("--listen-client-urls=http://{}", member.client))
             .arg(format!("--advertise-client-urls=http://{}", member.client))
             .arg(format!("--listen-peer-urls=http://{}", member.peer))

@@ -70,12 +70,12 @@ fn usage_of(process: u32) -> Usage {
     }
 }
 
-/// The bytes that were ever written to the disk of `folder`, recent writes included. A process's own counter would also
+/// The bytes that were ever written to the disk of `dir`, recent writes included. A process's own counter would also
 /// count the unchanged parts of large pages.
-fn written_to(folder: &Path) -> f64 {
-    let synced = Command::new("sync").arg("--file-system").arg(folder).status();
+fn written_to(dir: &Path) -> f64 {
+    let synced = Command::new("sync").arg("--file-system").arg(dir).status();
     assert!(synced.is_ok_and(|status| status.success()), "sync fails");
-    let device = std::fs::metadata(folder).unwrap().st_dev();
+    let device = std::fs::metadata(dir).unwrap().st_dev();
     let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
     let counters =
         std::fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat")).unwrap_or_default();
@@ -130,14 +130,14 @@ fn on_their_processors(program: &std::ffi::OsStr) -> Command {
 
 struct Place {
     name: String,
-    folder: PathBuf,
+    dir: PathBuf,
     client: String,
     peer: String,
 }
 
 pub struct Contender {
     pub kind: Kind,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     places: Vec<Place>,
     children: Vec<Option<Child>>,
 }
@@ -156,18 +156,18 @@ impl Contender {
     /// Starts members and waits until they take writes.
     pub async fn start(kind: Kind, members: usize) -> Self {
         // Beside the build output: a real disk, where `/tmp` may be memory.
-        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let places: Vec<Place> = (1..=members)
             .map(|number| Place {
                 name: format!("m{number}"),
-                folder: folder.path().join(format!("m{number}")),
+                dir: dir.path().join(format!("m{number}")),
                 client: free_address(),
                 peer: free_address(),
             })
             .collect();
         let mut contender = Self {
             kind,
-            folder,
+            dir,
             children: places.iter().map(|_| None).collect(),
             places,
         };
@@ -198,7 +198,7 @@ impl Contender {
                     .args(["--name", &place.name, "--log-level", "error"])
                     .args(["--quota-backend-bytes", "17179869184"])
                     .arg("--data-dir")
-                    .arg(&place.folder)
+                    .arg(&place.dir)
                     .args([
                         "--listen-client-urls",
                         &client,
@@ -219,7 +219,7 @@ impl Contender {
                 command
                     .env("TRIREME_LOG", "warn")
                     .args([member::COMMAND, &place.name])
-                    .arg(&place.folder)
+                    .arg(&place.dir)
                     .arg(&place.client);
                 if self.places.len() > 1 {
                     for place in &self.places {
@@ -305,7 +305,7 @@ impl Contender {
     /// The resource usage of all members so far.
     pub fn usage(&self) -> Usage {
         let mut usage: Usage = self.pids().map(usage_of).sum();
-        usage.written = written_to(self.folder.path());
+        usage.written = written_to(self.dir.path());
         usage
     }
 

@@ -12,7 +12,7 @@ pub const COMMAND: &str = "member";
 pub fn run() {
     telemetry::init(telemetry::Format::Text);
     let arguments: Vec<String> = std::env::args().skip(2).collect();
-    let [name, folder, client, peers @ ..] = arguments.as_slice() else {
+    let [name, dir, client, peers @ ..] = arguments.as_slice() else {
         panic!("{COMMAND} NAME FOLDER CLIENT NAME=PEER…");
     };
     let initial_cluster: Vec<ClusterPeer> = peers
@@ -34,7 +34,7 @@ pub fn run() {
         .filter_map(|peer| peer.strip_prefix(name.as_str())?.strip_prefix('='))
         .find(|address| !address.is_empty())
         .map(str::to_owned);
-    let data = DataDir::Directory(folder.into(), RocksOptions::default());
+    let data = DataDir::Directory(dir.into(), RocksOptions::default());
     let config = MemberConfig {
         peer_listen: listen,
         initial_cluster,

@@ -9,7 +9,7 @@ use crate::config::MemberConfig;
 use crate::read_barrier::ReadBarrier;
 use crate::status;
 use crate::store::Store;
-use kvstore_core::{Judge, Read, Refusal};
+use kvstore_core::{Authorizer, Read, Rejection};
 use kvstore_storage::SyncStyle;
 use proto::etcdserverpb::{RangeRequest, RequestHeader};
 use std::sync::Arc;
@@ -85,7 +85,7 @@ impl Access {
         if !self.store.auth.enabled() {
             return Ok(None);
         }
-        self.caller(&Origin::of(request)).await
+        self.caller(&Origin::from_request(request)).await
     }
 
     /// Like [`Access::caller_of`], for the requests of a stream.
@@ -99,7 +99,7 @@ impl Access {
         if let Some(token) = &origin.token {
             return match self.bearer(token).await? {
                 Some(caller) => Ok(Some(caller)),
-                None => Err(status::refused(Refusal::InvalidAuthToken)),
+                None => Err(status::rejected(Rejection::InvalidAuthToken)),
             };
         }
         let certificate = origin.certificate.as_ref();
@@ -139,11 +139,11 @@ impl Access {
     ///
     /// # Errors
     /// When the store can't be read.
-    pub fn judge(&self, view: &dyn Read, caller: Option<&Caller>) -> Result<Option<Judge>, Status> {
+    pub fn authorizer(&self, view: &dyn Read, caller: Option<&Caller>) -> Result<Option<Authorizer>, Status> {
         let username = caller.map(|caller| caller.username.as_str());
         let revision = caller.and_then(|caller| caller.revision);
-        let judged = self.store.auth.judge(view, username, revision);
-        judged.map_err(|error| status::unreadable(&error))
+        let authorizer = self.store.auth.authorizer(view, username, revision);
+        authorizer.map_err(|error| status::unreadable(&error))
     }
 
     /// Rejects a range that `caller` may not read.
@@ -156,8 +156,8 @@ impl Access {
         caller: Option<&Caller>,
         request: &RangeRequest,
     ) -> Result<(), Status> {
-        match self.judge(view, caller)? {
-            Some(judge) => judge.range(request).map_err(status::refused),
+        match self.authorizer(view, caller)? {
+            Some(authorizer) => authorizer.range(request).map_err(status::rejected),
             None => Ok(()),
         }
     }
@@ -181,7 +181,7 @@ impl Access {
     /// `user name is empty`, `invalid auth token`.
     pub async fn require_user<T>(&self, request: &Request<T>) -> Result<(), Status> {
         if self.caller_of(request).await?.is_none() && self.store.auth.enabled() {
-            return Err(status::refused(Refusal::UserEmpty));
+            return Err(status::rejected(Rejection::UserEmpty));
         }
         Ok(())
     }
@@ -196,8 +196,8 @@ impl Access {
         }
         let caller = self.caller_of(request).await?;
         let view = self.store.view();
-        match self.judge(&*view, caller.as_ref())? {
-            Some(judge) => judge.admin().map_err(status::refused),
+        match self.authorizer(&*view, caller.as_ref())? {
+            Some(authorizer) => authorizer.admin().map_err(status::rejected),
             None => Ok(()),
         }
     }
@@ -210,7 +210,7 @@ impl Access {
         match &self.settings.provider {
             Provider::Simple => Ok(new_prefix(&self.settings.env.random)),
             Provider::Jwt(_) => Ok(String::new()),
-            Provider::None => Err(status::refused(Refusal::AuthFailed)),
+            Provider::None => Err(status::rejected(Rejection::AuthFailed)),
         }
     }
 

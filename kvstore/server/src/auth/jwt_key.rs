@@ -91,7 +91,7 @@ fn pair(algorithm: Algorithm, pem: &[u8]) -> Result<(EncodingKey, DecodingKey), 
     let der = part.contents();
     match algorithm {
         Algorithm::ES256 | Algorithm::ES384 => {
-            let curve = Curve::of(algorithm);
+            let curve = Curve::for_algorithm(algorithm);
             let der = if part.tag() == "EC PRIVATE KEY" {
                 curve.pkcs8(der)
             } else {
@@ -128,7 +128,7 @@ struct Curve {
 }
 
 impl Curve {
-    fn of(algorithm: Algorithm) -> Self {
+    fn for_algorithm(algorithm: Algorithm) -> Self {
         if algorithm == Algorithm::ES384 {
             Self {
                 signing: &ECDSA_P384_SHA384_FIXED_SIGNING,

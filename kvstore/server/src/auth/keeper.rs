@@ -3,7 +3,7 @@
 use super::simple_tokens::SimpleTokens;
 use crate::store::Reply;
 use kvstore_core::{
-    AuthState, Command, Gate, Identity, Judge, Read, ReadError, Response, RightsCache, auth_state,
+    AuthState, Authorizer, Command, Gate, Identity, PermissionCache, Read, ReadError, Response, auth_state,
 };
 use proto::etcdserverpb::RequestHeader;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -22,7 +22,7 @@ pub struct AuthKeeper {
     /// The gate for commands; used only by the task of the state machine.
     gate: Mutex<Gate>,
     /// The permissions for readers.
-    rights: RwLock<RightsCache>,
+    permissions: RwLock<PermissionCache>,
     pub tokens: SimpleTokens,
 }
 
@@ -35,7 +35,7 @@ impl AuthKeeper {
             enabled: AtomicBool::new(gate.state().enabled),
             revision: AtomicU64::new(gate.state().revision),
             gate: Mutex::new(gate),
-            rights: RwLock::default(),
+            permissions: RwLock::default(),
             tokens: SimpleTokens::new(token_ttl),
         })
     }
@@ -56,14 +56,14 @@ impl AuthKeeper {
     }
 
     /// Creates and drops tokens as instructed by an applied command. The `index` of the entry is part of a token.
-    pub fn follow(&self, command: &Command, reply: &mut Reply, index: u64) {
+    pub fn update_tokens(&self, command: &Command, reply: &mut Reply, index: u64) {
         match reply {
-            Ok(Response::Authenticate(answer)) => {
+            Ok(Response::Authenticate(response)) => {
                 if let Some(request) = &command.authenticate
                     && !request.simple_token.is_empty()
                 {
-                    answer.token = format!("{}.{index}", request.simple_token);
-                    self.tokens.assign(&answer.token, &request.name);
+                    response.token = format!("{}.{index}", request.simple_token);
+                    self.tokens.assign(&response.token, &request.name);
                 }
             }
             Ok(Response::Done) => {
@@ -103,7 +103,7 @@ impl AuthKeeper {
         let gate = Gate::open(view)?;
         let state = gate.state();
         *self.gate() = gate;
-        *self.rights.write().unwrap_or_else(PoisonError::into_inner) = RightsCache::default();
+        *self.permissions.write().unwrap_or_else(PoisonError::into_inner) = PermissionCache::default();
         self.tokens.clear();
         self.after(state);
         Ok(())
@@ -114,12 +114,12 @@ impl AuthKeeper {
     ///
     /// # Errors
     /// When the store can't be read.
-    pub fn judge(
+    pub fn authorizer(
         &self,
         view: &dyn Read,
         username: Option<&str>,
         revision: Option<u64>,
-    ) -> Result<Option<Judge>, ReadError> {
+    ) -> Result<Option<Authorizer>, ReadError> {
         if !self.enabled() {
             return Ok(None);
         }
@@ -134,16 +134,16 @@ impl AuthKeeper {
                 revision: revision.unwrap_or(state.revision),
             },
         };
-        let known = self
-            .rights
+        let cached = self
+            .permissions
             .read()
             .unwrap_or_else(PoisonError::into_inner)
-            .known(state, &identity);
-        if known.is_some() {
-            return Ok(known);
+            .cached(state, &identity);
+        if cached.is_some() {
+            return Ok(cached);
         }
-        let mut rights = self.rights.write().unwrap_or_else(PoisonError::into_inner);
-        rights.judge(view, state, identity).map(Some)
+        let mut permissions = self.permissions.write().unwrap_or_else(PoisonError::into_inner);
+        permissions.authorizer(view, state, identity).map(Some)
     }
 
     /// The header for commands that a member proposes by itself, such as the revocation of an expired lease.

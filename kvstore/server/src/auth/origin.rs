@@ -18,7 +18,7 @@ pub struct Origin {
 }
 
 impl Origin {
-    pub fn of<T>(request: &Request<T>) -> Self {
+    pub fn from_request<T>(request: &Request<T>) -> Self {
         let metadata = request.metadata();
         let token = TOKEN.iter().find_map(|key| metadata.get(*key)).map(|value| {
             // A value that isn't text can't be a valid token.
@@ -52,7 +52,7 @@ mod tests {
             request
                 .metadata_mut()
                 .insert(key, value.parse().expect("metadata"));
-            assert_eq!(Origin::of(&request).token.as_deref(), Some("abc.1"));
+            assert_eq!(Origin::from_request(&request).token.as_deref(), Some("abc.1"));
         }
         let mut request = Request::new(());
         request.extensions_mut().insert(Arc::new(PeerIdentity {
@@ -60,10 +60,10 @@ mod tests {
             organizations: Vec::new(),
             expires_at: jiff::Timestamp::MAX,
         }));
-        assert!(Origin::of(&request).certificate.is_some());
+        assert!(Origin::from_request(&request).certificate.is_some());
         request
             .metadata_mut()
             .insert("grpcgateway-accept", "*/*".parse().expect("metadata"));
-        assert!(Origin::of(&request).certificate.is_none());
+        assert!(Origin::from_request(&request).certificate.is_none());
     }
 }

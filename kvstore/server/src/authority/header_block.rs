@@ -16,7 +16,7 @@ const LONGEST: usize = 3;
 pub struct Authority {
     pub value: Vec<u8>,
     /// The range of its length and text in the block.
-    pub place: Range<usize>,
+    pub span: Range<usize>,
 }
 
 /// The first authority in `block` that is written as a literal; `None` also if the block can't be parsed up to there.
@@ -50,8 +50,8 @@ pub fn authority(block: &[u8]) -> Option<Authority> {
             } else {
                 text.to_vec()
             };
-            let place = start..reader.at;
-            return Some(Authority { value, place });
+            let span = start..reader.at;
+            return Some(Authority { value, span });
         }
     }
 }
@@ -87,10 +87,10 @@ impl<'a> Reader<'a> {
         if value < prefix {
             return Some(value);
         }
-        for place in 0..LONGEST {
+        for position in 0..LONGEST {
             let byte = *self.block.get(self.at)?;
             self.at += 1;
-            value += usize::from(byte & 0x7f) << (7 * place);
+            value += usize::from(byte & 0x7f) << (7 * position);
             if byte & 0x80 == 0 {
                 return Some(value);
             }

@@ -1,7 +1,7 @@
 //! The members as Raft knows them, and changes to them. Where documented, only the leader's answers are valid.
 
 use super::{Consensus, LEADER_RETRY};
-use crate::membership::Roster;
+use crate::membership::MemberList;
 use crate::raft::PeerNode;
 use crate::status;
 use futures::FutureExt as _;
@@ -24,7 +24,7 @@ pub struct Progress {
 
 /// The effective membership, which may not be committed yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Standing {
+pub struct ClusterStatus {
     pub leads: bool,
     pub last_index: u64,
     /// Whether a change of the voters has begun but isn't complete.
@@ -41,8 +41,8 @@ impl Consensus {
     ///
     /// # Errors
     /// When the store can't be read.
-    pub fn roster(&self) -> Result<Roster, Status> {
-        Roster::read(&*self.store.view()).map_err(|error| status::unreadable(&error))
+    pub fn member_list(&self) -> Result<MemberList, Status> {
+        MemberList::read(&*self.store.view()).map_err(|error| status::unreadable(&error))
     }
 
     /// Whether a member stays a learner until it is promoted.
@@ -53,7 +53,7 @@ impl Consensus {
         })
     }
 
-    pub fn standing(&self) -> Standing {
+    pub fn cluster_status(&self) -> ClusterStatus {
         self.with_metrics(|metrics| {
             let membership = metrics.membership_config.membership();
             let progress = metrics
@@ -68,7 +68,7 @@ impl Consensus {
                     (*id, progress)
                 })
                 .collect();
-            Standing {
+            ClusterStatus {
                 leads: metrics.state == openraft::ServerState::Leader,
                 last_index: metrics.last_log_index.unwrap_or(0),
                 is_joint: membership.get_joint_config().len() > 1,

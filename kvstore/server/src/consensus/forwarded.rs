@@ -6,7 +6,7 @@
 //! `server/etcdserver/v3_server.go` waits for the whole timeout instead.)
 
 use super::Consensus;
-use crate::forwarder::{Target, Unanswered};
+use crate::forwarder::{ForwardError, Target};
 use crate::raft::{PeerNode, log_id_out};
 use crate::services::decode_reply;
 use crate::status;
@@ -62,18 +62,18 @@ impl Consensus {
         };
         let term = self.view().term;
         let mut awaited = self.store().awaited.expect(proposal.number);
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
             reply = awaited.reply() => return Ok(Some(reply)),
-            answer = self.forwarder.propose(to, proposal.bytes.clone()) => answer,
+            response = self.forwarder.propose(to, proposal.bytes.clone()) => response,
         };
-        match answer {
-            Ok(answer) => decode_reply(proposal.command, answer).map(Some),
-            Err(Unanswered::NotLeader) => Ok(None),
-            Err(Unanswered::Refused(status)) => Err(status),
+        match response {
+            Ok(response) => decode_reply(proposal.command, response).map(Some),
+            Err(ForwardError::NotLeader) => Ok(None),
+            Err(ForwardError::Rejected(status)) => Err(status),
             // The command may have arrived. Sending it again could execute it twice.
-            Err(Unanswered::Lost) if self.sabotage.is(support::Bug::RepeatedProposal) => Ok(None),
-            Err(Unanswered::Lost) => {
+            Err(ForwardError::Lost) if self.sabotage.is(support::Bug::RepeatedProposal) => Ok(None),
+            Err(ForwardError::Lost) => {
                 proposal.lost.store(true, Ordering::Relaxed);
                 tokio::select! {
                     biased;
@@ -87,7 +87,7 @@ impl Consensus {
     /// The error for a proposal without a timely answer. `lost` means that the leader couldn't be reached (etcd
     /// `server/etcdserver/server.go`, `parseProposeCtxErr`).
     pub(super) fn proposal_timed_out(&self, lost: bool) -> Status {
-        match self.leader_in_touch() {
+        match self.connected_leader() {
             Some(_) if lost => status::connection_lost(),
             _ => status::timed_out(),
         }

@@ -2,7 +2,7 @@
 //! dissertation, section 6.4).
 
 use super::{Consensus, LEADER_RETRY, voters_of};
-use crate::local_proposals::{Elsewhere, leader_of};
+use crate::local_proposals::{LocalError, leader_of};
 use crate::status;
 use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::raft::linearizable_read::LinearizerOption;
@@ -21,15 +21,15 @@ impl Consensus {
             loop {
                 let leader = match self.read_index_here().await {
                     Ok(index) => return Ok(index),
-                    Err(Elsewhere::Failed(status)) => return Err(status),
-                    Err(Elsewhere::Leader(leader)) => leader,
+                    Err(LocalError::Failed(status)) => return Err(status),
+                    Err(LocalError::Leader(leader)) => leader,
                 };
                 if let Some((id, node)) = leader.filter(|(id, _)| *id != self.id) {
                     let mut leader = self.peers.leader(id, &node.peer_urls);
                     let asked = leader.read_index(raftpb::ReadIndexRequest {});
                     match self.unless_replaced(id, asked).await {
-                        Ok(answer) => {
-                            let index = answer.into_inner().index;
+                        Ok(response) => {
+                            let index = response.into_inner().index;
                             self.store.applied.wait(index).await;
                             return Ok(index);
                         }
@@ -50,12 +50,12 @@ impl Consensus {
     pub async fn read_index_as_leader(&self) -> Result<u64, Status> {
         match self.read_index_here().await {
             Ok(index) => Ok(index),
-            Err(Elsewhere::Failed(status)) => Err(status),
-            Err(Elsewhere::Leader(_)) => Err(status::not_leader()),
+            Err(LocalError::Failed(status)) => Err(status),
+            Err(LocalError::Leader(_)) => Err(status::not_leader()),
         }
     }
 
-    async fn read_index_here(&self) -> Result<u64, Elsewhere> {
+    async fn read_index_here(&self) -> Result<u64, LocalError> {
         if self.sabotage.is(Bug::UncheckedLeaseRead) && self.view().is_leader {
             return Ok(self.store.applied.get());
         }
@@ -70,12 +70,12 @@ impl Consensus {
                 Ok(index)
             }
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
-                Err(Elsewhere::Leader(leader_of(forward)))
+                Err(LocalError::Leader(leader_of(forward)))
             }
             Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
-                Err(Elsewhere::Leader(None))
+                Err(LocalError::Leader(None))
             }
-            Err(RaftError::Fatal(_)) => Err(Elsewhere::Failed(status::stopped())),
+            Err(RaftError::Fatal(_)) => Err(LocalError::Failed(status::stopped())),
         }
     }
 
@@ -83,7 +83,7 @@ impl Consensus {
     ///
     /// openraft's own ReadIndex isn't used. It credits a response on the stream of appends to every request that ends at
     /// the same entry, also to a later one that the follower hasn't seen.
-    async fn confirm(&self, term: u64, asked: Instant) -> Result<(), Elsewhere> {
+    async fn confirm(&self, term: u64, asked: Instant) -> Result<(), LocalError> {
         let is_confirmed =
             || self.with_metrics(|metrics| self.contact.confirms(term, voters_of(metrics), asked));
         // Most reads are covered by the lease.
@@ -99,11 +99,11 @@ impl Consensus {
             }
             let view = self.view();
             if !view.is_leader || view.term != term || asked.elapsed() > self.timeout {
-                return Err(Elsewhere::Leader(None));
+                return Err(LocalError::Leader(None));
             }
             if !std::mem::replace(&mut has_asked, true) {
                 let triggered = self.raft.trigger().heartbeat().await;
-                triggered.map_err(|_| Elsewhere::Failed(status::stopped()))?;
+                triggered.map_err(|_| LocalError::Failed(status::stopped()))?;
             }
             // Without a response, look again whether this member still leads.
             let _ = tokio::time::timeout(self.contact.heartbeat, response).await;

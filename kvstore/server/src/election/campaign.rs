@@ -28,7 +28,7 @@ impl Campaign<'_> {
         let others = others.into_iter().filter(|id| *id != self.id);
         let mut asking: FuturesUnordered<_> = others.map(|id| self.persuade(id)).collect();
         let mut agreeing = BTreeSet::from([self.id]);
-        let end = Instant::now() + self.contact.patience() * 2;
+        let end = Instant::now() + self.contact.rpc_timeout() * 2;
         while self.contact.may_campaign() && Instant::now() < end {
             if self.voters.is_quorum(|id| agreeing.contains(&id)) {
                 return true;
@@ -64,7 +64,7 @@ impl Campaign<'_> {
             };
             let link = self.peers.link(member, Lane::Control);
             if let Ok(response) = link
-                .call(self.contact.patience(), link.raft().pre_vote(request))
+                .call(self.contact.rpc_timeout(), link.raft().pre_vote(request))
                 .await
             {
                 if response.granted {

@@ -139,8 +139,8 @@ impl Contact {
     }
 
     /// How long a small request to another member may take.
-    pub fn patience(&self) -> Duration {
-        self.lock().pace.patience()
+    pub fn rpc_timeout(&self) -> Duration {
+        self.lock().pace.rpc_timeout()
     }
 }
 

@@ -38,7 +38,7 @@ impl Driver {
         let mut changes = self.raft.server_metrics();
         loop {
             changes.borrow_and_update();
-            let (role, term, voters) = self.place();
+            let (role, term, voters) = self.role();
             let step = async {
                 match role {
                     Role::Leader => self.lead(term, Voters(&voters)).await,
@@ -58,7 +58,7 @@ impl Driver {
         }
     }
 
-    fn place(&self) -> (Role, u64, Vec<BTreeSet<u64>>) {
+    fn role(&self) -> (Role, u64, Vec<BTreeSet<u64>>) {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let memberships = [&metrics.membership_config, &metrics.committed_membership_config];

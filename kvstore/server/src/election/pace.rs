@@ -79,7 +79,7 @@ impl Pace {
     }
 
     /// How long a small request to another member may take, with a handshake and a sync.
-    pub fn patience(&self) -> Duration {
+    pub fn rpc_timeout(&self) -> Duration {
         Duration::from_secs(1) + self.round_trip() * 4 + self.syncs.median() * 2
     }
 

@@ -71,22 +71,22 @@ fn success(body: Body) -> Response<Body> {
 }
 
 /// The response to a streaming call. It waits for the first message, because an error instead of it decides the
-/// status. The call releases its `place` when the response is complete or its reader is gone.
-pub async fn stream(mut messages: Streaming<DynamicMessage>, place: OwnedSemaphorePermit) -> Response<Body> {
+/// status. The call releases its `permit` when the response is complete or its reader is gone.
+pub async fn stream(mut messages: Streaming<DynamicMessage>, permit: OwnedSemaphorePermit) -> Response<Body> {
     let first = line(messages.message().await);
     let mut response = match &first {
         Line::Result(_) | Line::End => success(Body::empty()),
         Line::Error(status, _) => respond(http_status(status.code()), Body::empty()),
     };
-    let start = (Some(first), messages, place);
-    let lines = futures::stream::unfold(start, |(ready, mut messages, place)| async move {
+    let start = (Some(first), messages, permit);
+    let lines = futures::stream::unfold(start, |(ready, mut messages, permit)| async move {
         let next = match ready {
             Some(ready) => ready,
             None => line(messages.message().await),
         };
         match next {
-            Line::Result(text) => Some((frame(text), (None, messages, place))),
-            Line::Error(_, text) => Some((frame(text), (Some(Line::End), messages, place))),
+            Line::Result(text) => Some((frame(text), (None, messages, permit))),
+            Line::Error(_, text) => Some((frame(text), (Some(Line::End), messages, permit))),
             Line::End => None,
         }
     });

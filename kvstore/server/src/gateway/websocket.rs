@@ -37,14 +37,14 @@ pub fn key(request: &Request<Body>) -> Option<String> {
 }
 
 /// Completes the handshake and makes the call over the socket.
-pub fn answer(mut request: Request<Body>, key: &str, call: Call) -> Response<Body> {
+pub fn handle(mut request: Request<Body>, key: &str, call: Call) -> Response<Body> {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-    let answers = response.headers_mut();
-    answers.insert(UPGRADE, HeaderValue::from_static("websocket"));
-    answers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+    let outgoing = response.headers_mut();
+    outgoing.insert(UPGRADE, HeaderValue::from_static("websocket"));
+    outgoing.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
     if let Ok(accept) = HeaderValue::from_str(&derive_accept_key(key.as_bytes())) {
-        answers.insert(SEC_WEBSOCKET_ACCEPT, accept);
+        outgoing.insert(SEC_WEBSOCKET_ACCEPT, accept);
     }
     let mut headers = request.headers().clone();
     // Browsers can't set headers for a WebSocket, but they can set protocols.
@@ -56,7 +56,7 @@ pub fn answer(mut request: Request<Body>, key: &str, call: Call) -> Response<Bod
         && let Ok(token) = HeaderValue::from_str(token)
     {
         headers.insert(AUTHORIZATION, token);
-        answers.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("Bearer"));
+        outgoing.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("Bearer"));
     }
     tokio::spawn(serve(hyper::upgrade::on(&mut request), headers, call));
     response
@@ -81,7 +81,7 @@ async fn exchange(
     headers: &HeaderMap,
     call: Call,
 ) -> Result<(), tokio_tungstenite::tungstenite::Error> {
-    let (mut answers, mut messages) = socket.split();
+    let (mut outgoing, mut messages) = socket.split();
     let (requests, pieces) = mpsc::channel::<Result<Frame<Bytes>, Infallible>>(QUEUE);
     let receive = async move {
         while let Some(Ok(message)) = messages.next().await {
@@ -99,19 +99,19 @@ async fn exchange(
     };
     let send = async {
         let body = Body::new(StreamBody::new(ReceiverStream::new(pieces)));
-        let mut lines = call.answer(headers, body).await.into_body();
+        let mut lines = call.handle(headers, body).await.into_body();
         let mut rest = BytesMut::new();
         while let Some(Ok(frame)) = lines.frame().await {
             rest.extend_from_slice(frame.data_ref().map_or(&[][..], |data| data));
             while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
                 let line = rest.split_to(end + 1);
-                answers.send(text(&line[..end])).await?;
+                outgoing.send(text(&line[..end])).await?;
             }
         }
         if !rest.is_empty() {
-            answers.send(text(&rest)).await?;
+            outgoing.send(text(&rest)).await?;
         }
-        answers.close().await
+        outgoing.close().await
     };
     tokio::select! {
         biased;

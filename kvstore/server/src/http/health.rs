@@ -49,7 +49,7 @@ impl<'a> Health<'a> {
         Self { shared, query }
     }
 
-    pub async fn answer(&self, path: &str) -> Response<Body> {
+    pub async fn handle(&self, path: &str) -> Response<Body> {
         match checks(path) {
             Some((kind, checks)) => self.run(kind, checks).await,
             None => self.health().await,
@@ -96,7 +96,7 @@ impl<'a> Health<'a> {
         if serializable {
             return None;
         }
-        if self.shared.consensus.leader_in_touch().is_none() {
+        if self.shared.consensus.connected_leader().is_none() {
             return Some("RAFT NO LEADER".to_owned());
         }
         let confirmed = self.confirmed().await;

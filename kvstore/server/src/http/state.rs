@@ -29,7 +29,7 @@ pub fn version(shared: &Shared) -> Response<Body> {
 /// etcd's `/debug/vars`, except for what concerns Go.
 pub fn variables(shared: &Shared) -> Response<Body> {
     let view = shared.consensus.view();
-    let leader = shared.consensus.leader_in_touch();
+    let leader = shared.consensus.connected_leader();
     let state = match (view.is_leader, leader) {
         (true, _) => "StateLeader",
         (false, Some(_)) => "StateFollower",
@@ -72,19 +72,19 @@ fn snapshot(shared: &Shared) -> Result<Snapshot, ReadError> {
         ..RangeRequest::default()
     };
     let raised = alarms(&*view)?;
-    let (upkeep, engine) = (&shared.store.upkeep, shared.store.engine());
+    let (maintenance, engine) = (&shared.store.maintenance, shared.store.engine());
     let hub = shared.store.hub.sizes();
     Ok(Snapshot {
         member_id: consensus.id,
         server_version: ETCD_VERSION,
         cluster_version: cluster_version(shared),
-        has_leader: consensus.leader_in_touch().is_some(),
+        has_leader: consensus.connected_leader().is_some(),
         is_leader: leader.is_leader,
         is_learner: consensus.is_learner(consensus.id),
         committed_index: leader.committed_index,
         applied_index: shared.store.applied.get(),
-        db_size: upkeep.file_bytes(&**engine),
-        db_size_in_use: upkeep.in_use(),
+        db_size: maintenance.file_bytes(&**engine),
+        db_size_in_use: maintenance.in_use(),
         quota: shared.quota.limit(),
         // The request contains nothing that could be rejected.
         keys: range(&*view, &every_key).map_or(0, |all| all.count),

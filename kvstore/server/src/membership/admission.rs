@@ -5,15 +5,15 @@
 //! folder, which is lost. It is replaced by a new member with the same peer URLs, so that no decision relies on the
 //! contents of the lost folder.
 
-use super::roster::Roster;
-use kvstore_core::Refusal;
+use super::member_list::MemberList;
+use kvstore_core::Rejection;
 use proto::raftpb::AdmitRequest;
 
 /// How to answer the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     /// The member was admitted before but hasn't received the answer. Contains its id.
-    Known(u64),
+    AlreadyAdmitted(u64),
     /// This is the first folder of the member. Record it.
     First(u64),
     /// The member's previous folder is lost. Replace the member.
@@ -24,7 +24,7 @@ pub enum Verdict {
 
 /// What the leader knows in addition to the roster.
 #[derive(Clone, Copy)]
-pub struct Witness<'a> {
+pub struct JoinContext<'a> {
     pub leader: u64,
     /// Whether a member has ever answered this leader.
     pub met: &'a dyn Fn(u64) -> bool,
@@ -33,15 +33,21 @@ pub struct Witness<'a> {
 }
 
 /// Decides on a request whose peer URLs are sorted.
-pub fn judge(roster: &Roster, witness: Witness<'_>, request: &AdmitRequest) -> Result<Verdict, Refusal> {
-    let (id, member) = roster.find(&request.peer_urls).ok_or(Refusal::MemberNotFound)?;
+pub fn decide(
+    member_list: &MemberList,
+    context: JoinContext<'_>,
+    request: &AdmitRequest,
+) -> Result<Verdict, Rejection> {
+    let (id, member) = member_list
+        .find(&request.peer_urls)
+        .ok_or(Rejection::MemberNotFound)?;
     if member.node.incarnation == request.incarnation {
-        return Ok(Verdict::Known(id));
+        return Ok(Verdict::AlreadyAdmitted(id));
     }
-    if id == witness.leader || (witness.alive)(id) {
+    if id == context.leader || (context.alive)(id) {
         return Ok(Verdict::Alive(id));
     }
-    if member.node.incarnation == 0 && !member.is_started() && !(witness.met)(id) {
+    if member.node.incarnation == 0 && !member.is_started() && !(context.met)(id) {
         return Ok(Verdict::First(id));
     }
     Ok(Verdict::Replace(id))
@@ -49,13 +55,13 @@ pub fn judge(roster: &Roster, witness: Witness<'_>, request: &AdmitRequest) -> R
 
 #[cfg(test)]
 mod tests {
-    use super::super::roster::RosterMember;
+    use super::super::member_list::MemberInfo;
     use super::*;
     use crate::raft::PeerNode;
     use kvstore_core::MemberAttributes;
 
-    fn roster(incarnation: u64, name: &str) -> Roster {
-        let member = |url: &str, incarnation, name: &str| RosterMember {
+    fn member_list(incarnation: u64, name: &str) -> MemberList {
+        let member = |url: &str, incarnation, name: &str| MemberInfo {
             node: PeerNode {
                 peer_urls: vec![url.to_owned()],
                 incarnation,
@@ -67,7 +73,7 @@ mod tests {
                 ..MemberAttributes::default()
             },
         };
-        Roster {
+        MemberList {
             members: [
                 (1, member("http://a:1", 0, "a")),
                 (2, member("http://b:1", incarnation, name)),
@@ -76,8 +82,8 @@ mod tests {
         }
     }
 
-    fn judged(roster: &Roster, met: bool, alive: bool, url: &str) -> Result<Verdict, Refusal> {
-        let witness = Witness {
+    fn decided(member_list: &MemberList, met: bool, alive: bool, url: &str) -> Result<Verdict, Rejection> {
+        let context = JoinContext {
             leader: 1,
             met: &|_| met,
             alive: &|_| alive,
@@ -87,13 +93,13 @@ mod tests {
             peer_urls: vec![url.to_owned()],
             incarnation: 5,
         };
-        judge(roster, witness, &request)
+        decide(member_list, context, &request)
     }
 
     #[test]
     fn the_first_folder_of_a_member_is_noted() {
         assert_eq!(
-            judged(&roster(0, ""), false, false, "http://b:1"),
+            decided(&member_list(0, ""), false, false, "http://b:1"),
             Ok(Verdict::First(2))
         );
     }
@@ -101,15 +107,15 @@ mod tests {
     #[test]
     fn a_member_that_took_part_is_replaced() {
         assert_eq!(
-            judged(&roster(0, "b"), false, false, "http://b:1"),
+            decided(&member_list(0, "b"), false, false, "http://b:1"),
             Ok(Verdict::Replace(2))
         );
         assert_eq!(
-            judged(&roster(0, ""), true, false, "http://b:1"),
+            decided(&member_list(0, ""), true, false, "http://b:1"),
             Ok(Verdict::Replace(2))
         );
         assert_eq!(
-            judged(&roster(4, ""), false, false, "http://b:1"),
+            decided(&member_list(4, ""), false, false, "http://b:1"),
             Ok(Verdict::Replace(2))
         );
     }
@@ -117,19 +123,19 @@ mod tests {
     #[test]
     fn asking_twice_changes_nothing() {
         assert_eq!(
-            judged(&roster(5, "b"), true, true, "http://b:1"),
-            Ok(Verdict::Known(2))
+            decided(&member_list(5, "b"), true, true, "http://b:1"),
+            Ok(Verdict::AlreadyAdmitted(2))
         );
     }
 
     #[test]
     fn a_living_member_is_not_replaced() {
         assert_eq!(
-            judged(&roster(0, "b"), true, true, "http://b:1"),
+            decided(&member_list(0, "b"), true, true, "http://b:1"),
             Ok(Verdict::Alive(2))
         );
         assert_eq!(
-            judged(&roster(0, "b"), false, false, "http://a:1"),
+            decided(&member_list(0, "b"), false, false, "http://a:1"),
             Ok(Verdict::Alive(1))
         );
     }
@@ -137,8 +143,8 @@ mod tests {
     #[test]
     fn a_server_that_is_not_a_member_is_refused() {
         assert_eq!(
-            judged(&roster(0, ""), false, false, "http://c:1"),
-            Err(Refusal::MemberNotFound)
+            decided(&member_list(0, ""), false, false, "http://c:1"),
+            Err(Rejection::MemberNotFound)
         );
     }
 }

@@ -1,15 +1,15 @@
 //! Membership changes, made by the leader one at a time, and how other members request them.
 
-use super::admission::{Verdict, Witness, judge};
+use super::admission::{JoinContext, Verdict, decide};
 use super::change::Change;
+use super::member_list::{MemberInfo, MemberList};
+use super::peer_health::PeerHealth;
 use super::reconfiguration::{Voter, is_in_sync, may_add, may_promote, may_remove};
-use super::roster::{Roster, RosterMember};
-use super::steadiness::Steadiness;
-use crate::consensus::{Consensus, Progress, Standing};
+use crate::consensus::{ClusterStatus, Consensus, Progress};
 use crate::raft::PeerNode;
 use crate::status;
 use futures::FutureExt as _;
-use kvstore_core::{Refusal, is_removed_member};
+use kvstore_core::{Rejection, is_removed_member};
 use openraft::ChangeMembers;
 use proto::raftpb::AdmitRequest;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,9 +23,9 @@ use tonic::{Code, Status};
 const ACTIVE: Duration = Duration::from_secs(1);
 /// A member may be given a vote when it is at most this many entries behind: it takes a moment to fetch
 /// them, and until then the others may have to wait for it.
-const LEVEL: u64 = 500;
+const MAX_LAG: u64 = 500;
 /// How long a promotion waits until the learner has caught up. After that, the caretaker completes it.
-const LEVEL_PATIENCE: Duration = Duration::from_secs(1);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(10);
 
 /// The conditions of a change.
@@ -45,10 +45,10 @@ pub struct Changes {
     rules: Rules,
     random: Random,
     one_at_a_time: Arc<Mutex<()>>,
-    steadiness: Arc<Steadiness>,
+    peer_health: Arc<PeerHealth>,
 }
 
-type Changed<T> = Result<Result<T, Refusal>, Status>;
+type Changed<T> = Result<Result<T, Rejection>, Status>;
 
 impl Changes {
     pub fn new(consensus: Consensus, rules: Rules, random: Random) -> Self {
@@ -57,7 +57,7 @@ impl Changes {
             rules,
             random,
             one_at_a_time: Arc::default(),
-            steadiness: Arc::new(Steadiness::new(rules.health_interval)),
+            peer_health: Arc::new(PeerHealth::new(rules.health_interval)),
         }
     }
 
@@ -67,13 +67,13 @@ impl Changes {
 
     /// Whether the duration of the contact matters.
     pub fn observes(&self) -> bool {
-        self.steadiness.is_asked_for()
+        self.peer_health.is_enabled()
     }
 
     /// Records which members are silent, if this one is the leader.
     pub fn observe(&self) {
         if self.observes() {
-            self.steadiness.observe(&self.consensus.standing(), ACTIVE);
+            self.peer_health.observe(&self.consensus.cluster_status(), ACTIVE);
         }
     }
 
@@ -94,7 +94,7 @@ impl Changes {
             .bounded(async {
                 loop {
                     match self.request_once(change, repeated).await {
-                        Err(status) if is_passing(&status) => {}
+                        Err(status) if is_retryable(&status) => {}
                         other => return other,
                     }
                     repeated = true;
@@ -108,30 +108,30 @@ impl Changes {
                 .bounded(self.consensus.applied(index))
                 .await
                 .map(Ok),
-            Err(refusal) => Ok(Err(refusal)),
+            Err(rejection) => Ok(Err(rejection)),
         }
     }
 
     async fn request_once(&self, change: &Change, repeated: bool) -> Changed<u64> {
         let leader = self.consensus.view().leader.ok_or_else(status::not_leader)?;
         if leader == self.consensus.id {
-            return self.carry_out(change, repeated).boxed().await;
+            return self.execute(change, repeated).boxed().await;
         }
         let mut client = self.consensus.membership_client(leader);
-        let answer = client.change(change.request(repeated)).await;
-        let answer = answer
+        let response = client.change(change.request(repeated)).await;
+        let response = response
             .inspect_err(|status| {
                 if status.code() != Code::FailedPrecondition {
                     self.consensus.reconnect(leader);
                 }
             })?
             .into_inner();
-        if answer.refusal.is_empty() {
-            return Ok(Ok(answer.index));
+        if response.refusal.is_empty() {
+            return Ok(Ok(response.index));
         }
-        match Refusal::from_text(&answer.refusal) {
-            Some(refusal) => Ok(Err(refusal)),
-            None => Err(Status::internal(answer.refusal)),
+        match Rejection::from_text(&response.refusal) {
+            Some(rejection) => Ok(Err(rejection)),
+            None => Err(Status::internal(response.refusal)),
         }
     }
 
@@ -140,23 +140,23 @@ impl Changes {
     ///
     /// # Errors
     /// `FAILED_PRECONDITION`: it doesn't lead.
-    pub async fn carry_out(&self, change: &Change, repeated: bool) -> Changed<u64> {
+    pub async fn execute(&self, change: &Change, repeated: bool) -> Changed<u64> {
         let _one = self.one_at_a_time.lock().await;
         // Then the roster is as new as what earlier leaders have done.
         let applied = self.consensus.read_index_as_leader().await?;
-        let roster = self.consensus.roster()?;
+        let member_list = self.consensus.member_list()?;
         let promotions = &self.consensus.store().metrics.promotions;
-        match self.plan(change, repeated, &roster)? {
-            Err(refusal) => {
+        match self.plan(change, repeated, &member_list)? {
+            Err(rejection) => {
                 if let Change::Promote { .. } = change {
-                    promotions.failed(&refusal.to_string());
+                    promotions.failed(&rejection.to_string());
                 }
-                Ok(Err(refusal))
+                Ok(Err(rejection))
             }
             Ok(None) => Ok(Ok(applied)),
             Ok(Some(members)) => {
                 if matches!(change, Change::Remove { id } if *id == self.consensus.id) {
-                    self.hand_over().await?;
+                    self.transfer_leadership().await?;
                 }
                 tracing::info!(?change, "changing the membership");
                 let index = self.consensus.change_members(members).await?;
@@ -176,16 +176,16 @@ impl Changes {
         &self,
         change: &Change,
         repeated: bool,
-        roster: &Roster,
+        member_list: &MemberList,
     ) -> Changed<Option<ChangeMembers<u64, PeerNode>>> {
-        let standing = self.consensus.standing();
-        let members = &roster.members;
+        let cluster = self.consensus.cluster_status();
+        let members = &member_list.members;
         let taken = |urls: &[String], but: u64| {
             let others = members.iter().filter(|(id, _)| **id != but);
             let mut theirs = others.flat_map(|(_, member)| &member.node.peer_urls);
             theirs.any(|url| urls.contains(url))
         };
-        let refused = |refusal| Ok(Err(refusal));
+        let rejected = |rejection| Ok(Err(rejection));
         match change {
             Change::Add {
                 id,
@@ -197,23 +197,23 @@ impl Changes {
                     return if same {
                         Ok(Ok(None))
                     } else {
-                        refused(Refusal::MemberExists)
+                        rejected(Rejection::MemberExists)
                     };
                 }
                 if self.is_removed(*id)? {
-                    return refused(Refusal::MemberNotFound);
+                    return rejected(Rejection::MemberNotFound);
                 }
                 if self.rules.strict
-                    && let Err(refusal) = may_add(&self.voters(roster, &standing), *learner)
+                    && let Err(rejection) = may_add(&self.voters(member_list, &cluster), *learner)
                 {
-                    return refused(refusal);
+                    return rejected(rejection);
                 }
                 if taken(peer_urls, 0) {
-                    return refused(Refusal::PeerUrlExists);
+                    return rejected(Rejection::PeerUrlExists);
                 }
                 let learners = members.values().filter(|member| member.node.learner).count();
                 if *learner && learners >= self.rules.max_learners {
-                    return refused(Refusal::TooManyLearners);
+                    return rejected(Rejection::TooManyLearners);
                 }
                 let myself = members.get(&self.consensus.id);
                 if myself.is_none_or(|member| member.node.peer_urls.is_empty()) {
@@ -234,27 +234,27 @@ impl Changes {
                     return if done {
                         Ok(Ok(None))
                     } else {
-                        refused(Refusal::MemberNotFound)
+                        rejected(Rejection::MemberNotFound)
                     };
                 };
                 if self.rules.strict
                     && !member.node.learner
-                    && let Err(refusal) = may_remove(&self.voters(roster, &standing), *id)
+                    && let Err(rejection) = may_remove(&self.voters(member_list, &cluster), *id)
                 {
-                    return refused(refusal);
+                    return rejected(rejection);
                 }
-                if standing.voters == [*id] {
+                if cluster.voters == [*id] {
                     // Refused even without strict checks, because no member would be left to lead.
-                    return refused(Refusal::NotEnoughStarted);
+                    return rejected(Rejection::NotEnoughStarted);
                 }
-                Ok(Ok(Some(removal(*id, &standing))))
+                Ok(Ok(Some(removal(*id, &cluster))))
             }
             Change::Update { id, peer_urls } => {
                 let Some(member) = members.get(id) else {
-                    return refused(Refusal::MemberNotFound);
+                    return rejected(Rejection::MemberNotFound);
                 };
                 if taken(peer_urls, *id) {
-                    return refused(Refusal::PeerUrlExists);
+                    return rejected(Rejection::PeerUrlExists);
                 }
                 if member.node.peer_urls == *peer_urls {
                     return Ok(Ok(None));
@@ -267,23 +267,23 @@ impl Changes {
             }
             Change::Promote { id } => {
                 let Some(member) = members.get(id) else {
-                    return refused(Refusal::MemberNotFound);
+                    return rejected(Rejection::MemberNotFound);
                 };
                 if !member.node.learner {
                     return if repeated {
                         Ok(Ok(None))
                     } else {
-                        refused(Refusal::NotLearner)
+                        rejected(Rejection::NotLearner)
                     };
                 }
-                let progress = standing.progress.get(id).copied().unwrap_or_default();
-                if !is_in_sync(progress.matching.unwrap_or(0), standing.last_index) {
-                    return refused(Refusal::LearnerNotReady);
+                let progress = cluster.progress.get(id).copied().unwrap_or_default();
+                if !is_in_sync(progress.matching.unwrap_or(0), cluster.last_index) {
+                    return rejected(Rejection::LearnerNotReady);
                 }
                 if self.rules.strict
-                    && let Err(refusal) = may_promote(&self.voters(roster, &standing))
+                    && let Err(rejection) = may_promote(&self.voters(member_list, &cluster))
                 {
-                    return refused(refusal);
+                    return rejected(rejection);
                 }
                 let node = PeerNode {
                     learner: false,
@@ -301,30 +301,33 @@ impl Changes {
     pub async fn admit(&self, request: &AdmitRequest) -> Changed<u64> {
         let _one = self.one_at_a_time.lock().await;
         self.consensus.read_index_as_leader().await?;
-        let roster = self.consensus.roster()?;
-        let standing = self.consensus.standing();
-        let progress = |id| standing.progress.get(&id).copied().unwrap_or_default();
-        let judged = judge(
-            &roster,
-            Witness {
+        let member_list = self.consensus.member_list()?;
+        let cluster = self.consensus.cluster_status();
+        let progress = |id| cluster.progress.get(&id).copied().unwrap_or_default();
+        let decided = decide(
+            &member_list,
+            JoinContext {
                 leader: self.consensus.id,
                 met: &|id| progress(id).matching.is_some(),
                 alive: &|id| is_active(progress(id)),
             },
             request,
         );
-        let verdict = match judged {
+        let verdict = match decided {
             Ok(verdict) => verdict,
-            Err(refusal) => return Ok(Err(refusal)),
+            Err(rejection) => return Ok(Err(rejection)),
         };
         let node = |id: u64| PeerNode {
             name: request.name.clone(),
             peer_urls: request.peer_urls.clone(),
-            learner: roster.members.get(&id).is_some_and(|member| member.node.learner),
+            learner: member_list
+                .members
+                .get(&id)
+                .is_some_and(|member| member.node.learner),
             incarnation: request.incarnation,
         };
         match verdict {
-            Verdict::Known(id) => Ok(Ok(id)),
+            Verdict::AlreadyAdmitted(id) => Ok(Ok(id)),
             Verdict::Alive(id) => Err(Status::unavailable(format!("member {id:x} is alive"))),
             Verdict::First(id) => {
                 let noted = ChangeMembers::SetNodes([(id, node(id))].into());
@@ -335,7 +338,7 @@ impl Changes {
             Verdict::Replace(old) => {
                 let id = self.new_id();
                 let replaced = ChangeMembers::Batch(vec![
-                    removal(old, &standing),
+                    removal(old, &cluster),
                     ChangeMembers::AddNodes([(id, node(old))].into()),
                 ]);
                 self.consensus.change_members(replaced).await?;
@@ -353,21 +356,21 @@ impl Changes {
     /// up. Returns whether there is anything left to do.
     pub async fn settle(&self) -> Result<bool, Status> {
         let _one = self.one_at_a_time.lock().await;
-        let standing = self.consensus.standing();
-        if !standing.leads {
+        let cluster = self.consensus.cluster_status();
+        if !cluster.leads {
             return Ok(false);
         }
-        if standing.is_joint {
-            if standing.is_committed {
+        if cluster.is_joint {
+            if cluster.is_committed {
                 self.consensus
                     .change_members(ChangeMembers::AddVoterIds(BTreeSet::new()))
                     .await?;
             }
             return Ok(true);
         }
-        let waiting: Vec<u64> = waiting(&standing.nodes, &standing.voters);
+        let waiting: Vec<u64> = waiting(&cluster.nodes, &cluster.voters);
         for id in &waiting {
-            if is_level(&standing, *id) {
+            if has_caught_up(&cluster, *id) {
                 self.give_vote(*id).await?;
             }
         }
@@ -386,11 +389,11 @@ impl Changes {
     /// Makes a promoted member a voter if it has caught up soon. Otherwise, the background task will.
     async fn give_vote_soon(&self, id: u64, promoted: u64) -> Result<u64, Status> {
         let level = async {
-            while !is_level(&self.consensus.standing(), id) {
+            while !has_caught_up(&self.consensus.cluster_status(), id) {
                 tokio::time::sleep(RETRY).await;
             }
         };
-        match tokio::time::timeout(LEVEL_PATIENCE, level).await {
+        match tokio::time::timeout(CATCH_UP_TIMEOUT, level).await {
             Ok(()) => self.give_vote(id).await,
             Err(_) => Ok(promoted),
         }
@@ -398,11 +401,11 @@ impl Changes {
 
     /// A leader that is to be removed first transfers its leadership. If this succeeds, the next leader handles the
     /// request. Otherwise, Raft replaces it after its removal.
-    async fn hand_over(&self) -> Result<(), Status> {
+    async fn transfer_leadership(&self) -> Result<(), Status> {
         let Some(next) = self.consensus.next_leader() else {
             return Ok(());
         };
-        match self.consensus.transfer_leader(next, LEVEL_PATIENCE).await {
+        match self.consensus.transfer_leader(next, CATCH_UP_TIMEOUT).await {
             Ok(()) => Err(status::not_leader()),
             Err(error) => {
                 tracing::warn!(%error, "removing the leader without a leadership transfer");
@@ -412,19 +415,19 @@ impl Changes {
     }
 
     /// Members that vote, or will.
-    fn voters(&self, roster: &Roster, standing: &Standing) -> Vec<Voter> {
+    fn voters(&self, member_list: &MemberList, cluster: &ClusterStatus) -> Vec<Voter> {
         self.observe();
-        let voter = |(id, member): (&u64, &RosterMember)| {
+        let voter = |(id, member): (&u64, &MemberInfo)| {
             let myself = *id == self.consensus.id;
-            let active = myself || standing.progress.get(id).copied().is_some_and(is_active);
+            let active = myself || cluster.progress.get(id).copied().is_some_and(is_active);
             Voter {
                 id: *id,
                 started: member.is_started() || member.node.incarnation != 0,
                 active,
-                steady: myself || active && self.steadiness.is_steady(*id, ACTIVE),
+                steady: myself || active && self.peer_health.is_steady(*id, ACTIVE),
             }
         };
-        let members = roster.members.iter();
+        let members = member_list.members.iter();
         members
             .filter(|(_, member)| !member.node.learner)
             .map(voter)
@@ -437,20 +440,20 @@ impl Changes {
 }
 
 /// Whether to look up the leader again, because it is gone or the request may not have reached it.
-fn is_passing(status: &Status) -> bool {
-    status.code() == Code::FailedPrecondition || status::is_lost_on_the_way(status)
+fn is_retryable(status: &Status) -> bool {
+    status.code() == Code::FailedPrecondition || status::is_transport_error(status)
 }
 
 fn is_active(progress: Progress) -> bool {
     progress.silence.is_some_and(|silence| silence <= ACTIVE)
 }
 
-fn is_level(standing: &Standing, id: u64) -> bool {
-    let Some(progress) = standing.progress.get(&id) else {
+fn has_caught_up(cluster: &ClusterStatus, id: u64) -> bool {
+    let Some(progress) = cluster.progress.get(&id) else {
         return false;
     };
     let matching = progress.matching.unwrap_or(0);
-    is_active(*progress) && matching > 0 && standing.last_index.saturating_sub(matching) <= LEVEL
+    is_active(*progress) && matching > 0 && cluster.last_index.saturating_sub(matching) <= MAX_LAG
 }
 
 /// Members that will vote but don't yet.
@@ -462,8 +465,8 @@ fn waiting(nodes: &BTreeMap<u64, PeerNode>, voters: &[u64]) -> Vec<u64> {
         .collect()
 }
 
-fn removal(id: u64, standing: &Standing) -> ChangeMembers<u64, PeerNode> {
-    if standing.voters.contains(&id) {
+fn removal(id: u64, cluster: &ClusterStatus) -> ChangeMembers<u64, PeerNode> {
+    if cluster.voters.contains(&id) {
         ChangeMembers::RemoveVoters([id].into())
     } else {
         ChangeMembers::RemoveNodes([id].into())

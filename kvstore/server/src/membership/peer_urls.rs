@@ -1,17 +1,17 @@
 //! Parses peer URLs as etcd does (etcd `client/pkg/types/urls.go`, `NewURLs`).
 
-use kvstore_core::Refusal;
+use kvstore_core::Rejection;
 
 /// The URLs, sorted. Rejects an empty list and URLs other than `http://host:port`, `https://host:port` and those of a
 /// socket (`unix://` or `unixs://` and a path).
-pub fn parse_peer_urls(urls: &[String]) -> Result<Vec<String>, Refusal> {
+pub fn parse_peer_urls(urls: &[String]) -> Result<Vec<String>, Rejection> {
     if urls.is_empty() {
-        return Err(Refusal::MemberUrlsInvalid);
+        return Err(Rejection::MemberUrlsInvalid);
     }
     let mut parsed = urls
         .iter()
-        .map(|url| parse(url.trim()).ok_or(Refusal::MemberUrlsInvalid))
-        .collect::<Result<Vec<String>, Refusal>>()?;
+        .map(|url| parse(url.trim()).ok_or(Rejection::MemberUrlsInvalid))
+        .collect::<Result<Vec<String>, Rejection>>()?;
     parsed.sort_unstable();
     Ok(parsed)
 }
@@ -73,10 +73,10 @@ mod tests {
         ] {
             assert_eq!(
                 parse_peer_urls(&strings(&["http://ok:1", url])),
-                Err(Refusal::MemberUrlsInvalid),
+                Err(Rejection::MemberUrlsInvalid),
                 "{url}"
             );
         }
-        assert_eq!(parse_peer_urls(&[]), Err(Refusal::MemberUrlsInvalid));
+        assert_eq!(parse_peer_urls(&[]), Err(Rejection::MemberUrlsInvalid));
     }
 }

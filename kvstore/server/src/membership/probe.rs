@@ -9,7 +9,7 @@
 //! of the former members would go on accepting writes. A recovered copy at any other address isn't noticed, so trying out a
 //! backup doesn't stop the original.
 
-use super::desk::Desk;
+use super::identity_store::IdentityStore;
 use crate::consensus::Consensus;
 use crate::member::MemberError;
 use crate::peers::{CallError, Lane};
@@ -47,7 +47,7 @@ enum End {
 /// start again.
 pub async fn probe_peers(
     consensus: Consensus,
-    desk: Arc<Desk>,
+    identity_store: Arc<IdentityStore>,
     cancel: CancellationToken,
 ) -> Result<(), MemberError> {
     let mut probed = BTreeSet::from([consensus.id]);
@@ -69,17 +69,17 @@ pub async fn probe_peers(
         }
     }
     tracing::error!("this member has been permanently removed from the cluster");
-    desk.settle(Standing::Removed)?;
+    identity_store.settle(Standing::Removed)?;
     Err(MemberError::Removed)
 }
 
 async fn probe(consensus: &Consensus, id: u64) -> End {
-    let mut answered_in_a_row = 0_u32;
+    let mut successes = 0_u32;
     while let Some(node) = consensus.members().remove(&id) {
         consensus.peers().learn(id, &node.peer_urls);
         let asked = Instant::now();
         let Ok(description) = describe(consensus, id, Lane::Control).await else {
-            answered_in_a_row = 0;
+            successes = 0;
             tokio::time::sleep(TICK).await;
             continue;
         };
@@ -96,21 +96,21 @@ async fn probe(consensus: &Consensus, id: u64) -> End {
             return End::Removed;
         }
         // The first probe includes a handshake.
-        if answered_in_a_row > 0 {
+        if successes > 0 {
             consensus.contact().record_round_trip(id, took);
-            consensus.store().metrics.peers.of(id).answered(took);
+            consensus.store().metrics.peers.for_member(id).responded(took);
         }
-        if answered_in_a_row % PROBES_PER_CHECK == 1 {
+        if successes % PROBES_PER_CHECK == 1 {
             // A call that fails has its connection replaced.
             let _ = tokio::join!(
                 describe(consensus, id, Lane::Data),
                 describe(consensus, id, Lane::Requests)
             );
         }
-        if answered_in_a_row > 0 {
+        if successes > 0 {
             tokio::time::sleep(INTERVAL).await;
         }
-        answered_in_a_row = answered_in_a_row.wrapping_add(1);
+        successes = successes.wrapping_add(1);
     }
     End::Left(id)
 }
@@ -125,7 +125,7 @@ async fn describe(consensus: &Consensus, id: u64, lane: Lane) -> Result<Describe
     let link = consensus.peers().link(id, lane);
     let request = DescribeRequest { from: consensus.id };
     link.call(
-        consensus.contact().patience() + UNEXPECTED,
+        consensus.contact().rpc_timeout() + UNEXPECTED,
         link.members().describe(request),
     )
     .await

@@ -1,7 +1,7 @@
 //! Rejects membership changes that would endanger the quorum (etcd `server/etcdserver/server.go`, `mayAddMember` and
 //! similar functions; `api/membership/cluster.go`, `IsReadyTo…`).
 
-use kvstore_core::Refusal;
+use kvstore_core::Rejection;
 
 /// A voter, or a learner that is to become one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,39 +24,39 @@ fn count(voters: &[Voter], what: impl Fn(&Voter) -> bool) -> usize {
 }
 
 /// Whether a member may be added. The new member doesn't count, so the others must have a quorum without it.
-pub fn may_add(voters: &[Voter], learner: bool) -> Result<(), Refusal> {
+pub fn may_add(voters: &[Voter], learner: bool) -> Result<(), Rejection> {
     let started = count(voters, |voter| voter.started);
     // One member may become two. This is how a restored member becomes a cluster.
     let exempt = learner || (started == 1 && voters.len() == 1);
     if !exempt && started < quorum(voters.len() + 1) {
-        return Err(Refusal::NotEnoughStarted);
+        return Err(Rejection::NotEnoughStarted);
     }
     if voters.len() > 1 && count(voters, |voter| voter.steady) < quorum(voters.len() + 1) {
-        return Err(Refusal::UnhealthyCluster);
+        return Err(Rejection::UnhealthyCluster);
     }
     Ok(())
 }
 
 /// Whether this voter may be removed.
-pub fn may_remove(voters: &[Voter], id: u64) -> Result<(), Refusal> {
+pub fn may_remove(voters: &[Voter], id: u64) -> Result<(), Rejection> {
     let left: Vec<Voter> = voters.iter().filter(|voter| voter.id != id).copied().collect();
     if count(&left, |voter| voter.started) < quorum(left.len()) {
-        return Err(Refusal::NotEnoughStarted);
+        return Err(Rejection::NotEnoughStarted);
     }
     let down = voters.iter().any(|voter| voter.id == id && !voter.active);
     // A member that is down doesn't contribute to the quorum.
     let steady = count(voters, |voter| voter.steady);
     if !down && steady.saturating_sub(1) < quorum(left.len()) {
-        return Err(Refusal::UnhealthyCluster);
+        return Err(Rejection::UnhealthyCluster);
     }
     Ok(())
 }
 
 /// Whether a learner may become a voter.
-pub fn may_promote(voters: &[Voter]) -> Result<(), Refusal> {
+pub fn may_promote(voters: &[Voter]) -> Result<(), Rejection> {
     // The learner itself counts: it was started, or it wouldn't have caught up.
     if count(voters, |voter| voter.started) + 1 < quorum(voters.len() + 1) {
-        return Err(Refusal::NotEnoughStarted);
+        return Err(Rejection::NotEnoughStarted);
     }
     Ok(())
 }
@@ -86,40 +86,40 @@ mod tests {
         assert_eq!(may_add(&voters("a"), false), Ok(()));
         assert_eq!(may_add(&voters("aa"), false), Ok(()));
         assert_eq!(may_add(&voters("aaa"), false), Ok(()));
-        assert_eq!(may_add(&voters("au"), false), Err(Refusal::NotEnoughStarted));
-        assert_eq!(may_add(&voters("aau"), false), Err(Refusal::NotEnoughStarted));
-        assert_eq!(may_add(&voters("aad"), false), Err(Refusal::UnhealthyCluster));
+        assert_eq!(may_add(&voters("au"), false), Err(Rejection::NotEnoughStarted));
+        assert_eq!(may_add(&voters("aau"), false), Err(Rejection::NotEnoughStarted));
+        assert_eq!(may_add(&voters("aad"), false), Err(Rejection::UnhealthyCluster));
         assert_eq!(may_add(&voters("aaaad"), false), Ok(()));
-        assert_eq!(may_add(&voters("ann"), false), Err(Refusal::UnhealthyCluster));
-        assert_eq!(may_add(&voters("ann"), true), Err(Refusal::UnhealthyCluster));
+        assert_eq!(may_add(&voters("ann"), false), Err(Rejection::UnhealthyCluster));
+        assert_eq!(may_add(&voters("ann"), true), Err(Rejection::UnhealthyCluster));
     }
 
     #[test]
     fn a_learner_needs_a_healthy_cluster_only() {
         assert_eq!(may_add(&voters("a"), true), Ok(()));
         assert_eq!(may_add(&voters("aaa"), true), Ok(()));
-        assert_eq!(may_add(&voters("aau"), true), Err(Refusal::UnhealthyCluster));
+        assert_eq!(may_add(&voters("aau"), true), Err(Rejection::UnhealthyCluster));
     }
 
     #[test]
     fn a_voter_is_removed_only_if_the_rest_goes_on() {
         assert_eq!(may_remove(&voters("aaa"), 1), Ok(()));
         assert_eq!(may_remove(&voters("aa"), 2), Ok(()));
-        assert_eq!(may_remove(&voters("a"), 1), Err(Refusal::NotEnoughStarted));
-        assert_eq!(may_remove(&voters("au"), 1), Err(Refusal::NotEnoughStarted));
+        assert_eq!(may_remove(&voters("a"), 1), Err(Rejection::NotEnoughStarted));
+        assert_eq!(may_remove(&voters("au"), 1), Err(Rejection::NotEnoughStarted));
         assert_eq!(may_remove(&voters("au"), 2), Ok(()));
-        assert_eq!(may_remove(&voters("aad"), 1), Err(Refusal::UnhealthyCluster));
+        assert_eq!(may_remove(&voters("aad"), 1), Err(Rejection::UnhealthyCluster));
         assert_eq!(may_remove(&voters("aad"), 3), Ok(()));
-        assert_eq!(may_remove(&voters("ann"), 3), Err(Refusal::UnhealthyCluster));
-        assert_eq!(may_remove(&voters("an"), 2), Err(Refusal::UnhealthyCluster));
+        assert_eq!(may_remove(&voters("ann"), 3), Err(Rejection::UnhealthyCluster));
+        assert_eq!(may_remove(&voters("an"), 2), Err(Rejection::UnhealthyCluster));
     }
 
     #[test]
     fn a_learner_is_promoted_beside_enough_started_voters() {
         assert_eq!(may_promote(&voters("a")), Ok(()));
         assert_eq!(may_promote(&voters("au")), Ok(()));
-        assert_eq!(may_promote(&voters("uu")), Err(Refusal::NotEnoughStarted));
-        assert_eq!(may_promote(&voters("auu")), Err(Refusal::NotEnoughStarted));
+        assert_eq!(may_promote(&voters("uu")), Err(Rejection::NotEnoughStarted));
+        assert_eq!(may_promote(&voters("auu")), Err(Rejection::NotEnoughStarted));
     }
 
     #[test]

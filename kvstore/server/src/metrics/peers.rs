@@ -39,7 +39,7 @@ impl Snapshots {
 }
 
 impl PeerMetrics {
-    pub fn answered(&self, after: Duration) {
+    pub fn responded(&self, after: Duration) {
         self.round_trip.observe(after.as_secs_f64());
     }
 
@@ -121,7 +121,7 @@ impl SnapshotsMetrics {
         }
     }
 
-    fn of(&self, member: &str) -> Snapshots {
+    fn for_member(&self, member: &str) -> Snapshots {
         Snapshots {
             succeeded: self.succeeded.with_label_values(&[member]),
             failed: self.failed.with_label_values(&[member]),
@@ -179,7 +179,7 @@ impl PeersMetrics {
     }
 
     /// The metrics of member `id`, which is written in hexadecimal, as in etcd.
-    pub fn of(&self, id: u64) -> &PeerMetrics {
+    pub fn for_member(&self, id: u64) -> &PeerMetrics {
         self.peers.get(&id, |id| {
             let name = id.map_or_else(|| "other".to_owned(), |id| format!("{id:x}"));
             let label = [name.as_str()];
@@ -188,8 +188,8 @@ impl PeersMetrics {
                 received_bytes: self.received_bytes.with_label_values(&label),
                 send_failures: self.send_failures.with_label_values(&label),
                 round_trip: self.round_trip.with_label_values(&label),
-                sent: self.sent.of(&name),
-                received: self.received.of(&name),
+                sent: self.sent.for_member(&name),
+                received: self.received.for_member(&name),
             }
         })
     }

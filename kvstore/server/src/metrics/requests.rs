@@ -83,11 +83,11 @@ impl RequestMetrics {
         }
     }
 
-    /// Records a command that was `answered`, which includes refusals, or abandoned.
-    pub fn ended(&self, command: &Command, answered: bool, took: Duration) {
+    /// Records a command that was `responded`, which includes refusals, or abandoned.
+    pub fn ended(&self, command: &Command, responded: bool, took: Duration) {
         let at = kind(command);
-        let success = if answered { "true" } else { "false" };
-        self.resolved[at][usize::from(answered)]
+        let success = if responded { "true" } else { "false" };
+        self.resolved[at][usize::from(responded)]
             .get_or_init(|| self.seconds.with_label_values(&[KINDS[at], success]))
             .observe(took.as_secs_f64());
     }

@@ -275,8 +275,8 @@ impl StateMetrics {
     }
 
     /// Records a range request.
-    pub fn range(&self, answered: bool, took: Duration) {
-        self.range_seconds[usize::from(answered)].observe(took.as_secs_f64());
+    pub fn range(&self, responded: bool, took: Duration) {
+        self.range_seconds[usize::from(responded)].observe(took.as_secs_f64());
     }
 
     /// Records a batch of commands that was written to the engine: `took` in total, of which `write` in the engine.

@@ -8,7 +8,7 @@ use std::time::Duration;
 pub struct WatchingMetrics {
     messages: Histogram,
     per_event: Histogram,
-    answers: Histogram,
+    responses: Histogram,
     progress: Histogram,
 }
 
@@ -27,7 +27,7 @@ impl WatchingMetrics {
                 "watch_stream_duration_per_event_seconds",
                 "The average duration in seconds of running through the send loop watch stream response, per event.",
             ),
-            answers: histogram(
+            responses: histogram(
                 "control_stream_duration_seconds",
                 "The total duration in seconds of running through the send loop control stream response.",
             ),
@@ -47,8 +47,8 @@ impl WatchingMetrics {
     }
 
     /// Records that a request to start or end a watch was answered.
-    pub fn answered(&self, took: Duration) {
-        self.answers.observe(took.as_secs_f64());
+    pub fn responded(&self, took: Duration) {
+        self.responses.observe(took.as_secs_f64());
     }
 
     /// Records that the idle watchers of a stream were notified.

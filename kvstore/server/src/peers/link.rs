@@ -37,18 +37,18 @@ impl Link {
         MembersClient::new(self.channel.clone())
     }
 
-    /// Waits for the response to `call` for at most `patience`.
+    /// Waits for the response to `call` for at most `timeout`.
     ///
     /// # Errors
     /// When the call fails or takes longer.
     pub async fn call<T>(
         &self,
-        patience: Duration,
+        timeout: Duration,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, CallError> {
-        match tokio::time::timeout(patience, call).await {
+        match tokio::time::timeout(timeout, call).await {
             Ok(outcome) => Ok(self.ended(outcome)?.into_inner()),
-            Err(_) => Err(self.timed_out(patience)),
+            Err(_) => Err(self.timed_out(timeout)),
         }
     }
 
@@ -58,16 +58,16 @@ impl Link {
     /// That of `outcome`.
     pub fn ended<T>(&self, outcome: Result<T, Status>) -> Result<T, Status> {
         match &outcome {
-            Ok(_) => self.peers.answered(self.id, self.lane),
+            Ok(_) => self.peers.responded(self.id, self.lane),
             Err(status) if status.code() == Code::Unavailable => self.peers.failed(self.id, &self.address),
             Err(_) => {}
         }
         outcome
     }
 
-    /// Takes note that nothing happened during `patience`.
-    pub fn timed_out(&self, patience: Duration) -> CallError {
-        self.peers.renew_if_silent(self.id, self.lane, patience);
-        CallError::Timeout(patience)
+    /// Takes note that nothing happened during `timeout`.
+    pub fn timed_out(&self, timeout: Duration) -> CallError {
+        self.peers.renew_if_silent(self.id, self.lane, timeout);
+        CallError::Timeout(timeout)
     }
 }

@@ -7,7 +7,7 @@
 //!   the stream therefore drops the source at once.
 
 use super::network::{Route, append_in};
-use super::patience::Patience;
+use super::transfer_timeout::TransferTimeout;
 use super::types::TypeConfig;
 use crate::peers::{CallError, Lane, Link};
 use futures::stream::BoxStream;
@@ -51,12 +51,12 @@ struct Sent {
 struct Open {
     link: Link,
     requests: mpsc::Sender<raftpb::AppendRequest>,
-    answers: Streaming<raftpb::AppendResponse>,
+    responses: Streaming<raftpb::AppendResponse>,
 }
 
 struct AppendStream<'s, S> {
     route: &'s Route,
-    patience: &'s mut Patience,
+    timeouts: &'s mut TransferTimeout,
     input: Option<S>,
     /// Created for the first append and not earlier, because creating it includes the pause after a failure.
     open: Option<Open>,
@@ -64,13 +64,13 @@ struct AppendStream<'s, S> {
 }
 
 /// The responses to the appends in `input`, which are sent when the responses are polled.
-pub fn open<'s, S>(route: &'s Route, patience: &'s mut Patience, input: S) -> BoxStream<'s, Item>
+pub fn open<'s, S>(route: &'s Route, timeouts: &'s mut TransferTimeout, input: S) -> BoxStream<'s, Item>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
 {
     let stream = AppendStream {
         route,
-        patience,
+        timeouts,
         input: Some(input),
         open: None,
         sent: VecDeque::new(),
@@ -100,13 +100,13 @@ where
             let allowed = self
                 .sent
                 .front()
-                .map_or(Duration::ZERO, |sent| self.patience.for_data(sent.bytes));
+                .map_or(Duration::ZERO, |sent| self.timeouts.for_data(sent.bytes));
             let deadline = self.sent.front().map(|sent| sent.since + allowed);
             let bytes: usize = self.sent.iter().map(|sent| sent.bytes).sum();
             let sends = self.sent.len() < IN_FLIGHT && bytes < BYTES_IN_FLIGHT;
             tokio::select! {
                 biased;
-                answer = answer_of(&mut self.open) => return Some(self.answered(answer, allowed)),
+                response = next_response(&mut self.open) => return Some(self.on_response(response, allowed)),
                 request = next_of(&mut self.input), if sends && self.input.is_some() => match request {
                     Some(request) => {
                         if request.entries.is_empty() {
@@ -123,7 +123,7 @@ where
                     None => self.input = None,
                 },
                 () = tokio::time::sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {
-                    self.patience.ran_out();
+                    self.timeouts.ran_out();
                     let error = self.open.as_ref()?.link.timed_out(allowed);
                     return Some(Err(self.error(error)));
                 }
@@ -136,7 +136,7 @@ where
         let bytes = message.encoded_len();
         match &self.open {
             Some(open) => enqueue(&open.requests, message)?,
-            None => self.open = Some(connect(self.route, self.patience.for_request(), message).await?),
+            None => self.open = Some(connect(self.route, self.timeouts.for_request(), message).await?),
         }
         self.sent.push_back(Sent {
             previous: request.prev_log_id,
@@ -151,16 +151,16 @@ where
         Ok(())
     }
 
-    fn answered(&mut self, answer: Result<raftpb::AppendResponse, Status>, allowed: Duration) -> Item {
-        let answer = answer.map_err(|status| self.error(status.into()))?;
+    fn on_response(&mut self, response: Result<raftpb::AppendResponse, Status>, allowed: Duration) -> Item {
+        let response = response.map_err(|status| self.error(status.into()))?;
         let Some(sent) = self.sent.pop_front() else {
             return Err(self.error(Status::internal("an answer to nothing").into()));
         };
-        self.patience.progressed(sent.since.elapsed(), allowed);
+        self.timeouts.progressed(sent.since.elapsed(), allowed);
         if let Some(next) = self.sent.front_mut() {
             next.since = Instant::now();
         }
-        Ok(append_in(answer)?.into_stream_result(sent.previous, sent.last))
+        Ok(append_in(response)?.into_stream_result(sent.previous, sent.last))
     }
 
     fn error(&self, error: CallError) -> RPCError<TypeConfig> {
@@ -179,27 +179,27 @@ fn enqueue(
 }
 
 /// Opens the stream. Its `first` message doesn't wait for that.
-async fn connect(route: &Route, patience: Duration, first: raftpb::AppendRequest) -> Result<Open, CallError> {
+async fn connect(route: &Route, timeouts: Duration, first: raftpb::AppendRequest) -> Result<Open, CallError> {
     let (requests, receiver) = mpsc::channel(IN_FLIGHT);
     enqueue(&requests, first)?;
     let link = route.link(Lane::Data);
-    let answers = link
-        .call(patience, link.raft().append_stream(ReceiverStream::new(receiver)))
+    let responses = link
+        .call(timeouts, link.raft().append_stream(ReceiverStream::new(receiver)))
         .await?;
     Ok(Open {
         link,
         requests,
-        answers,
+        responses,
     })
 }
 
 /// The next response. Never returns while there is no stream.
-async fn answer_of(open: &mut Option<Open>) -> Result<raftpb::AppendResponse, Status> {
+async fn next_response(open: &mut Option<Open>) -> Result<raftpb::AppendResponse, Status> {
     let Some(open) = open else {
         return std::future::pending().await;
     };
-    let answer = open.link.ended(open.answers.message().await)?;
-    answer.ok_or_else(|| Status::unavailable("the follower has ended the stream"))
+    let response = open.link.ended(open.responses.message().await)?;
+    response.ok_or_else(|| Status::unavailable("the follower has ended the stream"))
 }
 
 async fn next_of<S: Stream + Unpin>(input: &mut Option<S>) -> Option<S::Item> {

@@ -7,7 +7,7 @@
 use super::convert::log_id_in;
 use super::log_store::MAX_READ_BYTES;
 use super::network::{Route, append_in};
-use super::patience::Patience;
+use super::transfer_timeout::TransferTimeout;
 use super::types::TypeConfig;
 use crate::peers::Lane;
 use kvstore_storage::RaftLog;
@@ -23,7 +23,7 @@ use proto::raftpb::{Entry, LogId};
 pub enum Search {
     NotBegun,
     /// The follower has just acknowledged everything up to here.
-    Known(Option<LogIdOf<TypeConfig>>),
+    Matched(Option<LogIdOf<TypeConfig>>),
     /// All further requests go to the follower.
     Over,
 }
@@ -33,29 +33,29 @@ impl Search {
     ///
     /// # Errors
     /// When the follower doesn't respond.
-    pub async fn answer(
+    pub async fn handle(
         &mut self,
         route: &Route,
-        patience: &Patience,
+        timeouts: &TransferTimeout,
         probe: &AppendEntriesRequest<TypeConfig>,
     ) -> Result<Option<StreamAppendResult<TypeConfig>>, RPCError<TypeConfig>> {
-        let known = match std::mem::replace(self, Self::Over) {
-            Self::NotBegun => match try_from_committed(route, patience, probe).await? {
-                Some(Ok(known)) => known,
+        let matched = match std::mem::replace(self, Self::Over) {
+            Self::NotBegun => match try_from_committed(route, timeouts, probe).await? {
+                Some(Ok(matched)) => matched,
                 other => return Ok(other),
             },
-            Self::Known(known) => known,
+            Self::Matched(matched) => matched,
             Self::Over => return Ok(None),
         };
         let last = probe.entries.last().map(|entry| entry.log_id);
-        if last.is_none() || probe.prev_log_id >= known {
+        if last.is_none() || probe.prev_log_id >= matched {
             return Ok(None);
         }
         // Once the search has reached the end, what was known is used up. The follower's log may still go back.
-        if last < known {
-            *self = Self::Known(known);
+        if last < matched {
+            *self = Self::Matched(matched);
         }
-        Ok(Some(Ok(last.min(known))))
+        Ok(Some(Ok(last.min(matched))))
     }
 }
 
@@ -63,7 +63,7 @@ impl Search {
 /// lacks that entry.
 async fn try_from_committed(
     route: &Route,
-    patience: &Patience,
+    timeouts: &TransferTimeout,
     probe: &AppendEntriesRequest<TypeConfig>,
 ) -> Result<Option<StreamAppendResult<TypeConfig>>, RPCError<TypeConfig>> {
     let Some((committed, entries)) = uncommitted(&route.network.log, probe) else {
@@ -74,7 +74,7 @@ async fn try_from_committed(
     let link = route.link(Lane::Data);
     let response = link
         .call(
-            patience.for_data(message.encoded_len()),
+            timeouts.for_data(message.encoded_len()),
             link.raft().append(message),
         )
         .await;

@@ -51,7 +51,7 @@ impl RaftGate {
         }
         let sender = vote.and_then(|vote| vote.leader).unwrap_or_default().node;
         if self.admitted.load(Ordering::Relaxed) != sender {
-            if inside.is_shut_out(sender)? {
+            if inside.is_removed_sender(sender)? {
                 return Err(Status::unavailable("the sender was removed from the cluster"));
             }
             self.admitted.store(sender, Ordering::Relaxed);
@@ -63,7 +63,7 @@ impl RaftGate {
 impl Inside {
     /// Whether `sender` was removed. After a forced new cluster, the former members can have a majority and a later term,
     /// and would overwrite the log. The only voter refuses them even before it has applied their removal.
-    fn is_shut_out(&self, sender: u64) -> Result<bool, Status> {
+    fn is_removed_sender(&self, sender: u64) -> Result<bool, Status> {
         let metrics = self.raft.server_metrics();
         let is_only_voter = metrics
             .borrow_watched()

@@ -20,7 +20,7 @@ const LATE: Duration = Duration::from_secs(4);
 
 pub struct Heartbeats {
     /// When the last response came, or when this was created.
-    answered: Instant,
+    responded: Instant,
     /// Whether the member has been reported as silent.
     inactive: bool,
 }
@@ -28,7 +28,7 @@ pub struct Heartbeats {
 impl Heartbeats {
     pub fn new() -> Self {
         Self {
-            answered: Instant::now(),
+            responded: Instant::now(),
             inactive: false,
         }
     }
@@ -57,18 +57,15 @@ impl Heartbeats {
         request: &AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendResponse, CallError> {
         let contact = &route.network.contact;
-        let (link, patience) = (route.link(Lane::Control), contact.patience());
+        let (link, timeout) = (route.link(Lane::Control), contact.rpc_timeout());
         let (sender, mut outcomes) = mpsc::channel(1);
-        let end = Instant::now() + patience;
+        let end = Instant::now() + timeout;
         loop {
             // A task of its own, because the response counts even if another came first.
-            let (beat, sender) = (
-                beat(route, link.clone(), request, patience + LATE),
-                sender.clone(),
-            );
+            let (beat, sender) = (beat(route, link.clone(), request, timeout + LATE), sender.clone());
             tokio::spawn(async move { drop(sender.try_send(beat.await)) });
             let silence = contact.silence_of(request.vote.leader_id.term, route.target);
-            let next = if silence.unwrap_or_else(|| self.answered.elapsed()) < GONE {
+            let next = if silence.unwrap_or_else(|| self.responded.elapsed()) < GONE {
                 end.min(Instant::now() + contact.heartbeat)
             } else {
                 end
@@ -76,7 +73,7 @@ impl Heartbeats {
             tokio::select! {
                 biased;
                 Some(outcome) = outcomes.recv() => return outcome,
-                () = tokio::time::sleep_until(next) => if next == end { return Err(link.timed_out(patience)) },
+                () = tokio::time::sleep_until(next) => if next == end { return Err(link.timed_out(timeout)) },
             }
         }
     }
@@ -87,7 +84,7 @@ impl Heartbeats {
         let peer = || format!("{:x}", route.target);
         match outcome {
             Ok(response) => {
-                self.answered = Instant::now();
+                self.responded = Instant::now();
                 if std::mem::take(&mut self.inactive) {
                     tracing::info!("peer-id" = peer(), "peer became active");
                 }
@@ -100,7 +97,9 @@ impl Heartbeats {
                     );
                 }
             }
-            Err(error) if !self.inactive && self.answered.elapsed() >= route.network.contact.patience() => {
+            Err(error)
+                if !self.inactive && self.responded.elapsed() >= route.network.contact.rpc_timeout() =>
+            {
                 self.inactive = true;
                 tracing::warn!("peer-id" = peer(), %error, "peer became inactive");
             }
@@ -114,7 +113,7 @@ fn beat(
     route: &Route,
     link: Link,
     request: &AppendEntriesRequest<TypeConfig>,
-    patience: Duration,
+    timeout: Duration,
 ) -> impl Future<Output = Result<AppendResponse, CallError>> + use<> {
     let (message, term, route) = (
         route.append_out(request),
@@ -123,7 +122,7 @@ fn beat(
     );
     async move {
         let sent = Instant::now();
-        let response = link.call(patience, link.raft().append(message)).await?;
+        let response = link.call(timeout, link.raft().append(message)).await?;
         if !matches!(
             response.result,
             None | Some(append_response::Result::HigherVote(_))

@@ -4,9 +4,9 @@ use super::append_stream::{self, Opened};
 use super::convert::{entry_out, log_id_in, log_id_out, vote_in, vote_out};
 use super::first_append::Search;
 use super::heartbeats::Heartbeats;
-use super::patience::Patience;
 use super::snapshot_sender::send_snapshot;
 use super::state_machine::SnapshotData;
+use super::transfer_timeout::TransferTimeout;
 use super::types::{PeerNode, TypeConfig};
 use crate::election::Contact;
 use crate::metrics::Metrics;
@@ -63,7 +63,7 @@ impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
             },
             heartbeats: None,
             search: Search::NotBegun,
-            patience: Patience::new(Arc::clone(&self.contact)),
+            timeouts: TransferTimeout::new(Arc::clone(&self.contact)),
         }
     }
 }
@@ -108,14 +108,19 @@ impl Route {
             to: self.receiver(),
             without_quorum: self.network.contact.has_given_up(request.vote.leader_id.term),
         };
-        let peer = self.network.metrics.peers.of(self.target);
+        let peer = self.network.metrics.peers.for_member(self.target);
         peer.sent_bytes.inc_by(message.encoded_len() as u64);
         message
     }
 
     /// Records that an append or a stream of them has failed.
     pub fn failed(&self) {
-        self.network.metrics.peers.of(self.target).send_failures.inc();
+        self.network
+            .metrics
+            .peers
+            .for_member(self.target)
+            .send_failures
+            .inc();
     }
 
     /// The failure of a call in openraft's terms.
@@ -140,20 +145,20 @@ pub struct Connection {
     /// Only for the task that sends heartbeats.
     heartbeats: Option<Heartbeats>,
     search: Search,
-    patience: Patience,
+    timeouts: TransferTimeout,
 }
 
 pub(super) fn append_in(
-    answer: raftpb::AppendResponse,
+    response: raftpb::AppendResponse,
 ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-    use raftpb::append_response::Result as Answer;
-    Ok(match answer.result {
-        Some(Answer::Success(_)) => AppendEntriesResponse::Success,
-        Some(Answer::Partial(partial)) => {
+    use raftpb::append_response::Result as AppendResult;
+    Ok(match response.result {
+        Some(AppendResult::Success(_)) => AppendEntriesResponse::Success,
+        Some(AppendResult::Partial(partial)) => {
             AppendEntriesResponse::PartialSuccess(partial.matching.map(log_id_in))
         }
-        Some(Answer::Conflict(_)) => AppendEntriesResponse::Conflict,
-        Some(Answer::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote_in(Some(vote))),
+        Some(AppendResult::Conflict(_)) => AppendEntriesResponse::Conflict,
+        Some(AppendResult::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote_in(Some(vote))),
         None => return Err(NetworkError::new(&Status::internal("append answer without a result")).into()),
     })
 }
@@ -187,12 +192,12 @@ impl RaftNetworkV2<TypeConfig> for Connection {
                 let Some(probe) = &first else {
                     return Ok(futures::stream::empty().boxed());
                 };
-                if let Some(result) = self.search.answer(&self.route, &self.patience, probe).await? {
+                if let Some(result) = self.search.handle(&self.route, &self.timeouts, probe).await? {
                     return Ok(futures::stream::iter([Ok(result)]).boxed());
                 }
             }
             let input = futures::stream::iter(first).chain(input);
-            Ok(append_stream::open(&self.route, &mut self.patience, input))
+            Ok(append_stream::open(&self.route, &mut self.timeouts, input))
         }
         .boxed()
     }
@@ -209,12 +214,12 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             to: self.route.receiver(),
         };
         let link = self.route.link(Lane::Control);
-        let answer = link.call(ELECTION_CALL_LIMIT, link.raft().vote(message)).await;
-        let answer = answer.map_err(|error| self.route.error(RPCTypes::Vote, error))?;
+        let response = link.call(ELECTION_CALL_LIMIT, link.raft().vote(message)).await;
+        let response = response.map_err(|error| self.route.error(RPCTypes::Vote, error))?;
         Ok(VoteResponse {
-            vote: vote_in(answer.vote),
-            vote_granted: answer.granted,
-            last_log_id: answer.last_log.map(log_id_in),
+            vote: vote_in(response.vote),
+            vote_granted: response.granted,
+            last_log_id: response.last_log.map(log_id_in),
         })
     }
 
@@ -234,18 +239,18 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             to: self.route.receiver(),
             ..raftpb::SnapshotChunk::default()
         };
-        let peer = self.route.network.metrics.peers.of(self.route.target);
+        let peer = self.route.network.metrics.peers.for_member(self.route.target);
         let sending = peer.sending_snapshot();
         let link = self.route.link(Lane::Data);
-        let send = send_snapshot(&link, &mut self.patience, store, first);
+        let send = send_snapshot(&link, &mut self.timeouts, store, first);
         let cancel = std::pin::pin!(cancel);
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
-            answer = send => {
-                let answer = answer.map_err(|error| self.route.error(RPCTypes::InstallSnapshot, error))?;
+            response = send => {
+                let response = response.map_err(|error| self.route.error(RPCTypes::InstallSnapshot, error))?;
                 sending.succeeded();
-                Ok(SnapshotResponse::new(vote_in(answer.vote)))
+                Ok(SnapshotResponse::new(vote_in(response.vote)))
             }
         }
     }
@@ -262,12 +267,12 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             receiver: self.route.receiver(),
         };
         let link = self.route.link(Lane::Control);
-        let answer = link
+        let response = link
             .call(ELECTION_CALL_LIMIT, link.raft().transfer_leader(message))
             .await;
-        let answer = answer.map_err(|error| self.route.error(RPCTypes::TransferLeader, error))?;
-        if !answer.accepted {
-            return Err(NetworkError::new(&Status::failed_precondition(answer.reason)).into());
+        let response = response.map_err(|error| self.route.error(RPCTypes::TransferLeader, error))?;
+        if !response.accepted {
+            return Err(NetworkError::new(&Status::failed_precondition(response.reason)).into());
         }
         Ok(Ok(()))
     }

@@ -94,7 +94,7 @@ fn hear(inside: &Inside, message: &raftpb::AppendRequest) -> Result<Duration, St
 
 fn append_in(metrics: &Metrics, message: raftpb::AppendRequest) -> AppendEntriesRequest<TypeConfig> {
     if let Some(leader) = message.vote.as_ref().and_then(|vote| vote.leader.as_ref()) {
-        let peer = metrics.peers.of(leader.node);
+        let peer = metrics.peers.for_member(leader.node);
         peer.received_bytes.inc_by(message.encoded_len() as u64);
     }
     AppendEntriesRequest {
@@ -105,8 +105,8 @@ fn append_in(metrics: &Metrics, message: raftpb::AppendRequest) -> AppendEntries
     }
 }
 
-fn stream_append_out(answer: StreamAppendResult<TypeConfig>) -> raftpb::AppendResponse {
-    let result = match answer {
+fn stream_append_out(response: StreamAppendResult<TypeConfig>) -> raftpb::AppendResponse {
+    let result = match response {
         Ok(matching) => append_response::Result::Partial(raftpb::Partial {
             matching: matching.as_ref().map(log_id_out),
         }),
@@ -129,11 +129,11 @@ impl raft_server::Raft for RaftService {
         let inside = self.gate.admit(message.vote, message.to)?;
         let promise = hear(inside, &message)?;
         let request = append_in(&self.metrics, message);
-        let answer = self
+        let response = self
             .seeded(inside.raft.append_entries(request))
             .await
             .map_err(fatal)?;
-        let result = match answer {
+        let result = match response {
             AppendEntriesResponse::Success => append_response::Result::Success(raftpb::Blank {}),
             AppendEntriesResponse::PartialSuccess(matching) => {
                 append_response::Result::Partial(raftpb::Partial {
@@ -164,7 +164,7 @@ impl raft_server::Raft for RaftService {
             .filter_map(|message| std::future::ready(message.ok()))
             .boxed();
         // The first message names the receiver. A leader may wait with it until the stream is accepted.
-        let answers = async move {
+        let responses = async move {
             let Some(first) = messages.next().await else {
                 return Ok(futures::stream::empty().boxed());
             };
@@ -179,13 +179,13 @@ impl raft_server::Raft for RaftService {
             Ok::<_, Status>(raft.stream_append(requests).map_err(fatal).boxed())
         };
         // openraft draws its seeds from the task it is called in.
-        let answers = Runtime::scope(self.random.u64(), answers)
+        let responses = Runtime::scope(self.random.u64(), responses)
             .try_flatten_stream()
             .map_ok(stream_append_out)
             // Without this, the stream would delay the shutdown of a member.
             .take_until(stop.cancelled_owned())
             .boxed();
-        Ok(Response::new(answers))
+        Ok(Response::new(responses))
     }
 
     async fn vote(
@@ -206,15 +206,15 @@ impl raft_server::Raft for RaftService {
             // This makes openraft skip its own check of the leader's lease, whose length is fixed.
             leadership_transfer: true,
         };
-        let answer = self.seeded(inside.raft.vote(request)).await.map_err(fatal)?;
-        if answer.vote_granted {
+        let response = self.seeded(inside.raft.vote(request)).await.map_err(fatal)?;
+        if response.vote_granted {
             inside.contact.voted(term);
         }
         drop(ballot);
         Ok(Response::new(raftpb::VoteResponse {
-            vote: Some(vote_out(&answer.vote)),
-            granted: answer.vote_granted,
-            last_log: answer.last_log_id.as_ref().map(log_id_out),
+            vote: Some(vote_out(&response.vote)),
+            granted: response.vote_granted,
+            last_log: response.last_log_id.as_ref().map(log_id_out),
         }))
     }
 
@@ -251,7 +251,7 @@ impl raft_server::Raft for RaftService {
             }));
         }
         let leader = first.vote.as_ref().and_then(|vote| vote.leader.as_ref());
-        let transfer = leader.map(|leader| self.metrics.peers.of(leader.node).receiving_snapshot());
+        let transfer = leader.map(|leader| self.metrics.peers.for_member(leader.node).receiving_snapshot());
         let ReceivedSnapshot { vote, meta, state } = self.snapshots.receive(first, chunks).await?;
         if let Some(transfer) = transfer {
             transfer.succeeded();
@@ -266,9 +266,9 @@ impl raft_server::Raft for RaftService {
         // A leader of an earlier release counts the response for its lease.
         contact.hear(term_of(vote), None).map_err(fatal)?;
         let install = raft.install_full_snapshot(vote_in(vote), snapshot);
-        let answer = self.seeded(install).await.map_err(fatal)?;
+        let response = self.seeded(install).await.map_err(fatal)?;
         Ok(Response::new(raftpb::SnapshotResponse {
-            vote: Some(vote_out(&answer.vote)),
+            vote: Some(vote_out(&response.vote)),
         }))
     }
 
@@ -281,14 +281,14 @@ impl raft_server::Raft for RaftService {
         let raft = &inside.raft;
         let request =
             TransferLeaderRequest::new(vote_in(message.from), message.to, message.last_log.map(log_id_in));
-        let answer = self
+        let response = self
             .seeded(raft.handle_transfer_leader(request))
             .await
             .map_err(fatal)?;
-        if answer.is_ok() && message.to == inside.receiver.member {
+        if response.is_ok() && message.to == inside.receiver.member {
             inside.contact.stood();
         }
-        Ok(Response::new(match answer {
+        Ok(Response::new(match response {
             Ok(()) => raftpb::TransferLeaderResponse {
                 accepted: true,
                 reason: String::new(),

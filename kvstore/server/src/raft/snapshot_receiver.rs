@@ -27,7 +27,7 @@ pub struct ReceivedState {
 impl ReceivedState {
     /// One that came in some other way.
     #[cfg(test)]
-    pub fn of(staged: StagedState) -> Self {
+    pub fn from_staged(staged: StagedState) -> Self {
         let stage = Arc::new(tokio::sync::Mutex::new(()));
         Self {
             staged,

@@ -1,6 +1,6 @@
 //! Sends a Raft snapshot, read from a single view of the state.
 
-use super::patience::Patience;
+use super::transfer_timeout::TransferTimeout;
 use crate::applied_state;
 use crate::peers::{CallError, Link};
 use crate::store::Store;
@@ -29,7 +29,7 @@ const INSTALLATION: Duration = Duration::from_secs(5);
 /// When the receiver refuses it, or there is no progress.
 pub async fn send_snapshot(
     link: &Link,
-    patience: &mut Patience,
+    timeouts: &mut TransferTimeout,
     store: Arc<Store>,
     first: SnapshotChunk,
 ) -> Result<SnapshotResponse, CallError> {
@@ -40,13 +40,13 @@ pub async fn send_snapshot(
     let mut client = link.raft();
     let mut call = std::pin::pin!(client.snapshot(chunks));
     loop {
-        let allowed = INSTALLATION + patience.for_data(IN_TRANSIT.min(*progress.borrow_and_update()));
+        let allowed = INSTALLATION + timeouts.for_data(IN_TRANSIT.min(*progress.borrow_and_update()));
         tokio::select! {
             biased;
             response = &mut call => return Ok(link.ended(response)?.into_inner()),
             Ok(()) = progress.changed() => {}
             () = tokio::time::sleep(allowed) => {
-                patience.ran_out();
+                timeouts.ran_out();
                 return Err(link.timed_out(allowed));
             }
         }

@@ -9,8 +9,8 @@ use crate::consensus::done;
 use crate::status;
 use bytes::Bytes;
 use kvstore_core::{
-    AuthState, Command, Judge, Read, Refusal, auth_state, credentials, role_names, role_permissions, user,
-    user_names,
+    AuthState, Authorizer, Command, Read, Rejection, auth_state, credentials, role_names, role_permissions,
+    user, user_names,
 };
 use proto::etcdserverpb::{
     AuthDisableRequest, AuthDisableResponse, AuthEnableRequest, AuthEnableResponse, AuthRoleAddRequest,
@@ -64,17 +64,17 @@ impl AuthService {
     async fn ask<T, A>(
         &self,
         request: &Request<T>,
-        may: impl FnOnce(&Judge) -> Result<(), Refusal>,
-        answer: impl FnOnce(&dyn Read) -> Result<A, Status>,
+        may: impl FnOnce(&Authorizer) -> Result<(), Rejection>,
+        handler: impl FnOnce(&dyn Read) -> Result<A, Status>,
     ) -> Result<A, Status> {
         self.shared.check_leader(request)?;
         self.shared.barrier.wait().await?;
         let caller = self.shared.access.caller_of(request).await?;
         let view = self.shared.store.view();
-        if let Some(judge) = self.shared.access.judge(&*view, caller.as_ref())? {
-            may(&judge).map_err(status::refused)?;
+        if let Some(authorizer) = self.shared.access.authorizer(&*view, caller.as_ref())? {
+            may(&authorizer).map_err(status::rejected)?;
         }
-        answer(&*view)
+        handler(&*view)
     }
 
     /// The password hash of a user, and the auth revision that it is of.
@@ -142,7 +142,7 @@ impl auth_server::Auth for AuthService {
                 .await?
             {
                 tracing::info!(user = name, "wrong password");
-                return Err(status::refused(Refusal::AuthFailed));
+                return Err(status::rejected(Rejection::AuthFailed));
             }
             // The password stays here: the log only has to agree that the user may have a token.
             let command = Command {
@@ -187,12 +187,12 @@ impl auth_server::Auth for AuthService {
         let name = &request.get_ref().name;
         let found = self.ask(
             &request,
-            |judge| judge.see_user(name),
+            |authorizer| authorizer.read_user(name),
             |view| user(view, name).map_err(|error| status::unreadable(&error)),
         );
         let found = found
             .await?
-            .ok_or_else(|| status::refused(Refusal::UserNotFound))?;
+            .ok_or_else(|| status::rejected(Rejection::UserNotFound))?;
         Ok(Response::new(AuthUserGetResponse {
             header: self.header(),
             roles: found.roles,
@@ -203,7 +203,7 @@ impl auth_server::Auth for AuthService {
         &self,
         request: Request<AuthUserListRequest>,
     ) -> Result<Response<AuthUserListResponse>, Status> {
-        let users = self.ask(&request, Judge::admin, |view| {
+        let users = self.ask(&request, Authorizer::admin, |view| {
             user_names(view).map_err(|error| status::unreadable(&error))
         });
         Ok(Response::new(AuthUserListResponse {
@@ -283,7 +283,7 @@ impl auth_server::Auth for AuthService {
         let name = &request.get_ref().role;
         let permissions = self.ask(
             &request,
-            |judge| judge.see_role(name),
+            |authorizer| authorizer.read_role(name),
             |view| role_permissions(view, name).map_err(|error| status::failed(&error)),
         );
         Ok(Response::new(AuthRoleGetResponse {
@@ -296,7 +296,7 @@ impl auth_server::Auth for AuthService {
         &self,
         request: Request<AuthRoleListRequest>,
     ) -> Result<Response<AuthRoleListResponse>, Status> {
-        let roles = self.ask(&request, Judge::admin, |view| {
+        let roles = self.ask(&request, Authorizer::admin, |view| {
             role_names(view).map_err(|error| status::unreadable(&error))
         });
         Ok(Response::new(AuthRoleListResponse {

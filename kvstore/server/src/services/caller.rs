@@ -32,7 +32,7 @@ pub struct Caller {
 
 impl Caller {
     /// Splits a request.
-    pub fn of<T>(services: &Local, request: Request<T>) -> (Self, T) {
+    pub fn from_request<T>(services: &Local, request: Request<T>) -> (Self, T) {
         let (given, extensions, message) = request.into_parts();
         let mut metadata = MetadataMap::new();
         for key in CARRIED {
@@ -57,8 +57,8 @@ impl Caller {
     }
 
     pub async fn range(&self, range: RangeRequest) -> Result<RangeResponse, Status> {
-        let answer = self.kv().range(self.request(range)).await;
-        Ok(answer.map_err(plain)?.into_inner())
+        let response = self.kv().range(self.request(range)).await;
+        Ok(response.map_err(plain)?.into_inner())
     }
 
     /// Does `done` if `key` was created at `revision` (0: is not there), else `otherwise`.
@@ -83,8 +83,8 @@ impl Caller {
             success: ops(done),
             failure: ops(otherwise),
         };
-        let answer = self.kv().txn(self.request(txn)).await;
-        Ok(answer.map_err(plain)?.into_inner())
+        let response = self.kv().txn(self.request(txn)).await;
+        Ok(response.map_err(plain)?.into_inner())
     }
 
     pub async fn delete(&self, key: Bytes) -> Result<DeleteRangeResponse, Status> {
@@ -92,8 +92,8 @@ impl Caller {
             key,
             ..DeleteRangeRequest::default()
         };
-        let answer = self.kv().delete_range(self.request(delete)).await;
-        Ok(answer.map_err(plain)?.into_inner())
+        let response = self.kv().delete_range(self.request(delete)).await;
+        Ok(response.map_err(plain)?.into_inner())
     }
 
     /// A new lease of `ttl` seconds.
@@ -113,8 +113,8 @@ impl Caller {
     pub async fn renew(&self, id: i64) -> Result<(), Status> {
         let mut leases = LeaseClient::new(self.services.clone());
         let renewal = self.request(stream::iter([LeaseKeepAliveRequest { id }]));
-        let mut answers = leases.lease_keep_alive(renewal).await?.into_inner();
-        answers.message().await.map(|_| ())
+        let mut responses = leases.lease_keep_alive(renewal).await?.into_inner();
+        responses.message().await.map(|_| ())
     }
 
     /// Watches the keys of all `ranges`, in one stream.

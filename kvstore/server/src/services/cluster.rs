@@ -28,12 +28,12 @@ impl ClusterService {
     }
 
     fn members(&self) -> Result<Vec<Member>, Status> {
-        Ok(self.shared.consensus.roster()?.listed())
+        Ok(self.shared.consensus.member_list()?.listed())
     }
 
     /// The members after the change.
     async fn change(&self, change: Change) -> Result<Vec<Member>, Status> {
-        self.changes.request(&change).await?.map_err(status::refused)?;
+        self.changes.request(&change).await?.map_err(status::rejected)?;
         self.members()
     }
 }
@@ -61,7 +61,7 @@ impl cluster_server::Cluster for ClusterService {
     ) -> Result<Response<MemberAddResponse>, Status> {
         self.shared.access.require_admin(&request).await?;
         let request = request.into_inner();
-        let peer_urls = parse_peer_urls(&request.peer_ur_ls).map_err(status::refused)?;
+        let peer_urls = parse_peer_urls(&request.peer_ur_ls).map_err(status::rejected)?;
         let member = Member {
             id: self.changes.new_id(),
             peer_ur_ls: peer_urls.clone(),
@@ -100,7 +100,7 @@ impl cluster_server::Cluster for ClusterService {
     ) -> Result<Response<MemberUpdateResponse>, Status> {
         self.shared.access.require_admin(&request).await?;
         let request = request.into_inner();
-        let peer_urls = parse_peer_urls(&request.peer_ur_ls).map_err(status::refused)?;
+        let peer_urls = parse_peer_urls(&request.peer_ur_ls).map_err(status::rejected)?;
         let change = Change::Update {
             id: request.id,
             peer_urls,

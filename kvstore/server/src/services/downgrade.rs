@@ -14,7 +14,7 @@ use tonic::Status;
 /// # Errors
 /// `InvalidArgument` when the target is no version, or not the one before; `FailedPrecondition` when it is to
 /// be done; `Unavailable` without a quorum.
-pub async fn answer(shared: &Shared, request: &DowngradeRequest) -> Result<DowngradeResponse, Status> {
+pub async fn handle(shared: &Shared, request: &DowngradeRequest) -> Result<DowngradeResponse, Status> {
     let action = DowngradeAction::try_from(request.action).map_err(|_| status::unknown_method())?;
     if action != DowngradeAction::Cancel {
         let target = minor_version(&request.version).ok_or_else(status::bad_downgrade_format)?;
@@ -24,7 +24,7 @@ pub async fn answer(shared: &Shared, request: &DowngradeRequest) -> Result<Downg
         }
     }
     if action == DowngradeAction::Enable {
-        return Err(status::no_way_back());
+        return Err(status::downgrade_unsupported());
     }
     Ok(DowngradeResponse {
         header: Some(shared.consensus.header(0)),

@@ -1,7 +1,7 @@
 //! Election: one leader for a name, with a value that everyone can observe (etcd `server/etcdserver/api/v3election`).
 
 use super::caller::{Caller, first_created, prefix_end};
-use super::contest::{self, Entry, prefix};
+use super::wait_queue::{self, Entry, prefix};
 use crate::local::Local;
 use crate::status;
 use bytes::Bytes;
@@ -48,11 +48,11 @@ async fn proclaim(
         ..PutRequest::default()
     };
     let put = vec![request_op::Request::RequestPut(put)];
-    let answer = caller.if_created_at((key, revision), put, Vec::new()).await?;
-    if !answer.succeeded {
+    let response = caller.if_created_at((key, revision), put, Vec::new()).await?;
+    if !response.succeeded {
         return Err(status::not_elected());
     }
-    Ok(answer.header)
+    Ok(response.header)
 }
 
 #[tonic::async_trait]
@@ -61,25 +61,25 @@ impl election_server::Election for ElectionService {
         &self,
         request: Request<CampaignRequest>,
     ) -> Result<Response<CampaignResponse>, Status> {
-        let (caller, request) = Caller::of(&self.services, request);
+        let (caller, request) = Caller::from_request(&self.services, request);
         let entry = Entry {
             name: request.name.clone(),
             lease: request.lease,
             value: request.value.clone(),
         };
-        let place = contest::enter(&caller, entry).await?;
-        if place
+        let position = wait_queue::enter(&caller, entry).await?;
+        if position
             .present
             .as_ref()
             .is_some_and(|value| *value != request.value)
         {
-            let key = (place.key.clone(), place.revision, place.lease);
+            let key = (position.key.clone(), position.revision, position.lease);
             if let Err(status) = proclaim(&caller, key, request.value).await {
-                let _ = place.leave(&caller).await;
+                let _ = position.leave(&caller).await;
                 return Err(status);
             }
         }
-        let held = contest::hold(caller, place, status::not_elected, self.cancel.clone()).await?;
+        let held = wait_queue::hold(caller, position, status::not_elected, self.cancel.clone()).await?;
         Ok(Response::new(CampaignResponse {
             header: held.header,
             leader: Some(LeaderKey {
@@ -95,7 +95,7 @@ impl election_server::Election for ElectionService {
         &self,
         request: Request<ProclaimRequest>,
     ) -> Result<Response<ProclaimResponse>, Status> {
-        let (caller, request) = Caller::of(&self.services, request);
+        let (caller, request) = Caller::from_request(&self.services, request);
         let leader = request.leader.ok_or_else(status::leader_key_missing)?;
         let lease = match leader.lease {
             0 => caller.grant(SESSION_TTL).await?,
@@ -106,7 +106,7 @@ impl election_server::Election for ElectionService {
     }
 
     async fn leader(&self, request: Request<LeaderRequest>) -> Result<Response<LeaderResponse>, Status> {
-        let (caller, request) = Caller::of(&self.services, request);
+        let (caller, request) = Caller::from_request(&self.services, request);
         let found = caller.range(first_created(&prefix(&request.name))).await?;
         let kv = found.kvs.into_iter().next().ok_or_else(status::nobody_elected)?;
         Ok(Response::new(LeaderResponse {
@@ -121,7 +121,7 @@ impl election_server::Election for ElectionService {
         &self,
         request: Request<LeaderRequest>,
     ) -> Result<Response<Self::ObserveStream>, Status> {
-        let (caller, request) = Caller::of(&self.services, request);
+        let (caller, request) = Caller::from_request(&self.services, request);
         let (leaders, receiver) = mpsc::channel(QUEUE);
         let cancel = self.cancel.clone();
         tokio::spawn(async move {
@@ -141,9 +141,9 @@ impl election_server::Election for ElectionService {
     }
 
     async fn resign(&self, request: Request<ResignRequest>) -> Result<Response<ResignResponse>, Status> {
-        let (caller, request) = Caller::of(&self.services, request);
+        let (caller, request) = Caller::from_request(&self.services, request);
         let leader = request.leader.ok_or_else(status::leader_key_missing)?;
-        let header = contest::resign(&caller, leader.key, leader.rev).await?;
+        let header = wait_queue::resign(&caller, leader.key, leader.rev).await?;
         Ok(Response::new(ResignResponse { header }))
     }
 }

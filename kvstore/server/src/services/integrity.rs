@@ -27,7 +27,7 @@ impl integrity_server::Integrity for IntegrityService {
     ) -> Result<Response<StateHashResponse>, Status> {
         let store = &self.shared.store;
         let applied = store.applied.get();
-        let (progress, hash) = match store.checkpoints.look(request.into_inner().index, applied) {
+        let (progress, hash) = match store.checkpoints.status(request.into_inner().index, applied) {
             Checkpoint::Pending => (Progress::Pending, 0),
             Checkpoint::Hash(hash) => (Progress::Done, hash),
             Checkpoint::Unknown => (Progress::Unknown, 0),

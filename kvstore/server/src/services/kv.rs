@@ -35,10 +35,10 @@ impl KvService {
 
     /// # Errors
     /// Those of the method.
-    pub async fn answer_put(&self, request: Request<PutRequest>) -> Result<PutResponse, Status> {
+    pub async fn handle_put(&self, request: Request<PutRequest>) -> Result<PutResponse, Status> {
         self.shared.check_leader(&request)?;
         self.shared.quota.admit(put_cost(request.get_ref())).await?;
-        check_put(request.get_ref()).map_err(status::refused)?;
+        check_put(request.get_ref()).map_err(status::rejected)?;
         let header = self.shared.access.header(&request).await?;
         let request = request.into_inner();
         self.shared.check_size(&request)?;
@@ -54,14 +54,14 @@ impl KvService {
 
     /// # Errors
     /// Those of the method.
-    pub async fn answer_txn(&self, request: Request<TxnRequest>) -> Result<TxnResponse, Status> {
+    pub async fn handle_txn(&self, request: Request<TxnRequest>) -> Result<TxnResponse, Status> {
         self.shared.check_leader(&request)?;
         let message = request.get_ref();
         self.shared.quota.admit(txn_cost(message)).await?;
-        check_txn(message, self.shared.max_txn_ops).map_err(status::refused)?;
+        check_txn(message, self.shared.max_txn_ops).map_err(status::rejected)?;
         self.shared.check_size(message)?;
         let mut response = if is_read_only(message) {
-            answer_txn(&self.shared, &request).await?
+            handle_txn(&self.shared, &request).await?
         } else {
             let command = Command {
                 header: self.shared.access.header(&request).await?,
@@ -83,7 +83,7 @@ pub(super) async fn admit_range(
     shared.check_leader(request)?;
     shared.store.metrics.state.ranges.inc();
     let message = request.get_ref();
-    check_range(message).map_err(status::refused)?;
+    check_range(message).map_err(status::rejected)?;
     if !message.serializable {
         shared.check_voter()?;
         shared.barrier.wait().await?;
@@ -92,7 +92,7 @@ pub(super) async fn admit_range(
 }
 
 /// Answers a range that was admitted from this member's state.
-pub(super) async fn answer_range(
+pub(super) async fn handle_range(
     shared: &Shared,
     caller: Option<&Caller>,
     request: &RangeRequest,
@@ -114,27 +114,27 @@ fn is_serializable(ops: &[RequestOp]) -> bool {
 }
 
 /// Answers a transaction that only reads from this member's state, after the barrier unless it may be stale.
-async fn answer_txn(shared: &Shared, request: &Request<TxnRequest>) -> Result<TxnResponse, Status> {
+async fn handle_txn(shared: &Shared, request: &Request<TxnRequest>) -> Result<TxnResponse, Status> {
     let message = request.get_ref();
     if !is_serializable(&message.success) || !is_serializable(&message.failure) {
         shared.barrier.wait().await?;
     }
     let caller = shared.access.caller_of(request).await?;
     let view = shared.store.view();
-    if let Some(judge) = shared.access.judge(&*view, caller.as_ref())? {
-        judge
+    if let Some(authorizer) = shared.access.authorizer(&*view, caller.as_ref())? {
+        authorizer
             .txn(&*view, message)
             .map_err(|error| status::failed(&error))?;
     }
-    let answer = read(&shared.store, view, message, read_only_txn).await;
-    answer.map_err(|error| status::failed(&error))
+    let response = read(&shared.store, view, message, read_only_txn).await;
+    response.map_err(|error| status::failed(&error))
 }
 
 #[tonic::async_trait]
 impl kv_server::Kv for KvService {
     async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
         let caller = admit_range(&self.shared, &request).await?;
-        let mut response = answer_range(&self.shared, caller.as_ref(), request.get_ref()).await?;
+        let mut response = handle_range(&self.shared, caller.as_ref(), request.get_ref()).await?;
         self.header(&mut response.header);
         Ok(Response::new(response))
     }
@@ -152,7 +152,7 @@ impl kv_server::Kv for KvService {
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
-        self.answer_put(request).await.map(Response::new)
+        self.handle_put(request).await.map(Response::new)
     }
 
     async fn delete_range(
@@ -160,7 +160,7 @@ impl kv_server::Kv for KvService {
         request: Request<DeleteRangeRequest>,
     ) -> Result<Response<DeleteRangeResponse>, Status> {
         self.shared.check_leader(&request)?;
-        check_delete(request.get_ref()).map_err(status::refused)?;
+        check_delete(request.get_ref()).map_err(status::rejected)?;
         let header = self.shared.access.header(&request).await?;
         let request = request.into_inner();
         self.shared.check_size(&request)?;
@@ -175,7 +175,7 @@ impl kv_server::Kv for KvService {
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
-        self.answer_txn(request).await.map(Response::new)
+        self.handle_txn(request).await.map(Response::new)
     }
 
     /// The versions go from disk in the background. With `physical` the answer waits until they are gone
@@ -193,7 +193,7 @@ impl kv_server::Kv for KvService {
         };
         let mut response = expect_response!(self.shared.consensus.propose(&command).await?, Compaction);
         if request.physical {
-            let mut compacted = self.shared.store.upkeep.compacted();
+            let mut compacted = self.shared.store.maintenance.compacted();
             let done = compacted.wait_for(|done| *done >= request.revision).await;
             done.map_err(|_| status::stopped())?;
         }

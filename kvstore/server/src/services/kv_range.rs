@@ -49,11 +49,11 @@ impl Service<HttpRequest<Body>> for RangeMethod {
     }
 
     fn call(&mut self, request: HttpRequest<Body>) -> Self::Future {
-        let answer = Answer(self.shared.clone());
+        let handler = RangeHandler(self.shared.clone());
         let limit = Some(self.max_request_bytes);
         async move {
             let mut grpc = Grpc::new(EncodedCodec::default()).apply_max_message_size_config(limit, None);
-            let mut response = grpc.unary(answer, request).await;
+            let mut response = grpc.unary(handler, request).await;
             Ok(match response.extensions_mut().remove().map(Pieces::into_body) {
                 Some(Ok(body)) => response.map(|_| body),
                 Some(Err(status)) => status.into_http(),
@@ -64,9 +64,9 @@ impl Service<HttpRequest<Body>> for RangeMethod {
     }
 }
 
-struct Answer(Shared);
+struct RangeHandler(Shared);
 
-impl UnaryService<RangeRequest> for Answer {
+impl UnaryService<RangeRequest> for RangeHandler {
     type Response = Encoded;
     type Future = BoxFuture<'static, Result<Response<Encoded>, Status>>;
 

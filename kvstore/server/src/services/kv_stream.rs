@@ -22,7 +22,7 @@ const FIRST_CHUNK: i64 = 10;
 /// Refuses what can't be answered in chunks (etcd `server/etcdserver/api/v3rpc/key.go`,
 /// `checkRangeStreamRequest`). With a target but no order each chunk is sorted for itself, as in etcd.
 pub fn check(request: &RangeRequest) -> Result<(), Status> {
-    check_range(request).map_err(status::refused)?;
+    check_range(request).map_err(status::rejected)?;
     let in_order = match request.sort_order() {
         SortOrder::None => true,
         SortOrder::Ascend => request.sort_target() == SortTarget::Key,
@@ -59,7 +59,7 @@ pub async fn start(
     // Chunks follow each other by key; a target sorts what is in one.
     page.sort_target = SortTarget::Key as i32;
     page.limit = chunk_limit(limit, FIRST_CHUNK);
-    let first = kv::answer_range(&shared, caller.as_ref(), &page).await?;
+    let first = kv::handle_range(&shared, caller.as_ref(), &page).await?;
     let (sender, receiver) = mpsc::channel(QUEUE);
     tokio::spawn(async move {
         let mut chunk = first;
@@ -102,7 +102,7 @@ pub async fn start(
             };
             page.key = [&last_key[..], &[0]].concat().into();
             page.limit = chunk_limit(if limit > 0 { limit - sent } else { 0 }, keys);
-            chunk = match kv::answer_range(&shared, caller.as_ref(), &page).await {
+            chunk = match kv::handle_range(&shared, caller.as_ref(), &page).await {
                 Ok(chunk) => chunk,
                 Err(status) => {
                     // The client is gone, or learns why the stream ends.

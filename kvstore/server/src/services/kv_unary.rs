@@ -21,14 +21,14 @@ pub fn frequent_methods(shared: &Shared, limit: usize) -> [(&'static str, UnaryM
             "/etcdserverpb.KV/Put",
             method(limit, move |request| {
                 let service = Arc::clone(&put);
-                async move { Reply::of(&service.answer_put(request).await?) }
+                async move { Reply::encode(&service.handle_put(request).await?) }
             }),
         ),
         (
             "/etcdserverpb.KV/Txn",
             method(limit, move |request| {
                 let service = Arc::clone(&service);
-                async move { Reply::of(&service.answer_txn(request).await?) }
+                async move { Reply::encode(&service.handle_txn(request).await?) }
             }),
         ),
     ]

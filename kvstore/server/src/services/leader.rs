@@ -48,8 +48,8 @@ impl leader_server::Leader for LeaderService {
         if self.shared.is_stopped() && !commands.iter().any(is_alarm) {
             return Err(status::not_leader());
         }
-        let answers = self.shared.consensus.propose_many_as_leader(commands).await?;
-        let answers = answers.into_iter().map(|answer| match answer {
+        let responses = self.shared.consensus.propose_many_as_leader(commands).await?;
+        let responses = responses.into_iter().map(|response| match response {
             Ok((reply, index)) => encode_reply(reply, index),
             Err(status) => ProposeResponse {
                 code: status.code() as i32,
@@ -58,7 +58,7 @@ impl leader_server::Leader for LeaderService {
             },
         });
         Ok(Response::new(ProposeManyResponse {
-            answers: answers.collect(),
+            answers: responses.collect(),
         }))
     }
 

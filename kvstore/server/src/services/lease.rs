@@ -6,7 +6,7 @@ use crate::auth::Origin;
 use crate::consensus::LeaderClient;
 use crate::lessor::Renewal;
 use crate::status;
-use kvstore_core::{Command, LEASE_COST, MAX_LEASE_TTL, Refusal, lease_keys, leases};
+use kvstore_core::{Command, LEASE_COST, MAX_LEASE_TTL, Rejection, lease_keys, leases};
 use proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
     LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
@@ -87,8 +87,8 @@ fn least_ttl(election: Duration) -> i64 {
 
 async fn renew(shared: &Shared, id: i64) -> Result<i64, Status> {
     let there = |mut leader: LeaderClient| async move {
-        let answer = leader.lease_renew(LeaseRenewRequest { id }).await?;
-        Ok(answer.into_inner().ttl)
+        let response = leader.lease_renew(LeaseRenewRequest { id }).await?;
+        Ok(response.into_inner().ttl)
     };
     shared.consensus.at_leader(|| renew_here(shared, id), there).await
 }
@@ -98,18 +98,18 @@ async fn keep_alive(
     shared: &Shared,
     origin: &Origin,
     requests: &mut Streaming<LeaseKeepAliveRequest>,
-    answers: &mpsc::Sender<Result<LeaseKeepAliveResponse, Status>>,
+    responses: &mpsc::Sender<Result<LeaseKeepAliveResponse, Status>>,
 ) -> Result<(), Status> {
     while let Ok(Some(request)) = requests.message().await {
         // As in etcd, the header is taken before the renewal.
         let header = shared.consensus.header(shared.store.hub.revision());
         check_renewal(shared, origin, request.id).await?;
-        let answer = LeaseKeepAliveResponse {
+        let response = LeaseKeepAliveResponse {
             header: Some(header),
             id: request.id,
             ttl: renew(shared, request.id).await?,
         };
-        if answers.send(Ok(answer)).await.is_err() {
+        if responses.send(Ok(response)).await.is_err() {
             break;
         }
     }
@@ -120,13 +120,13 @@ async fn keep_alive(
 async fn check_renewal(shared: &Shared, origin: &Origin, id: i64) -> Result<(), Status> {
     let caller = shared.access.caller(origin).await?;
     let view = shared.store.view();
-    let Some(judge) = shared.access.judge(&*view, caller.as_ref())? else {
+    let Some(authorizer) = shared.access.authorizer(&*view, caller.as_ref())? else {
         return Ok(());
     };
     if caller.is_none() {
-        return Err(status::refused(Refusal::UserEmpty));
+        return Err(status::rejected(Rejection::UserEmpty));
     }
-    judge
+    authorizer
         .lease_writes(&*view, id)
         .map_err(|error| status::failed(&error))
 }
@@ -142,7 +142,7 @@ impl lease_server::Lease for LeaseService {
         let mut request = request.into_inner();
         self.shared.quota.admit(LEASE_COST).await?;
         if request.ttl > MAX_LEASE_TTL {
-            return Err(status::refused(Refusal::LeaseTtlTooLarge));
+            return Err(status::rejected(Rejection::LeaseTtlTooLarge));
         }
         request.ttl = request.ttl.max(least_ttl(self.shared.election));
         while request.id == 0 {
@@ -186,7 +186,7 @@ impl lease_server::Lease for LeaseService {
         self.shared.check_leader(&request)?;
         let shared = self.shared.clone();
         // Auth may be enabled while the stream lives.
-        let origin = Origin::of(&request);
+        let origin = Origin::from_request(&request);
         let needs_leader = requires_leader(&request);
         let mut requests = request.into_inner();
         let (sender, receiver) = mpsc::channel(QUEUE);
@@ -198,7 +198,7 @@ impl lease_server::Lease for LeaseService {
                 () = shared.lost_leader(needs_leader) => status::no_leader(),
                 end = keep_alive(&shared, &origin, &mut requests, &sender) => match end {
                     Ok(()) => return,
-                    Err(refused) => refused,
+                    Err(rejected) => rejected,
                 },
             };
             // The client learns why, if it is still there.
@@ -213,12 +213,12 @@ impl lease_server::Lease for LeaseService {
     ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
         self.shared.check_leader(&request)?;
         self.shared.access.require_user(&request).await?;
-        let origin = Origin::of(&request);
+        let origin = Origin::from_request(&request);
         let request = request.into_inner();
         let id = request.id;
         let there = |mut leader: LeaderClient| async move {
-            let answer = leader.lease_remaining(LeaseRemainingRequest { id }).await?;
-            Ok(answer.into_inner())
+            let reply = leader.lease_remaining(LeaseRemainingRequest { id }).await?;
+            Ok(reply.into_inner())
         };
         let here = || async { remaining_here(&self.shared, id) };
         let lease = self.shared.consensus.at_leader(here, there).await?;
@@ -236,8 +236,8 @@ impl lease_server::Lease for LeaseService {
                 self.shared.barrier.wait().await?;
                 let caller = self.shared.access.caller(&origin).await?;
                 let view = self.shared.store.view();
-                if let Some(judge) = self.shared.access.judge(&*view, caller.as_ref())? {
-                    judge
+                if let Some(authorizer) = self.shared.access.authorizer(&*view, caller.as_ref())? {
+                    authorizer
                         .lease_reads(&*view, id)
                         .map_err(|error| status::failed(&error))?;
                 }
@@ -264,9 +264,9 @@ impl lease_server::Lease for LeaseService {
                 .map(|lease| lease.id)
                 .collect(),
         };
-        if let Some(judge) = self.shared.access.judge(&*view, caller.as_ref())? {
+        if let Some(authorizer) = self.shared.access.authorizer(&*view, caller.as_ref())? {
             for id in &ids {
-                judge
+                authorizer
                     .lease_reads(&*view, *id)
                     .map_err(|error| status::failed(&error))?;
             }

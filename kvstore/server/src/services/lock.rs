@@ -4,7 +4,7 @@
 //! happen twice, use the revision at which the key was created as a fencing token.
 
 use super::caller::Caller;
-use super::contest::{self, Entry};
+use super::wait_queue::{self, Entry};
 use crate::local::Local;
 use crate::status;
 use bytes::Bytes;
@@ -28,14 +28,14 @@ impl LockService {
 #[tonic::async_trait]
 impl lock_server::Lock for LockService {
     async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
-        let (caller, request) = Caller::of(&self.services, request);
+        let (caller, request) = Caller::from_request(&self.services, request);
         let entry = Entry {
             name: request.name,
             lease: request.lease,
             value: Bytes::new(),
         };
-        let place = contest::enter(&caller, entry).await?;
-        let held = contest::hold(caller, place, status::session_expired, self.cancel.clone()).await?;
+        let position = wait_queue::enter(&caller, entry).await?;
+        let held = wait_queue::hold(caller, position, status::session_expired, self.cancel.clone()).await?;
         Ok(Response::new(LockResponse {
             header: held.header,
             key: held.key,
@@ -43,7 +43,7 @@ impl lock_server::Lock for LockService {
     }
 
     async fn unlock(&self, request: Request<UnlockRequest>) -> Result<Response<UnlockResponse>, Status> {
-        let (caller, request) = Caller::of(&self.services, request);
+        let (caller, request) = Caller::from_request(&self.services, request);
         let deleted = caller.delete(request.key).await?;
         Ok(Response::new(UnlockResponse {
             header: deleted.header,

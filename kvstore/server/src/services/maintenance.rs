@@ -2,7 +2,7 @@
 
 use super::reply::expect_response;
 use super::{ETCD_VERSION, STORAGE_VERSION, Shared, downgrade};
-use crate::aside;
+use crate::background_read;
 use crate::status;
 use kvstore_core::{Command, Meta, ReadError, alarms, hash_kv, state_hash};
 use proto::etcdserverpb::alarm_request::AlarmAction;
@@ -70,7 +70,7 @@ impl maintenance_server::Maintenance for MaintenanceService {
         self.shared.access.require_user(&request).await?;
         let (raft, leader) = (
             self.shared.consensus.view(),
-            self.shared.consensus.leader_in_touch(),
+            self.shared.consensus.connected_leader(),
         );
         let revision = self.shared.store.hub.revision();
         let store = &self.shared.store;
@@ -93,13 +93,13 @@ impl maintenance_server::Maintenance for MaintenanceService {
         Ok(Response::new(StatusResponse {
             header: Some(self.shared.consensus.header(revision)),
             version: ETCD_VERSION.to_owned(),
-            db_size: bytes(store.upkeep.file_bytes(&**store.engine())),
+            db_size: bytes(store.maintenance.file_bytes(&**store.engine())),
             leader: leader.unwrap_or(0),
             raft_index: raft.committed_index,
             raft_term: raft.term,
             raft_applied_index: self.shared.store.applied.get(),
             errors,
-            db_size_in_use: bytes(store.upkeep.in_use()),
+            db_size_in_use: bytes(store.maintenance.in_use()),
             is_learner: self.shared.consensus.is_learner(self.shared.consensus.id),
             storage_version: STORAGE_VERSION.to_owned(),
             db_size_quota: bytes(self.shared.quota.limit()),
@@ -114,7 +114,7 @@ impl maintenance_server::Maintenance for MaintenanceService {
     ) -> Result<Response<DefragmentResponse>, Status> {
         self.shared.access.require_admin(&request).await?;
         let begun = Instant::now();
-        self.shared.reclaimer.hurry();
+        self.shared.reclaimer.start();
         let took = begun.elapsed().as_secs_f64();
         self.shared.store.metrics.state.defrag.observe(took);
         // As in etcd, without a header.
@@ -125,7 +125,7 @@ impl maintenance_server::Maintenance for MaintenanceService {
     async fn hash(&self, request: Request<HashRequest>) -> Result<Response<HashResponse>, Status> {
         self.shared.access.require_admin(&request).await?;
         let begun = Instant::now();
-        let mut work = aside::start(&self.shared.store, |view, on_slice| {
+        let mut work = background_read::start(&self.shared.store, |view, on_slice| {
             let revision = Meta::read(view)?.revision;
             Ok::<_, ReadError>((state_hash(view, on_slice)?, revision))
         });
@@ -143,14 +143,14 @@ impl maintenance_server::Maintenance for MaintenanceService {
         self.shared.access.require_admin(&request).await?;
         let begun = Instant::now();
         let revision = request.into_inner().revision;
-        let mut work = aside::start(&self.shared.store, move |view, on_slice| {
+        let mut work = background_read::start(&self.shared.store, move |view, on_slice| {
             hash_kv(view, revision, on_slice)
         });
         let outcome = work.result().await.ok_or_else(status::stopped)?;
         let crc = outcome.map_err(|error| status::failed(&error))?;
         let crc = crc.ok_or_else(status::stopped)?;
         let took = begun.elapsed().as_secs_f64();
-        let before = self.shared.store.upkeep.compaction_before(revision);
+        let before = self.shared.store.maintenance.compaction_before(revision);
         self.shared.store.metrics.state.hash_at_revision.observe(took);
         Ok(Response::new(HashKvResponse {
             header: Some(self.shared.consensus.header(crc.current)),
@@ -200,7 +200,7 @@ impl maintenance_server::Maintenance for MaintenanceService {
         request: Request<DowngradeRequest>,
     ) -> Result<Response<DowngradeResponse>, Status> {
         self.shared.access.require_admin(&request).await?;
-        let answer = downgrade::answer(&self.shared, request.get_ref()).await?;
-        Ok(Response::new(answer))
+        let response = downgrade::handle(&self.shared, request.get_ref()).await?;
+        Ok(Response::new(response))
     }
 }

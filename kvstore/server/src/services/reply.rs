@@ -2,14 +2,14 @@
 
 use crate::status;
 use crate::store::Reply;
-use kvstore_core::{Command, Refusal, Response};
+use kvstore_core::{Command, Rejection, Response};
 use prost::Message;
 use proto::raftpb::ProposeResponse;
 use tonic::Status;
 
 pub fn encode_reply(reply: Reply, index: u64) -> ProposeResponse {
-    let (refusal, response) = match reply {
-        Err(refusal) => (refusal.to_string(), Vec::new()),
+    let (rejection, response) = match reply {
+        Err(rejection) => (rejection.to_string(), Vec::new()),
         Ok(response) => (
             String::new(),
             match response {
@@ -26,7 +26,7 @@ pub fn encode_reply(reply: Reply, index: u64) -> ProposeResponse {
         ),
     };
     ProposeResponse {
-        refusal,
+        refusal: rejection,
         response: response.into(),
         index,
         ..ProposeResponse::default()
@@ -34,37 +34,37 @@ pub fn encode_reply(reply: Reply, index: u64) -> ProposeResponse {
 }
 
 /// The reply to `command`; which kind it is follows from the command.
-pub fn decode_reply(command: &Command, answer: ProposeResponse) -> Result<Reply, Status> {
-    if !answer.refusal.is_empty() {
-        return match Refusal::from_text(&answer.refusal) {
-            Some(refusal) => Ok(Err(refusal)),
-            None => Err(Status::unknown(answer.refusal)),
+pub fn decode_reply(command: &Command, response: ProposeResponse) -> Result<Reply, Status> {
+    if !response.refusal.is_empty() {
+        return match Rejection::from_text(&response.refusal) {
+            Some(rejection) => Ok(Err(rejection)),
+            None => Err(Status::unknown(response.refusal)),
         };
     }
     fn parse<M: Message + Default>(
-        answer: &ProposeResponse,
+        result: &ProposeResponse,
         wrap: fn(M) -> Response,
     ) -> Result<Reply, Status> {
-        M::decode(answer.response.clone())
+        M::decode(result.response.clone())
             .map(|message| Ok(wrap(message)))
             .map_err(|error| Status::internal(format!("the leader's reply: {error}")))
     }
     if command.put.is_some() {
-        parse(&answer, Response::Put)
+        parse(&result, Response::Put)
     } else if command.txn.is_some() {
-        parse(&answer, Response::Txn)
+        parse(&result, Response::Txn)
     } else if command.delete_range.is_some() {
-        parse(&answer, Response::DeleteRange)
+        parse(&result, Response::DeleteRange)
     } else if command.compaction.is_some() {
-        parse(&answer, Response::Compaction)
+        parse(&result, Response::Compaction)
     } else if command.lease_grant.is_some() {
-        parse(&answer, Response::LeaseGrant)
+        parse(&result, Response::LeaseGrant)
     } else if command.lease_revoke.is_some() {
-        parse(&answer, Response::LeaseRevoke)
+        parse(&result, Response::LeaseRevoke)
     } else if command.alarm.is_some() {
-        parse(&answer, Response::Alarm)
+        parse(&result, Response::Alarm)
     } else if command.authenticate.is_some() {
-        parse(&answer, Response::Authenticate)
+        parse(&result, Response::Authenticate)
     } else {
         Ok(Ok(Response::Done))
     }
@@ -73,7 +73,7 @@ pub fn decode_reply(command: &Command, answer: ProposeResponse) -> Result<Reply,
 /// The response of the kind that the command has; anything else is a fault of ours.
 macro_rules! expect_response {
     ($reply:expr, $kind:ident) => {
-        match $reply.map_err($crate::status::refused)? {
+        match $reply.map_err($crate::status::rejected)? {
             kvstore_core::Response::$kind(response) => response,
             other => return Err($crate::services::reply::mismatch(&other)),
         }

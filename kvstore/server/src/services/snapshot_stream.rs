@@ -38,8 +38,8 @@ pub struct Snapshots {
     store: Arc<Store>,
     /// The folder for the files: beside the data, where there is most space. `None` in a simulation, where they are
     /// in memory.
-    folder: Option<PathBuf>,
-    places: Arc<Semaphore>,
+    dir: Option<PathBuf>,
+    permits: Arc<Semaphore>,
     stop: CancellationToken,
 }
 
@@ -47,12 +47,12 @@ impl Snapshots {
     pub fn new(store: Arc<Store>, data_dir: &DataDir, stop: CancellationToken) -> Self {
         Self {
             store,
-            folder: match data_dir {
+            dir: match data_dir {
                 DataDir::Directory(path, _) => Some(path.clone()),
                 #[cfg(feature = "simulation")]
                 DataDir::Simulated(..) => None,
             },
-            places: Arc::new(Semaphore::new(AT_ONCE)),
+            permits: Arc::new(Semaphore::new(AT_ONCE)),
             stop,
         }
     }
@@ -63,32 +63,32 @@ impl Snapshots {
     /// `Unavailable` when the member stops, or can't begin.
     pub async fn stream(&self, members: Vec<OriginMember>) -> Result<mpsc::Receiver<Message>, Status> {
         let stopping = || Status::unavailable("etcdserver: server stopped");
-        let place = tokio::select! {
+        let permit = tokio::select! {
             biased;
             () = self.stop.cancelled() => return Err(stopping()),
-            place = Arc::clone(&self.places).acquire_owned() => place.map_err(|_| stopping())?,
+            permit = Arc::clone(&self.permits).acquire_owned() => permit.map_err(|_| stopping())?,
         };
         let (sender, receiver) = mpsc::channel(QUEUE);
-        match (self.store.engine().sync_style(), &self.folder) {
-            (SyncStyle::Thread, Some(folder)) => self.start_aside(folder.clone(), members, sender, place),
-            _ => self.start_task(members, sender, place),
+        match (self.store.engine().sync_style(), &self.dir) {
+            (SyncStyle::Thread, Some(dir)) => self.start_blocking(dir.clone(), members, sender, permit),
+            _ => self.start_task(members, sender, permit),
         }
         Ok(receiver)
     }
 
     /// Reading the state and hashing it takes processor time: it belongs where it may block. The end of the runtime
     /// waits for it: it holds the database open.
-    fn start_aside(
+    fn start_blocking(
         &self,
-        folder: PathBuf,
+        dir: PathBuf,
         members: Vec<OriginMember>,
         sender: mpsc::Sender<Message>,
-        place: OwnedSemaphorePermit,
+        permit: OwnedSemaphorePermit,
     ) {
         let (store, stop) = (Arc::clone(&self.store), self.stop.clone());
         tokio::task::spawn_blocking(move || {
             let gone = || stop.is_cancelled() || sender.is_closed();
-            let done = tempfile::tempfile_in(folder)
+            let done = tempfile::tempfile_in(dir)
                 .map_err(|error| failed(&error))
                 .and_then(|file| {
                     produce(&store, members, file, &gone, |message| {
@@ -99,7 +99,7 @@ impl Snapshots {
                 // The client may be gone.
                 let _ = sender.blocking_send(Err(status));
             }
-            drop(place);
+            drop(permit);
         });
     }
 
@@ -108,7 +108,7 @@ impl Snapshots {
         &self,
         members: Vec<OriginMember>,
         sender: mpsc::Sender<Message>,
-        place: OwnedSemaphorePermit,
+        permit: OwnedSemaphorePermit,
     ) {
         let mut messages = Vec::new();
         let done = produce(
@@ -128,7 +128,7 @@ impl Snapshots {
                     break;
                 }
             }
-            drop(place);
+            drop(permit);
         });
     }
 }

@@ -84,11 +84,11 @@ fn start(
         consensus: shared.consensus.clone(),
         access: shared.access.clone(),
         // Auth may be enabled while the stream lives.
-        origin: Origin::of(&request),
+        origin: Origin::from_request(&request),
         random: shared.random.clone(),
         progress_interval: shared.progress_interval,
         fragment_bytes: shared.max_request_bytes + (512 << 10),
-        leader_patience: requires_leader(&request).then_some(shared.consensus.failover_time()),
+        leaderless_timeout: requires_leader(&request).then_some(shared.consensus.failover_time()),
     };
     let (sender, receiver) = mpsc::channel(QUEUE);
     let (store, id) = (Arc::clone(&shared.store), shared.consensus.id);

@@ -42,7 +42,7 @@ fn give(from: &Store, to: &Store) {
     let mut staged = StagedState::begin(Arc::clone(to.engine())).unwrap();
     let digest = each_state_chunk::<StorageError>(&*from.view(), |records| staged.add(records)).unwrap();
     staged.check(digest).unwrap();
-    to.install(ReceivedState::of(staged)).unwrap();
+    to.install(ReceivedState::from_staged(staged)).unwrap();
 }
 
 fn revisions(events: &[proto::mvccpb::Event]) -> Vec<i64> {

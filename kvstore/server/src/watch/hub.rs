@@ -27,7 +27,7 @@ const STREAM_QUEUE: usize = 128;
 
 /// How far a watcher is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum SyncState {
     Synced,
     Behind {
         /// The next revision to process.
@@ -39,7 +39,7 @@ enum Place {
 
 struct Watcher {
     interest: Interest,
-    place: Place,
+    sync_state: SyncState,
     /// The first requested revision. Only relevant if it is in the future.
     first: i64,
     /// The start revision in the client's request. 0 means from now on.
@@ -193,7 +193,7 @@ impl State {
                     Err(TrySendError::Closed(_)) => {}
                     Err(TrySendError::Full(_)) => {
                         if let Some(found) = stream.watchers.get_mut(&watcher.1) {
-                            found.place = Place::Behind {
+                            found.sync_state = SyncState::Behind {
                                 next: begin,
                                 after: stream.queued,
                             };
@@ -276,7 +276,7 @@ impl WatchHub {
             let behind = stream
                 .watchers
                 .values()
-                .filter(|watcher| watcher.place != Place::Synced);
+                .filter(|watcher| watcher.sync_state != SyncState::Synced);
             sizes.behind += behind.count() as u64;
         }
         sizes
@@ -318,15 +318,15 @@ impl WatchHub {
         } else {
             start_revision
         };
-        let place = if first > state.revision || self.sabotage.is(Bug::WatchGapAtResumption) {
-            Place::Synced
+        let sync_state = if first > state.revision || self.sabotage.is(Bug::WatchGapAtResumption) {
+            SyncState::Synced
         } else {
-            Place::Behind {
+            SyncState::Behind {
                 next: first,
                 after: 0,
             }
         };
-        if place == Place::Synced {
+        if sync_state == SyncState::Synced {
             state.synced.insert(&interest, (stream, watch_id), first);
         }
         if let Some(stream) = state.streams.get_mut(&stream) {
@@ -334,12 +334,12 @@ impl WatchHub {
                 watch_id,
                 Watcher {
                     interest,
-                    place,
+                    sync_state,
                     first,
                     start_revision,
                 },
             );
-            if place != Place::Synced {
+            if sync_state != SyncState::Synced {
                 stream.behind.notify_one();
             }
         }
@@ -387,8 +387,8 @@ impl WatchHub {
         }
         for (stream_id, stream) in &mut state.streams {
             for (watch_id, watcher) in &mut stream.watchers {
-                if watcher.place == Place::Synced && watcher.first <= revision {
-                    watcher.place = Place::Behind {
+                if watcher.sync_state == SyncState::Synced && watcher.first <= revision {
+                    watcher.sync_state = SyncState::Behind {
                         next: next.max(watcher.first),
                         after: stream.queued,
                     };
@@ -407,15 +407,15 @@ impl WatchHub {
             return Behind::Nobody;
         };
         let mut waiting = false;
-        let mut behind = |(id, watcher): (&i64, &Watcher)| match watcher.place {
-            Place::Behind { next, after } if after <= delivered => {
+        let mut behind = |(id, watcher): (&i64, &Watcher)| match watcher.sync_state {
+            SyncState::Behind { next, after } if after <= delivered => {
                 Some((*id, next, watcher.interest.clone()))
             }
-            Place::Behind { .. } => {
+            SyncState::Behind { .. } => {
                 waiting = true;
                 None
             }
-            Place::Synced => None,
+            SyncState::Synced => None,
         };
         let found = stream
             .watchers
@@ -455,12 +455,12 @@ impl WatchHub {
             return;
         };
         if synced {
-            watcher.place = Place::Synced;
+            watcher.sync_state = SyncState::Synced;
             state
                 .synced
                 .insert(&watcher.interest, (stream, watch_id), watcher.first);
         } else {
-            watcher.place = Place::Behind { next, after: 0 };
+            watcher.sync_state = SyncState::Behind { next, after: 0 };
         }
     }
 
@@ -477,7 +477,7 @@ impl WatchHub {
             if self.sabotage.is(Bug::EarlyProgress) {
                 return true;
             }
-            watcher.place == Place::Synced && watcher.start_revision <= state.revision
+            watcher.sync_state == SyncState::Synced && watcher.start_revision <= state.revision
         };
         let ready = match watch_id {
             Some(id) => stream.watchers.get(&id).is_some_and(ready),

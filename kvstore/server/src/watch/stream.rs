@@ -7,7 +7,7 @@ use crate::services::Encoded;
 use crate::status;
 use crate::store::Store;
 use bytes::Bytes;
-use kvstore_core::{KeyRange, Meta, PageLimits, Refusal, history_page};
+use kvstore_core::{KeyRange, Meta, PageLimits, Rejection, history_page};
 use prost::Message as _;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
@@ -47,7 +47,7 @@ pub struct StreamOptions {
     /// A fragmented response holds at most this many bytes of events.
     pub fragment_bytes: usize,
     /// Without a leader for this long the stream ends; `None`: it may be served by a member without one.
-    pub leader_patience: Option<Duration>,
+    pub leaderless_timeout: Option<Duration>,
 }
 
 /// The client is gone.
@@ -82,7 +82,7 @@ pub async fn serve(
 
 /// What the stream itself knows about a watcher.
 #[derive(Default)]
-struct Known {
+struct WatcherOptions {
     fragment: bool,
     progress_notify: bool,
 }
@@ -91,7 +91,7 @@ struct WatchStream {
     options: StreamOptions,
     subscription: Subscription,
     responses: mpsc::Sender<Result<Encoded, Status>>,
-    watchers: BTreeMap<i64, Known>,
+    watchers: BTreeMap<i64, WatcherOptions>,
     next_id: i64,
     last_caught_up: i64,
     /// Messages of the queue that were passed on.
@@ -154,8 +154,8 @@ impl WatchStream {
                 () = self.subscription.behind.notified() => self.behind = true,
                 () = tokio::time::sleep_until(progress_at) => {
                     let begun = Instant::now();
-                    for (id, known) in &self.watchers {
-                        if known.progress_notify && !self.busy.contains(id) {
+                    for (id, watcher) in &self.watchers {
+                        if watcher.progress_notify && !self.busy.contains(id) {
                             self.options.store.hub.progress(self.subscription.id, Some(*id));
                         }
                     }
@@ -163,12 +163,12 @@ impl WatchStream {
                     self.busy.clear();
                     progress_at = self.next_progress();
                 }
-                () = tokio::time::sleep_until(leader_check), if self.options.leader_patience.is_some() => {
+                () = tokio::time::sleep_until(leader_check), if self.options.leaderless_timeout.is_some() => {
                     let now = Instant::now();
                     leader_check = now + LEADER_CHECK;
-                    if self.options.consensus.leader_in_touch().is_some() {
+                    if self.options.consensus.connected_leader().is_some() {
                         leader_seen = now;
-                    } else if self.options.leader_patience.is_some_and(|patience| now - leader_seen > patience) {
+                    } else if self.options.leaderless_timeout.is_some_and(|timeout| now - leader_seen > timeout) {
                         return self.fail(status::no_leader()).await;
                     }
                 }
@@ -198,7 +198,7 @@ impl WatchStream {
                     canceled: true,
                     ..self.response(revision)
                 };
-                self.answer(response).await
+                self.handle(response).await
             }
             Some(RequestUnion::ProgressRequest(_)) => {
                 self.options.store.hub.progress(self.subscription.id, None);
@@ -233,15 +233,15 @@ impl WatchStream {
             create.key
         };
         if create.start_revision < 0 {
-            return self.refuse(revision, Refusal::Compacted.to_string()).await;
+            return self.reject(revision, Rejection::Compacted.to_string()).await;
         }
         if let Err(denied) = self.permitted(&key, &create.range_end).await {
-            return self.refuse(revision, status::in_one_line(&denied)).await;
+            return self.reject(revision, status::in_one_line(&denied)).await;
         }
         let range = KeyRange::new(key, create.range_end);
         if range.is_empty() {
             return self
-                .refuse(revision, "mvcc: watcher range is empty".to_owned())
+                .reject(revision, "mvcc: watcher range is empty".to_owned())
                 .await;
         }
         let watch_id = if create.watch_id == 0 {
@@ -252,13 +252,13 @@ impl WatchStream {
             self.next_id - 1
         } else if self.watchers.contains_key(&create.watch_id) {
             let reason = "mvcc: duplicate watch ID provided on the WatchStream";
-            return self.refuse(revision, reason.to_owned()).await;
+            return self.reject(revision, reason.to_owned()).await;
         } else {
             create.watch_id
         };
         self.watchers.insert(
             watch_id,
-            Known {
+            WatcherOptions {
                 fragment: create.fragment,
                 progress_notify: create.progress_notify,
             },
@@ -282,22 +282,22 @@ impl WatchStream {
             created: true,
             ..self.response(revision)
         };
-        self.answer(response).await
+        self.handle(response).await
     }
 
     /// Whether the client may watch a range. Checked once, as in etcd.
     async fn permitted(&self, key: &Bytes, range_end: &Bytes) -> Result<(), Status> {
         let caller = self.options.access.caller(&self.options.origin).await?;
         let view = self.options.store.view();
-        match self.options.access.judge(&*view, caller.as_ref())? {
-            Some(judge) => judge.read(key, range_end).map_err(status::refused),
+        match self.options.access.authorizer(&*view, caller.as_ref())? {
+            Some(authorizer) => authorizer.read(key, range_end).map_err(status::rejected),
             None => Ok(()),
         }
     }
 
     /// A watch that never was: created and canceled in one message.
-    async fn refuse(&self, revision: i64, reason: String) -> Result<(), Gone> {
-        self.answer(WatchResponse {
+    async fn reject(&self, revision: i64, reason: String) -> Result<(), Gone> {
+        self.handle(WatchResponse {
             watch_id: -1,
             created: true,
             canceled: true,
@@ -328,7 +328,7 @@ impl WatchStream {
     }
 
     async fn send_events(&mut self, watch_id: i64, revision: i64, events: EncodedEvents) -> Result<(), Gone> {
-        let Some(known) = self.watchers.get(&watch_id) else {
+        let Some(watcher) = self.watchers.get(&watch_id) else {
             // Cancelled while this was queued.
             return Ok(());
         };
@@ -339,7 +339,7 @@ impl WatchStream {
             .events_sent
             .inc_by(events.len() as u64);
         self.busy.insert(watch_id);
-        let mut parts = if known.fragment {
+        let mut parts = if watcher.fragment {
             events.parts(self.options.fragment_bytes)
         } else {
             vec![events.whole()]
@@ -352,7 +352,7 @@ impl WatchStream {
         for events in parts {
             let response = WatchResponse {
                 watch_id,
-                fragment: known.fragment,
+                fragment: watcher.fragment,
                 ..self.response(revision)
             };
             self.send_with(response, events).await?;
@@ -460,10 +460,10 @@ impl WatchStream {
     }
 
     /// Answers a request.
-    async fn answer(&self, response: WatchResponse) -> Result<(), Gone> {
+    async fn handle(&self, response: WatchResponse) -> Result<(), Gone> {
         let begun = Instant::now();
         self.send(response).await?;
-        self.options.store.metrics.watching.answered(begun.elapsed());
+        self.options.store.metrics.watching.responded(begun.elapsed());
         Ok(())
     }
 

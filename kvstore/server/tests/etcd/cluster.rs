@@ -16,14 +16,14 @@ use test_ports::free_address;
 use tokio_stream::wrappers::ReceiverStream;
 
 struct Cluster {
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
     configs: Vec<MemberConfig>,
     nodes: Vec<Option<Node>>,
 }
 
 impl Cluster {
     fn start() -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let names = ["one", "two", "three"];
         let peers: Vec<ClusterPeer> = names
             .iter()
@@ -41,7 +41,7 @@ impl Cluster {
                     validity: Duration::from_secs(3600),
                 };
                 let identity = authority.issue(&request, SystemClock.now()).unwrap();
-                let data = DataDir::Directory(folder.path().join(&peer.name), RocksOptions::default());
+                let data = DataDir::Directory(dir.path().join(&peer.name), RocksOptions::default());
                 MemberConfig {
                     peer_listen: Some(peer.peer_urls[0].trim_start_matches("https://").to_owned()),
                     peer_tls: Some(PeerTls {
@@ -55,7 +55,7 @@ impl Cluster {
             .collect();
         let nodes = configs.iter().map(|config| Some(Node::start(config))).collect();
         Self {
-            _folder: folder,
+            _dir: dir,
             configs,
             nodes,
         }

@@ -273,8 +273,8 @@ fn a_member_may_be_named_by_its_url() {
 
 #[test]
 fn a_killed_member_comes_back_with_everything_on_disk() {
-    let folder = tempfile::tempdir().unwrap();
-    let data = DataDir::Directory(folder.path().join("member"), RocksOptions::default());
+    let dir = tempfile::tempdir().unwrap();
+    let data = DataDir::Directory(dir.path().join("member"), RocksOptions::default());
     let config = MemberConfig::single("one", data, &free_address());
     let node = Node::start(&config);
     for number in 0..20 {

@@ -25,8 +25,8 @@ fn all() -> RangeRequest {
 
 #[test]
 fn long_reads_and_deletions_are_complete() {
-    let folder = tempfile::tempdir().unwrap();
-    let data = DataDir::Directory(folder.path().into(), RocksOptions::default());
+    let dir = tempfile::tempdir().unwrap();
+    let data = DataDir::Directory(dir.path().into(), RocksOptions::default());
     let node = Node::start(&MemberConfig::single("one", data, &free_address()));
     let address = node.address.clone();
     runtime().block_on(async {

@@ -608,8 +608,8 @@ fn issue_20221_a_watch_on_a_future_revision_is_silent_until_then() {
 /// A database that is killed at any moment during a compaction can be opened again and is complete.
 #[test]
 fn issue_20271_a_store_killed_while_compacting_opens_whole() {
-    let folder = tempfile::tempdir().unwrap();
-    let data = DataDir::Directory(folder.path().join("data"), RocksOptions::default());
+    let dir = tempfile::tempdir().unwrap();
+    let data = DataDir::Directory(dir.path().join("data"), RocksOptions::default());
     let config = MemberConfig::single("one", data, &free_address());
     runtime().block_on(async {
         let mut all = BTreeMap::new();

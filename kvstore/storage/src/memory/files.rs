@@ -95,14 +95,14 @@ impl MemoryFiles {
     }
 
     fn access<T>(&self, change: impl FnOnce(&mut Files) -> io::Result<T>) -> io::Result<T> {
-        let mut platter = self.disk.lock();
-        if platter.boot != self.boot {
+        let mut disk_state = self.disk.lock();
+        if disk_state.boot != self.boot {
             return Err(io::Error::other("the disk was opened again"));
         }
-        if platter.faults.failing {
+        if disk_state.faults.failing {
             return Err(io::Error::other("simulated failure"));
         }
-        change(&mut platter.files)
+        change(&mut disk_state.files)
     }
 }
 
@@ -126,9 +126,9 @@ impl LogFiles for MemoryFiles {
 
     fn create(&self, number: u64, size: u64, used: Option<u64>) -> io::Result<()> {
         let room = {
-            let platter = self.disk.lock();
-            let used = platter.bytes + platter.files.bytes();
-            platter
+            let disk_state = self.disk.lock();
+            let used = disk_state.bytes + disk_state.files.bytes();
+            disk_state
                 .faults
                 .capacity
                 .map(|capacity| capacity.saturating_sub(used))

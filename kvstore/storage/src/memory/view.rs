@@ -1,7 +1,7 @@
 //! Reading the simulated disk.
 
 use super::MemoryDisk;
-use super::platter::{Records, Spaces};
+use super::disk_state::{Records, Spaces};
 use bytes::Bytes;
 use kvstore_core::{Cursor, Read, ReadError, Space};
 use std::ops::Bound;

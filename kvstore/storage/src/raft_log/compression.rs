@@ -6,7 +6,7 @@ use prost::Message as _;
 use proto::raftpb::{CompressedEntries, Entries, Entry, LogFrame, LogId};
 
 /// Fewer bytes aren't compressed, because a write takes at least a page of the disk anyway.
-const WORTH_TRYING: usize = 1 << 10;
+const MIN_BYTES: usize = 1 << 10;
 
 /// Replaces the entries of `frame` by a compressed block if that saves at least an eighth.
 pub fn compress(frame: &mut LogFrame) {
@@ -17,7 +17,7 @@ pub fn compress(frame: &mut LogFrame) {
         entries: std::mem::take(&mut frame.entries),
     };
     let length = entries.encoded_len();
-    if length >= WORTH_TRYING
+    if length >= MIN_BYTES
         && let Ok(stated) = u32::try_from(length)
     {
         let block = block::compress(&entries.encode_to_vec());

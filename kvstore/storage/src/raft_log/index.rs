@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 
 /// A file and an offset in it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct FileOffset {
     pub file: u64,
     pub offset: u64,
 }
@@ -25,8 +25,8 @@ pub struct Part {
 }
 
 impl Part {
-    pub fn end(&self) -> Place {
-        Place {
+    pub fn end(&self) -> FileOffset {
+        FileOffset {
             file: self.file,
             offset: self.offset + self.length as u64,
         }
@@ -35,7 +35,7 @@ impl Part {
 
 /// A file of the log.
 #[derive(Debug, Clone, Copy)]
-pub struct Used {
+pub struct LogFile {
     pub number: u64,
     pub size: u64,
     /// The highest index of any entry that was written to it.
@@ -61,7 +61,7 @@ pub struct Index {
     pub failure: Option<String>,
     /// In the order of their entries.
     parts: VecDeque<Part>,
-    files: VecDeque<Used>,
+    files: VecDeque<LogFile>,
     /// The index of the last entry on disk, whether it was purged or not.
     tail: u64,
     /// What the files say about removed entries.
@@ -69,7 +69,7 @@ pub struct Index {
     end: u64,
     checksum: u32,
     durable: u64,
-    written: Place,
+    written: FileOffset,
     waiting: Vec<Chunk>,
     file_size: u64,
 }
@@ -93,7 +93,7 @@ impl Index {
             message.vote = self.vote;
             message.purged = message.purged.or(self.recorded_purge);
             let length = frame::framed(message.encoded_len()) as u64;
-            let file = Used {
+            let file = LogFile {
                 number: newest.map_or(1, |file| file.number + 1),
                 size: self.file_size.max(length),
                 highest: 0,
@@ -127,11 +127,11 @@ impl Index {
         let before = chunk.bytes.len();
         self.checksum = frame::encode(&mut chunk.bytes, &message, at);
         let length = chunk.bytes.len() - before;
-        self.follow(&message, length);
+        self.apply_frame(&message, length);
     }
 
     /// Takes up a frame at the end of the newest file.
-    pub fn follow(&mut self, message: &LogFrame, length: usize) {
+    pub fn apply_frame(&mut self, message: &LogFrame, length: usize) {
         if let Some(truncation) = &message.truncation {
             self.forget_after(truncation.last);
         }
@@ -162,7 +162,7 @@ impl Index {
 
     /// Begins with the next file that is on disk.
     pub fn enter(&mut self, number: u64, size: u64) {
-        self.files.push_back(Used {
+        self.files.push_back(LogFile {
             number,
             size,
             highest: 0,
@@ -259,22 +259,22 @@ impl Index {
             .is_some_and(|known| (known.file, known.offset) == (part.file, part.offset))
     }
 
-    pub fn end(&self) -> Place {
-        Place {
+    pub fn end(&self) -> FileOffset {
+        FileOffset {
             file: self.files.back().map_or(0, |file| file.number),
             offset: self.end,
         }
     }
 
-    pub fn written(&self) -> Place {
+    pub fn written(&self) -> FileOffset {
         self.written
     }
 
-    pub fn set_written(&mut self, written: Place) {
+    pub fn set_written(&mut self, written: FileOffset) {
         self.written = written;
     }
 
-    pub fn set_durable(&mut self, durable: Place) {
+    pub fn set_durable(&mut self, durable: FileOffset) {
         if durable.file == self.end().file {
             self.durable = durable.offset;
         }
@@ -289,7 +289,7 @@ impl Index {
     }
 
     /// The oldest file, if it isn't the only one.
-    pub fn oldest_of_several(&self) -> Option<Used> {
+    pub fn oldest_of_several(&self) -> Option<LogFile> {
         self.files.front().copied().filter(|_| self.files.len() > 1)
     }
 

@@ -62,7 +62,7 @@ pub fn recover(files: &dyn LogFiles, expected: Option<u64>) -> Result<Index, Sto
                 reason: error.to_string(),
             })?;
             index.committed = message.committed.or(index.committed);
-            index.follow(&message, frame.length);
+            index.apply_frame(&message, frame.length);
             checksum = frame.checksum;
         }
         before = Some(scanned);

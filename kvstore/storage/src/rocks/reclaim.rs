@@ -9,13 +9,13 @@ use std::collections::BTreeSet;
 
 /// Files with less than one deletion in this many records are skipped, because rewriting them costs more than it
 /// saves.
-const WORTH_IT: u64 = 20;
+const MIN_DELETION_RATIO: u64 = 20;
 
 /// A range of keys of one column family.
 type Piece = (String, Vec<u8>, Vec<u8>);
 
-/// Rewrites the files that are worth it, until `go_on` returns `false`.
-pub fn reclaim(db: &DB, go_on: &mut dyn FnMut() -> bool) -> Result<(), String> {
+/// Rewrites the files that are worth it, until `keep_going` returns `false`.
+pub fn reclaim(db: &DB, keep_going: &mut dyn FnMut() -> bool) -> Result<(), String> {
     // Deletions that are still in memory don't affect files yet.
     super::flush(db)?;
     let mut options = CompactOptions::default();
@@ -25,7 +25,7 @@ pub fn reclaim(db: &DB, go_on: &mut dyn FnMut() -> bool) -> Result<(), String> {
         if let Some(family) = db.cf_handle(&family) {
             db.compact_range_cf_opt(family, Some(from), Some(to), &options);
         }
-        if !go_on() {
+        if !keep_going() {
             break;
         }
     }
@@ -36,7 +36,7 @@ fn pieces(db: &DB) -> Result<BTreeSet<Piece>, String> {
     let files = db.live_files().map_err(|error| error.to_string())?;
     Ok(files
         .into_iter()
-        .filter(|file| file.num_deletions * WORTH_IT > file.num_entries)
+        .filter(|file| file.num_deletions * MIN_DELETION_RATIO > file.num_entries)
         .filter_map(|file| Some((file.column_family_name, file.start_key?, file.end_key?)))
         .collect())
 }

@@ -6,8 +6,8 @@ use kvstore_core::{Batch, Space};
 
 #[test]
 fn an_engine_knows_that_a_write_would_wait() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let engine = RocksEngine::open(folder.path(), RocksOptions::default()).expect("opens");
+    let dir = tempfile::tempdir().expect("a folder");
+    let engine = RocksEngine::open(dir.path(), RocksOptions::default()).expect("opens");
     let allow_files = |count: &str| {
         let family = engine.family(Space::Live, engine.state.get()).expect("a family");
         let options = [

@@ -25,13 +25,13 @@ pub struct Damage {
     pub followed: bool,
 }
 
-/// Checks all write-ahead logs in `folder`, oldest first.
+/// Checks all write-ahead logs in `dir`, oldest first.
 ///
 /// # Errors
 /// When they can't be read.
-pub fn damage(folder: &Path) -> io::Result<Option<Damage>> {
+pub fn damage(dir: &Path) -> io::Result<Option<Damage>> {
     let mut logs = Vec::new();
-    for entry in std::fs::read_dir(folder)? {
+    for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
         let number = path
             .file_stem()

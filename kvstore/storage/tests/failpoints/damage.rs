@@ -11,8 +11,8 @@ fn open(path: &Path) -> Result<Arc<dyn Engine>, StorageError> {
 }
 
 /// The newest file with this ending.
-fn newest(folder: &Path, ending: &str) -> PathBuf {
-    let mut files: Vec<PathBuf> = std::fs::read_dir(folder)
+fn newest(dir: &Path, ending: &str) -> PathBuf {
+    let mut files: Vec<PathBuf> = std::fs::read_dir(dir)
         .expect("a folder")
         .map(|entry| entry.expect("an entry").path())
         .filter(|path| path.extension().is_some_and(|found| found == ending))
@@ -25,10 +25,10 @@ fn newest(folder: &Path, ending: &str) -> PathBuf {
 const DURABLE: u64 = 60;
 
 /// A store with durable entries and some that were only written. Returns the file of the log and where each kind ends.
-fn written(folder: &Path) -> (PathBuf, [usize; 2]) {
-    let engine = open(folder).expect("opens");
+fn written(dir: &Path) -> (PathBuf, [usize; 2]) {
+    let engine = open(dir).expect("opens");
     workload::run(&engine, (1, DURABLE), &mut |_| ()).expect("works");
-    let file = newest(&folder.join("raft"), "raft");
+    let file = newest(&dir.join("raft"), "raft");
     let used = || {
         let bytes = std::fs::read(&file).expect("reads");
         let last = bytes.iter().rposition(|byte| *byte != 0).expect("not empty");
@@ -46,9 +46,9 @@ fn written(folder: &Path) -> (PathBuf, [usize; 2]) {
 
 #[test]
 fn a_torn_end_of_the_log_loses_only_what_was_not_synced() {
-    let folder = tempfile::tempdir().expect("temp dir");
+    let dir = tempfile::tempdir().expect("temp dir");
     for round in 0..12_usize {
-        let path = folder.path().join(round.to_string());
+        let path = dir.path().join(round.to_string());
         let (file, [durable, all]) = written(&path);
         let mut bytes = std::fs::read(&file).expect("reads");
         let at = durable + round * (all - durable) / 12;
@@ -65,9 +65,9 @@ fn a_torn_end_of_the_log_loses_only_what_was_not_synced() {
 
 #[test]
 fn damage_in_the_middle_of_the_log_is_refused_and_named() {
-    let folder = tempfile::tempdir().expect("temp dir");
+    let dir = tempfile::tempdir().expect("temp dir");
     for round in 0..8_usize {
-        let path = folder.path().join(round.to_string());
+        let path = dir.path().join(round.to_string());
         let (file, [durable, _]) = written(&path);
         let mut bytes = std::fs::read(&file).expect("reads");
         // Not in the padding of a frame.
@@ -90,10 +90,10 @@ fn damage_in_the_middle_of_the_log_is_refused_and_named() {
 
 #[test]
 fn a_damaged_table_file_is_found_when_it_is_read_and_closes_the_store() {
-    let folder = tempfile::tempdir().expect("temp dir");
+    let dir = tempfile::tempdir().expect("temp dir");
     let value = |number: u32| format!("{number:08}").repeat(64);
     {
-        let engine = open(folder.path()).expect("opens");
+        let engine = open(dir.path()).expect("opens");
         let mut batch = Batch::default();
         for number in 0..2_000_u32 {
             batch.put(Space::Live, number.to_be_bytes().to_vec(), value(number));
@@ -102,12 +102,12 @@ fn a_damaged_table_file_is_found_when_it_is_read_and_closes_the_store() {
         // Into a table file.
         engine.reclaim(&mut || true).expect("flushes");
     }
-    let table = newest(folder.path(), "sst");
+    let table = newest(dir.path(), "sst");
     let mut bytes = std::fs::read(&table).expect("reads");
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     std::fs::write(&table, bytes).expect("writes");
-    let engine = match open(folder.path()) {
+    let engine = match open(dir.path()) {
         Ok(engine) => engine,
         // Found at once: just as well.
         Err(_) => return,
@@ -140,15 +140,15 @@ fn a_damaged_table_file_is_found_when_it_is_read_and_closes_the_store() {
 
 #[test]
 fn newer_formats_are_refused_with_both_numbers() {
-    let folder = tempfile::tempdir().expect("temp dir");
+    let dir = tempfile::tempdir().expect("temp dir");
     {
-        let engine = open(folder.path()).expect("opens");
+        let engine = open(dir.path()).expect("opens");
         let mut batch = Batch::default();
         batch.put(Space::RaftState, &b"format"[..], vec![200]);
         engine.write(&batch).expect("writes");
         engine.sync().expect("syncs");
     }
-    let refused = open(folder.path()).err().expect("is refused").to_string();
+    let refused = open(dir.path()).err().expect("is refused").to_string();
     assert_eq!(refused, "the store has format 200, this release reads format 2");
     let mut record = kvstore_storage::encode_entry(&Default::default()).to_vec();
     record[0] = 7;

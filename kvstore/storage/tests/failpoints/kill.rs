@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-const FOLDER: &str = "KVSTORE_FAILPOINTS_FOLDER";
+const DIR: &str = "KVSTORE_FAILPOINTS_FOLDER";
 const STEPS: u64 = 100_000;
 
 fn open(path: &Path) -> Arc<dyn Engine> {
@@ -26,8 +26,8 @@ fn open(path: &Path) -> Arc<dyn Engine> {
 /// The victim, when this process was started as one; nothing otherwise.
 #[test]
 fn victim() {
-    let Ok(folder) = std::env::var(FOLDER) else { return };
-    let engine = open(Path::new(&folder));
+    let Ok(dir) = std::env::var(DIR) else { return };
+    let engine = open(Path::new(&dir));
     let last = workload::recover(&engine).expect("recovers");
     println!("\nSTART {last}");
     let mut out = std::io::stdout().lock();
@@ -44,13 +44,13 @@ fn victim() {
 }
 
 /// Starts a victim. It isn't killed when it exceeds the permitted size of a file.
-fn start(folder: &Path) -> std::process::Child {
+fn start(dir: &Path) -> std::process::Child {
     let test = std::env::current_exe().expect("there is one");
     Command::new("sh")
         .args(["-c", "trap '' XFSZ; exec \"$0\" \"$@\""])
         .arg(test)
         .args(["--exact", "kill::victim", "--nocapture", "--test-threads=1"])
-        .env(FOLDER, folder)
+        .env(DIR, dir)
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
         .spawn()
@@ -63,11 +63,11 @@ fn acknowledged(line: &str) -> Option<u64> {
 
 #[test]
 fn a_killed_process_loses_nothing_that_it_acknowledged() {
-    let folder = tempfile::tempdir().expect("temp dir");
+    let dir = tempfile::tempdir().expect("temp dir");
     let mut last = 0;
     // After how many acknowledgements it dies: different places, the same in every run.
     for (round, patience) in [1_u64, 7, 64, 200, 450, 33].into_iter().enumerate() {
-        let mut child = start(folder.path());
+        let mut child = start(dir.path());
         let output = BufReader::new(child.stdout.take().expect("piped"));
         let mut seen = 0;
         for line in output.lines() {
@@ -84,14 +84,14 @@ fn a_killed_process_loses_nothing_that_it_acknowledged() {
         }
         child.wait().expect("ends");
         assert!(seen >= patience, "round {round}: only {seen} acknowledgements");
-        workload::check(&open(folder.path()), last);
+        workload::check(&open(dir.path()), last);
     }
 }
 
 #[test]
 fn a_disk_that_takes_no_more_stops_the_store_and_loses_nothing() {
-    let folder = tempfile::tempdir().expect("temp dir");
-    let mut child = start(folder.path());
+    let dir = tempfile::tempdir().expect("temp dir");
+    let mut child = start(dir.path());
     let output = BufReader::new(child.stdout.take().expect("piped"));
     let (mut last, mut failed, mut said) = (0, None, Vec::new());
     for line in output.lines() {
@@ -117,5 +117,5 @@ fn a_disk_that_takes_no_more_stops_the_store_and_loses_nothing() {
     assert!(failed.contains("File too large"), "{failed}");
     assert!(last > 100, "only {last} acknowledgements");
     // There is room again.
-    workload::check(&open(folder.path()), last);
+    workload::check(&open(dir.path()), last);
 }

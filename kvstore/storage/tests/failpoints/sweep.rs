@@ -47,8 +47,8 @@ fn rocks(path: &Path) -> Arc<dyn Engine> {
 #[test]
 fn rocksdb_keeps_its_promises_whichever_call_fails() {
     const STEPS: u64 = 24;
-    let folder = tempfile::tempdir().expect("temp dir");
-    let (_, calls) = run(rocks(&folder.path().join("whole")), STEPS, Fault::Never);
+    let dir = tempfile::tempdir().expect("temp dir");
+    let (_, calls) = run(rocks(&dir.path().join("whole")), STEPS, Fault::Never);
     // Opening a database takes its time: not every call, but from run to run of this list the same ones.
     for call in (0..calls).step_by(5) {
         let fault = if call % 2 == 0 {
@@ -56,7 +56,7 @@ fn rocksdb_keeps_its_promises_whichever_call_fails() {
         } else {
             Fault::After(call)
         };
-        let path = folder.path().join(call.to_string());
+        let path = dir.path().join(call.to_string());
         let (acknowledged, _) = run(rocks(&path), STEPS, fault);
         workload::check(&rocks(&path), acknowledged);
     }

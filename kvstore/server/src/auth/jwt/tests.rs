@@ -27,8 +27,8 @@ impl WallClock for Clock {
 }
 
 fn key(name: &str) -> Option<PathBuf> {
-    let folder = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap()).join("src/auth/jwt/keys");
-    (!name.is_empty()).then(|| folder.join(name))
+    let dir = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap()).join("src/auth/jwt/keys");
+    (!name.is_empty()).then(|| dir.join(name))
 }
 
 fn open(method: &str, private: &str, public: &str, clock: &Clock) -> Result<Jwt, AuthError> {
@@ -123,10 +123,10 @@ fn keys_that_make_no_sense_are_refused_at_the_start() {
     assert!(error("none", "rsa.pem", "").starts_with("auth: invalid auth signature method"));
     assert!(error("RS256", "absent.pem", "").starts_with("auth: reading "));
     for (method, private) in [("ES256", "rsa.pem"), ("ES384", "p256.pem"), ("EdDSA", "p256.pem")] {
-        let refused = error(method, private, "");
+        let rejected = error(method, private, "");
         assert!(
-            refused.starts_with("auth: private key"),
-            "{method} {private}: {refused}"
+            rejected.starts_with("auth: private key"),
+            "{method} {private}: {rejected}"
         );
     }
 }

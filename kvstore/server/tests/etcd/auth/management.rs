@@ -56,9 +56,9 @@ fn auth_is_enabled_and_disabled_by_root() {
 
 #[test]
 fn auth_outlives_a_restart_but_simple_tokens_do_not() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let config = MemberConfig {
-        data_dir: DataDir::Directory(folder.path().join("member"), RocksOptions::default()),
+        data_dir: DataDir::Directory(dir.path().join("member"), RocksOptions::default()),
         ..config()
     };
     runtime().block_on(async {

@@ -198,7 +198,7 @@ pub fn show<M: std::fmt::Debug>(
 
 pub struct Etcd {
     child: Child,
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
     pub address: String,
 }
 
@@ -210,14 +210,14 @@ impl Etcd {
     /// With more flags.
     pub fn start_with(flags: &[&str]) -> Self {
         // In memory if possible, because it would wait for its disk at every write.
-        let folder = tempfile::tempdir_in("/dev/shm")
+        let dir = tempfile::tempdir_in("/dev/shm")
             .or_else(|_| tempfile::tempdir())
             .unwrap();
         let (address, peer) = (free_address(), free_address());
         let (client_url, peer_url) = (format!("http://{address}"), format!("http://{peer}"));
         let child = Command::new("etcd")
             .env("ETCD_UNSUPPORTED_ARCH", std::env::consts::ARCH)
-            .args(["--data-dir", folder.path().to_str().unwrap()])
+            .args(["--data-dir", dir.path().to_str().unwrap()])
             .args(["--listen-client-urls", &client_url])
             .args(["--advertise-client-urls", &client_url])
             .args(["--listen-peer-urls", &peer_url])
@@ -231,7 +231,7 @@ impl Etcd {
             .expect("etcd is installed (Debian's etcd-server)");
         Self {
             child,
-            _folder: folder,
+            _dir: dir,
             address,
         }
     }

@@ -26,7 +26,7 @@ const PURGED: &[u8] = b"purged";
 const PAGE: usize = 4 << 20;
 
 /// Whether the log isn't in files yet. This is also so for a new store.
-pub fn is_former(engine: &dyn Engine) -> Result<bool, StorageError> {
+pub fn is_v1(engine: &dyn Engine) -> Result<bool, StorageError> {
     let format = engine.view().get(Space::RaftState, FORMAT_KEY)?;
     Ok(format.is_none_or(|format| format[..] != [FORMAT]))
 }

@@ -18,15 +18,15 @@ pub enum Code {
     Unauthenticated,
 }
 
-macro_rules! refusals {
+macro_rules! rejections {
     ($($name:ident $code:ident $text:literal,)*) => {
         /// A rejection that all members agree on (etcd `api/v3rpc/rpctypes/error.go`).
         #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-        pub enum Refusal {
+        pub enum Rejection {
             $(#[error($text)] $name,)*
         }
 
-        impl Refusal {
+        impl Rejection {
             pub const fn code(self) -> Code {
                 match self {
                     $(Self::$name => Code::$code,)*
@@ -44,7 +44,7 @@ macro_rules! refusals {
     };
 }
 
-refusals! {
+rejections! {
     EmptyKey InvalidArgument "etcdserver: key is not provided",
     KeyNotFound InvalidArgument "etcdserver: key not found",
     ValueProvided InvalidArgument "etcdserver: value is provided",
@@ -95,7 +95,7 @@ refusals! {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Rejected(#[from] Rejection),
     #[error(transparent)]
     Read(#[from] ReadError),
 }
@@ -105,10 +105,10 @@ impl Error {
     ///
     /// # Errors
     /// When reading the store failed.
-    pub fn split<T>(result: Result<T, Self>) -> Result<Result<T, Refusal>, ReadError> {
+    pub fn split<T>(result: Result<T, Self>) -> Result<Result<T, Rejection>, ReadError> {
         match result {
             Ok(value) => Ok(Ok(value)),
-            Err(Self::Refused(refusal)) => Ok(Err(refusal)),
+            Err(Self::Rejected(rejection)) => Ok(Err(rejection)),
             Err(Self::Read(error)) => Err(error),
         }
     }

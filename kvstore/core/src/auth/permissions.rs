@@ -9,16 +9,16 @@ use proto::authpb::{Permission, permission::Type};
 
 /// The permissions of a user at one auth revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Rights {
+pub struct Permissions {
     /// Sorted.
     pub roles: Vec<String>,
     read: Intervals,
     write: Intervals,
 }
 
-impl Rights {
+impl Permissions {
     /// The permissions of `user`. `None` if there is no such user.
-    pub fn of(view: &dyn Read, user: &str) -> Result<Option<Self>, ReadError> {
+    pub fn load(view: &dyn Read, user: &str) -> Result<Option<Self>, ReadError> {
         let Some(user) = record::user(view, user)? else {
             return Ok(None);
         };

@@ -10,16 +10,16 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 /// After each slice, the work pauses for this many times its duration, so it uses at most a quarter of a CPU.
-const REST: u32 = 3;
+const PAUSE_FACTOR: u32 = 3;
 
 /// Work in progress. Dropping it stops the work at the next slice.
-pub struct Aside<T> {
+pub struct BackgroundRead<T> {
     result: oneshot::Receiver<T>,
     /// Exists only to be dropped.
     _stop: Sender<()>,
 }
 
-impl<T> Aside<T> {
+impl<T> BackgroundRead<T> {
     /// The result; `None` if the process ended first.
     pub async fn result(&mut self) -> Option<T> {
         (&mut self.result).await.ok()
@@ -35,7 +35,7 @@ impl<T> Aside<T> {
 pub fn start<T: Send + 'static>(
     store: &Store,
     work: impl FnOnce(&dyn Read, OnSlice<'_>) -> T + Send + 'static,
-) -> Aside<T> {
+) -> BackgroundRead<T> {
     let (sender, result) = oneshot::channel();
     let (stop, stopped) = channel();
     let view = store.view();
@@ -54,7 +54,7 @@ pub fn start<T: Send + 'static>(
             });
         }
     }
-    Aside { result, _stop: stop }
+    BackgroundRead { result, _stop: stop }
 }
 
 /// Limits the CPU time of background work.
@@ -67,7 +67,7 @@ impl Pace {
     /// Pauses after a slice. Returns `false` if the result isn't needed any more.
     fn rest(&mut self) -> bool {
         let worked = self.since.elapsed();
-        let wanted = self.stopped.recv_timeout(worked * REST) == Err(RecvTimeoutError::Timeout);
+        let wanted = self.stopped.recv_timeout(worked * PAUSE_FACTOR) == Err(RecvTimeoutError::Timeout);
         self.since = Instant::now();
         wanted
     }

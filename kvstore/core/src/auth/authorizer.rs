@@ -1,12 +1,12 @@
 //! Decides whether a request is allowed (etcd `server/etcdserver/apply/auth.go`).
 
+use super::permissions::Permissions;
 use super::record::AuthState;
-use super::rights::Rights;
 use crate::command::Command;
 use crate::key_range::KeyRange;
 use crate::lease;
 use crate::read::Read;
-use crate::refusal::{Error, Refusal};
+use crate::rejection::{Error, Rejection};
 use bytes::Bytes;
 use proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, RequestHeader, RequestOp, TxnRequest, request_op,
@@ -30,39 +30,39 @@ impl From<&RequestHeader> for Identity {
     }
 }
 
-/// The permissions of an identity while auth is enabled. Created by [`super::RightsCache::judge`].
+/// The permissions of an identity while auth is enabled. Created by [`super::PermissionCache::authorizer`].
 #[derive(Debug, Clone)]
-pub struct Judge {
+pub struct Authorizer {
     pub(super) current: AuthState,
     pub(super) identity: Identity,
     /// `None` if the user doesn't exist.
-    pub(super) rights: Option<Arc<Rights>>,
+    pub(super) permissions: Option<Arc<Permissions>>,
 }
 
-impl Judge {
+impl Authorizer {
     /// # Errors
-    /// [`Refusal::UserEmpty`], [`Refusal::UserNotFound`], [`Refusal::PermissionDenied`] for all but root.
-    pub fn admin(&self) -> Result<(), Refusal> {
+    /// [`Rejection::UserEmpty`], [`Rejection::UserNotFound`], [`Rejection::PermissionDenied`] for all but root.
+    pub fn admin(&self) -> Result<(), Rejection> {
         if self.identity.username.is_empty() {
-            return Err(Refusal::UserEmpty);
+            return Err(Rejection::UserEmpty);
         }
-        match &self.rights {
-            None => Err(Refusal::UserNotFound),
-            Some(rights) if rights.root() => Ok(()),
-            Some(_) => Err(Refusal::PermissionDenied),
+        match &self.permissions {
+            None => Err(Rejection::UserNotFound),
+            Some(permissions) if permissions.root() => Ok(()),
+            Some(_) => Err(Rejection::PermissionDenied),
         }
     }
 
     /// Users may read their own record.
     ///
     /// # Errors
-    /// As [`Judge::admin`].
-    pub fn see_user(&self, user: &str) -> Result<(), Refusal> {
-        self.admin().or_else(|refusal| {
+    /// As [`Authorizer::admin`].
+    pub fn read_user(&self, user: &str) -> Result<(), Rejection> {
+        self.admin().or_else(|rejection| {
             if user == self.identity.username {
                 Ok(())
             } else {
-                Err(refusal)
+                Err(rejection)
             }
         })
     }
@@ -70,51 +70,51 @@ impl Judge {
     /// Users may read the roles that they have.
     ///
     /// # Errors
-    /// As [`Judge::admin`].
-    pub fn see_role(&self, role: &str) -> Result<(), Refusal> {
-        self.admin().or_else(|refusal| match &self.rights {
-            Some(rights) if rights.has_role(role) => Ok(()),
-            _ => Err(refusal),
+    /// As [`Authorizer::admin`].
+    pub fn read_role(&self, role: &str) -> Result<(), Rejection> {
+        self.admin().or_else(|rejection| match &self.permissions {
+            Some(permissions) if permissions.has_role(role) => Ok(()),
+            _ => Err(rejection),
         })
     }
 
     /// Checks that the keys of a range may be read.
     ///
     /// # Errors
-    /// [`Refusal::UserEmpty`], [`Refusal::AuthOldRevision`], [`Refusal::PermissionDenied`].
-    pub fn read(&self, key: &Bytes, range_end: &Bytes) -> Result<(), Refusal> {
-        self.check(key, range_end, Rights::may_read)
+    /// [`Rejection::UserEmpty`], [`Rejection::AuthOldRevision`], [`Rejection::PermissionDenied`].
+    pub fn read(&self, key: &Bytes, range_end: &Bytes) -> Result<(), Rejection> {
+        self.check(key, range_end, Permissions::may_read)
     }
 
     /// Checks that the keys of a range may be written.
     ///
     /// # Errors
-    /// As [`Judge::read`].
-    pub fn write(&self, key: &Bytes, range_end: &Bytes) -> Result<(), Refusal> {
-        self.check(key, range_end, Rights::may_write)
+    /// As [`Authorizer::read`].
+    pub fn write(&self, key: &Bytes, range_end: &Bytes) -> Result<(), Rejection> {
+        self.check(key, range_end, Permissions::may_write)
     }
 
     fn check(
         &self,
         key: &Bytes,
         range_end: &Bytes,
-        may: impl FnOnce(&Rights, &KeyRange) -> bool,
-    ) -> Result<(), Refusal> {
+        may: impl FnOnce(&Permissions, &KeyRange) -> bool,
+    ) -> Result<(), Rejection> {
         if self.identity.revision == 0 {
-            return Err(Refusal::UserEmpty);
+            return Err(Rejection::UserEmpty);
         }
         if self.identity.revision < self.current.revision {
-            return Err(Refusal::AuthOldRevision);
+            return Err(Rejection::AuthOldRevision);
         }
-        match &self.rights {
-            Some(rights) if may(rights, &KeyRange::new(key.clone(), range_end.clone())) => Ok(()),
-            _ => Err(Refusal::PermissionDenied),
+        match &self.permissions {
+            Some(permissions) if may(permissions, &KeyRange::new(key.clone(), range_end.clone())) => Ok(()),
+            _ => Err(Rejection::PermissionDenied),
         }
     }
 
     /// # Errors
-    /// As [`Judge::read`].
-    pub fn range(&self, request: &RangeRequest) -> Result<(), Refusal> {
+    /// As [`Authorizer::read`].
+    pub fn range(&self, request: &RangeRequest) -> Result<(), Rejection> {
         self.read(&request.key, &request.range_end)
     }
 
@@ -122,7 +122,7 @@ impl Judge {
     /// previous value.
     ///
     /// # Errors
-    /// As [`Judge::read`], or when the store can't be read.
+    /// As [`Authorizer::read`], or when the store can't be read.
     pub fn put(&self, view: &dyn Read, request: &PutRequest) -> Result<(), Error> {
         self.write(&request.key, &Bytes::new())?;
         self.lease_writes(view, request.lease)?;
@@ -133,8 +133,8 @@ impl Judge {
     }
 
     /// # Errors
-    /// As [`Judge::read`].
-    pub fn delete(&self, request: &DeleteRangeRequest) -> Result<(), Refusal> {
+    /// As [`Authorizer::read`].
+    pub fn delete(&self, request: &DeleteRangeRequest) -> Result<(), Rejection> {
         self.write(&request.key, &request.range_end)?;
         if request.prev_kv {
             self.read(&request.key, &request.range_end)?;
@@ -145,7 +145,7 @@ impl Judge {
     /// A transaction needs permission for everything in both of its branches.
     ///
     /// # Errors
-    /// As [`Judge::read`], or when the store can't be read.
+    /// As [`Authorizer::read`], or when the store can't be read.
     pub fn txn(&self, view: &dyn Read, request: &TxnRequest) -> Result<(), Error> {
         for compare in &request.compare {
             self.read(&compare.key, &compare.range_end)?;
@@ -170,7 +170,7 @@ impl Judge {
     /// Checks that all keys of a lease may be written, which is needed to use, renew or revoke it.
     ///
     /// # Errors
-    /// As [`Judge::read`], or when the store can't be read.
+    /// As [`Authorizer::read`], or when the store can't be read.
     pub fn lease_writes(&self, view: &dyn Read, id: i64) -> Result<(), Error> {
         self.lease_keys(view, id, Self::write)
     }
@@ -178,7 +178,7 @@ impl Judge {
     /// Checks that all keys of a lease may be read, which is needed to see them or to list the lease.
     ///
     /// # Errors
-    /// As [`Judge::read`], or when the store can't be read.
+    /// As [`Authorizer::read`], or when the store can't be read.
     pub fn lease_reads(&self, view: &dyn Read, id: i64) -> Result<(), Error> {
         self.lease_keys(view, id, Self::read)
     }
@@ -187,7 +187,7 @@ impl Judge {
         &self,
         view: &dyn Read,
         id: i64,
-        check: impl Fn(&Self, &Bytes, &Bytes) -> Result<(), Refusal>,
+        check: impl Fn(&Self, &Bytes, &Bytes) -> Result<(), Rejection>,
     ) -> Result<(), Error> {
         if id == 0 || self.admin().is_ok() {
             return Ok(());
@@ -201,7 +201,7 @@ impl Judge {
     /// Checks that `command` may be applied.
     ///
     /// # Errors
-    /// As [`Judge::read`] and [`Judge::admin`], or when the store can't be read.
+    /// As [`Authorizer::read`] and [`Authorizer::admin`], or when the store can't be read.
     pub fn command(&self, view: &dyn Read, command: &Command) -> Result<(), Error> {
         if let Some(request) = &command.put {
             self.put(view, request)?;

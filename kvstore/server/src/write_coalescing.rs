@@ -19,28 +19,28 @@ const COPIED: usize = 8 << 10;
 /// The initial size of the buffer.
 const USUAL: usize = 4 << 10;
 
-struct Gathering<S> {
+struct Coalescer<S> {
     stream: S,
     held: BytesMut,
     /// Whether somebody sends the held output later. Otherwise, a flush has to.
-    gathers: bool,
+    is_coalescing: bool,
 }
 
 /// A stream whose output can be gathered. All clones are the same stream.
-pub struct Gathered<S>(Arc<Mutex<Gathering<S>>>);
+pub struct CoalescedStream<S>(Arc<Mutex<Coalescer<S>>>);
 
-impl<S> Clone for Gathered<S> {
+impl<S> Clone for CoalescedStream<S> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
 }
 
-impl<S: AsyncWrite + Unpin> Gathered<S> {
+impl<S: AsyncWrite + Unpin> CoalescedStream<S> {
     pub fn new(stream: S) -> Self {
-        Self(Arc::new(Mutex::new(Gathering {
+        Self(Arc::new(Mutex::new(Coalescer {
             stream,
             held: BytesMut::new(),
-            gathers: false,
+            is_coalescing: false,
         })))
     }
 
@@ -49,11 +49,11 @@ impl<S: AsyncWrite + Unpin> Gathered<S> {
     pub async fn during<F: Future>(&self, connection: F) -> F::Output {
         let mut connection = std::pin::pin!(connection);
         poll_fn(|cx| {
-            self.lock().gathers = true;
+            self.lock().is_coalescing = true;
             let polled = connection.as_mut().poll(cx);
             let mut this = self.lock();
             // After the connection, for example after an upgrade, others may write.
-            this.gathers = false;
+            this.is_coalescing = false;
             // The connection itself learns of an error when it writes or reads again.
             let _sent = this.poll_send(cx);
             polled
@@ -61,12 +61,12 @@ impl<S: AsyncWrite + Unpin> Gathered<S> {
         .await
     }
 
-    fn lock(&self) -> MutexGuard<'_, Gathering<S>> {
+    fn lock(&self) -> MutexGuard<'_, Coalescer<S>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl<S: AsyncWrite + Unpin> Gathering<S> {
+impl<S: AsyncWrite + Unpin> Coalescer<S> {
     /// Sends the held output.
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.held.is_empty() {
@@ -117,13 +117,13 @@ impl<S: AsyncWrite + Unpin> Gathering<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Gathered<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for CoalescedStream<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.lock().stream).poll_read(cx, out)
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Gathered<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescedStream<S> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.lock().poll_write(cx, &[IoSlice::new(bytes)])
     }
@@ -142,7 +142,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathered<S> {
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut this = self.lock();
-        if this.gathers {
+        if this.is_coalescing {
             return Poll::Ready(Ok(()));
         }
         this.poll_send(cx)
@@ -159,7 +159,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathered<S> {
 mod tests {
     #![allow(clippy::unwrap_used)]
 
-    use super::{Gathered, HELD};
+    use super::{CoalescedStream, HELD};
     use std::io::{self, IoSlice};
     use std::pin::Pin;
     use std::sync::{Arc, Mutex};
@@ -207,7 +207,7 @@ mod tests {
         }
     }
 
-    async fn write(mut stream: Gathered<Writes>, length: usize) {
+    async fn write(mut stream: CoalescedStream<Writes>, length: usize) {
         stream.write_all(&vec![1; length]).await.unwrap();
         stream.flush().await.unwrap();
     }
@@ -215,7 +215,7 @@ mod tests {
     #[tokio::test]
     async fn what_is_written_until_the_connection_waits_is_sent_in_one_piece() {
         let writes = Writes::default();
-        let stream = Gathered::new(writes.clone());
+        let stream = CoalescedStream::new(writes.clone());
         let connection = async {
             write(stream.clone(), 10).await;
             write(stream.clone(), 20).await;
@@ -235,7 +235,7 @@ mod tests {
             room: Some(HELD),
             ..Writes::default()
         };
-        let stream = Gathered::new(writes.clone());
+        let stream = CoalescedStream::new(writes.clone());
         let connection = async {
             write(stream.clone(), 10).await;
             write(stream.clone(), HELD + 7).await;

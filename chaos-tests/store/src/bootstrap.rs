@@ -1,7 +1,7 @@
 //! Worlds that check who may found a store. Members are restored, replaced and lost until most of their disks are
 //! empty while others still have all data. Then nothing may serve until an operator decides.
 //!
-//! One seed determines everything, as in the other worlds; see [`Founding`].
+//! One seed determines everything, as in the other worlds; see [`BootstrapWorld`].
 
 mod machines;
 mod operator;
@@ -26,7 +26,7 @@ use support::sim::Skew;
 const LIMIT: Duration = Duration::from_secs(400);
 
 /// Known bugs that these worlds must find.
-pub const FOUNDING_BUGS: &[Bug] = &[Bug {
+pub const BOOTSTRAP_BUGS: &[Bug] = &[Bug {
     name: "founding-beside-a-cluster",
     place: Place::Code,
     what: "members with empty disks found a store as soon as they have a quorum, even if others have data",
@@ -35,14 +35,14 @@ pub const FOUNDING_BUGS: &[Bug] = &[Bug {
 
 /// The description of a world.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Founding {
+pub struct BootstrapWorld {
     pub seed: u64,
     /// Number of store members: 3 or 5.
     pub members: usize,
     pub sabotage: Option<&'static str>,
 }
 
-impl fmt::Display for Founding {
+impl fmt::Display for BootstrapWorld {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let sabotage = self.sabotage.unwrap_or("none");
         write!(
@@ -53,7 +53,7 @@ impl fmt::Display for Founding {
     }
 }
 
-impl World for Founding {
+impl World for BootstrapWorld {
     fn arguments(&self) -> String {
         let mut text = format!("--seed {} --members {}", self.seed, self.members);
         if let Some(sabotage) = self.sabotage {
@@ -80,7 +80,7 @@ impl World for Founding {
     }
 }
 
-fn run(options: &Founding) -> Summary {
+fn run(options: &BootstrapWorld) -> Summary {
     let seeds = Seeds::new(options.seed, options.sabotage);
     // A separate generator, so that these decisions don't change the network's.
     let random = Random::seeded(options.seed ^ 0x51ed_270b_9f0e_4c33);

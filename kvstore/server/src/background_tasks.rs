@@ -21,7 +21,7 @@ const HEALTH_INTERVAL: Duration = Duration::from_millis(250);
 const HANDOVER: Duration = Duration::from_secs(2);
 
 /// How often a member checks whether it has become a voter.
-const PLACE_RETRY: Duration = Duration::from_millis(20);
+const VOTER_RETRY: Duration = Duration::from_millis(20);
 
 /// Publishes this member's name and client addresses, if the cluster doesn't know them.
 pub async fn publish(
@@ -51,7 +51,7 @@ pub async fn publish(
         tokio::select! {
             biased;
             () = cancel.cancelled() => return Ok(()),
-            () = tokio::time::sleep(PLACE_RETRY) => {}
+            () = tokio::time::sleep(VOTER_RETRY) => {}
         }
     }
     loop {
@@ -69,7 +69,7 @@ pub async fn publish(
 }
 
 /// Waits until this member has applied everything that the leader has committed.
-pub async fn in_step(barrier: ReadBarrier) {
+pub async fn wait_until_caught_up(barrier: ReadBarrier) {
     while barrier.wait().await.is_err() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -99,7 +99,7 @@ pub async fn watch_health(
 }
 
 /// Transfers leadership before a leader stops, so that the others needn't wait for an election.
-pub async fn hand_over(consensus: &Consensus) {
+pub async fn transfer_leadership(consensus: &Consensus) {
     let view = consensus.view();
     let Some(next) = consensus.next_leader().filter(|_| view.is_leader) else {
         return;

@@ -32,7 +32,7 @@ pub struct Entry {
 
 /// A contestant's place.
 #[derive(Debug, Clone)]
-pub struct Place {
+pub struct QueuePosition {
     /// The name and a `/`.
     pub prefix: Bytes,
     pub key: Bytes,
@@ -54,21 +54,24 @@ pub fn prefix(name: &Bytes) -> Bytes {
 }
 
 /// Takes a place, or finds the one that the same lease has.
-pub async fn enter(caller: &Caller, entry: Entry) -> Result<Place, Status> {
+pub async fn enter(caller: &Caller, entry: Entry) -> Result<QueuePosition, Status> {
     let own_lease = entry.lease == 0;
     let lease = match entry.lease {
         0 => caller.grant(SESSION_TTL).await?,
         lease => lease,
     };
-    let entered = take_place(caller, &entry, lease).await;
+    let entered = enqueue(caller, &entry, lease).await;
     if entered.is_err() && own_lease {
         // It would be removed automatically, but later.
         let _ = caller.revoke(lease).await;
     }
-    entered.map(|place| Place { own_lease, ..place })
+    entered.map(|position| QueuePosition {
+        own_lease,
+        ..position
+    })
 }
 
-async fn take_place(caller: &Caller, entry: &Entry, lease: i64) -> Result<Place, Status> {
+async fn enqueue(caller: &Caller, entry: &Entry, lease: i64) -> Result<QueuePosition, Status> {
     let prefix = prefix(&entry.name);
     let key = Bytes::from([&prefix[..], format!("{lease:x}").as_bytes()].concat());
     let put = PutRequest {
@@ -84,9 +87,9 @@ async fn take_place(caller: &Caller, entry: &Entry, lease: i64) -> Result<Place,
     let holder = || request_op::Request::RequestRange(first_created(&prefix));
     let done = vec![request_op::Request::RequestPut(put), holder()];
     let otherwise = vec![request_op::Request::RequestRange(get), holder()];
-    let answer = caller.if_created_at((key.clone(), 0), done, otherwise).await?;
-    let now = answer.header.as_ref().map_or(0, |header| header.revision);
-    let mut found = answer
+    let reply = caller.if_created_at((key.clone(), 0), done, otherwise).await?;
+    let now = reply.header.as_ref().map_or(0, |header| header.revision);
+    let mut found = reply
         .responses
         .into_iter()
         .map(|response| match response.response {
@@ -95,19 +98,19 @@ async fn take_place(caller: &Caller, entry: &Entry, lease: i64) -> Result<Place,
         });
     let (present, holder) = (found.next().flatten(), found.next().flatten());
     let revision = present.as_ref().map_or(now, |kv| kv.create_revision);
-    Ok(Place {
+    Ok(QueuePosition {
         prefix,
         key,
         revision,
         lease,
         own_lease: false,
         present: present.map(|kv| kv.value),
-        header: answer.header,
+        header: reply.header,
         first: holder.is_none_or(|kv| kv.create_revision == revision),
     })
 }
 
-impl Place {
+impl QueuePosition {
     /// Waits until everyone before has gone. `false`: the place was lost meanwhile, with its lease.
     async fn wait(&mut self, caller: &Caller) -> Result<bool, Status> {
         if self.first {
@@ -182,43 +185,43 @@ pub async fn resign(caller: &Caller, key: Bytes, revision: i64) -> Result<Option
         ..DeleteRangeRequest::default()
     };
     let delete = vec![request_op::Request::RequestDeleteRange(delete)];
-    let answer = caller.if_created_at((key, revision), delete, Vec::new()).await?;
-    Ok(answer.header)
+    let response = caller.if_created_at((key, revision), delete, Vec::new()).await?;
+    Ok(response.header)
 }
 
-/// Waits for `place` to be the first, in a task of its own: when the client goes away, its call is dropped,
+/// Waits for `position` to be the first, in a task of its own: when the client goes away, its call is dropped,
 /// but its place must still be given up.
 ///
 /// # Errors
 /// `lost` when the place was lost meanwhile.
 pub async fn hold(
     caller: Caller,
-    place: Place,
+    position: QueuePosition,
     lost: fn() -> Status,
     cancel: CancellationToken,
-) -> Result<Place, Status> {
-    let (answer, held) = oneshot::channel();
-    tokio::spawn(wait_for_turn(caller, place, lost, cancel, answer));
+) -> Result<QueuePosition, Status> {
+    let (responder, held) = oneshot::channel();
+    tokio::spawn(wait_for_turn(caller, position, lost, cancel, responder));
     held.await.map_err(|_| status::stopped())?
 }
 
 async fn wait_for_turn(
     caller: Caller,
-    mut place: Place,
+    mut position: QueuePosition,
     lost: fn() -> Status,
     cancel: CancellationToken,
-    mut answer: oneshot::Sender<Result<Place, Status>>,
+    mut responder: oneshot::Sender<Result<QueuePosition, Status>>,
 ) {
-    let seat = place.clone();
+    let seat = position.clone();
     let outcome = tokio::select! {
         biased;
-        () = answer.closed() => Err(Status::cancelled("the client is gone")),
+        () = responder.closed() => Err(Status::cancelled("the client is gone")),
         // The member stops: its clients find their places again at another.
         () = cancel.cancelled() => {
-            let _ = answer.send(Err(status::stopped()));
+            let _ = responder.send(Err(status::stopped()));
             return;
         }
-        held = place.wait(&caller) => match held {
+        held = position.wait(&caller) => match held {
             Ok(true) => Ok(()),
             Ok(false) => Err(lost()),
             Err(status) => Err(status),
@@ -227,9 +230,9 @@ async fn wait_for_turn(
     };
     // A client that went away in the last moment doesn't know what it holds.
     let unheard = match outcome {
-        Ok(()) => answer.send(Ok(place)).is_err(),
+        Ok(()) => responder.send(Ok(position)).is_err(),
         Err(status) => {
-            let _ = answer.send(Err(status));
+            let _ = responder.send(Err(status));
             true
         }
     };

@@ -15,7 +15,7 @@ const SIZE_AGE: Duration = Duration::from_secs(1);
 const REMEMBERED: usize = 10;
 
 /// Shared by those who apply, those who compact and those who ask.
-pub struct Upkeep {
+pub struct MaintenanceState {
     added: AtomicU64,
     removed: AtomicU64,
     /// Up to which revision superseded versions are gone from disk.
@@ -33,11 +33,11 @@ pub struct Upkeep {
     size: Mutex<Option<(Instant, u64)>>,
 }
 
-impl Upkeep {
+impl MaintenanceState {
     /// # Errors
     /// When the store can't be read.
     pub fn read(view: &dyn Read, engine: &dyn Engine) -> Result<Self, StorageError> {
-        let upkeep = Self {
+        let maintenance = Self {
             added: AtomicU64::new(0),
             removed: AtomicU64::new(0),
             compacted: watch::Sender::new(0),
@@ -48,11 +48,11 @@ impl Upkeep {
             over_quota: Notify::new(),
             size: Mutex::new(None),
         };
-        upkeep.take_up(view, engine)?;
-        Ok(upkeep)
+        maintenance.load(view, engine)?;
+        Ok(maintenance)
     }
 
-    fn take_up(&self, view: &dyn Read, engine: &dyn Engine) -> Result<(), StorageError> {
+    fn load(&self, view: &dyn Read, engine: &dyn Engine) -> Result<(), StorageError> {
         let stored = match StoredBytes::read(view)? {
             Some(stored) => stored,
             // Written before there were counters: the size of the files is the best guess.
@@ -83,7 +83,7 @@ impl Upkeep {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clear();
-        self.take_up(&*view, &**engine)
+        self.load(&*view, &**engine)
     }
 
     /// How often the state was replaced; to be asked before a step of compaction is planned.

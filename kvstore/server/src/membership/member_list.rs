@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RosterMember {
+pub struct MemberInfo {
     pub node: PeerNode,
     /// Whether it counts in Raft's quorum.
     pub votes: bool,
@@ -17,7 +17,7 @@ pub struct RosterMember {
     pub attributes: MemberAttributes,
 }
 
-impl RosterMember {
+impl MemberInfo {
     pub fn is_started(&self) -> bool {
         !self.attributes.name.is_empty()
     }
@@ -25,11 +25,11 @@ impl RosterMember {
 
 /// All members by id.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Roster {
-    pub members: BTreeMap<u64, RosterMember>,
+pub struct MemberList {
+    pub members: BTreeMap<u64, MemberInfo>,
 }
 
-impl Roster {
+impl MemberList {
     /// The members as applied in `view`.
     ///
     /// # Errors
@@ -46,7 +46,7 @@ impl Roster {
         // During a change between two sets of voters, the later one counts.
         let voters = membership.get_joint_config().last().cloned().unwrap_or_default();
         let members = membership.nodes().map(|(id, node)| {
-            let member = RosterMember {
+            let member = MemberInfo {
                 node: node.clone(),
                 votes: voters.contains(id),
                 attributes: published.remove(id).unwrap_or_default(),
@@ -59,7 +59,7 @@ impl Roster {
     }
 
     /// The member with exactly these peer URLs, which are sorted.
-    pub fn find(&self, peer_urls: &[String]) -> Option<(u64, &RosterMember)> {
+    pub fn find(&self, peer_urls: &[String]) -> Option<(u64, &MemberInfo)> {
         self.members
             .iter()
             .find(|(_, member)| member.node.peer_urls == peer_urls)
@@ -107,13 +107,13 @@ pub fn record_membership(
 
 #[cfg(test)]
 mod tests {
-    use super::{Roster, RosterMember};
+    use super::{MemberInfo, MemberList};
     use crate::raft::PeerNode;
     use kvstore_core::MemberAttributes;
 
-    fn roster(members: &[(u64, &str)]) -> Roster {
+    fn member_list(members: &[(u64, &str)]) -> MemberList {
         let members = members.iter().map(|(id, url)| {
-            let member = RosterMember {
+            let member = MemberInfo {
                 node: PeerNode {
                     peer_urls: vec![(*url).to_owned()],
                     ..PeerNode::default()
@@ -123,7 +123,7 @@ mod tests {
             };
             (*id, member)
         });
-        Roster {
+        MemberList {
             members: members.collect(),
         }
     }
@@ -131,7 +131,7 @@ mod tests {
     #[test]
     fn a_member_is_foreign_where_another_has_its_place_and_it_has_one_too() {
         let (one, two) = (["http://one".to_owned()], ["http://two".to_owned()]);
-        let known = roster(&[(1, "http://one"), (2, "http://two")]);
+        let known = member_list(&[(1, "http://one"), (2, "http://two")]);
         assert_eq!(known.other_at(&one, 1), None);
         assert_eq!(known.other_at(&two, 1), Some(2));
         // It was admitted in place of member 2 and crashed before it applied that change.

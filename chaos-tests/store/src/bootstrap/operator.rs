@@ -18,7 +18,7 @@ use tonic::Status;
 /// How long a member may take to answer.
 const CALL: Duration = Duration::from_millis(1_000);
 /// A condition that isn't met by then counts as broken.
-const BOUND: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_millis(100);
 const PRECIOUS: &str = "precious";
 /// Members are watched for this long after the loss: several times as long as founding a store takes.
@@ -129,7 +129,7 @@ impl Operator {
     }
 
     /// The value that a member returns for the key; `None` if it doesn't answer.
-    async fn precious(&self, name: &str, serializable: bool) -> Option<String> {
+    async fn read_value(&self, name: &str, serializable: bool) -> Option<String> {
         let request = RangeRequest {
             key: PRECIOUS.into(),
             serializable,
@@ -142,7 +142,7 @@ impl Operator {
 
     /// Writes the value, and waits until every member has it and is listed.
     async fn write(&self, value: &str) -> Result<(), Violation> {
-        let deadline = Instant::now() + BOUND;
+        let deadline = Instant::now() + TIMEOUT;
         while self.put(self.any_of(self.names), PRECIOUS, value).await.is_err() {
             Self::in_time(deadline, "a store with a quorum accepts writes")?;
         }
@@ -168,9 +168,9 @@ impl Operator {
     }
 
     async fn all_have(&self, value: &str) -> Result<(), Violation> {
-        let deadline = Instant::now() + BOUND;
+        let deadline = Instant::now() + TIMEOUT;
         for name in self.names {
-            while self.precious(name, false).await.as_deref() != Some(value) {
+            while self.read_value(name, false).await.as_deref() != Some(value) {
                 Self::in_time(deadline, &format!("{name} has the written value"))?;
                 sleep(RETRY).await;
             }
@@ -237,7 +237,7 @@ impl Operator {
                 // A member that has crashed may not have applied its whole log yet.
                 let serializable = !survivors.contains(name) && self.chance(50);
                 if self
-                    .precious(name, serializable)
+                    .read_value(name, serializable)
                     .await
                     .is_some_and(|value| value.is_empty())
                 {
@@ -264,9 +264,9 @@ impl Operator {
     async fn recover(&self, survivor: &'static str, last: &str) -> Result<(), Violation> {
         self.machines.force_new_cluster(survivor, true);
         self.order(Order::Start(survivor));
-        let deadline = Instant::now() + BOUND;
+        let deadline = Instant::now() + TIMEOUT;
         let found = loop {
-            if let Some(found) = self.precious(survivor, false).await {
+            if let Some(found) = self.read_value(survivor, false).await {
                 break found;
             }
             Self::in_time(
@@ -288,15 +288,15 @@ impl Operator {
         self.machines.force_new_cluster(survivor, false);
         for name in self.names.iter().filter(|name| **name != survivor) {
             self.order(Order::Wipe(name));
-            let deadline = Instant::now() + BOUND;
+            let deadline = Instant::now() + TIMEOUT;
             while let Err(status) = self.add(survivor, name).await {
                 Self::in_time(deadline, &format!("{name} can be added: {status}"))?;
                 sleep(RETRY).await;
             }
             self.machines.set_state(name, InitialState::Join);
             self.order(Order::Start(name));
-            let deadline = Instant::now() + BOUND;
-            while self.precious(name, false).await.as_deref() != Some("at last") {
+            let deadline = Instant::now() + TIMEOUT;
+            while self.read_value(name, false).await.as_deref() != Some("at last") {
                 Self::in_time(deadline, &format!("{name} joins the recovered store"))?;
                 sleep(RETRY).await;
             }

@@ -8,11 +8,11 @@ use tokio_util::sync::CancellationToken;
 /// How often the leader checks members that are catching up.
 const TICK: Duration = Duration::from_millis(50);
 /// How often the leader checks which members are silent, if that matters.
-const LOOK: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Follows the membership until `cancel`. Every member updates the addresses of the others, and the leader completes
 /// changes.
-pub async fn tend(changes: Changes, cancel: CancellationToken) {
+pub async fn reconcile(changes: Changes, cancel: CancellationToken) {
     let mut metrics = changes.consensus().raft().server_metrics();
     loop {
         changes.consensus().learn_addresses();
@@ -31,7 +31,7 @@ pub async fn tend(changes: Changes, cancel: CancellationToken) {
             () = cancel.cancelled() => return,
             changed = metrics.changed() => if changed.is_err() { return },
             () = tokio::time::sleep(TICK), if more => {}
-            () = tokio::time::sleep(LOOK), if changes.observes() => {}
+            () = tokio::time::sleep(CHECK_INTERVAL), if changes.observes() => {}
         }
     }
 }

@@ -16,20 +16,20 @@ use proto::raftpb::{DescribeResponse, Founder, Standing};
 
 /// An empty data folder that may found a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Prospect {
+pub struct BootstrapCandidate {
     pub cluster: u64,
     pub member: u64,
     pub incarnation: u64,
     /// Members of the initial cluster, itself included.
     pub size: usize,
     /// Whether it has waited long enough for members that don't run.
-    pub patience_over: bool,
+    pub wait_over: bool,
 }
 
 /// What is known about the other members of the initial cluster, without those that don't run.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Others {
-    pub answers: Vec<DescribeResponse>,
+    pub responses: Vec<DescribeResponse>,
     /// Ids of those that may be alive and didn't answer.
     pub silent: Vec<u64>,
 }
@@ -38,7 +38,7 @@ pub struct Others {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     /// Found the cluster, having seen these ready.
-    Found(Vec<Founder>),
+    Bootstrap(Vec<Founder>),
     /// The cluster is running: ask its leader for admission, and check again.
     AskAdmission,
     /// Too few answer.
@@ -50,46 +50,48 @@ pub enum Step {
 }
 
 /// Decides from what is known of the others.
-pub fn next_step(prospect: &Prospect, others: &Others) -> Step {
+pub fn next_step(candidate: &BootstrapCandidate, others: &Others) -> Step {
     let me = Founder {
-        member: prospect.member,
-        incarnation: prospect.incarnation,
+        member: candidate.member,
+        incarnation: candidate.incarnation,
     };
-    let answers = &others.answers;
-    let is_fresh = |answer: &&DescribeResponse| answer.standing() == Standing::Fresh;
-    let has_seen_me = |answer: &&DescribeResponse| {
-        answer.cluster == prospect.cluster
-            && answer.standing() == Standing::Founder
-            && answer.founders.contains(&me)
+    let responses = &others.responses;
+    let is_fresh = |response: &&DescribeResponse| response.standing() == Standing::Fresh;
+    let has_seen_me = |response: &&DescribeResponse| {
+        response.cluster == candidate.cluster
+            && response.standing() == Standing::Founder
+            && response.founders.contains(&me)
     };
-    if answers
+    if responses
         .iter()
-        .any(|answer| !is_fresh(&answer) && !has_seen_me(&answer))
+        .any(|response| !is_fresh(&response) && !has_seen_me(&response))
     {
         return Step::AskAdmission;
     }
-    let ready = answers.iter().filter(|answer| answer.cluster == prospect.cluster);
+    let ready = responses
+        .iter()
+        .filter(|response| response.cluster == candidate.cluster);
     let ready: Vec<Founder> = ready
-        .map(|answer| Founder {
-            member: answer.member,
-            incarnation: answer.incarnation,
+        .map(|response| Founder {
+            member: response.member,
+            incarnation: response.incarnation,
         })
         .collect();
-    if ready.len() < prospect.size / 2 {
+    if ready.len() < candidate.size / 2 {
         return Step::Wait;
     }
     // A member that was new when this cluster was founded can't belong to another one.
-    let founders = answers.iter().filter(has_seen_me);
+    let founders = responses.iter().filter(has_seen_me);
     let seen: Vec<u64> = founders
-        .flat_map(|answer| answer.founders.iter().map(|founder| founder.member))
+        .flat_map(|response| response.founders.iter().map(|founder| founder.member))
         .collect();
     if others.silent.iter().any(|id| !seen.contains(id)) {
         return Step::WaitForSilent;
     }
-    let all = ready.len() + 1 == prospect.size;
+    let all = ready.len() + 1 == candidate.size;
     // One that has founded has waited already.
-    if all || prospect.patience_over || !seen.is_empty() {
-        Step::Found(ready)
+    if all || candidate.wait_over || !seen.is_empty() {
+        Step::Bootstrap(ready)
     } else {
         Step::WaitForAll
     }
@@ -99,15 +101,15 @@ pub fn next_step(prospect: &Prospect, others: &Others) -> Step {
 mod tests {
     use super::*;
 
-    const THREE: Prospect = Prospect {
+    const THREE: BootstrapCandidate = BootstrapCandidate {
         cluster: 7,
         member: 1,
         incarnation: 11,
         size: 3,
-        patience_over: true,
+        wait_over: true,
     };
 
-    fn answer(member: u64, standing: Standing, founders: &[(u64, u64)]) -> DescribeResponse {
+    fn handle(member: u64, standing: Standing, founders: &[(u64, u64)]) -> DescribeResponse {
         let founders = founders.iter().map(|(member, incarnation)| Founder {
             member: *member,
             incarnation: *incarnation,
@@ -127,69 +129,69 @@ mod tests {
             member: *member,
             incarnation: member + 10,
         });
-        Step::Found(founders.collect())
+        Step::Bootstrap(founders.collect())
     }
 
     /// The step for these responses if no other member may be alive.
-    fn step(prospect: &Prospect, answers: &[DescribeResponse]) -> Step {
+    fn step(candidate: &BootstrapCandidate, responses: &[DescribeResponse]) -> Step {
         let others = Others {
-            answers: answers.to_vec(),
+            responses: responses.to_vec(),
             silent: Vec::new(),
         };
-        next_step(prospect, &others)
+        next_step(candidate, &others)
     }
 
     #[test]
     fn one_alone_founds_at_once() {
-        let alone = Prospect { size: 1, ..THREE };
+        let alone = BootstrapCandidate { size: 1, ..THREE };
         assert_eq!(step(&alone, &[]), found(&[]));
     }
 
     #[test]
     fn two_fresh_of_three_are_enough() {
         assert_eq!(step(&THREE, &[]), Step::Wait);
-        assert_eq!(step(&THREE, &[answer(2, Standing::Fresh, &[])]), found(&[2]));
+        assert_eq!(step(&THREE, &[response(2, Standing::Fresh, &[])]), found(&[2]));
     }
 
     #[test]
     fn the_third_is_waited_for_until_patience_is_over() {
-        let patient = Prospect {
-            patience_over: false,
+        let patient = BootstrapCandidate {
+            wait_over: false,
             ..THREE
         };
-        let fresh = |member| answer(member, Standing::Fresh, &[]);
+        let fresh = |member| response(member, Standing::Fresh, &[]);
         assert_eq!(step(&patient, &[fresh(2)]), Step::WaitForAll);
         assert_eq!(step(&patient, &[fresh(2), fresh(3)]), found(&[2, 3]));
         // One that runs has waited already.
-        let founder = answer(2, Standing::Founder, &[(1, 11)]);
+        let founder = response(2, Standing::Founder, &[(1, 11)]);
         assert_eq!(step(&patient, &[founder]), found(&[2]));
     }
 
     #[test]
     fn who_may_be_alive_keeps_others_from_founding() {
-        let fresh = answer(2, Standing::Fresh, &[]);
-        let silent = |answers: Vec<DescribeResponse>| Others {
-            answers,
+        let fresh = response(2, Standing::Fresh, &[]);
+        let silent = |responses: Vec<DescribeResponse>| Others {
+            responses,
             silent: vec![3],
         };
         assert_eq!(next_step(&THREE, &silent(vec![fresh])), Step::WaitForSilent);
         // Unless it was fresh itself when the cluster was founded.
-        let founder = answer(2, Standing::Founder, &[(1, 11)]);
+        let founder = response(2, Standing::Founder, &[(1, 11)]);
         assert_eq!(next_step(&THREE, &silent(vec![founder])), Step::WaitForSilent);
-        let founder = answer(2, Standing::Founder, &[(1, 11), (3, 13)]);
+        let founder = response(2, Standing::Founder, &[(1, 11), (3, 13)]);
         assert_eq!(next_step(&THREE, &silent(vec![founder])), found(&[2]));
     }
 
     /// Two of three members lose their folders, while the third one was restored, was admitted, or has another token.
     #[test]
     fn fresh_folders_dont_found_beside_one_that_belongs_to_a_cluster() {
-        let fresh = || answer(2, Standing::Fresh, &[]);
-        let restored = answer(3, Standing::Founder, &[]);
-        let admitted = answer(3, Standing::Admitted, &[]);
-        let removed = answer(3, Standing::Removed, &[]);
+        let fresh = || response(2, Standing::Fresh, &[]);
+        let restored = response(3, Standing::Founder, &[]);
+        let admitted = response(3, Standing::Admitted, &[]);
+        let removed = response(3, Standing::Removed, &[]);
         let foreign = DescribeResponse {
             cluster: 8,
-            ..answer(3, Standing::Founder, &[(1, 11)])
+            ..handle(3, Standing::Founder, &[(1, 11)])
         };
         for other in [restored, admitted, removed, foreign] {
             assert_eq!(
@@ -197,11 +199,11 @@ mod tests {
                 Step::AskAdmission,
                 "{other:?}"
             );
-            let five = Prospect { size: 5, ..THREE };
+            let five = BootstrapCandidate { size: 5, ..THREE };
             let more = [
                 fresh(),
-                answer(4, Standing::Fresh, &[]),
-                answer(5, Standing::Fresh, &[]),
+                response(4, Standing::Fresh, &[]),
+                response(5, Standing::Fresh, &[]),
                 other,
             ];
             assert_eq!(step(&five, &more), Step::AskAdmission);
@@ -210,14 +212,14 @@ mod tests {
 
     #[test]
     fn a_lost_folder_doesnt_found_beside_a_fresh_one() {
-        let knows_another = answer(2, Standing::Founder, &[(1, 99)]);
-        let fresh = answer(3, Standing::Fresh, &[]);
+        let knows_another = response(2, Standing::Founder, &[(1, 99)]);
+        let fresh = response(3, Standing::Fresh, &[]);
         assert_eq!(step(&THREE, &[knows_another, fresh]), Step::AskAdmission);
     }
 
     #[test]
     fn a_founder_that_saw_this_folder_fresh_counts() {
-        let founder = answer(2, Standing::Founder, &[(1, 11)]);
+        let founder = response(2, Standing::Founder, &[(1, 11)]);
         assert_eq!(step(&THREE, &[founder]), found(&[2]));
     }
 
@@ -225,24 +227,24 @@ mod tests {
     fn a_wiped_folder_doesnt_found_beside_its_old_cluster() {
         // The founder knew an earlier folder of this member, or never met it.
         for known in [&[(1, 99)][..], &[(3, 13)][..]] {
-            let founder = answer(2, Standing::Founder, known);
+            let founder = response(2, Standing::Founder, known);
             assert_eq!(step(&THREE, &[founder]), Step::AskAdmission);
         }
-        let admitted = answer(2, Standing::Admitted, &[]);
+        let admitted = response(2, Standing::Admitted, &[]);
         assert_eq!(step(&THREE, &[admitted]), Step::AskAdmission);
     }
 
     #[test]
     fn who_is_to_found_another_cluster_doesnt_count() {
-        let mut other = answer(2, Standing::Fresh, &[]);
+        let mut other = response(2, Standing::Fresh, &[]);
         other.cluster = 8;
         assert_eq!(step(&THREE, &[other]), Step::Wait);
     }
 
     #[test]
     fn five_need_three() {
-        let five = Prospect { size: 5, ..THREE };
-        let fresh = |member| answer(member, Standing::Fresh, &[]);
+        let five = BootstrapCandidate { size: 5, ..THREE };
+        let fresh = |member| response(member, Standing::Fresh, &[]);
         assert_eq!(step(&five, &[fresh(2)]), Step::Wait);
         assert_eq!(step(&five, &[fresh(2), fresh(3)]), found(&[2, 3]));
     }

@@ -12,12 +12,12 @@ use support::Bug;
 const PER_MEBIBYTE: Duration = Duration::from_secs(8);
 const MOST_DOUBLINGS: u32 = 6;
 
-pub struct Patience {
+pub struct TransferTimeout {
     contact: Arc<Contact>,
     doublings: u32,
 }
 
-impl Patience {
+impl TransferTimeout {
     pub fn new(contact: Arc<Contact>) -> Self {
         Self {
             contact,
@@ -27,7 +27,7 @@ impl Patience {
 
     /// The time for the response to a request without data. It doesn't grow, so that an outage is over when it is over.
     pub fn for_request(&self) -> Duration {
-        self.contact.patience()
+        self.contact.rpc_timeout()
     }
 
     /// The time until the next sign of progress, for which `bytes` have to arrive.
@@ -39,7 +39,7 @@ impl Patience {
         (self.for_request() + sending) * (1 << self.doublings)
     }
 
-    /// Records that the time of [`Patience::for_data`] wasn't enough.
+    /// Records that the time of [`TransferTimeout::for_data`] wasn't enough.
     pub fn ran_out(&mut self) {
         self.doublings = (self.doublings + 1).min(MOST_DOUBLINGS);
     }

@@ -6,22 +6,22 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
 
 /// A copy of the alarms in the state, updated by the task that applies commands.
-pub struct AlarmBoard {
+pub struct ActiveAlarms {
     raised: watch::Sender<Vec<AlarmMember>>,
     /// Almost always `false`, in which case a request needs no further check.
     any: AtomicBool,
 }
 
-impl AlarmBoard {
+impl ActiveAlarms {
     /// # Errors
     /// When the store can't be read.
     pub fn read(view: &dyn Read) -> Result<Self, ReadError> {
-        let board = Self {
+        let active = Self {
             raised: watch::Sender::new(Vec::new()),
             any: AtomicBool::new(false),
         };
-        board.update(view)?;
-        Ok(board)
+        active.update(view)?;
+        Ok(active)
     }
 
     /// Copies the alarms from the state.

@@ -8,24 +8,24 @@ use crate::log_files::files_in;
 use std::path::{Path, PathBuf};
 
 /// The folder of the log, inside the store's.
-const LOG_FOLDER: &str = "raft";
+const LOG_DIR: &str = "raft";
 
 /// What a store says about its log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Place {
+pub struct LogLocation {
     /// The folder, if it is outside the store's.
     pub outside: Option<PathBuf>,
     /// Whether the store has just been created.
     pub is_new: bool,
 }
 
-impl Place {
+impl LogLocation {
     /// The folder to use for the log of `store`: the one that the user named, or the usual one.
     ///
     /// # Errors
     /// When the log of this store is in another folder, or this folder has the log of another store.
     pub fn choose(&self, store: &Path, named: Option<&Path>) -> Result<PathBuf, StorageError> {
-        let usual = store.join(LOG_FOLDER);
+        let usual = store.join(LOG_DIR);
         let chosen = named.unwrap_or(&usual);
         if self.outside.as_deref() == named {
             return Ok(chosen.to_owned());
@@ -49,19 +49,19 @@ impl Place {
     }
 }
 
-fn has_log(folder: &Path) -> bool {
-    files_in(folder).is_ok_and(|files| !files.is_empty())
+fn has_log(dir: &Path) -> bool {
+    files_in(dir).is_ok_and(|files| !files.is_empty())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Place;
+    use super::LogLocation;
     use std::path::{Path, PathBuf};
 
-    fn with_log(folder: &Path) -> PathBuf {
-        std::fs::create_dir_all(folder).expect("created");
-        std::fs::write(folder.join("0000000000000001.raft"), "").expect("written");
-        folder.to_owned()
+    fn with_log(dir: &Path) -> PathBuf {
+        std::fs::create_dir_all(dir).expect("created");
+        std::fs::write(dir.join("0000000000000001.raft"), "").expect("written");
+        dir.to_owned()
     }
 
     #[test]
@@ -69,21 +69,25 @@ mod tests {
         let root = tempfile::tempdir().expect("a folder");
         let at = |name: &str| root.path().join(name);
         let (store, empty, full) = (at("store"), at("empty"), with_log(&at("full")));
-        let place = |outside: Option<&PathBuf>, is_new| Place {
+        let location = |outside: Option<&PathBuf>, is_new| LogLocation {
             outside: outside.cloned(),
             is_new,
         };
-        let (new, usual, outside) = (place(None, true), place(None, false), place(Some(&full), false));
+        let (new, usual, outside) = (
+            location(None, true),
+            location(None, false),
+            location(Some(&full), false),
+        );
 
         assert_eq!(new.choose(&store, None).expect("chosen"), store.join("raft"));
         assert_eq!(new.choose(&store, Some(&empty)).expect("chosen"), empty);
         new.choose(&store, Some(&full))
             .expect_err("the log of another store");
         assert_eq!(outside.choose(&store, Some(&full)).expect("chosen"), full);
-        let refusal = outside.choose(&store, None).expect_err("the log is outside");
+        let rejection = outside.choose(&store, None).expect_err("the log is outside");
         assert!(
-            refusal.to_string().contains(&full.display().to_string()),
-            "{refusal}"
+            rejection.to_string().contains(&full.display().to_string()),
+            "{rejection}"
         );
         outside
             .choose(&store, Some(&empty))

@@ -42,7 +42,7 @@ pub struct Faults {
 }
 
 #[derive(Default)]
-pub struct Platter {
+pub struct DiskState {
     pub durable: Spaces,
     pub pending: Vec<Pending>,
     /// Durable and pending data together, as readers see it.
@@ -58,7 +58,7 @@ pub struct Platter {
     pub faults: Faults,
 }
 
-impl Platter {
+impl DiskState {
     /// Simulates a power failure: unsynced writes are lost.
     pub fn lose_unsynced(&mut self) {
         self.pending.clear();

@@ -5,7 +5,7 @@
 //! and a new leader can't know how long another one did. It therefore counts members that answer and haven't been
 //! silent since it became leader. Only a member that has just started has no information at all, and waits.
 
-use crate::consensus::Standing;
+use crate::consensus::ClusterStatus;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 /// What this member has observed since it became the leader.
 #[derive(Debug)]
-pub struct Steadiness {
+pub struct PeerHealth {
     /// How long a member must have been in contact; zero disables the check.
     interval: Duration,
     started: Instant,
@@ -27,7 +27,7 @@ struct Seen {
     silent: BTreeMap<u64, Instant>,
 }
 
-impl Steadiness {
+impl PeerHealth {
     pub fn new(interval: Duration) -> Self {
         Self {
             interval,
@@ -36,36 +36,36 @@ impl Steadiness {
         }
     }
 
-    pub fn is_asked_for(&self) -> bool {
+    pub fn is_enabled(&self) -> bool {
         !self.interval.is_zero()
     }
 
-    /// Records which members are silent now: those that haven't answered for `patience`.
-    pub fn observe(&self, standing: &Standing, patience: Duration) {
+    /// Records which members are silent now: those that haven't answered for `timeout`.
+    pub fn observe(&self, cluster: &ClusterStatus, timeout: Duration) {
         let now = Instant::now();
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        if !standing.leads {
+        if !cluster.leads {
             seen.leads_since = None;
             return;
         }
         let since = *seen.leads_since.get_or_insert(now);
         // A new leader may not have received answers yet.
-        if now - since <= patience {
+        if now - since <= timeout {
             return;
         }
-        for (id, progress) in &standing.progress {
-            if progress.silence.is_none_or(|silence| silence > patience) {
+        for (id, progress) in &cluster.progress {
+            if progress.silence.is_none_or(|silence| silence > timeout) {
                 seen.silent.insert(*id, now);
             }
         }
     }
 
-    /// Whether `id`, which answers now, has done so for long enough. Its silence was noticed `patience` late.
-    pub fn is_steady(&self, id: u64, patience: Duration) -> bool {
-        let enough = self.interval.saturating_sub(patience);
+    /// Whether `id`, which answers now, has done so for long enough. Its silence was noticed `timeout` late.
+    pub fn is_steady(&self, id: u64, timeout: Duration) -> bool {
+        let enough = self.interval.saturating_sub(timeout);
         let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let silent = seen.silent.get(&id);
-        !self.is_asked_for()
+        !self.is_enabled()
             || self.started.elapsed() >= enough && silent.is_none_or(|at| at.elapsed() >= enough)
     }
 }
@@ -78,12 +78,12 @@ mod tests {
     const INTERVAL: Duration = Duration::from_secs(5);
     const PATIENCE: Duration = Duration::from_secs(1);
 
-    fn standing(leads: bool, silence: Option<Duration>) -> Standing {
+    fn cluster_status(leads: bool, silence: Option<Duration>) -> ClusterStatus {
         let progress = Progress {
             matching: Some(1),
             silence,
         };
-        Standing {
+        ClusterStatus {
             leads,
             last_index: 1,
             is_joint: false,
@@ -96,27 +96,27 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn no_peer_is_steady_right_after_the_start() {
-        let steadiness = Steadiness::new(INTERVAL);
-        assert!(!steadiness.is_steady(2, PATIENCE));
+        let peer_health = PeerHealth::new(INTERVAL);
+        assert!(!peer_health.is_steady(2, PATIENCE));
         tokio::time::advance(INTERVAL).await;
-        assert!(steadiness.is_steady(2, PATIENCE));
-        assert!(Steadiness::new(Duration::ZERO).is_steady(2, PATIENCE));
+        assert!(peer_health.is_steady(2, PATIENCE));
+        assert!(PeerHealth::new(Duration::ZERO).is_steady(2, PATIENCE));
     }
 
     #[tokio::test(start_paused = true)]
     async fn who_was_silent_is_not_steady_for_a_while() {
-        let steadiness = Steadiness::new(INTERVAL);
+        let peer_health = PeerHealth::new(INTERVAL);
         tokio::time::advance(INTERVAL).await;
-        steadiness.observe(&standing(true, None), PATIENCE);
+        peer_health.observe(&cluster(true, None), PATIENCE);
         assert!(
-            steadiness.is_steady(2, PATIENCE),
+            peer_health.is_steady(2, PATIENCE),
             "a new leader was not answered yet"
         );
         tokio::time::advance(PATIENCE * 2).await;
-        steadiness.observe(&standing(true, Some(PATIENCE * 2)), PATIENCE);
-        assert!(!steadiness.is_steady(2, PATIENCE));
+        peer_health.observe(&cluster(true, Some(PATIENCE * 2)), PATIENCE);
+        assert!(!peer_health.is_steady(2, PATIENCE));
         tokio::time::advance(INTERVAL - PATIENCE).await;
-        steadiness.observe(&standing(true, Some(Duration::ZERO)), PATIENCE);
-        assert!(steadiness.is_steady(2, PATIENCE));
+        peer_health.observe(&cluster(true, Some(Duration::ZERO)), PATIENCE);
+        assert!(peer_health.is_steady(2, PATIENCE));
     }
 }

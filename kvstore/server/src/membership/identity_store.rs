@@ -16,14 +16,14 @@ use support::Random;
 use tonic::{Request, Response, Status};
 
 /// Keeps the identity, in memory as in the folder.
-pub struct Desk {
+pub struct IdentityStore {
     engine: Arc<dyn Engine>,
     identity: Mutex<Identity>,
     /// There once the member takes part.
     changes: OnceLock<Changes>,
 }
 
-impl Desk {
+impl IdentityStore {
     /// Takes up the identity that the folder holds; a folder without one gets an incarnation.
     ///
     /// # Errors
@@ -99,7 +99,7 @@ impl Desk {
 
     fn describe(&self, from: u64) -> Result<DescribeResponse, Status> {
         let identity = self.identity();
-        let mut answer = DescribeResponse {
+        let mut response = DescribeResponse {
             cluster: identity.cluster,
             member: identity.member,
             incarnation: identity.incarnation,
@@ -110,26 +110,26 @@ impl Desk {
         };
         if let Some(changes) = self.changes.get() {
             let consensus = changes.consensus();
-            let roster = consensus.roster()?;
-            let members = roster.members.iter();
-            answer.members = members.map(|(id, member)| node_out(*id, &member.node)).collect();
-            answer.leader = consensus.view().leader.unwrap_or(0);
-            answer.removed = is_removed_member(&*consensus.store().view(), from)
+            let member_list = consensus.member_list()?;
+            let members = member_list.members.iter();
+            response.members = members.map(|(id, member)| node_out(*id, &member.node)).collect();
+            response.leader = consensus.view().leader.unwrap_or(0);
+            response.removed = is_removed_member(&*consensus.store().view(), from)
                 .map_err(|error| status::unreadable(&error))?;
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 
 /// The peer protocol's Membership service.
 #[derive(Clone)]
 pub struct MembershipService {
-    desk: Arc<Desk>,
+    identity_store: Arc<IdentityStore>,
 }
 
 impl MembershipService {
-    pub fn new(desk: Arc<Desk>) -> Self {
-        Self { desk }
+    pub fn new(identity_store: Arc<IdentityStore>) -> Self {
+        Self { identity_store }
     }
 }
 
@@ -139,11 +139,13 @@ impl members_server::Members for MembershipService {
         &self,
         request: Request<DescribeRequest>,
     ) -> Result<Response<DescribeResponse>, Status> {
-        self.desk.describe(request.into_inner().from).map(Response::new)
+        self.identity_store
+            .describe(request.into_inner().from)
+            .map(Response::new)
     }
 
     async fn admit(&self, request: Request<AdmitRequest>) -> Result<Response<AdmitResponse>, Status> {
-        let changes = self.desk.changes()?;
+        let changes = self.identity_store.changes()?;
         let consensus = changes.consensus();
         let admitted = consensus.bounded(changes.admit(request.get_ref())).await?;
         Ok(Response::new(match admitted {
@@ -152,30 +154,30 @@ impl members_server::Members for MembershipService {
                 cluster: consensus.cluster_id,
                 member,
             },
-            Err(refusal) => AdmitResponse {
-                refusal: refusal.to_string(),
+            Err(rejection) => AdmitResponse {
+                refusal: rejection.to_string(),
                 ..AdmitResponse::default()
             },
         }))
     }
 
     async fn change(&self, request: Request<ChangeRequest>) -> Result<Response<ChangeResponse>, Status> {
-        let changes = self.desk.changes()?;
+        let changes = self.identity_store.changes()?;
         let request = request.into_inner();
         let repeated = request.repeated;
         let change = Change::requested(request)
             .ok_or_else(|| Status::unimplemented("a change that this release doesn't know"))?;
         let changed = changes
             .consensus()
-            .bounded(changes.carry_out(&change, repeated))
+            .bounded(changes.execute(&change, repeated))
             .await?;
         Ok(Response::new(match changed {
             Ok(index) => ChangeResponse {
                 refusal: String::new(),
                 index,
             },
-            Err(refusal) => ChangeResponse {
-                refusal: refusal.to_string(),
+            Err(rejection) => ChangeResponse {
+                refusal: rejection.to_string(),
                 index: 0,
             },
         }))
