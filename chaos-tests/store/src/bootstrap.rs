@@ -1,5 +1,5 @@
-//! Worlds that check who may found a store. Members are restored, replaced and lost until most of their disks are
-//! empty while others still have all data. Then nothing may serve until an operator decides.
+//! Worlds that check when members may bootstrap a store. Members are restored, replaced and lost until most of their
+//! disks are empty while others still have all data. Then nothing may serve until an operator decides.
 //!
 //! One seed determines everything, as in the other worlds; see [`BootstrapWorld`].
 
@@ -22,7 +22,7 @@ use std::time::Duration;
 use support::Random;
 use support::sim::Skew;
 
-/// Longer than any sequence of events. A world that takes longer hangs.
+/// The time limit of a simulation. One that takes longer has hung.
 const LIMIT: Duration = Duration::from_secs(400);
 
 /// Known bugs that these worlds must find.
@@ -82,7 +82,7 @@ impl World for BootstrapWorld {
 
 fn run(options: &BootstrapWorld) -> Summary {
     let seeds = Seeds::new(options.seed, options.sabotage);
-    // A separate generator, so that these decisions don't change the network's.
+    // Use a separate generator, so that these decisions don't change the network's.
     let random = Random::seeded(options.seed ^ 0x51ed_270b_9f0e_4c33);
     let names = &NAMES[..options.members];
     let machines = Machines::new(names, &random);

@@ -10,7 +10,7 @@ use proto::mvccpb::Event;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// One revision.
+/// The events of one revision.
 #[derive(Debug, Clone)]
 pub struct Page {
     pub events: Vec<Event>,
@@ -25,7 +25,8 @@ pub struct Chronicle {
 }
 
 impl Chronicle {
-    /// Source: etcd's guarantees for watches and the promise that a revision is never reused.
+    /// Builds the history from the recorders' sessions. The checks follow from etcd's guarantees for watches and for
+    /// revisions.
     ///
     /// # Errors
     /// When members disagree about a revision, a revision is missing, or an event contradicts those before.
@@ -38,8 +39,8 @@ impl Chronicle {
                 for event in &response.events {
                     let revision = event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
                     let entry = events.entry(revision).or_insert_with(|| (*at, Vec::new()));
-                    // Members may have compacted what came before this revision, some earlier than others. The model
-                    // knows better.
+                    // Drop the previous value, because members may have compacted it at different times. `check` fills
+                    // it in again.
                     entry.1.push(Event {
                         prev_kv: None,
                         ..event.clone()

@@ -73,7 +73,7 @@ impl Client {
             .clone()
     }
 
-    /// Drops the connection and switches to another member, as clients do when one doesn't answer.
+    /// Drops the connection and switches to another member, as clients do when one doesn't respond.
     pub fn give_up(&mut self) {
         self.channels.remove(self.member());
         self.roam();
@@ -107,7 +107,7 @@ impl Client {
         tokio::time::sleep(Duration::from_millis(self.random.below(1..most.max(2)))).await;
     }
 
-    /// Returns true in `percent` of 100 cases.
+    /// Returns true with a probability of `percent` in 100.
     pub fn chance(&self, percent: u64) -> bool {
         self.random.below(0..100) < percent
     }

@@ -1,18 +1,18 @@
-//! The conditions that last for a whole world: distance, the speed of disks, bandwidth and packet loss.
+//! The conditions that hold during a whole simulation: latency, disk speed, bandwidth and packet loss.
 
 use crate::trouble::{one_of, parse_numbers};
 use std::fmt;
 use std::time::Duration;
 use support::Random;
 
-/// The lasting conditions of a world.
+/// The latency, disk speed, bandwidth and packet loss of a simulation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Environment {
     /// Hosts are spread over this many regions by the numbers in their names.
     pub regions: usize,
-    /// What distance adds to a round trip between two regions.
+    /// The additional round-trip time between two regions.
     pub round_trip: Duration,
-    /// The same between the first two regions, if it is less.
+    /// The additional round-trip time between the first two regions, if they are closer.
     pub nearest: Option<Duration>,
     /// The duration of a sync on every disk.
     pub sync: Duration,
@@ -33,10 +33,10 @@ impl Environment {
         loss_permille: 0,
     };
 
-    /// Half of all seeds get a LAN, where the most happens in a second. `narrow` are the bandwidths in kbit/s that
-    /// the others may draw.
+    /// Draws the environment of a seed. Half of all seeds get a LAN, which runs the most requests. The others may get
+    /// one of the bandwidths in `narrow`, in kbit/s.
     pub fn of_seed(seed: u64, narrow: &[u64]) -> Self {
-        // A separate generator, so that the environment doesn't change the other options.
+        // Use a separate generator, so that the environment doesn't change the other options.
         let random = Random::seeded(seed ^ 0x2545_f491_4f6c_dd1d);
         let one_of = |choices: &[u64]| one_of(&random, choices);
         if random.below(0..2) == 0 {
@@ -82,7 +82,7 @@ impl Environment {
         self.slack().is_zero()
     }
 
-    /// What distance adds to a round trip between two hosts.
+    /// The additional round-trip time between two hosts.
     pub fn round_trip_between(&self, a: &str, b: &str) -> Duration {
         match (self.region_of(a), self.region_of(b)) {
             (a, b) if a == b => Duration::ZERO,
@@ -91,7 +91,7 @@ impl Environment {
         }
     }
 
-    /// `store-1` is in the first region, and so is a host without a number.
+    /// The region of a host, by the number in its name. `store-1` and hosts without a number are in the first region.
     fn region_of(&self, host: &str) -> usize {
         let number = host.rsplit('-').next().and_then(|text| text.parse().ok());
         number.unwrap_or(1_usize).saturating_sub(1) % self.regions
@@ -108,7 +108,7 @@ impl Environment {
 }
 
 impl fmt::Display for Environment {
-    /// In the format of `--environment`.
+    /// Writes the format of `--environment`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if *self == Self::LAN {
             return f.write_str("lan");

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-/// A fault that hit the leader while nothing else was wrong or had been shortly before.
+/// A fault that hit the leader while no other fault was active or had just ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaderHit {
     pub at: Duration,

@@ -11,17 +11,17 @@ pub enum FaultKind {
     CrashLeader,
     /// All members lose power at once and come back.
     PowerCut,
-    /// A member is cut off from everyone.
+    /// A member is partitioned from all other hosts.
     Isolate,
-    /// The leader is cut off from everyone.
+    /// The leader is partitioned from all other hosts.
     IsolateLeader,
-    /// The members fall into two groups; clients reach both.
+    /// The members are partitioned into two groups; clients reach both.
     Split,
     /// Messages from or to a member pass in one direction only.
     OneWay,
     /// For a while, nothing reaches or leaves a member; then everything does, as after a long pause of its process.
     Pause,
-    /// The same for the leader.
+    /// Like `Pause`, for the leader.
     PauseLeader,
     /// Messages take long and overtake each other.
     SlowNetwork,
@@ -33,15 +33,15 @@ pub enum FaultKind {
     FullDisk,
     /// A member's disk fails. The member stops, and comes back when the disk works again.
     BadDisk,
-    /// A machine loses power and comes back only after its node was given up. For whole clusters only, because store
-    /// members are never given up.
+    /// A machine loses power and comes back only after its node was declared lost. Only for simulations of whole
+    /// clusters.
     Loss,
-    /// A machine is cut off from everyone until its node was given up; its pods keep running. For whole clusters
-    /// only.
+    /// A machine is partitioned until its node is declared lost; its pods keep running. Only for simulations of whole
+    /// clusters.
     LongPartition,
     /// A member is asked to stop, as by SIGTERM, and started again.
     Restart,
-    /// The same for the leader.
+    /// Like `Restart`, for the leader.
     RestartLeader,
     /// A member loses power and everything on its disk, and joins again with the same command. Happens once in a
     /// world: until its successor has caught up, another loss could destroy data.
@@ -54,13 +54,15 @@ pub enum FaultKind {
     /// The leader and another member don't reach each other, but everybody else reaches both. No seed draws this
     /// kind; it must be requested.
     Unlink,
-    /// Any set of links between machines is cut for longer than a majority may stall.
+    /// A random set of links between machines is cut for longer than a majority may stall.
     CutLinks,
-    /// For as long, the leader reaches one follower only, and the only connected majority needs that follower.
+    /// A long partition in which the leader reaches only one follower, and the only connected majority needs that
+    /// follower.
     Bridge,
-    /// For as long, a member or an API server reaches no other member of the store. Its clients still reach it.
+    /// A long partition in which a member or an API server reaches no other member of the store. Its clients still
+    /// reach it.
     Strand,
-    /// A machine's connections are reset at random, so requests and answers get lost one by one.
+    /// A machine's connections are reset at random, so requests and responses get lost one by one.
     Resets,
     /// A member's disk goes back to an older copy. For the store's own worlds only.
     Revert,
@@ -87,8 +89,7 @@ impl FaultKind {
         Self::BadDisk,
     ];
 
-    /// The kinds that the store's worlds draw after everything else. So seeds that are older than these kinds keep
-    /// the rest of their world.
+    /// Kinds that are drawn after the other options, so that adding them didn't change the worlds of existing seeds.
     pub const LATER: [Self; 3] = [Self::Restart, Self::RestartLeader, Self::Wipe];
 
     /// The kinds that worlds of whole clusters draw.
@@ -131,7 +132,7 @@ impl FaultKind {
             .find(|kind| kind.to_string() == name)
     }
 
-    /// Disks that fail make members stop.
+    /// Whether this is a disk fault, which makes the member stop.
     pub(crate) fn is_about_disks(self) -> bool {
         matches!(self, Self::FullDisk | Self::BadDisk)
     }

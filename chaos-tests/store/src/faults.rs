@@ -1,4 +1,4 @@
-//! Faults and their times. Kinds are drawn by weight, and each has a beginning and an end.
+//! Injects faults. Kinds are drawn by weight, and each fault has a start and an end time.
 
 mod disk_loss;
 mod health;
@@ -28,7 +28,7 @@ use turmoil::Sim;
 /// A member that was asked to stop and is still running after this time loses its power.
 const TIME_TO_STOP: Duration = Duration::from_secs(10);
 
-/// The time from one member to the next when all are restarted in turn: enough to become useful again.
+/// The milliseconds between two members in a rolling restart; enough for a member to serve again.
 const TURN: std::ops::Range<u64> = 1_500..5_000;
 
 /// After this time without a fault, the store has recovered from the last one.
@@ -83,7 +83,7 @@ pub struct Faults {
     health: Health,
     next_check: Duration,
     disk_loss: Option<DiskLoss>,
-    /// A promise that all disks break.
+    /// The name of the bug that is injected into all disks, if any.
     disk_bug: Option<&'static str>,
     next: Duration,
     number: u64,
@@ -144,7 +144,7 @@ impl Faults {
         }
     }
 
-    /// Adds a known bug to all disks, if it is a bug of disks.
+    /// Injects `bug` into all disks, if it is a disk bug.
     pub fn with_disk_bug(mut self, bug: Option<&'static str>) -> Self {
         self.disk_bug = bug;
         for member in self.targets.disks.keys() {
@@ -234,7 +234,7 @@ impl Faults {
         Ok(ended)
     }
 
-    /// Checks the promises that hold during faults, as long as clients work.
+    /// Checks the guarantees that hold during faults, as long as clients are working.
     fn check(&mut self, sim: &mut Sim<'_>) -> Result<(), Violation> {
         let now = sim.elapsed();
         if now < self.next_check || !self.board.working() {
@@ -247,7 +247,7 @@ impl Faults {
         self.progress.take_violation().map_or(Ok(()), Err)
     }
 
-    /// Starts new members in the places that an operator has prepared.
+    /// Restarts members with empty disks once an operator has added their replacements.
     fn replace(&mut self, sim: &mut Sim<'_>) {
         for member in self.targets.replacements.take_admitted() {
             self.crash(sim, member);
@@ -264,7 +264,7 @@ impl Faults {
     pub fn follow_stage(&mut self, sim: &mut Sim<'_>, ends: Duration, aftermath: Duration) {
         let now = sim.elapsed();
         match self.board.stage() {
-            // A loss of data is followed to its end.
+            // A disk loss that is in progress is completed first.
             Stage::Trouble if now >= ends && self.disk_loss.is_none() => {
                 self.heal(sim);
                 self.board.enter(Stage::Healed);
@@ -288,7 +288,7 @@ impl Faults {
         if self.repair_disk(sim, member, why) {
             return true;
         }
-        // The member was removed, or its place was removed before it joined.
+        // A member stops if it was removed, even before it had joined.
         let left_out = why.says(&MemberError::Removed.to_string()) || why.says("add one first");
         if self.targets.replacements.is_retired(member) && left_out {
             return true;
@@ -343,13 +343,13 @@ impl Faults {
         hosts[usize::try_from(self.random.below(0..hosts.len() as u64)).unwrap_or(0)]
     }
 
-    /// Mostly short, sometimes long: from a heartbeat to longer than a lease.
+    /// A random duration of a fault: mostly short, and sometimes longer than a lease.
     fn any_duration(&self) -> Duration {
         let scale = self.random.below(0..8);
         Duration::from_millis(self.random.below(20..(100 << (scale / 2 * 2)).min(6_000)))
     }
 
-    /// Deviation of a clock: less than a lease or more than any grace period, in both directions.
+    /// A random clock skew in either direction, from less than a lease to more than any grace period.
     fn any_skew(&self) -> SignedDuration {
         let scale = 1_000 << (self.random.below(0..4) * 3);
         let millis = i64::try_from(self.random.below(0..scale.min(600_000))).unwrap_or(0);
@@ -386,7 +386,7 @@ impl Faults {
             if self.on.values().any(|fault| fault.kind.is_lasting()) {
                 return;
             }
-            // With further faults, a majority is rarely left alone for long enough.
+            // Usually postpone other faults, or a majority would rarely stay healthy for long enough.
             if self.random.below(0..3) > 0 {
                 self.next = until;
             }
@@ -583,7 +583,7 @@ impl Faults {
                     self.targets.clocks[member].set(self.any_skew());
                 }
             }
-            // These have several steps.
+            // These faults have several steps, which are scheduled elsewhere.
             FaultKind::Roll | FaultKind::Revert | FaultKind::LoseLog => {}
         }
         self.log

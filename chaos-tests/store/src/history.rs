@@ -1,6 +1,6 @@
 //! The clients' requests and their results, with the times of call and return.
 //!
-//! Times are simulated, or real after [`count_real_time`]. A request without an answer may or may not have been
+//! Times are simulated, or real after [`count_real_time`]. A request without a response may or may not have been
 //! executed. Its outcome is [`Outcome::Unknown`], and only the revisions that others saw can decide it.
 
 use proto::etcdserverpb::{
@@ -60,7 +60,8 @@ impl Outcome {
         let certain = match status.code() {
             Code::InvalidArgument | Code::NotFound | Code::OutOfRange | Code::ResourceExhausted => true,
             Code::FailedPrecondition => true,
-            // Refusals without a code of their own. Transport failures have the same code.
+            // Some rejections have the code `Unknown`, like transport failures, so they are recognized by their
+            // message.
             Code::Unknown => status.message().starts_with("etcdserver: "),
             _ => false,
         };

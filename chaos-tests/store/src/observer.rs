@@ -22,7 +22,8 @@ use tonic::Status;
 /// How often members are asked for the leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
 const CALL: Duration = Duration::from_millis(1_000);
-/// A condition that isn't met by then counts as broken. Much longer than an election, a lease and a reconnection.
+/// A condition that isn't met within this time is a violation. It is much longer than an election, a lease and a
+/// reconnection.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The key of the observer's own writes.
 const KEY: &str = "observer";
@@ -40,7 +41,7 @@ pub struct Findings {
     pub healed_in: Duration,
 }
 
-/// Cheap to clone.
+/// The observer's findings, shared with the simulation. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Report(Arc<Mutex<Findings>>);
 

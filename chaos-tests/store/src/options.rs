@@ -50,7 +50,7 @@ impl Options {
     /// What `seed` determines for a store of this size. Some worlds leave out whole kinds of faults, because a
     /// frequent fault can hide the effects of another one (swarm testing).
     pub fn of_seed(seed: u64, members: usize) -> Self {
-        // A separate generator, so that options don't change what the world draws later.
+        // Use a separate generator, so that options don't change what the world draws later.
         let random = Random::seeded(seed ^ 0x9e37_79b9_7f4a_7c15);
         let one_of = |choices: &[u64]| one_of(&random, choices);
         let concerned = |(kind, _): &(FaultKind, u64)| members > 1 || kind.concerns_one_member();
@@ -78,7 +78,7 @@ impl Options {
         faults.extend(draw(&random, FaultKind::PARTIAL, &[0, 0, 0, 0, 1, 2]).filter(concerned));
         faults.extend(draw(&random, FaultKind::DISK_LOSSES, &[0, 0, 0, 0, 1]).filter(concerned));
         let environment = Environment::of_seed(seed, &NARROW);
-        // An eighth of a link.
+        // The bulk writer uses an eighth of a link's bandwidth.
         workload.bulk_kib = environment.kbit_per_second.map_or(0, |kbit| kbit as usize / 64);
         let mut trouble = Trouble {
             environment,

@@ -1,4 +1,4 @@
-//! The time limits of clients and observers, which grow with the distance and the slowness of a world.
+//! Timeouts of clients and observers, which grow with the latency and the disk speed of a simulation.
 //!
 //! A process runs one world, so there is one value for the process. With real processes, it stays zero.
 

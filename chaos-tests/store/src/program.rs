@@ -57,7 +57,7 @@ pub struct Common {
     /// only that one
     #[arg(long)]
     prove: bool,
-    /// Folder for violations as JSON
+    /// Directory for violations as JSON
     #[arg(long, default_value = "target/chaos")]
     failures: PathBuf,
     /// Print the logs of the components with simulated times to standard error, filtered by `TRIREME_LOG`

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 /// How often a silent watch is compared with what was written.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Cheap to clone.
+/// Tracks acknowledged writes and stalled watches. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Progress {
     limit: Duration,
@@ -46,8 +46,8 @@ impl Progress {
         }
     }
 
-    /// For servers that wait longer for their source after slow answers. One fault can cause such answers, so from the
-    /// second fault on, watches may be silent for `grace` more.
+    /// For servers that wait longer for their source after slow responses. One fault can cause such answers, so from
+    /// the second fault on, watches may be silent for `grace` more.
     pub fn with_grace(self, grace: Duration) -> Self {
         Self { grace, ..self }
     }

@@ -1,7 +1,7 @@
 //! Known bugs that can be added, to prove that the worlds find them.
 //!
-//! A bug of the disk is a disk that breaks its promise. A bug of the code is a check at the place where the bug would
-//! be (`support::Sabotage`), which only a simulation can enable.
+//! A disk bug is a simulated disk that breaks its guarantees. A code bug is a branch in the product
+//! (`support::Sabotage`) that only a simulation can enable.
 
 use crate::bootstrap::BOOTSTRAP_BUGS;
 
@@ -45,7 +45,7 @@ const fn with(bug: Bug, arguments: &'static [&'static str]) -> Bug {
     Bug { arguments, ..bug }
 }
 
-/// The canary: a store on such disks can't keep its promises. A suite that misses this is useless.
+/// The canary: disks that ignore syncs. No store can keep its guarantees on them, so the simulation must detect it.
 pub const CANARY: &str = "syncs-ignored";
 
 /// All bugs of the store.

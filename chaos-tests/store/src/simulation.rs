@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 use turmoil::Sim;
 
-/// No message is faster.
+/// The minimum latency of a message.
 pub const LEAST_LATENCY: Duration = Duration::from_millis(1);
 /// On a LAN, messages usually take at most this time.
 pub const USUAL_LATENCY: Duration = Duration::from_millis(4);

@@ -29,7 +29,7 @@ struct State {
     recorded: BTreeMap<&'static str, i64>,
 }
 
-/// Cheap to clone.
+/// The stage of a simulation and the progress of its clients. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Board(Arc<Mutex<State>>);
 

@@ -29,7 +29,7 @@ const RESET_ONE_IN: u64 = 40;
 /// The sender and the receiver.
 type Path = (&'static str, &'static str);
 
-/// Cheap to clone.
+/// The simulated network of one world. Cheap to clone.
 #[derive(Clone)]
 pub struct Terrain(Arc<Shared>);
 
@@ -115,7 +115,7 @@ impl Terrain {
         self.0.environment.round_trip_between(from, to)
     }
 
-    /// `None` if nothing of the terrain lies between the two.
+    /// The path between two hosts; `None` if the environment doesn't affect it.
     fn path(&self, from: &'static str, to: &str) -> Option<Path> {
         let to = self.hosts().find(|host| *host == to && *host != from)?;
         Some((from, to))

@@ -21,8 +21,8 @@ pub struct Trouble {
 }
 
 impl Trouble {
-    /// Makes the trouble longer if less happens in a second, or if a cut must outlast the time for which a majority
-    /// may stall. That is `limit`.
+    /// Extends the period of faults in slow environments, and when a partition must outlast `limit`, the time for which
+    /// a majority may stall.
     pub fn make_room(&mut self, limit: Duration) {
         self.lasts += self.environment.slack() * 4;
         if self.faults.keys().any(|kind| kind.is_lasting()) {
@@ -66,7 +66,7 @@ impl Trouble {
 }
 
 impl fmt::Display for Trouble {
-    /// For people.
+    /// Writes a description for people to read.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,

@@ -1,4 +1,4 @@
-//! A connection to one member, as etcdctl's flags describe it.
+//! Connects to one member, as configured by etcdctl's flags.
 
 use proto::etcdserverpb::AuthenticateRequest;
 use proto::etcdserverpb::auth_client::AuthClient;
@@ -12,7 +12,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-/// Messages of the stream can have any size.
+/// The maximum size of a received message. It is generous, because servers choose the size of their chunks.
 const MAX_MESSAGE: usize = 64 << 20;
 
 /// Why the connection failed.
@@ -20,7 +20,7 @@ const MAX_MESSAGE: usize = 64 << 20;
 pub enum ConnectError {
     #[error("a snapshot is taken from a single member; got several endpoints: {0}")]
     SeveralEndpoints(String),
-    #[error("reading {path}: {source}")]
+    #[error("failed to read {path}: {source}")]
     File {
         path: String,
         #[source]
@@ -28,15 +28,15 @@ pub enum ConnectError {
     },
     #[error("an https endpoint needs --cacert")]
     MissingCa,
-    #[error("the certificates are refused: {0}")]
+    #[error("invalid TLS certificates: {0}")]
     Tls(#[from] TlsError),
     #[error("--user {0:?} has no password: give `name:password` or --password")]
     NoPassword(String),
-    #[error("authenticating: {}", .0.message())]
+    #[error("failed to authenticate: {}", .0.message())]
     Authenticate(Status),
 }
 
-/// The member and the credentials.
+/// The address of a member, and the credentials for it.
 #[derive(Debug, Clone, Default)]
 pub struct ConnectOptions {
     /// `host:port`, with or without `http://` or `https://`.
@@ -96,9 +96,9 @@ impl ConnectOptions {
         };
         let response = AuthClient::new(channel).authenticate(request).await;
         let token = response.map_err(ConnectError::Authenticate)?.into_inner().token;
-        let value = token
-            .parse()
-            .map_err(|_| ConnectError::Authenticate(Status::internal("a token that can't be sent")))?;
+        let value = token.parse().map_err(|_| {
+            ConnectError::Authenticate(Status::internal("the token isn't a valid header value"))
+        })?;
         Ok(Token(Some(value)))
     }
 }
@@ -110,7 +110,7 @@ fn read(path: &Path) -> Result<String, ConnectError> {
     })
 }
 
-/// Sends the user's token along.
+/// An interceptor that adds the user's token to each request.
 #[derive(Clone)]
 pub struct Token(Option<MetadataValue<tonic::metadata::Ascii>>);
 

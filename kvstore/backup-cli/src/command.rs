@@ -16,7 +16,7 @@ pub enum Command {
     Save(Save),
     /// Show what a backup contains
     Status(Status),
-    /// Restore a backup into the data folder of a member of a new cluster
+    /// Restore a backup into the data directory of a member of a new cluster
     Restore(Restore),
     /// Hash the history in a backup, as etcd's `HashKV` does
     Hashkv(HashKv),
@@ -29,7 +29,7 @@ pub struct Save {
     /// Client address of a single member
     #[arg(long, default_value = "127.0.0.1:2379", env = "ETCDCTL_ENDPOINTS")]
     pub endpoints: String,
-    /// Certificate of the member's authority
+    /// CA certificate that verifies the member
     #[arg(long, value_name = "FILE", env = "ETCDCTL_CACERT")]
     pub cacert: Option<PathBuf>,
     /// Client certificate
@@ -66,8 +66,8 @@ pub struct HashKv {
 #[derive(Debug, Clone, Args)]
 pub struct Restore {
     pub file: PathBuf,
-    /// Folder to create [default: `NAME.etcd`]
-    #[arg(long, value_name = "FOLDER")]
+    /// Directory to create [default: `NAME.etcd`]
+    #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
     /// Name of the member
     #[arg(long, default_value = "default")]
@@ -81,7 +81,7 @@ pub struct Restore {
     /// Peer URLs of this member, as in --initial-cluster
     #[arg(long, default_value = "http://localhost:2380", value_delimiter = ',')]
     pub initial_advertise_peer_urls: Vec<String>,
-    /// Accept a file without a checksum (a copy from a data folder) or with a wrong one
+    /// Accept a file without a checksum (a copy from a data directory) or with a wrong one
     #[arg(long)]
     pub skip_hash_check: bool,
     /// How much to increase the newest revision, so that clients never see a revision go back
@@ -108,7 +108,7 @@ pub enum CommandError {
 /// Runs a command and writes its result to standard output.
 ///
 /// # Errors
-/// The command's own.
+/// When the command fails.
 pub async fn run(command: Command, env: &Env) -> Result<(), CommandError> {
     match command {
         Command::Save(options) => {

@@ -10,7 +10,7 @@ use std::path::Path;
 /// Why a backup can't be inspected.
 #[derive(Debug, thiserror::Error)]
 pub enum InspectError {
-    #[error("opening {path}: {source}")]
+    #[error("failed to open {path}: {source}")]
     Open {
         path: String,
         #[source]
@@ -47,7 +47,7 @@ fn open(path: &Path) -> Result<Database<File>, InspectError> {
         path: path.display().to_string(),
         source,
     })?;
-    // A copy from a data folder has no checksum.
+    // A copy from a data directory has no checksum.
     verify(&file)?;
     Ok(Database::open(file)?)
 }

@@ -2,8 +2,8 @@
 //! `etcdctl snapshot save`, `etcdutl snapshot status|restore` and `etcdutl hashkv`, including their flags.
 //!
 //! Invariants:
-//! - A file or data folder appears under its final name only when it is complete.
-//! - A restored folder belongs to a member of a new cluster. It contains nothing of the old cluster's members.
+//! - A file or data directory appears under its final name only when it is complete.
+//! - A restored directory belongs to a member of a new cluster. It contains nothing of the old cluster's members.
 
 mod client;
 mod command;

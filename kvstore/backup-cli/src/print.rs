@@ -1,4 +1,4 @@
-//! Answers as etcdutl prints them (etcd `etcdutl/etcdutl/printer*.go`).
+//! Formats results as etcdutl prints them (etcd `etcdutl/etcdutl/printer*.go`).
 
 use clap::ValueEnum;
 use kvstore_backup::{BackupStatus, HistoryHash};
@@ -101,7 +101,8 @@ fn table(header: &[&str], row: &[String]) -> String {
     )
 }
 
-/// `20 kB`, `1.5 MB`: powers of 1000, one digit after the point below ten (go-humanize `Bytes`).
+/// Formats a size like go-humanize's `Bytes`: `20 kB`, `1.5 MB`. Units are powers of 1000, and values below ten have
+/// one decimal.
 fn human_bytes(bytes: u64) -> String {
     const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
     if bytes < 10 {
@@ -112,7 +113,7 @@ fn human_bytes(bytes: u64) -> String {
         divisor = divisor.saturating_mul(1000);
         unit += 1;
     }
-    // Tenths, rounded half up.
+    // Compute the value in tenths of the unit, rounded half up.
     let tenths = (u128::from(bytes) * 10 + u128::from(divisor) / 2) / u128::from(divisor);
     if tenths < 100 {
         format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit])

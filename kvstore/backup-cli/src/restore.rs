@@ -1,4 +1,4 @@
-//! Restores a backup into the data folder of a member of a new cluster.
+//! Restores a backup into the data directory of a member of a new cluster.
 //!
 //! Each member of the new cluster restores the same file with the same flags, except for its name. All of them then
 //! start with the same state at the same position of a new log.
@@ -14,7 +14,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Created by file systems of the ext family in their root.
+/// The directory that ext file systems create in their root.
 const LOST_AND_FOUND: &str = "lost+found";
 
 /// Why a restore failed.
@@ -36,7 +36,7 @@ pub enum RestoreError {
     },
     #[error("data-dir {0:?} not empty or could not be read")]
     NotEmpty(PathBuf),
-    #[error("opening {path}: {source}")]
+    #[error("failed to open {path}: {source}")]
     Open {
         path: String,
         #[source]
@@ -45,7 +45,7 @@ pub enum RestoreError {
     #[error(transparent)]
     Checksum(#[from] ChecksumError),
     #[error(
-        "snapshot missing hash but --skip-hash-check=false: the file is cut short, or a copy from a data folder"
+        "snapshot missing hash but --skip-hash-check=false: the file is cut short, or a copy from a data directory"
     )]
     NoChecksum,
     #[error("the backup is damaged: {0}")]
@@ -56,7 +56,7 @@ pub enum RestoreError {
     Storage(#[from] StorageError),
     #[error(transparent)]
     Bootstrap(#[from] BootstrapError),
-    #[error("making {path}: {source}")]
+    #[error("failed to create {path}: {source}")]
     Directory {
         path: String,
         #[source]
@@ -67,7 +67,7 @@ pub enum RestoreError {
 #[derive(Debug, Clone)]
 pub struct RestoreOptions {
     pub file: PathBuf,
-    /// Must not exist, or be empty.
+    /// The data directory to restore into. It must be empty or not exist.
     pub data_dir: PathBuf,
     pub name: String,
     /// `name=url,…`. A name can occur several times, with one URL each.
@@ -91,11 +91,11 @@ pub struct Restored {
     pub cluster: u64,
 }
 
-/// Restores a backup. A member that is started on the folder with the same name, initial cluster and token belongs to
-/// a new cluster with the backup's keys, revisions and leases.
+/// Restores a backup. A member that is started on the directory with the same name, initial cluster and token belongs
+/// to a new cluster with the backup's keys, revisions and leases.
 ///
 /// # Errors
-/// When the backup is damaged or flags contradict each other. In that case, no folder is left.
+/// When the backup is damaged or flags contradict each other. In that case, no directory is left.
 pub fn restore(options: &RestoreOptions) -> Result<Restored, RestoreError> {
     if options.mark_compacted != (options.bump_revision > 0) {
         return Err(RestoreError::BumpWithoutMark);
@@ -154,12 +154,12 @@ impl Target for EngineTarget {
     }
 }
 
-/// A folder inside the final one, which may be a disk of its own. While it exists, the final folder can't be opened
-/// as a store, so a partial state never looks complete. Everything is removed unless the restore finishes.
+/// A temporary directory inside the data directory, which may be a mount point. While it exists, the store refuses to
+/// open, so a partial state never looks complete. Everything is removed unless the restore finishes.
 struct Unfinished {
     path: PathBuf,
     target: PathBuf,
-    /// Whether the final folder has to be removed too.
+    /// Whether this restore created the data directory, which is then removed on failure too.
     made: bool,
     finished: bool,
 }
@@ -206,7 +206,7 @@ impl Drop for Unfinished {
         if self.finished {
             return;
         }
-        // The original error is reported. What can't be removed stays marked as unfinished.
+        // Cleanup errors are ignored in favour of the original one. Whatever remains is still marked as unfinished.
         let _ = clear_unfinished(&self.target);
         if self.made {
             let _ = std::fs::remove_dir(&self.target);
@@ -214,7 +214,7 @@ impl Drop for Unfinished {
     }
 }
 
-/// Removes the rest of a restore that was killed. The folder was empty before it.
+/// Removes what an interrupted restore has left. The data directory was empty before that restore.
 fn clear_unfinished(target: &Path) -> std::io::Result<()> {
     let unfinished = target.join(UNFINISHED_RESTORE);
     if !unfinished.exists() {
@@ -231,7 +231,7 @@ fn clear_unfinished(target: &Path) -> std::io::Result<()> {
             std::fs::remove_file(entry.path())?;
         }
     }
-    // The mark is removed last.
+    // Remove the marker last, so that an interrupted cleanup is repeated.
     std::fs::remove_dir_all(unfinished)
 }
 
@@ -242,7 +242,7 @@ fn failed(path: &Path, source: std::io::Error) -> RestoreError {
     }
 }
 
-/// A folder that only contains an unfinished restore, or a folder of the file system, counts as empty.
+/// Checks that the data directory is empty or missing. An unfinished restore and `lost+found` don't count as content.
 fn check_empty(dir: &Path) -> Result<(), RestoreError> {
     let free = match std::fs::read_dir(dir) {
         Ok(mut entries) => {
@@ -259,7 +259,7 @@ fn check_empty(dir: &Path) -> Result<(), RestoreError> {
     Err(RestoreError::NotEmpty(dir.to_owned()))
 }
 
-/// etcd `client/pkg/types/urlsmap.go`, `NewURLsMap`.
+/// Parses `name=url,…` like etcd's `NewURLsMap` (`client/pkg/types/urlsmap.go`).
 fn parse_initial_cluster(text: &str) -> Result<Vec<ClusterPeer>, RestoreError> {
     let mut peers: Vec<ClusterPeer> = Vec::new();
     for part in text.split(',') {

@@ -29,7 +29,7 @@ pub fn main(program: &str, arguments: &[String]) -> ExitCode {
         Ok(runtime) => runtime
             .block_on(run(line.command, &Env::production()))
             .map_err(|error| error.to_string()),
-        Err(error) => Err(format!("starting the runtime: {error}")),
+        Err(error) => Err(format!("failed to start the runtime: {error}")),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,

@@ -10,7 +10,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use tonic::Status;
 
-/// The last message of the stream is the checksum of all previous ones.
+/// The size of the SHA-256 that the last message of the stream contains.
 const CHECKSUM_BYTES: usize = 32;
 
 /// Why a backup was not saved.
@@ -18,15 +18,15 @@ const CHECKSUM_BYTES: usize = 32;
 pub enum SaveError {
     #[error("the member refused to send a snapshot: {}", .0.message())]
     Rejected(Status),
-    #[error("the stream broke off: {}", .0.message())]
+    #[error("the snapshot stream was interrupted: {}", .0.message())]
     Broken(Status),
     #[error("the stream ended {0} bytes early")]
     Short(u64),
     #[error("the stream ended without a checksum")]
     NoChecksum,
-    #[error("the checksum does not match: the backup was damaged on its way")]
+    #[error("the checksum does not match: the backup was damaged in transit")]
     Damaged,
-    #[error("writing {path}: {source}")]
+    #[error("failed to write {path}: {source}")]
     File {
         path: String,
         #[source]
@@ -51,7 +51,7 @@ pub struct Saved {
 /// Saves a backup of the member that `client` is connected to.
 ///
 /// # Errors
-/// When the member refuses or the file can't be written. In that case, no new file is left, and an existing one is
+/// When the request is rejected or the file can't be written. In that case, no new file is left, and an existing one is
 /// unchanged.
 pub async fn save(client: Client, options: &SaveOptions) -> Result<Saved, SaveError> {
     let part = Part::create(&options.file)?;
@@ -60,10 +60,10 @@ pub async fn save(client: Client, options: &SaveOptions) -> Result<Saved, SaveEr
     Ok(saved)
 }
 
-/// Like [`save`], into an open file, which isn't synced. Errors call it `path`.
+/// Like [`save`], but writes to an open file and doesn't sync it. `path` is only used in error messages.
 ///
 /// # Errors
-/// When the member refuses or the file can't be written. The file is incomplete then.
+/// When the request is rejected or the file can't be written. The file is incomplete then.
 pub async fn save_into(mut client: Client, mut file: &File, path: &Path) -> Result<Saved, SaveError> {
     let mut write = |bytes: &[u8]| match file.write_all(bytes) {
         Ok(()) => Ok(bytes.len() as u64),
@@ -72,7 +72,7 @@ pub async fn save_into(mut client: Client, mut file: &File, path: &Path) -> Resu
     let response = client.snapshot(SnapshotRequest {}).await;
     let mut messages = response.map_err(SaveError::Rejected)?.into_inner();
     let mut digest = Sha256::new();
-    // The newest message. Only the end of the stream shows that it is the checksum.
+    // Hold back the newest message, because it is the checksum if the stream ends after it.
     let mut last: Option<(Vec<u8>, u64)> = None;
     let mut saved = Saved {
         bytes: 0,
@@ -110,9 +110,9 @@ impl Part {
         let mut path = target.as_os_str().to_owned();
         path.push(".part");
         let path = PathBuf::from(path);
-        // A leftover would keep its mode. If it can't be removed, the creation fails.
+        // Remove a leftover file, which would keep its old mode. If that fails, so does the creation below.
         let _absent = std::fs::remove_file(&path);
-        // Readable by the owner only, because a backup contains all secrets of the cluster.
+        // Only the owner may read the file, because a backup contains all secrets of the cluster.
         let opened = File::options()
             .write(true)
             .create_new(true)
@@ -140,7 +140,7 @@ impl Drop for Part {
     }
 }
 
-/// A rename is durable once its folder is synced.
+/// Syncs the parent directory of `path`, which makes a rename durable.
 pub fn sync_parent(path: &Path) -> std::io::Result<()> {
     let parent = path
         .parent()

@@ -4,9 +4,9 @@ use crate::bolt::Source;
 use sha2::{Digest as _, Sha256};
 use std::io;
 
-/// Bytes of the checksum that follows the database.
+/// The size of the checksum that follows the database.
 pub const CHECKSUM_BYTES: u64 = 32;
-/// Databases are whole sectors long; that is how a checksum behind one is recognised (etcd `hasChecksum`).
+/// The size of a database is a multiple of this, which is how a trailing checksum is detected (etcd `hasChecksum`).
 const SECTOR: u64 = 512;
 const READ_BYTES: usize = 1 << 20;
 
@@ -15,7 +15,7 @@ const READ_BYTES: usize = 1 << 20;
 pub enum ChecksumError {
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("the file has no checksum: it is cut short, or a copy of a data folder")]
+    #[error("the file has no checksum: it is truncated, or a copy from a data directory")]
     Missing,
     #[error("the checksum does not match: expected sha256 {expected}, got {found}")]
     Mismatch { expected: String, found: String },
@@ -24,9 +24,9 @@ pub enum ChecksumError {
 /// The result of checking a file's checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Checked {
-    /// It is there and right.
+    /// The file has a checksum, and it matches.
     Good,
-    /// There is none.
+    /// The file has no checksum.
     Absent,
 }
 

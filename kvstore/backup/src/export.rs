@@ -9,8 +9,8 @@ use std::io::{Seek, Write};
 
 /// The version of etcd's storage layout that is written.
 ///
-/// The cluster version is left out, as is everything that only this version knows: etcd 3.4 and 3.5
-/// restore the file as well.
+/// The cluster version and everything that is new in 3.6 are left out, so that etcd 3.4 and 3.5 can restore the file
+/// too.
 pub const STORAGE_VERSION: &str = "3.6.0";
 
 /// Why a backup could not be written.
@@ -40,8 +40,8 @@ pub struct OriginMember {
     pub is_learner: bool,
 }
 
-/// Writes the state that `view` shows, without a checksum; gives the output back and the file's length.
-/// Events newer than the view's revision can't be in a view, so the backup is of that revision exactly.
+/// Writes the state in `view` to `out`, without a checksum. Returns the output and the file's length. The backup has
+/// exactly the view's revision.
 ///
 /// # Errors
 /// When the store can't be read or `out` can't be written.
@@ -99,7 +99,7 @@ fn record_of(event: StoredEvent) -> (Vec<u8>, Vec<u8>) {
         sub: i64::from(event.sub),
         tombstone: event.tombstone,
     };
-    // The revision of a tombstone stands in its key only.
+    // etcd stores the revision of a tombstone only in the record's key.
     let value = if event.tombstone {
         KeyValue {
             key: event.kv.key,
@@ -132,7 +132,7 @@ fn meta_records(meta: &StoredMeta, origin: &Origin) -> Vec<(&'static [u8], Vec<u
             let done = RevisionKey::bound(meta.compaction_done).encode();
             records.push((schema::FINISHED_COMPACTION, done));
         }
-        // Ahead of the finished one: etcd takes the compaction up when it starts.
+        // If the scheduled compaction is ahead of the finished one, etcd resumes it when it starts.
         let bound = RevisionKey::bound(meta.compacted).encode();
         records.push((schema::SCHEDULED_COMPACTION, bound));
     }
@@ -143,7 +143,7 @@ fn meta_records(meta: &StoredMeta, origin: &Origin) -> Vec<(&'static [u8], Vec<u
     records
 }
 
-/// A member as etcd's JSON has it (`server/etcdserver/api/membership/member.go`).
+/// Encodes a member in etcd's JSON format (`server/etcdserver/api/membership/member.go`).
 fn member_record(member: &OriginMember) -> (String, Vec<u8>) {
     let mut json = serde_json::json!({ "id": member.id, "peerURLs": member.peer_urls });
     if member.is_learner {

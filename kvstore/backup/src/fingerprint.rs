@@ -2,7 +2,7 @@
 
 use sha2::{Digest as _, Sha256};
 
-/// The first half of a key's SHA-256: two keys with the same one don't occur.
+/// The first half of a key's SHA-256, which is long enough to rule out collisions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Fingerprint(u128);
 

@@ -9,20 +9,20 @@ use prost::Message as _;
 use proto::mvccpb::KeyValue;
 use std::collections::BTreeMap;
 
-/// Is shown a revision, its key and its value as they stand in the file.
+/// A callback that receives the parsed revision, the key and the value of each record.
 type Visit<'a> = dyn FnMut(RevisionKey, &[u8], &[u8]) -> Result<(), StatusError> + 'a;
 
 /// CRC-32C of a history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HistoryHash {
     pub hash: u32,
-    /// Up to which revision was hashed.
+    /// The revision up to which the history was hashed.
     pub revision: i64,
-    /// -1 when nothing is compacted.
+    /// The compacted revision; -1 if nothing is compacted.
     pub compacted: i64,
 }
 
-/// Hashes the history up to `revision` (0: all of it). Memory grows by some forty bytes for each key.
+/// Hashes the history up to `revision` (0: all of it). It needs about 40 bytes of memory for each key.
 ///
 /// # Errors
 /// When the file is damaged, or `revision` isn't in it.
@@ -57,7 +57,7 @@ pub fn hash_history<S: Source>(
         }
         Ok::<(), StatusError>(())
     };
-    // The newest version of each key up to the revision: of the compacted ones, only these count.
+    // First find the newest version of each key up to the revision. Of the compacted versions, only these are hashed.
     let mut current = compacted.max(1);
     let mut kept = BTreeMap::new();
     each(&mut |at, _, value| {
@@ -107,7 +107,7 @@ pub fn hash_history<S: Source>(
 pub enum HashHistoryError {
     #[error(transparent)]
     Status(#[from] StatusError),
-    #[error("no bucket \"key\": not a backup of etcd's")]
+    #[error("no bucket \"key\": not an etcd snapshot")]
     NoHistory,
     #[error("revision {0} is compacted: the oldest is {1}")]
     Compacted(i64, i64),

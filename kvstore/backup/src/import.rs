@@ -12,7 +12,7 @@ use proto::mvccpb::KeyValue;
 
 /// The size of keys and values in a batch: large enough for the disk, and small compared with a member's memory.
 const BATCH_BYTES: usize = 1 << 20;
-/// Records in one batch.
+/// The maximum number of records in a batch.
 const BATCH_RECORDS: usize = 10_000;
 
 /// Why a backup could not be read.
@@ -20,7 +20,7 @@ const BATCH_RECORDS: usize = 10_000;
 pub enum ImportError<T: std::error::Error> {
     #[error(transparent)]
     Format(#[from] FormatError),
-    #[error("no bucket {0:?}: not a backup of etcd's")]
+    #[error("no bucket {0:?}: not an etcd snapshot")]
     NoBucket(&'static str),
     #[error("a damaged record in bucket {bucket:?}: {what}")]
     Record {
@@ -29,9 +29,9 @@ pub enum ImportError<T: std::error::Error> {
     },
     #[error("revision {revision} can't be increased by {bump}")]
     Bump { revision: i64, bump: u64 },
-    #[error("reading back what was restored")]
+    #[error("failed to read back the restored state")]
     Read(#[from] ReadError),
-    #[error("writing what was restored")]
+    #[error("failed to write the restored state")]
     Target(#[source] T),
 }
 
@@ -48,7 +48,7 @@ pub trait Target {
     /// When the disk fails.
     fn write(&self, batch: &Batch) -> Result<(), Self::Error>;
 
-    /// Everything that was written.
+    /// A view of everything that has been written.
     fn view(&self) -> Box<dyn Read + '_>;
 }
 
@@ -61,8 +61,8 @@ pub struct Imported {
     pub leases: u64,
 }
 
-/// Writes the state in `database` to `target`. Members of the old cluster aren't part of it; its alarms
-/// are, as with etcd.
+/// Writes the state in `database` to `target`. As in etcd, the old cluster's alarms are restored, but its members
+/// aren't.
 ///
 /// # Errors
 /// When the file is damaged or contains what can't be restored, or the target's disk fails. The target is incomplete
@@ -81,7 +81,7 @@ pub fn import<S: Source, T: Target>(
         batch: Batch::default(),
         bytes: 0,
     };
-    // The leases first: the keys of a lease are worked out against them.
+    // Restore the leases before the keys are attached to them.
     let leases = buckets.leases(&mut sink)?;
     let Events {
         count: events,
@@ -138,7 +138,7 @@ impl<T: Target> Sink<'_, T> {
     }
 }
 
-/// The contents of the bucket `key`.
+/// A summary of the events in the bucket `key`.
 #[derive(Default)]
 struct Events {
     count: u64,
@@ -170,7 +170,7 @@ impl<S: Source> Buckets<'_, S> {
         Ok(None)
     }
 
-    /// Users, roles, and whether requests are judged by them.
+    /// Reads the users, the roles, and whether auth is enabled.
     fn auth<E: std::error::Error>(&self) -> Result<StoredAuth, ImportError<E>> {
         let enabled = self.get(schema::AUTH, schema::AUTH_ENABLED)?;
         let revision = match self.get(schema::AUTH, schema::AUTH_REVISION)? {
@@ -178,7 +178,7 @@ impl<S: Source> Buckets<'_, S> {
             Some(value) => {
                 let bytes = value.try_into().map_err(|_| ImportError::Record {
                     bucket: "auth",
-                    what: "a revision that isn't a number",
+                    what: "the auth revision isn't an 8-byte number",
                 })?;
                 u64::from_be_bytes(bytes)
             }
@@ -186,7 +186,7 @@ impl<S: Source> Buckets<'_, S> {
         Ok(StoredAuth {
             state: AuthState {
                 enabled: enabled.is_some_and(|value| value == [1]),
-                // Before there are any users etcd stores none, or zero.
+                // Before there are any users, etcd stores no auth revision, or zero.
                 revision: revision.max(1),
             },
             users: self.messages(schema::AUTH_USERS, "authUsers", "not a user")?,
@@ -194,7 +194,7 @@ impl<S: Source> Buckets<'_, S> {
         })
     }
 
-    /// The values of bucket `name`, all of one kind.
+    /// Decodes all values of bucket `name` as messages of type `M`.
     fn messages<M: prost::Message + Default, E: std::error::Error>(
         &self,
         name: &[u8],
@@ -243,7 +243,7 @@ impl<S: Source> Buckets<'_, S> {
             let damaged = |what| ImportError::Record { bucket: "key", what };
             let at = RevisionKey::parse(key).ok_or_else(|| damaged("not a revision"))?;
             events.newest = at.main;
-            // etcd's own restore adds such a record to raise the revision: no key, no value.
+            // etcd's own restore adds an empty record to raise the revision.
             if value.is_empty() {
                 continue;
             }
@@ -255,7 +255,7 @@ impl<S: Source> Buckets<'_, S> {
         Ok(events)
     }
 
-    /// The bounds of compaction.
+    /// Reads the scheduled and the finished compaction revision.
     fn meta<E: std::error::Error>(&self) -> Result<StoredMeta, ImportError<E>> {
         let bound = |name: &[u8]| -> Result<Option<i64>, ImportError<E>> {
             match self.get(schema::META, name)? {
@@ -265,7 +265,7 @@ impl<S: Source> Buckets<'_, S> {
                         .map(|key| Some(key.main))
                         .ok_or(ImportError::Record {
                             bucket: "meta",
-                            what: "a compaction that isn't a revision",
+                            what: "the compaction record isn't a revision",
                         })
                 }
             }
@@ -296,7 +296,7 @@ impl<S: Source> Buckets<'_, S> {
     }
 }
 
-/// The event of a record, when all of it agrees.
+/// Decodes the event of a record, and checks that it is consistent with the record's key.
 fn event_of(at: RevisionKey, value: &[u8]) -> Result<StoredEvent, &'static str> {
     let mut kv = KeyValue::decode(value).map_err(|_| "not a key-value pair")?;
     if kv.key.is_empty() {
@@ -309,13 +309,13 @@ fn event_of(at: RevisionKey, value: &[u8]) -> Result<StoredEvent, &'static str> 
             ..KeyValue::default()
         };
     } else if kv.mod_revision != at.main {
-        return Err("a pair of another revision than its key's");
+        return Err("the mod revision differs from the revision in the record's key");
     } else if kv.create_revision <= 0 || kv.create_revision > at.main || kv.version <= 0 {
-        return Err("a pair whose revisions contradict each other");
+        return Err("the create revision or version is invalid");
     }
     Ok(StoredEvent {
         revision: at.main,
-        sub: u32::try_from(at.sub).map_err(|_| "a revision with too many parts")?,
+        sub: u32::try_from(at.sub).map_err(|_| "the sub-revision is too large")?,
         tombstone: at.tombstone,
         kv,
     })

@@ -37,7 +37,7 @@ pub struct RevisionKey {
 }
 
 impl RevisionKey {
-    /// A bound, as compactions are kept.
+    /// The key with which etcd stores the revision of a compaction.
     pub const fn bound(main: i64) -> Self {
         Self {
             main,
@@ -57,7 +57,7 @@ impl RevisionKey {
         out
     }
 
-    /// `None` when it is none.
+    /// Parses a revision key; `None` if it is malformed.
     pub fn parse(key: &[u8]) -> Option<Self> {
         let (revision, mark) = key.split_at_checked(REVISION_BYTES)?;
         let tombstone = match mark {
@@ -81,7 +81,7 @@ pub struct LeaseMessage {
     pub id: i64,
     #[prost(int64, tag = "2")]
     pub ttl: i64,
-    /// Seconds left at the last checkpoint; 0: all of them.
+    /// The seconds that were left at the last checkpoint; 0 means the full time to live.
     #[prost(int64, tag = "3")]
     pub remaining_ttl: i64,
 }

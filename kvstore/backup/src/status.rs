@@ -25,15 +25,15 @@ pub struct BackupStatus {
     pub hash: u32,
     /// The newest revision with an event.
     pub revision: i64,
-    /// How many keys exist at it.
+    /// The number of keys that exist at that revision.
     pub total_keys: u64,
-    /// Bytes of the database.
+    /// The size of the database in bytes.
     pub total_size: u64,
     /// The version of the storage; empty before etcd 3.6.
     pub version: String,
 }
 
-/// Reads the whole file. Memory grows by some twenty bytes for each key that exists.
+/// Summarizes a backup by reading the whole file. It needs about 20 bytes of memory for each live key.
 ///
 /// # Errors
 /// When the file is damaged.

@@ -1,8 +1,8 @@
 //! All flags of etcd 3.4 to 3.8 (`embed.Config.AddFlags`, `etcdmain/config.go`), and our own.
 //!
 //! Invariants, each checked by a test:
-//! - A name occurs once, and a default is in the syntax of its flag.
-//! - A flag that isn't supported says why.
+//! - Each name occurs once, and each default is a valid value of its flag.
+//! - Each unsupported flag has a reason.
 
 mod cluster;
 mod legacy;
@@ -37,7 +37,7 @@ pub const GROUPS: [Group; 5] = [
         flags: tuning::FLAGS,
     },
     Group {
-        title: "Of older versions",
+        title: "Older versions",
         flags: legacy::FLAGS,
     },
 ];
@@ -46,7 +46,7 @@ pub const GROUPS: [Group; 5] = [
 struct Gate {
     name: &'static str,
     default: bool,
-    /// `AllAlpha` and `AllBeta` enable or disable these.
+    /// Decides whether `AllAlpha` or `AllBeta` applies to this gate.
     stage: Stage,
 }
 

@@ -9,8 +9,8 @@ use crate::options::ConfigError;
 use crate::settings::{Settings, Source};
 use yaml::{Content, Document, Node, Scalar};
 
-/// A key in `client-transport-security` and `peer-transport-security`, and the flag of each side. Empty if a side has
-/// none.
+/// Each key of `client-transport-security` and `peer-transport-security`, with its client flag and its peer flag. A
+/// flag is empty if that side has none.
 const SECURITY: [(&str, &str, &str); 12] = [
     ("cert-file", "cert-file", "peer-cert-file"),
     ("key-file", "key-file", "peer-key-file"),
@@ -39,9 +39,9 @@ const JOINED: [&str; 3] = ["initial-cluster", "auth-token", "log-package-levels"
 
 /// A value in the file.
 struct Entry<'a> {
-    /// In lower case.
+    /// The key in lower case.
     key: String,
-    /// The group and the key, as they are written.
+    /// The group and the key as they are written in the file, for messages.
     path: String,
     value: &'a Node,
 }
@@ -81,7 +81,7 @@ impl From<yaml::Error> for ConfigError {
     }
 }
 
-/// The flags for clients and for peers.
+/// The client flag and the peer flag that a key of a security group sets.
 fn security(key: &str) -> Option<(&'static str, &'static str)> {
     let found = SECURITY.iter().find(|(name, ..)| *name == key);
     found.map(|&(_, client, peer)| (client, peer))
@@ -89,7 +89,7 @@ fn security(key: &str) -> Option<(&'static str, &'static str)> {
 
 fn entries<'a>(group: &str, map: &'a Node) -> Result<Vec<Entry<'a>>, ConfigError> {
     let mut entries = map.entries(group)?;
-    // If a key is there in two spellings, etcd takes the one in lower case.
+    // Sort lower-case keys last: if a key occurs in two spellings, etcd uses that one.
     entries.sort_by_key(|(key, _)| !key.contains(char::is_uppercase));
     let dot = if group.is_empty() { "" } else { "." };
     let entries = entries.into_iter().map(|(key, value)| Entry {
@@ -103,7 +103,7 @@ fn entries<'a>(group: &str, map: &'a Node) -> Result<Vec<Entry<'a>>, ConfigError
 fn put(name: Option<&str>, entry: &Entry<'_>, settings: &mut Settings) -> Result<(), ConfigError> {
     let Entry { path, value, .. } = entry;
     let Some(flag) = name.and_then(catalogue::find) else {
-        // etcd ignores them silently.
+        // etcd ignores unknown keys silently; here they cause a warning.
         settings.remark(format!("{path} in the configuration file is unknown"));
         return Ok(());
     };

@@ -18,7 +18,7 @@ pub fn apply(variables: &BTreeMap<String, String>, settings: &mut Settings) -> R
         };
         used.push(variable.clone());
         if variable == "ETCD_VERSION" {
-            // Set by container images for their own purposes.
+            // Container images set this variable for their own purposes.
             settings.remark(format!("environment variable {variable}={value} is ignored"));
             continue;
         }

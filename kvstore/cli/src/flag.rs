@@ -19,9 +19,9 @@ pub struct Flag {
 pub enum Kind {
     Bool,
     Text,
-    /// 64 bits, signed.
+    /// A signed 64-bit integer.
     Int,
-    /// 64 bits.
+    /// An unsigned 64-bit integer.
     Uint,
     Uint32,
     Duration,
@@ -34,18 +34,18 @@ pub enum Kind {
     /// Words, separated by commas; each counts once.
     Set,
     Choice(&'static [&'static str]),
-    /// `Name=true,Other=false`.
+    /// Feature gates: `Name=true,Other=false`.
     Gates,
-    /// A flag without effect for a long time, which accepts any value.
+    /// An obsolete flag that accepts any value.
     Ignored,
 }
 
-/// The effect of a flag.
+/// Whether and how this store supports a flag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Support {
-    /// It works as in etcd.
+    /// The flag works as in etcd.
     Supported,
-    /// It is accepted without effect, for this reason.
+    /// The flag is accepted but has no effect, for this reason.
     NoEffect(&'static str),
     /// Any value except the default is rejected, for this reason.
     Unsupported(&'static str),
@@ -64,7 +64,7 @@ impl Flag {
     pub fn default_value(&self) -> Value {
         self.kind
             .parse(self.default)
-            .expect("a default is in its own syntax, which a test proves for every flag")
+            .expect("a test checks that every default is valid")
     }
 
     /// The environment variable of the flag.

@@ -1,7 +1,7 @@
 //! `gateway start`: one address for several members. Connections are passed on unchanged (etcd
 //! `server/etcdmain/gateway.go`, `server/proxy/tcpproxy`).
 //!
-//! Members take turns. One that can't be reached is skipped for a while.
+//! Members are chosen round-robin. One that can't be reached is skipped for a while.
 
 use crate::value;
 use std::process::ExitCode;
@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Builder;
 use tokio::time::{Instant, timeout};
 
-/// The command word.
+/// The name of the subcommand.
 pub const COMMAND: &str = "gateway";
 
 /// The timeout for connecting to a member.
@@ -86,12 +86,12 @@ impl Flags {
         match started {
             true if flags.endpoints.is_empty() => Err("no endpoints found".to_owned()),
             true => Ok(flags),
-            false => Err(format!("\"{COMMAND}\" needs the word \"start\"")),
+            false => Err(format!("\"{COMMAND}\" needs the subcommand \"start\"")),
         }
     }
 }
 
-/// An endpoint without its scheme.
+/// Removes the scheme from an endpoint.
 fn address(endpoint: &str) -> String {
     endpoint
         .split_once("://")
@@ -148,7 +148,7 @@ async fn run(flags: Flags) -> std::io::Result<()> {
                     tokio::spawn(pass_on(client, Arc::clone(&members)));
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "accept failed");
+                    tracing::warn!(%error, "failed to accept a connection");
                     tokio::time::sleep(ACCEPT_RETRY).await;
                 }
             },
@@ -157,7 +157,7 @@ async fn run(flags: Flags) -> std::io::Result<()> {
 }
 
 async fn pass_on(mut client: TcpStream, members: Arc<Members>) {
-    // No member is reachable, so the client's connection is closed.
+    // If no member is reachable, the client's connection is closed.
     if let Some(mut member) = members.connect().await {
         let _ended = client.set_nodelay(true);
         let _ended = member.set_nodelay(true);
@@ -252,7 +252,7 @@ mod tests {
     #[test]
     fn what_it_can_not_do_is_refused() {
         for (words, reason) in [
-            (&[][..], "\"gateway\" needs the word \"start\""),
+            (&[][..], "\"gateway\" needs the subcommand \"start\""),
             (&["stop"], "unknown command \"stop\" for \"gateway\""),
             (&["start", "--nonsense=1"], "unknown flag: --nonsense"),
             (&["start", "--endpoints"], "flag needs an argument: --endpoints"),

@@ -34,11 +34,11 @@ pub fn usage(program: &str) -> String {
             let _ = write!(text, "\n  --{} {default}\n    {}\n", flag.name, flag.help);
         }
     }
-    text.push_str("\nTaken, and without effect when set:\n\n");
+    text.push_str("\nAccepted, but without effect:\n\n");
     text.push_str(&names(|support| matches!(support, Support::NoEffect(_))));
-    text.push_str("\nRefused unless at their defaults:\n\n");
+    text.push_str("\nRejected unless set to their defaults:\n\n");
     text.push_str(&names(|support| matches!(support, Support::Unsupported(_))));
-    text.push_str("\nOlder names, still taken:\n\n");
+    text.push_str("\nDeprecated names that are still accepted:\n\n");
     text.push_str(&names(|support| {
         matches!(support, Support::Renamed(_) | Support::Gate(_))
     }));

@@ -3,14 +3,14 @@
 use crate::settings::Settings;
 use support::telemetry::{Format, INFO, Logging, Output, SILENCED};
 
-/// Log level, format and target. Invalid values count as etcd's default.
+/// The log level, format and outputs. An invalid value is replaced by etcd's default.
 pub fn from_settings(settings: &Settings) -> Logging {
     let format = match settings.text("log-format").as_str() {
         "console" => Format::Text,
         _ => Format::Etcd,
     };
     let level = match settings.text("log-level").to_ascii_lowercase().as_str() {
-        // Libraries that would otherwise drown out everything else.
+        // Keep noisy libraries at `info`.
         "debug" => "debug,h2=info,hyper=info,hyper_util=info,tower=info,rustls=info,openraft=info",
         "warn" => "warn",
         "error" | "dpanic" | "panic" | "fatal" => "error",

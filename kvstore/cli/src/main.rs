@@ -1,4 +1,4 @@
-//! A member of the store, alone: `kvstore FLAGS` is `trireme kvstore FLAGS`.
+//! A standalone binary for a store member: `kvstore FLAGS` is the same as `trireme kvstore FLAGS`.
 
 use std::process::ExitCode;
 

@@ -12,8 +12,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 use support::Env;
 
-/// etcd `server/etcdserver/server.go`, `HealthInterval`: a cluster that has just started, or a member that has just
-/// returned, doesn't count as healthy when members are added or removed.
+/// How long a member must have been connected to count as healthy when members are added or removed (etcd
+/// `server/etcdserver/server.go`, `HealthInterval`).
 const HEALTH_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Options {
@@ -105,8 +105,8 @@ impl Options {
         config.max_learners = usize::try_from(settings.int("max-learners")).unwrap_or(0);
     }
 
-    /// etcd's two timers, or faster ones if neither is set. etcd starts an election between one and two timeouts
-    /// after the last sign of life. With a lease of one timeout, so do we.
+    /// Sets the heartbeat interval, the election timeout and the watch progress interval. If neither of etcd's two Raft
+    /// timers is set, the store's faster defaults apply.
     fn clocks(&self, config: &mut MemberConfig) {
         let settings = &self.settings;
         if settings.is_set("heartbeat-interval") || settings.is_set("election-timeout") {
@@ -175,7 +175,7 @@ impl Options {
                 .then(|| settings.duration("compact-hash-check-time")),
         );
         config.corrupt_check = CorruptCheck {
-            // Enabled by default, because clients don't notice it.
+            // The initial check is always enabled, because it runs in the background.
             initial: check.initial,
             interval: asked
                 .filter(|interval| !interval.is_zero())
@@ -198,7 +198,7 @@ fn texts(urls: &[Url]) -> Vec<String> {
     urls.iter().map(ToString::to_string).collect()
 }
 
-/// etcd `embed.parseCompactionRetention`: a plain number means hours or revisions.
+/// Parses the retention like etcd's `embed.parseCompactionRetention`: a plain number means hours or revisions.
 fn retention(mode: &str, text: &str) -> Result<AutoCompaction, ConfigError> {
     let text = if text.is_empty() { "0" } else { text };
     let nanoseconds = match (text.parse::<u64>(), mode) {

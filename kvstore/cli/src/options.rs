@@ -53,7 +53,7 @@ impl Options {
     pub fn new(mut settings: Settings, host: Option<&str>) -> Result<Self, ConfigError> {
         let with_keys = settings.is_set("pki");
         expand_pki(&mut settings)?;
-        // With keys, the default scheme is https.
+        // With `--pki`, the default scheme is https.
         let scheme = if with_keys { Scheme::Https } else { Scheme::Http };
         let urls = |name: &str| -> Vec<Url> {
             let urls = settings.urls(name);
@@ -64,7 +64,7 @@ impl Options {
         };
         let (listen_client, listen_peer) = (urls("listen-client-urls"), urls("listen-peer-urls"));
         let advertised = |name: &str, listen: &[Url]| -> Vec<Url> {
-            // etcd `UpdateDefaultClusterFromName`: 0.0.0.0 can't be reached.
+            // 0.0.0.0 can't be advertised, so use this machine's address (etcd `UpdateDefaultClusterFromName`).
             match (listen.first(), host) {
                 (Some(first), Some(host)) if !settings.is_set(name) && first.hostname() == "0.0.0.0" => {
                     vec![Url::new(scheme, &format!("{host}:{}", first.port()))]
@@ -72,7 +72,7 @@ impl Options {
                 _ => urls(name),
             }
         };
-        // A default from a configuration file applies even if listen URLs are set; one from the command line doesn't
+        // Listen URLs from a flag or a variable require advertised URLs. With a configuration file, the default applies
         // (etcd `configFromCmdLine`).
         let missing = settings
             .source("listen-client-urls")
@@ -128,7 +128,8 @@ impl Options {
     }
 }
 
-/// etcd derives the default, `NAME` at the advertised URLs, only if the name isn't the default.
+/// The peer URLs of the initial cluster by name. As in etcd, the default is this member at its advertised URLs, unless
+/// only these URLs are set and the name is the default.
 fn initial_cluster(
     settings: &Settings,
     name: &str,
@@ -154,14 +155,14 @@ fn initial_cluster(
     Ok(cluster)
 }
 
-/// A folder with keys stands for the files in it. Flags for single files take precedence.
+/// Expands `--pki` into the flags for the files in that directory. Flags that are set explicitly take precedence.
 fn expand_pki(settings: &mut Settings) -> Result<(), ConfigError> {
     if !settings.is_set("pki") {
         return Ok(());
     }
     let dir = PathBuf::from(settings.text("pki"));
     let mut put = |name: &str, value: &str| {
-        let flag = catalogue::find(name).expect("these are flags, which a test proves");
+        let flag = catalogue::find(name).expect("a test checks that these flags exist");
         if settings.is_set(name) {
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! Tells a service manager that the member serves (systemd's `sd_notify`).
+//! Notifies systemd that the member is ready (`sd_notify`).
 
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};

@@ -15,14 +15,14 @@ use support::{Env, telemetry};
 
 /// Go's exit code for invalid flags.
 const USAGE_EXIT: u8 = 2;
-/// The configuration file can also be set by this variable, with the same precedence.
+/// The flag and the environment variable that name the configuration file.
 const CONFIG_FILE: &str = "config-file";
 const CONFIG_FILE_VARIABLE: &str = "ETCD_CONFIG_FILE";
 const NOTIFY_VARIABLE: &str = "NOTIFY_SOCKET";
-/// Other commands of etcd's binary.
+/// Subcommands of etcd that aren't supported.
 const OTHER_COMMANDS: [&str; 1] = ["grpc-proxy"];
 
-/// The other sources of settings, in addition to the command line.
+/// The inputs from the process and its machine, in addition to the command line.
 #[derive(Debug, Clone, Default)]
 pub struct Surroundings {
     /// Environment variables.
@@ -45,7 +45,7 @@ impl Surroundings {
 /// The source address of this machine's connections to others. Nothing is sent.
 fn own_address() -> Option<String> {
     let socket = UdpSocket::bind("0.0.0.0:0").ok()?;
-    // An address reserved for documentation. Any address outside this machine works.
+    // Connect to an address that is reserved for documentation. Any address outside this machine would work.
     socket.connect("192.0.2.1:9").ok()?;
     Some(socket.local_addr().ok()?.ip().to_string())
 }
@@ -61,7 +61,7 @@ pub fn options(arguments: &[String], surroundings: &Surroundings) -> Result<Opti
     check(gather(settings, rest, surroundings)?, surroundings)
 }
 
-/// Adds environment and file to the settings of the command line.
+/// Adds the environment variables to the settings of the command line, or replaces both by the configuration file.
 fn gather(
     mut settings: Settings,
     rest: &[String],
@@ -93,7 +93,8 @@ fn gather(
 fn check(settings: Settings, surroundings: &Surroundings) -> Result<Options, ConfigError> {
     let options = Options::new(settings, surroundings.host.as_deref())?;
     validation::validate(&options)?;
-    // The initial cluster is only checked once. Later, the member's data contains its cluster.
+    // The initial cluster is only checked at the first start. After that, the membership is stored in the data
+    // directory.
     if !options.data_dir.join("CURRENT").exists() {
         validation::check_no_etcd_data(&options)?;
         validation::bootstrap(&options, |host| {
@@ -143,7 +144,7 @@ pub fn main(program: &str, arguments: &[String]) -> ExitCode {
             ExitCode::FAILURE
         }
         Err(rejection) => {
-            // This doesn't duplicate a message: the log starts here, unless the error came late.
+            // Start logging, in case the error came before that. A second initialization has no effect.
             telemetry::init(telemetry::Format::Etcd);
             tracing::error!(error = %rejection, "failed to verify flags");
             ExitCode::FAILURE
@@ -208,7 +209,7 @@ fn run(
 ) -> Result<(), Box<dyn Error>> {
     let runtime = kvstore_server::runtime()?;
     let _inside = runtime.enter();
-    // Dropped before the runtime, which carries the last spans to the collector.
+    // This guard is dropped before the runtime, which is needed to export the last spans.
     let _traces = traces.map(|traces| traces.start(&env)).transpose()?;
     runtime.block_on(async {
         let cancel = support::asked_to_stop()?;
@@ -220,7 +221,7 @@ fn run(
         tokio::spawn(async move {
             ready.cancelled().await;
             if let Some(Err(error)) = manager.map(|socket| readiness::notify(&socket)) {
-                tracing::warn!(%error, "failed to notify the service manager");
+                tracing::warn!(%error, "failed to notify systemd");
             }
         });
         member.run(cancel).await?;

@@ -30,8 +30,7 @@ impl Settings {
     pub fn set(&mut self, flag: &'static Flag, text: &str, source: Source) -> Result<(), String> {
         match flag.support {
             Support::Renamed(name) => {
-                let successor =
-                    catalogue::find(name).expect("a successor is a flag, which a test proves for every name");
+                let successor = catalogue::find(name).expect("a test checks that every alias names a flag");
                 self.set(successor, text, source)?;
                 self.remark(format!("--{} is deprecated: use --{name}", flag.name));
             }
@@ -115,7 +114,7 @@ impl Settings {
         }
     }
 
-    /// Nanoseconds.
+    /// The value of a duration flag in nanoseconds, which may be negative.
     pub fn nanoseconds(&self, name: &str) -> i64 {
         match self.get(name) {
             Value::Duration(nanoseconds) => nanoseconds,

@@ -1,11 +1,11 @@
-//! `--enable-distributed-tracing` and its companions (etcd `server/embed/config_tracing.go`).
+//! `--enable-distributed-tracing` and related flags (etcd `server/embed/config_tracing.go`).
 
 use crate::settings::Settings;
 use support::traces::{TraceError, TraceExport};
 
 const MILLION: u32 = 1_000_000;
 
-/// Where traces go: as the flags say, or else the environment.
+/// The settings for exporting traces, from the flags or else from the environment.
 ///
 /// # Errors
 /// When the settings are invalid.

@@ -38,7 +38,7 @@ const UNSOUND_SUITES: [&str; 16] = [
 ];
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// The files of clients or peers, and the prefix of their flags.
+/// The TLS flags for either clients or peers.
 struct Side<'a> {
     settings: &'a Settings,
     /// The prefix of `cert-file`: empty or `peer-`.
@@ -60,7 +60,7 @@ impl Side<'_> {
         })
     }
 
-    /// The authorities of clients' certificates; `None` if no certificate is required.
+    /// The CAs that verify client certificates; `None` if no certificate is required.
     fn callers(&self) -> Option<Trust> {
         match self.file("trusted-ca-file") {
             Some(path) => Some(Trust::File(path)),
@@ -190,7 +190,7 @@ impl Options {
         }))
     }
 
-    /// A certificate for these listeners, created at the first start and kept in the data folder.
+    /// A self-signed certificate for these listeners, created at the first start and kept in the data directory.
     fn made(&self, side: &str, listeners: &[&Url], env: &Env) -> Result<IdentityFiles, ConfigError> {
         let dir = self.data_dir.join("fixtures").join(side);
         let files = IdentityFiles {
@@ -239,7 +239,7 @@ fn version(text: &str) -> Option<TlsVersion> {
     }
 }
 
-/// IANA's names. Go abbreviates two of them.
+/// Validates cipher suites and returns their IANA names. Go abbreviates two of them.
 fn suites(names: Vec<String>) -> Result<Vec<String>, ConfigError> {
     names
         .into_iter()
@@ -253,7 +253,7 @@ fn suites(names: Vec<String>) -> Result<Vec<String>, ConfigError> {
                 return Ok(name);
             }
             Err(ConfigError(match UNSOUND_SUITES.contains(&name.as_str()) {
-                true => format!("TLS cipher suite {name:?} is not supported: it is no longer sound"),
+                true => format!("TLS cipher suite {name:?} is not supported: it is insecure"),
                 false => format!("unexpected TLS cipher suite {name:?}"),
             }))
         })
@@ -275,7 +275,7 @@ fn write(path: &Path, text: &str, mode: u32) -> Result<(), ConfigError> {
     written.map_err(|error| ConfigError(format!("{}: {error}", path.display())))
 }
 
-/// The message includes the reason, such as a missing file.
+/// Converts a TLS error to a message that includes its cause, such as a missing file.
 fn tls_error(error: TlsError) -> ConfigError {
     match error.source() {
         Some(source) => ConfigError(format!("{error}: {source}")),

@@ -24,7 +24,7 @@ pub struct Url {
 
 impl Url {
     /// # Errors
-    /// In etcd's words, some of which are those of Go's `net/url`.
+    /// When the URL is invalid, with the message of etcd or of Go's `net/url`.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (scheme, rest) = split_scheme(text)?;
         let scheme = match scheme.to_ascii_lowercase().as_str() {
@@ -64,7 +64,7 @@ impl Url {
         })
     }
 
-    /// `http://` or `https://` and this `host:port`.
+    /// Builds an `http` or `https` URL from `host:port`.
     pub fn new(scheme: Scheme, host: &str) -> Self {
         let prefix = if scheme == Scheme::Https { "https" } else { "http" };
         Self {
@@ -91,7 +91,7 @@ impl Url {
         &self.host
     }
 
-    /// The host without its port and brackets; the socket's path.
+    /// The host without its port and brackets, or the socket's path.
     pub fn hostname(&self) -> &str {
         if self.is_socket() {
             return &self.host;
@@ -116,7 +116,7 @@ impl Url {
     }
 
     /// # Errors
-    /// Whether the host is a name, which can have several or changing addresses.
+    /// When the host is a name other than `localhost`, because a name can have several or changing addresses.
     pub fn check_bind(&self) -> Result<(), String> {
         if self.is_socket() || self.hostname() == "localhost" || self.hostname().parse::<IpAddr>().is_ok() {
             return Ok(());
@@ -125,7 +125,7 @@ impl Url {
     }
 
     /// # Errors
-    /// Whether clients can't connect to this address.
+    /// When the host is empty, so that clients can't connect to it.
     pub fn check_host(&self) -> Result<(), String> {
         if !self.is_socket() && self.hostname().is_empty() {
             return Err(format!("unexpected empty host ({self})"));

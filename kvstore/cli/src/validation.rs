@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The maximum election timeout in milliseconds.
 const MAX_ELECTION: u64 = 50_000;
 
-/// Checks everything that doesn't need the data folder.
+/// Checks everything that doesn't need the data directory.
 ///
 /// # Errors
 /// The first problem.
@@ -116,7 +116,7 @@ fn bootstrap_flags(settings: &Settings) -> Result<(), ConfigError> {
     if endpoints.iter().any(|endpoint| endpoint.trim().is_empty()) {
         return reject("--discovery-endpoints must not contain empty endpoints");
     }
-    // In a file, it is ignored, as etcd's own sample does.
+    // In a configuration file, `proxy` is ignored, because etcd's own sample file contains it.
     let fallback = settings.source("discovery-fallback");
     if settings.text("discovery-fallback") == "proxy" && fallback.is_some_and(|source| source != Source::File)
     {
@@ -236,10 +236,10 @@ fn tls_files(options: &Options) -> Result<(), ConfigError> {
     }
 }
 
-/// Rejects a folder with etcd's data (`member/`), because this store can't read it.
+/// Rejects a directory with etcd's data (`member/`), because this store can't read it.
 ///
 /// # Errors
-/// When the folder contains etcd's data.
+/// When the directory contains etcd's data.
 pub fn check_no_etcd_data(options: &Options) -> Result<(), ConfigError> {
     let dir = &options.data_dir;
     if !dir.join("member").exists() {
@@ -247,13 +247,12 @@ pub fn check_no_etcd_data(options: &Options) -> Result<(), ConfigError> {
     }
     reject(format!(
         "--data-dir {0} holds the data of an etcd member, which can't be opened: restore a snapshot that etcd saved, \
-         or {0}/member/snap/db with --skip-hash-check, into another folder (`snapshot restore`)",
+         or {0}/member/snap/db with --skip-hash-check, into another directory (`snapshot restore`)",
         dir.display()
     ))
 }
 
-/// Checks the initial cluster if it hasn't been founded yet. `resolve` returns the addresses of a `host:port` in
-/// order.
+/// Checks the initial cluster before the first start. `resolve` returns the sorted addresses of a `host:port`.
 ///
 /// # Errors
 /// When this member isn't part of it.
@@ -309,7 +308,7 @@ fn matching(
     };
     let reason = match (addresses(own), addresses(advertised)) {
         (Ok(own), Ok(advertised)) if own == advertised => return Ok(()),
-        (Ok(_), Ok(_)) => "they lead to different addresses".to_owned(),
+        (Ok(_), Ok(_)) => "they resolve to different addresses".to_owned(),
         (Err(reason), _) | (_, Err(reason)) => reason,
     };
     if !unadvertised.is_empty() {

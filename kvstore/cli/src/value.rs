@@ -26,7 +26,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// In the words of Go's `flag` package.
+    /// The message of Go's `flag` package.
     pub fn short(self) -> &'static str {
         match self {
             Self::Syntax => "parse error",
@@ -34,7 +34,7 @@ impl Fault {
         }
     }
 
-    /// In the words of Go's `strconv` package.
+    /// The message of Go's `strconv` package.
     pub fn long(self) -> &'static str {
         match self {
             Self::Syntax => "invalid syntax",
@@ -43,7 +43,7 @@ impl Fault {
     }
 }
 
-/// `strconv.ParseBool`.
+/// Parses a boolean like Go's `strconv.ParseBool`.
 pub fn boolean(text: &str) -> Result<bool, String> {
     match text {
         "1" | "t" | "T" | "TRUE" | "true" | "True" => Ok(true),
@@ -71,7 +71,7 @@ pub fn unsigned(text: &str, max: u64) -> Result<u64, Fault> {
     }
 }
 
-/// `strconv.ParseInt` with base 0.
+/// Parses an integer like Go's `strconv.ParseInt` with base 0.
 pub fn integer(text: &str) -> Result<i64, String> {
     let (negative, digits) = match text.strip_prefix('-') {
         Some(digits) => (true, digits),
@@ -148,7 +148,7 @@ fn scaled(digits: &str, scale: i128) -> Option<i128> {
     Some(total)
 }
 
-/// A duration that can't be negative. Negative values count as zero.
+/// Converts nanoseconds to a duration. Negative values count as zero.
 pub fn positive(nanoseconds: i64) -> Duration {
     Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(0))
 }
@@ -161,7 +161,7 @@ pub fn words(text: &str) -> Vec<String> {
     text.split(',').map(str::to_owned).collect()
 }
 
-/// URLs between commas, in order and each once (etcd `flags.UniqueURLs`).
+/// Parses comma-separated URLs, sorts them and removes duplicates (etcd `flags.UniqueURLs`).
 pub fn urls(text: &str) -> Result<Vec<Url>, String> {
     if text.is_empty() {
         return Ok(Vec::new());
@@ -175,7 +175,7 @@ pub fn urls(text: &str) -> Result<Vec<Url>, String> {
     Ok(urls)
 }
 
-/// `Name=true,Other=false` (etcd `pkg/featuregate`).
+/// Parses `Name=true,Other=false` (etcd `pkg/featuregate`).
 pub fn gates(text: &str) -> Result<BTreeMap<String, bool>, String> {
     let mut gates = BTreeMap::new();
     for pair in text.split(',').filter(|pair| !pair.is_empty()) {

@@ -21,7 +21,7 @@ fn taken(flags: &[&str]) -> Options {
     options(flags, &[]).unwrap_or_else(|refusal| panic!("{flags:?}: {refusal}"))
 }
 
-/// The refusal of each list of flags.
+/// The rejection of each list of flags.
 fn refused(cases: &[(&[&str], &str)]) {
     for (flags, words) in cases {
         assert_eq!(options(flags, &[]).err().as_deref(), Some(*words), "{flags:?}");
@@ -184,7 +184,7 @@ fn clusters_are_refused_as_etcd_refuses_them() {
         (
             &["--initial-advertise-peer-urls=http://127.0.0.1:9"],
             "--initial-cluster has default=http://localhost:2380 but missing from \
-             --initial-advertise-peer-urls=http://127.0.0.1:9 (they lead to different addresses)",
+             --initial-advertise-peer-urls=http://127.0.0.1:9 (they resolve to different addresses)",
         ),
     ]);
 }
@@ -194,7 +194,7 @@ fn what_would_silently_not_be_done_is_refused_by_name() {
     for (flag, words) in [
         (
             "--discovery-srv=example.com",
-            "--discovery-srv is not supported: there is no discovery: name the members with --initial-cluster",
+            "--discovery-srv is not supported: discovery isn't implemented: name the members with --initial-cluster",
         ),
         ("--enable-v2", "--enable-v2 is not supported: the v2 API is gone"),
         ("--proxy=on", "--proxy is not supported: the v2 proxy is gone"),
@@ -218,9 +218,9 @@ fn what_only_tunes_something_else_is_taken_and_told() {
         options.check_supported().expect("nothing is refused"),
         [
             "--experimental-memory-mlock is deprecated: use --memory-mlock",
-            "--backend-batch-interval has no effect: the data are in RocksDB, which has no such setting",
+            "--backend-batch-interval has no effect: the store uses RocksDB, which has no such setting",
             "--memory-mlock has no effect: the data are not mapped into memory",
-            "--snapshot has no effect: etcd has been ignoring it for years",
+            "--snapshot has no effect: etcd ignores it too",
             "feature gate LeaseCheckpoint has no effect: a new leader gives every lease its full time to live",
         ]
     );
@@ -351,7 +351,7 @@ fn a_folder_in_which_etcd_has_its_data_is_not_taken_for_an_empty_one() {
     std::fs::create_dir_all(dir.path().join("member/snap")).expect("made");
     let words = format!(
         "--data-dir {path} holds the data of an etcd member, which can't be opened: restore a snapshot that etcd \
-         saved, or {path}/member/snap/db with --skip-hash-check, into another folder (`snapshot restore`)"
+         saved, or {path}/member/snap/db with --skip-hash-check, into another directory (`snapshot restore`)"
     );
     refused(&[(&[&flag], &words)]);
     std::fs::write(dir.path().join("CURRENT"), "").expect("written");

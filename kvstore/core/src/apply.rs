@@ -23,7 +23,7 @@ pub enum Response {
     LeaseGrant(LeaseGrantResponse),
     LeaseRevoke(LeaseRevokeResponse),
     Alarm(AlarmResponse),
-    /// The server creates the token.
+    /// The token is empty here; the server fills it in.
     Authenticate(AuthenticateResponse),
     /// Commands without a reply of their own.
     Done,
@@ -35,7 +35,7 @@ pub struct Applied {
     pub reply: Result<Response, Rejection>,
     /// The revision after the command.
     pub revision: i64,
-    /// The events of the command with previous values, all of `revision`.
+    /// The events that the command caused, with their previous values. All belong to `revision`.
     pub events: Vec<Event>,
 }
 
@@ -104,7 +104,7 @@ fn run(state: &mut Overlay<'_>, command: &Command) -> Result<(Response, Vec<Even
         return Ok((Response::Alarm(response), Vec::new()));
     }
     if command.checkpoint.is_some() {
-        // It doesn't change the state. Members only hash their data when they apply it.
+        // A checkpoint doesn't change the state. Members only hash their data when they apply it.
         return Ok((Response::Done, Vec::new()));
     }
     if let Some(request) = &command.cluster_member_attr_set {

@@ -1,9 +1,9 @@
-//! The state as a sequence of facts, used by backup and restore.
+//! Reads and writes the state record by record, for backup and restore.
 //!
 //! Invariants:
-//! - Writing the facts of a view with [`restore_event`], [`restore_lease`] and [`restore_meta`], followed by
+//! - Writing the records of a view with [`restore_event`], [`restore_lease`] and [`restore_meta`], followed by
 //!   [`restore_derived`], gives a state equal to that view's.
-//! - Facts are processed one at a time, so memory use doesn't grow with the data.
+//! - Records are processed one at a time, so memory use doesn't grow with the data.
 
 use crate::count;
 use crate::encoding::{self, Kind, Position};
@@ -27,7 +27,7 @@ pub struct StoredEvent {
     pub kv: KeyValue,
 }
 
-/// The scalars of a state, without those that belong to a single member.
+/// The replicated metadata of a state: revisions and alarms.
 #[derive(Debug, Clone, PartialEq)]
 pub struct StoredMeta {
     pub revision: i64,
@@ -55,7 +55,7 @@ impl StoredMeta {
 /// Calls `visit` with every event of the history, in order.
 ///
 /// # Errors
-/// When the store can't be read, or the visitor's own.
+/// When the store can't be read, or `visit` fails.
 pub fn each_event<E: From<ReadError>>(
     view: &dyn Read,
     mut visit: impl FnMut(StoredEvent) -> Result<(), E>,
@@ -79,7 +79,7 @@ pub fn each_event<E: From<ReadError>>(
 /// Calls `visit` with every lease, in the order of its id's bytes.
 ///
 /// # Errors
-/// When the store can't be read, or the visitor's own.
+/// When the store can't be read, or `visit` fails.
 pub fn each_lease<E: From<ReadError>>(
     view: &dyn Read,
     mut visit: impl FnMut(LeaseRecord) -> Result<(), E>,
@@ -93,7 +93,7 @@ pub fn each_lease<E: From<ReadError>>(
     Ok(())
 }
 
-/// Adds an event to a state under construction. Events must be added in order, because the last event of a key
+/// Adds an event to a state that is being restored. Events must be added in order, because the last event of a key
 /// decides whether the key exists. Returns the size that the event adds to the store.
 pub fn restore_event(batch: &mut Batch, event: &StoredEvent) -> u64 {
     let StoredEvent { revision, sub, .. } = *event;
@@ -120,12 +120,12 @@ pub fn restore_event(batch: &mut Batch, event: &StoredEvent) -> u64 {
     version_bytes(kv)
 }
 
-/// Adds a lease to a state under construction.
+/// Adds a lease to a state that is being restored.
 pub fn restore_lease(batch: &mut Batch, record: LeaseRecord) {
     lease::write(batch, record);
 }
 
-/// Writes the scalars of a state under construction. `stored_bytes` is the total size of its events.
+/// Writes the metadata of a state that is being restored. `stored_bytes` is the total size of its events.
 pub fn restore_meta(batch: &mut Batch, kept: &StoredMeta, stored_bytes: u64) {
     meta::restore(batch, kept.revision, kept.compacted, kept.compaction_done);
     meta::restore_bytes_added(batch, stored_bytes);
@@ -142,7 +142,7 @@ pub fn restore_meta(batch: &mut Batch, kept: &StoredMeta, stored_bytes: u64) {
 /// batches of about `batch_writes`.
 ///
 /// # Errors
-/// When the store can't be read, or the writer's own.
+/// When the store can't be read, or `write` fails.
 pub fn restore_derived<E: From<ReadError>>(
     view: &dyn Read,
     batch_writes: usize,

@@ -1,14 +1,13 @@
-//! A view for reads that have to end soon.
+//! A view that interrupts a read once it has used up its budget.
 
 use crate::read::{Cursor, Read, ReadError, Space};
 use bytes::Bytes;
 use std::cell::Cell;
 
-/// What a record costs beside its bytes.
+/// The cost that is charged for each record in addition to its size, in bytes.
 const RECORD: usize = 512;
 
-/// Passes reads on to another view until they have cost as much as they may. Then they fail with
-/// [`ReadError::Interrupted`].
+/// Passes reads on to another view until the budget is used up. After that, they fail with [`ReadError::Interrupted`].
 pub struct BoundedRead<'a> {
     view: &'a dyn Read,
     budget: Cell<usize>,
@@ -87,7 +86,7 @@ impl Cursor for BoundedCursor<'_> {
         self.cursor.advance()
     }
 
-    /// Whoever moves on has looked at the entry, so its cost is counted here.
+    /// Charges the size of the value here, because callers read an entry before they advance.
     fn entry(&self) -> Option<(&[u8], &[u8])> {
         let entry = self.cursor.entry();
         spend(self.budget, entry.map_or(0, |(_, value)| value.len()));

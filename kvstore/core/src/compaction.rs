@@ -62,7 +62,7 @@ pub fn compaction_step(view: &dyn Read, max_events: usize) -> Result<CompactionS
     };
     let mut visited = 0;
     let mut cursor = view.cursor(Space::History);
-    // Includes `done` itself, because of tombstones that were kept there.
+    // Start at `done` itself, because the previous compaction kept the tombstones of that revision.
     cursor.seek(&encoding::history_key(Position {
         revision: done,
         sub: 0,
@@ -73,7 +73,7 @@ pub fn compaction_step(view: &dyn Read, max_events: usize) -> Result<CompactionS
         if position.revision > bound {
             break;
         }
-        // Only whole revisions, so that `done` is exact.
+        // Stop only between revisions, so that `done` is exact.
         if visited >= max_events && position.revision > last {
             return Ok(removal.finish(last, false));
         }
@@ -84,8 +84,7 @@ pub fn compaction_step(view: &dyn Read, max_events: usize) -> Result<CompactionS
         if kind == Kind::Tombstone && position.revision < bound {
             removal.tombstone(position, &kv.key, value);
         }
-        // Before a put that created its key, there can only be a tombstone, which is handled when it is visited
-        // itself.
+        // If a put created its key, only a tombstone can precede it, and that is removed when the loop visits it.
         if kind == Kind::Tombstone || kv.create_revision < position.revision {
             removal.versions_before(&kv.key, position.revision)?;
         }
@@ -99,7 +98,7 @@ struct Removal<'a> {
     view: &'a dyn Read,
     /// A single cursor for all keys, because creating one costs more than moving it.
     versions: Box<dyn Cursor + 'a>,
-    /// The position at which this step began.
+    /// The revision that earlier steps have reached.
     done: i64,
     batch: Batch,
     bytes: u64,

@@ -1,19 +1,19 @@
 //! Exact counts of live keys without visiting all of them.
 //!
-//! The key space is divided into stretches of at most [`MAX_BUCKET_KEYS`] live keys. `Counts` stores the number of live
-//! keys of each stretch under its first possible key; the first stretch starts at the empty key. A count adds up whole
-//! stretches and visits keys only in the two at the ends of the range: for a million keys, a few thousand small records
+//! The key space is divided into buckets of at most [`MAX_BUCKET_KEYS`] live keys. `Counts` stores the number of live
+//! keys of each bucket under its first possible key; the first bucket starts at the empty key. A count adds up whole
+//! buckets and visits keys only in the two at the ends of the range: for a million keys, a few thousand small records
 //! instead of a million values.
 //!
-//! Invariants: the numbers of all stretches add up to the number of live keys. No stretch is empty, except the first.
+//! Invariants: the counts of all buckets add up to the number of live keys. No bucket is empty, except the first.
 
 use crate::key_range::{End, KeyRange};
 use crate::overlay::Overlay;
 use crate::read::{Batch, Read, ReadError, Space};
 use bytes::Bytes;
 
-/// A stretch is split when it becomes larger than this. It is large enough to keep the table small, and small enough
-/// to visit a stretch within microseconds.
+/// A bucket is split when it becomes larger than this. It is large enough to keep the table small, and small enough to
+/// visit a bucket within microseconds.
 const MAX_BUCKET_KEYS: u64 = 512;
 
 /// Records that `key` exists now. Call it after writing the live record.
@@ -32,7 +32,8 @@ pub fn add(state: &mut Overlay<'_>, key: &[u8]) -> Result<(), ReadError> {
     }
     let middle = cursor.entry().map(|(key, _)| Bytes::copy_from_slice(key));
     drop(cursor);
-    let middle = middle.ok_or_else(|| ReadError::corrupt(Space::Counts, "a stretch with too few keys"))?;
+    let middle =
+        middle.ok_or_else(|| ReadError::corrupt(Space::Counts, "a bucket has fewer keys than its count"))?;
     write(state, start, half);
     write(state, middle, count - half);
     Ok(())
@@ -43,7 +44,7 @@ pub fn remove(state: &mut Overlay<'_>, key: &[u8]) -> Result<(), ReadError> {
     let (start, count) = bucket(state, key)?;
     let count = count
         .checked_sub(1)
-        .ok_or_else(|| ReadError::corrupt(Space::Counts, "a stretch with a negative count"))?;
+        .ok_or_else(|| ReadError::corrupt(Space::Counts, "the count of a bucket would become negative"))?;
     if count == 0 {
         state.delete(Space::Counts, start);
     } else {
@@ -63,7 +64,7 @@ pub fn count(view: &dyn Read, range: &KeyRange) -> Result<u64, ReadError> {
     let mut table = view.cursor(Space::Counts);
     table.seek(&range.start)?;
     let mut total = 0;
-    // First, count the keys up to the first stretch that starts within the range.
+    // First, count the keys up to the first bucket that starts within the range.
     let first = table
         .entry()
         .map(|(start, _)| start.to_vec())
@@ -78,7 +79,7 @@ pub fn count(view: &dyn Read, range: &KeyRange) -> Result<u64, ReadError> {
         };
         total += visit(view, &head.start, &head)?;
     }
-    // Then add whole stretches as long as another one follows within the range.
+    // Then add whole buckets as long as another one follows within the range.
     let mut last = (first, 0);
     while let Some((start, value)) = table.entry() {
         if range.is_past(start) {
@@ -88,7 +89,7 @@ pub fn count(view: &dyn Read, range: &KeyRange) -> Result<u64, ReadError> {
         last = (start.to_vec(), parse(value)?);
         table.advance()?;
     }
-    // The last stretch may extend past the end of the range.
+    // The last bucket may extend past the end of the range.
     match (&range.end, table.entry()) {
         (End::Before(end), Some((next, _))) if next == end.as_ref() => Ok(total + last.1),
         (End::Open, _) => Ok(total + last.1),
@@ -96,7 +97,7 @@ pub fn count(view: &dyn Read, range: &KeyRange) -> Result<u64, ReadError> {
     }
 }
 
-/// Divides the live keys of a state under construction into stretches, in order.
+/// Divides the live keys of a state under construction into buckets, in order.
 #[derive(Default)]
 pub struct Rebuild {
     start: Bytes,
@@ -104,7 +105,7 @@ pub struct Rebuild {
 }
 
 impl Rebuild {
-    /// The size of a stretch after a split.
+    /// The size of a bucket after a split.
     const FILL: u64 = MAX_BUCKET_KEYS / 2;
 
     pub fn add(&mut self, key: &[u8], batch: &mut Batch) {
@@ -138,7 +139,7 @@ fn visit(view: &dyn Read, from: &[u8], range: &KeyRange) -> Result<u64, ReadErro
     Ok(count)
 }
 
-/// The stretch that `key` belongs to.
+/// The bucket that `key` belongs to.
 fn bucket(state: &Overlay<'_>, key: &[u8]) -> Result<(Bytes, u64), ReadError> {
     let mut cursor = state.cursor(Space::Counts);
     cursor.seek_back(key)?;
@@ -155,6 +156,6 @@ fn write(state: &mut Overlay<'_>, start: Bytes, count: u64) {
 fn parse(value: &[u8]) -> Result<u64, ReadError> {
     let bytes = value
         .try_into()
-        .map_err(|_| ReadError::corrupt(Space::Counts, "count"))?;
+        .map_err(|_| ReadError::corrupt(Space::Counts, "invalid count"))?;
     Ok(u64::from_be_bytes(bytes))
 }

@@ -41,7 +41,7 @@ impl Kind {
         match byte {
             Some(PUT) => Ok(Self::Put),
             Some(TOMBSTONE) => Ok(Self::Tombstone),
-            other => Err(ReadError::corrupt(space, format!("kind {other:?}"))),
+            other => Err(ReadError::corrupt(space, format!("unknown event kind {other:?}"))),
         }
     }
 }
@@ -54,7 +54,7 @@ pub fn history_key(position: Position) -> Bytes {
 }
 
 pub fn parse_history_key(key: &[u8]) -> Result<Position, ReadError> {
-    let bad = || ReadError::corrupt(Space::History, format!("key of {} bytes", key.len()));
+    let bad = || ReadError::corrupt(Space::History, format!("invalid key of {} bytes", key.len()));
     let (revision, sub) = key.split_at_checked(8).ok_or_else(bad)?;
     Ok(Position {
         revision: i64::from_be_bytes(revision.try_into().map_err(|_| bad())?),
@@ -76,7 +76,7 @@ pub fn parse_history_value(value: &[u8]) -> Result<(Kind, KeyValue), ReadError> 
     Ok((kind, kv))
 }
 
-/// The encoded `mvccpb.KeyValue` of a record of `History`.
+/// Extracts the encoded `mvccpb.KeyValue` from a record of `History`.
 pub fn history_record(value: &[u8]) -> Result<&[u8], ReadError> {
     Kind::parse(Space::History, value.first().copied())?;
     Ok(&value[1..])
@@ -86,7 +86,7 @@ pub fn parse_kv(space: Space, value: Bytes) -> Result<KeyValue, ReadError> {
     KeyValue::decode(value).map_err(|error| ReadError::corrupt(space, error))
 }
 
-/// The prefix of all entries of `key` in `Keys`, and the first byte string after them.
+/// The range of all entries of `key` in `Keys`: their common prefix, and the first byte string after them.
 pub fn key_versions(key: &[u8]) -> (Vec<u8>, Vec<u8>) {
     let mut start = escape(key);
     let mut end = start.clone();
@@ -102,7 +102,7 @@ pub fn version_key(key: &[u8], revision: i64) -> Vec<u8> {
     out
 }
 
-/// The position to seek for the entries of the first key at or after `key`.
+/// Escapes `key` for the `Keys` space. Seeking to the result finds the first key at or after `key`.
 pub fn escape(key: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(key.len() + 10);
     for byte in key {
@@ -147,7 +147,7 @@ pub fn parse_version_value(value: &[u8]) -> Result<(Kind, u32), ReadError> {
     let kind = Kind::parse(Space::Keys, value.first().copied())?;
     let sub = value[1..]
         .try_into()
-        .map_err(|_| ReadError::corrupt(Space::Keys, format!("value of {} bytes", value.len())))?;
+        .map_err(|_| ReadError::corrupt(Space::Keys, format!("invalid value of {} bytes", value.len())))?;
     Ok((kind, u32::from_be_bytes(sub)))
 }
 

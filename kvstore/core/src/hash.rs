@@ -1,7 +1,7 @@
 //! Hashes of a member's data, equal on members with equal data.
 //!
-//! Both read the whole state, so they work in slices. After each slice, the caller can pause or stop. The hashes don't
-//! depend on how many compacted versions a member has removed so far.
+//! Both hashes read the whole state, so they are computed in slices. After each slice, the caller can pause or stop.
+//! They don't depend on how many compacted versions a member has removed so far.
 
 use crate::encoding::{self, Kind, Position};
 use crate::meta::{self, Meta};
@@ -14,7 +14,8 @@ pub const STATE_HASH_DEFINITION: u32 = 1;
 /// Bytes to read between two pauses.
 const SLICE_BYTES: usize = 1 << 20;
 
-/// The initial input of the history hash: the name of etcd's bucket of keys, so that no history has the hash 0.
+/// The initial input of the history hash: the name of etcd's bucket of keys. It keeps an empty history from hashing to
+/// 0.
 const HISTORY_NAME: &[u8] = b"key";
 
 /// Called after each slice. Returning `false` stops the computation.
@@ -27,7 +28,7 @@ pub struct Crc {
     pub compacted: i64,
     /// The revision up to which events were hashed.
     pub revision: i64,
-    /// The newest revision at that time.
+    /// The store's current revision when the hash was computed.
     pub current: i64,
 }
 
@@ -111,7 +112,7 @@ impl<'a> Sum<'a> {
 
     /// Counts a record as read, whether it is hashed or not. Returns `false` if the caller wants to stop.
     fn visited(&mut self, key: &[u8], value: &[u8]) -> bool {
-        // Even a small record has a cost.
+        // Add a fixed overhead, so that many small records also fill a slice.
         self.unpaused += 64 + key.len() + value.len();
         if self.unpaused < SLICE_BYTES {
             return true;
@@ -139,15 +140,15 @@ fn add_space(view: &dyn Read, space: Space, sum: &mut Sum<'_>) -> Result<bool, R
 /// Selects the events to hash.
 #[derive(Clone, Copy)]
 struct UpTo {
-    /// Events up to this revision.
+    /// Only events up to this revision are hashed.
     revision: i64,
-    /// Of those, the events that a compaction at this revision keeps.
+    /// Events that a compaction at this revision would remove are skipped.
     compacted: i64,
 }
 
 fn add_history(view: &dyn Read, up_to: UpTo, sum: &mut Sum<'_>) -> Result<bool, ReadError> {
     let UpTo { revision, compacted } = up_to;
-    // Once the compaction is complete, everything that is left is kept.
+    // If the compaction has finished, every remaining event is hashed without a check.
     let clean = meta::compaction_done(view)? >= compacted;
     let mut versions = view.cursor(Space::Keys);
     let mut cursor = view.scan(Space::History);
@@ -177,7 +178,7 @@ fn is_kept(versions: &mut dyn Cursor, at: Position, value: &[u8], compacted: i64
     if kind == Kind::Tombstone {
         return Ok(false);
     }
-    // Superseded if its key has a later version up to the compacted revision.
+    // The event is superseded if its key has a later version up to the compacted revision.
     versions.seek(&encoding::version_key(&kv.key, compacted))?;
     let Some((found, _)) = versions.entry() else {
         return Ok(true);
@@ -186,8 +187,8 @@ fn is_kept(versions: &mut dyn Cursor, at: Position, value: &[u8], compacted: i64
     Ok(!later || found >= encoding::key_versions(&kv.key).1.as_slice())
 }
 
-/// In the order of keys: for each key, the versions from the compacted revision on, and the one before it if that is
-/// a put.
+/// Hashes the `Keys` space. For each key, this covers the versions from the compacted revision on, and the one before
+/// it if that is a put.
 fn add_keys(view: &dyn Read, sum: &mut Sum<'_>) -> Result<bool, ReadError> {
     let compacted = Meta::read(view)?.compacted;
     let mut cursor = view.scan(Space::Keys);

@@ -20,12 +20,12 @@ pub struct HistoryPage {
 pub struct PageLimits {
     /// The maximum number of visited revisions, matching or not.
     pub revisions: i64,
-    /// The size of matching events after which no further revision is started.
+    /// A page ends after the revision with which its events reach this size.
     pub bytes: usize,
 }
 
-/// Events of `range` between `from` and `to` (both inclusive), as many whole revisions as `limits` allow. `previous`
-/// requests previous values, which are missing if they are compacted.
+/// Reads the events of `range` from revision `from` to `to` (both inclusive), in as many whole revisions as `limits`
+/// allow. With `previous`, events include their previous values unless those are compacted.
 ///
 /// The caller has to make sure that `from` isn't compacted.
 ///

@@ -1,4 +1,4 @@
-//! The three shapes of an etcd key range.
+//! An etcd key range: a single key, an interval, or all keys from one on.
 
 use bytes::Bytes;
 
@@ -12,11 +12,11 @@ pub struct KeyRange {
 /// The end of a range.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum End {
-    /// Only `start` itself.
+    /// The range contains only `start`.
     Single,
-    /// All keys before this one.
+    /// The range ends before this key.
     Before(Bytes),
-    /// All following keys.
+    /// The range has no upper limit.
     Open,
 }
 

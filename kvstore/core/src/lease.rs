@@ -121,7 +121,7 @@ fn attachment(id: i64, key: &[u8]) -> Vec<u8> {
     [&id.to_be_bytes()[..], key].concat()
 }
 
-/// Adds a lease to a state under construction.
+/// Adds a lease to a state that is being restored.
 pub fn write(batch: &mut Batch, record: LeaseRecord) {
     batch.put(
         Space::Leases,
@@ -130,14 +130,14 @@ pub fn write(batch: &mut Batch, record: LeaseRecord) {
     );
 }
 
-/// Attaches a key in a state under construction.
+/// Attaches `key` to a lease in a state that is being restored.
 pub fn attach_in(batch: &mut Batch, id: i64, key: &[u8]) {
     batch.put(Space::LeaseKeys, attachment(id, key), Bytes::new());
 }
 
 pub fn parse(mut key: &[u8], mut value: &[u8]) -> Result<LeaseRecord, ReadError> {
     if key.len() != 8 || value.len() != 8 {
-        return Err(ReadError::corrupt(Space::Leases, "lease record"));
+        return Err(ReadError::corrupt(Space::Leases, "invalid lease record"));
     }
     Ok(LeaseRecord {
         id: key.get_i64(),

@@ -1,4 +1,4 @@
-//! Scalars of the replicated state.
+//! Metadata of the replicated state: revisions, alarms and member attributes.
 
 use crate::overlay::Overlay;
 use crate::read::{Batch, Read, ReadError, Space};
@@ -15,9 +15,9 @@ const COMPACTED: &[u8] = b"compacted";
 const COMPACTION_DONE: &[u8] = b"compaction_done";
 const BYTES_ADDED: &[u8] = b"bytes_added";
 const BYTES_REMOVED: &[u8] = b"bytes_removed";
-/// The applied position of the log, maintained by the server.
+/// The key under which the server stores the id of the last applied log entry.
 pub const APPLIED_KEY: &[u8] = b"applied";
-/// Values that belong to a single member and may differ between members with equal data.
+/// Keys whose values belong to a single member, and may differ between members with equal data.
 pub const LOCAL_KEYS: [&[u8]; 4] = [COMPACTION_DONE, BYTES_ADDED, BYTES_REMOVED, APPLIED_KEY];
 const ALARMS: &[u8] = b"alarms";
 const RECOVERED_AT: &[u8] = b"recovered_at";
@@ -26,7 +26,7 @@ const MEMBER: &[u8] = b"member/";
 /// The attributes that a member publishes.
 pub type MemberAttributes = Attributes;
 
-/// Reads and writes the scalars of a view.
+/// The current and the compacted revision of a view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Meta {
     /// The revision of the newest write; 1 in an empty store.
@@ -54,14 +54,14 @@ pub fn set_compacted(state: &mut Overlay<'_>, revision: i64) {
     write_i64(state, COMPACTED, revision);
 }
 
-/// Continues at `revision` and counts everything before it as compacted, so that every watcher has to list again.
+/// Sets the current and the compacted revision to `revision`, so that every watcher has to list again.
 pub fn skip_to_revision(state: &mut Overlay<'_>, revision: i64) {
     set_revision(state, revision);
     set_compacted(state, revision);
 }
 
-/// Orders the clusters that were recovered from the same data: a later recovery has a higher number. 0 for a cluster that
-/// doesn't come from a recovery.
+/// The time stamp of the recovery that created this cluster; 0 if there was none. Of two clusters that were recovered
+/// from the same data, the later one has the higher value.
 ///
 /// # Errors
 /// When the store can't be read.
@@ -119,7 +119,7 @@ pub fn member_attributes(view: &dyn Read) -> Result<Vec<(u64, MemberAttributes)>
         let Some(id) = key.strip_prefix(MEMBER) else { break };
         let id = id
             .try_into()
-            .map_err(|_| ReadError::corrupt(Space::Meta, "member id"))?;
+            .map_err(|_| ReadError::corrupt(Space::Meta, "invalid member id"))?;
         let attributes = MemberAttributes::decode(Bytes::copy_from_slice(value))
             .map_err(|error| ReadError::corrupt(Space::Meta, error))?;
         members.push((u64::from_be_bytes(id), attributes));
@@ -136,7 +136,7 @@ pub fn write_member_attributes(state: &mut Overlay<'_>, id: u64, attributes: &Me
     );
 }
 
-/// Writes the scalars of a state under construction.
+/// Writes the revisions of a state that is being restored.
 pub fn restore(batch: &mut Batch, revision: i64, compacted: i64, compaction_done: i64) {
     for (key, value) in [
         (REVISION, revision),
@@ -166,7 +166,7 @@ fn read_i64(view: &dyn Read, key: &'static [u8]) -> Result<Option<i64>, ReadErro
     let bytes = bytes
         .as_ref()
         .try_into()
-        .map_err(|_| ReadError::corrupt(Space::Meta, "integer"))?;
+        .map_err(|_| ReadError::corrupt(Space::Meta, "invalid integer"))?;
     Ok(Some(i64::from_be_bytes(bytes)))
 }
 

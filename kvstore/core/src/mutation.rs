@@ -113,14 +113,14 @@ impl<'a, 'b> Mutation<'a, 'b> {
         Ok(found)
     }
 
-    /// Adds the next event of this revision to both orders of the history. Returns the encoded `kv`.
+    /// Writes the next event of this revision to the `History` and `Keys` spaces. Returns the encoded `kv`.
     fn record(&mut self, kind: Kind, kv: &KeyValue) -> Bytes {
         // The size limit of requests keeps the number of events far below 2^32.
         let sub = u32::try_from(self.events.len()).unwrap_or(u32::MAX);
         let revision = kv.mod_revision;
         let at = encoding::history_key(Position { revision, sub });
         let value = encoding::history_value(kind, kv);
-        // The kind's byte stands before it.
+        // Skip the first byte, which holds the kind of the event.
         let record = value.slice(1..);
         self.state.put(Space::History, at, value);
         self.state.put(

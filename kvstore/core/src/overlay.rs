@@ -30,7 +30,7 @@ impl<'a> Overlay<'a> {
         self.pending[space.number()].insert(key.into(), None);
     }
 
-    /// All writes, with each key once.
+    /// Returns all writes. Each key occurs once, with its last value.
     pub fn into_batch(self) -> Batch {
         let mut writes = Vec::new();
         for (space, pending) in Space::ALL.into_iter().zip(self.pending) {
@@ -72,7 +72,7 @@ struct OverlayCursor<'a> {
     pending: &'a Pending,
     /// The pending entries from the cursor's position on; `None` before the first forward seek.
     ahead: Option<Peekable<btree_map::Range<'a, Bytes, Option<Bytes>>>>,
-    /// The position of [`Cursor::seek_back`] if it is a pending entry.
+    /// The pending entry that [`Cursor::seek_back`] found; `None` if the cursor is on an entry of the base.
     back: Option<(&'a Bytes, &'a Bytes)>,
 }
 
@@ -96,14 +96,14 @@ impl OverlayCursor<'_> {
         Ok(())
     }
 
-    /// Moves to the last entry up to `end`, where the base already is. Visits only deleted entries on the way.
+    /// Moves to the last visible entry up to `end`. The base cursor must be positioned there already.
     fn back_to(&mut self, end: std::ops::Bound<&[u8]>) -> Result<(), ReadError> {
         self.back = None;
         let pending = self.pending.range::<[u8], _>((std::ops::Bound::Unbounded, end));
         for (key, value) in pending.rev() {
             match self.base.entry() {
                 Some((base, _)) if base > key.as_ref() => return Ok(()),
-                // Overwritten or deleted.
+                // A pending write overwrites or deletes this entry of the base.
                 Some((base, _)) if base == key.as_ref() => self.base.retreat()?,
                 _ => {}
             }

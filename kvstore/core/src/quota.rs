@@ -2,16 +2,16 @@
 
 use proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op};
 
-/// The overhead of a key.
+/// The bytes that are charged for each put in addition to its key and value.
 const KEY_OVERHEAD: u64 = 256;
-/// The overhead of a lease.
+/// The bytes that are charged for a lease.
 pub const LEASE_COST: u64 = 64;
 
 pub fn put_cost(request: &PutRequest) -> u64 {
     KEY_OVERHEAD + (request.key.len() + request.value.len()) as u64
 }
 
-/// The more expensive of the two branches; 0 if neither contains a put.
+/// The cost of the more expensive branch; 0 if neither contains a put.
 pub fn txn_cost(request: &TxnRequest) -> u64 {
     branch_cost(&request.success).max(branch_cost(&request.failure))
 }

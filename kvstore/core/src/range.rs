@@ -19,7 +19,7 @@ const MAX_UNDONE_REVISIONS: i64 = 2_000;
 
 /// The tag of field 2, `kvs`, of an `etcdserverpb.RangeResponse`.
 const KVS_TAG: u8 = 2 << 3 | 2;
-/// The size of the tag and the longest length.
+/// The maximum size of a field's tag and length prefix.
 const KV_OVERHEAD: usize = 11;
 
 /// The size of a chunk of an encoded response. A larger record gets its own chunk.
@@ -37,7 +37,7 @@ pub fn range(view: &dyn Read, request: &RangeRequest) -> Result<RangeOutcome, Er
     range_at(view, request, meta, meta.revision)
 }
 
-/// The response to a range with encoded keys.
+/// The response to a range, with its key-value pairs already encoded as protobuf.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EncodedRange {
     /// The current revision.
@@ -97,8 +97,8 @@ pub fn encoded_range(view: &dyn Read, request: &RangeRequest) -> Result<Option<E
     Ok(Some(response))
 }
 
-/// Collects `kvs` fields. A full chunk stays where it is, so that a long response is never copied to a larger buffer
-/// and needs no huge allocations.
+/// Collects encoded `kvs` fields in chunks, so that a long response needs no large allocation and is never copied to
+/// grow.
 #[derive(Default)]
 struct Chunks {
     full: Vec<Bytes>,
@@ -378,7 +378,7 @@ fn each_past_key(
     Ok(())
 }
 
-/// The current count, with everything after `revision` undone.
+/// The number of keys in `range` at `revision`. For a recent revision, it undoes later changes to the current count.
 fn count_past(view: &dyn Read, range: &KeyRange, revision: i64, current: i64) -> Result<u64, ReadError> {
     if current - revision > MAX_UNDONE_REVISIONS {
         let mut count = 0;

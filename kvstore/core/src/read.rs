@@ -5,22 +5,22 @@ use bytes::Bytes;
 /// A set of keys with its own order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Space {
-    /// Scalars of the state machine: revisions, alarms, member attributes, the applied log id.
+    /// Metadata of the state machine: revisions, alarms, member attributes, the applied log id.
     Meta,
-    /// Every kept event in the order of `(revision, sub)`.
+    /// Every stored event, ordered by `(revision, sub)`.
     History,
     /// Every stored event, ordered by `(key, revision descending)`; refers to `History`.
     Keys,
     /// The newest version of every live key.
     Live,
-    /// The number of live keys in each stretch of the key space.
+    /// The number of live keys in each bucket of the key space.
     Counts,
     Leases,
     /// `(lease, key)` for every live key with a lease.
     LeaseKeys,
     /// Raft log entries by index, in stores of format 1. Later formats keep the log in files.
     Log,
-    /// What isn't part of the replicated state: the member's identity and the format.
+    /// Local data that isn't replicated: the member's identity and the format version.
     RaftState,
 }
 
@@ -106,12 +106,12 @@ impl Batch {
 /// The store couldn't be read or contains invalid data. This is never the client's fault.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    #[error("reading the store: {0}")]
+    #[error("failed to read the store: {0}")]
     Io(String),
     #[error("corrupt record in {space}: {what}")]
     Corrupt { space: &'static str, what: String },
-    /// The view allows only short reads: see [`crate::BoundedRead`].
-    #[error("the read takes too long")]
+    /// The read has used up the budget of a [`crate::BoundedRead`].
+    #[error("the read exceeded its budget")]
     Interrupted,
 }
 
@@ -130,7 +130,7 @@ pub trait Read {
     /// When the disk fails.
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, ReadError>;
 
-    /// A cursor without a position until the first seek.
+    /// Creates a cursor over `space`. It has no position until the first seek.
     fn cursor(&self, space: Space) -> Box<dyn Cursor + '_>;
 
     /// Like [`Read::cursor`], for full scans. It doesn't fill the cache, where it would displace frequently used

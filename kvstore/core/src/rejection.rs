@@ -1,8 +1,8 @@
-//! Why a request was refused: etcd's codes and texts, which clients match by string.
+//! The reasons for rejecting a request, with etcd's codes and messages. Clients compare these messages as strings.
 
 use crate::read::ReadError;
 
-/// The gRPC code of a refusal.
+/// The gRPC code of a rejection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Code {
     Unknown,
@@ -33,7 +33,7 @@ macro_rules! rejections {
                 }
             }
 
-            /// The refusal with this text.
+            /// Finds the rejection that has this message.
             pub fn from_text(text: &str) -> Option<Self> {
                 match text {
                     $($text => Some(Self::$name),)*

@@ -46,7 +46,7 @@ pub fn check_delete(request: &DeleteRangeRequest) -> Result<(), Rejection> {
 /// lists get the remainder), and a branch may not write a key twice.
 ///
 /// # Errors
-/// [`Rejection::TooManyOps`], [`Rejection::DuplicateKey`], or what is wrong with an operation.
+/// [`Rejection::TooManyOps`], [`Rejection::DuplicateKey`], or the error of an invalid operation.
 pub fn check_txn(request: &TxnRequest, max_ops: usize) -> Result<(), Rejection> {
     check_ops(request, max_ops)?;
     writes(&request.success)?;
@@ -76,7 +76,7 @@ fn check_ops(request: &TxnRequest, max_ops: usize) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// The keys that a branch may write, whatever its nested transactions do.
+/// The keys that a branch may write, including both branches of its nested transactions.
 struct Writes {
     puts: BTreeSet<Bytes>,
     deletes: Vec<KeyRange>,

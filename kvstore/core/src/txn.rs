@@ -79,7 +79,7 @@ pub fn check_lease(view: &dyn Read, put: &PutRequest) -> Result<(), Error> {
     Ok(())
 }
 
-/// A put that has passed its checks.
+/// Executes a put that has passed its checks.
 pub fn put(mutation: &mut Mutation<'_, '_>, request: &PutRequest) -> Result<PutResponse, Error> {
     let (mut value, mut lease) = (request.value.clone(), request.lease);
     if (request.ignore_value || request.ignore_lease)
@@ -146,7 +146,7 @@ impl<'a> Branch<'a> {
         })
     }
 
-    /// In the order of the request, with nested transactions in place, so that the first error is reported.
+    /// Checks all puts in the order of the request, including nested transactions, so that the first error is reported.
     fn check_puts(&self, view: &dyn Read) -> Result<(), Error> {
         let mut nested = self.nested.iter();
         for op in self.ops {
@@ -161,7 +161,7 @@ impl<'a> Branch<'a> {
         Ok(())
     }
 
-    /// As [`Self::check_puts`].
+    /// Checks that the revisions of all ranges are available, in the same order as [`Self::check_puts`].
     fn check_ranges(&self, meta: Meta) -> Result<(), Error> {
         let mut nested = self.nested.iter();
         for op in self.ops {

@@ -11,12 +11,12 @@ use crate::read::{Read, ReadError};
 use prost::Message as _;
 use proto::mvccpb::{Event, KeyValue};
 
-/// The size of a record's key in `History` and of its kind.
+/// The overhead of a record in `History`: its key and the byte for its kind.
 const HISTORY_BYTES: usize = 12 + 1;
 /// The overhead of a record in `Keys` in addition to the escaped key: terminator, revision, kind and sub.
 const KEYS_BYTES: usize = 2 + 8 + 5;
 
-/// The two counters.
+/// The bytes that writes have added and that compaction has removed, in total.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StoredBytes {
     pub added: u64,
@@ -24,7 +24,7 @@ pub struct StoredBytes {
 }
 
 impl StoredBytes {
-    /// `None` in a store written before these counters existed.
+    /// Reads the counters; `None` in a store that was written before they existed.
     ///
     /// # Errors
     /// When the store can't be read.
@@ -48,12 +48,12 @@ pub fn write_added(state: &mut Overlay<'_>, added: u64) {
     meta::write_bytes_added(state, added);
 }
 
-/// The size that an event adds.
+/// The number of bytes that an event adds to the store.
 pub fn event_bytes(event: &Event) -> u64 {
     event.kv.as_ref().map_or(0, version_bytes)
 }
 
-/// The size of a version.
+/// The number of bytes that one version of a key takes in the store.
 pub fn version_bytes(kv: &KeyValue) -> u64 {
     let zeros = kv.key.iter().filter(|byte| **byte == 0).count();
     (HISTORY_BYTES + kv.encoded_len() + KEYS_BYTES + kv.key.len() + zeros) as u64

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 /// The result of a comparison.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// All members that answered have equal data.
+    /// All members that responded have equal data.
     Equal,
     /// A majority of all members has equal data, and these members differ.
     Corrupt(Vec<u64>),
@@ -14,7 +14,7 @@ pub enum Verdict {
     Suspects(Vec<u64>),
 }
 
-/// Compares the hashes of the members that answered. `members` is the total number.
+/// Compares the hashes of the members that responded. `members` is the total number.
 pub fn compare_hashes(hashes: &BTreeMap<u64, u32>, members: usize) -> Verdict {
     let mut groups: BTreeMap<u32, Vec<u64>> = BTreeMap::new();
     for (id, hash) in hashes {

@@ -7,11 +7,11 @@ use crate::key_range::KeyRange;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Watchers by what they watch. `T` identifies a watcher.
+/// An index of watchers by key range. `T` identifies a watcher.
 #[derive(Debug, Clone)]
 pub struct WatchIndex<T> {
     keys: BTreeMap<Bytes, BTreeSet<T>>,
-    /// By the length of the prefix, then by the prefix.
+    /// Watchers of a prefix, indexed by the length of the prefix and then by the prefix.
     prefixes: BTreeMap<usize, BTreeMap<Bytes, BTreeSet<T>>>,
     ranges: BTreeMap<T, KeyRange>,
 }

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 /// A copy of the alarms in the state, updated by the task that applies commands.
 pub struct ActiveAlarms {
     raised: watch::Sender<Vec<AlarmMember>>,
-    /// Almost always `false`, in which case a request needs no further check.
+    /// Whether any alarm is active. This lets requests skip the lock in the usual case.
     any: AtomicBool,
 }
 
@@ -56,7 +56,7 @@ impl ActiveAlarms {
     /// Returns when `member` must stop serving.
     pub async fn stopped(&self, member: u64) {
         let mut changes = self.changes();
-        // An error would mean that this board was dropped, which is impossible here.
+        // This only fails if the sender is dropped, but `self` owns it.
         let _ = changes.wait_for(|raised| stops_member(raised, member)).await;
     }
 

@@ -32,7 +32,7 @@ impl AppliedIndex {
     /// Reports that everything up to `index` is applied. The index can go back when the state is replaced.
     pub fn advance(&self, index: u64) {
         let mut waiters = self.lock();
-        // Updated under the lock, so that no waiter that found the index too low is missed.
+        // Update the index under the lock, so that no waiter that found it too low is missed.
         self.index.store(index, Ordering::Release);
         let later = waiters.1.split_off(&(index + 1, 0));
         let reached = std::mem::replace(&mut waiters.1, later);
@@ -59,7 +59,7 @@ impl AppliedIndex {
             waiters.1.insert((index, number), waiter);
             woken
         };
-        // The future borrows the sender's owner, so the sender can't be dropped without sending.
+        // This can't fail: `self` owns the sender, and only drops it after sending.
         let _ = woken.await;
     }
 

@@ -1,4 +1,4 @@
-//! How far the log has been applied, kept with the state itself.
+//! Reads and writes the id of the last applied log entry, which is stored with the state.
 
 use bytes::Bytes;
 use kvstore_core::{APPLIED_KEY, Overlay, Space};

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - While auth is disabled, a request costs one atomic load.
-//! - A read is authorized by the view of the state that answers it, a write when it is applied. An answer therefore
+//! - A read is authorized by the view of the state that serves it, a write when it is applied. A response therefore
 //!   never shows data that its reader wasn't allowed to see at that moment.
 //! - Passwords and tokens are never logged. Passwords never leave this member unhashed.
 //!

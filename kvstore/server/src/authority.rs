@@ -1,4 +1,4 @@
-//! Accepts clients whose `:authority` is invalid.
+//! Accepts clients whose HTTP/2 `:authority` header is invalid.
 //!
 //! Clients of etcd up to 3.4 send a member's whole URL as the authority when they address a single member (`etcdctl
 //! --endpoints http://a:2379 endpoint status`, `defrag`, `move-leader`; `clientv3/client.go`, `Dial`). Some send the
@@ -32,7 +32,7 @@ const PRIORITY: u8 = 0x20;
 /// Bytes to read at a time while the stream is inspected.
 const CHUNK: usize = 4 << 10;
 
-/// A connection with a client.
+/// A client connection that rewrites an invalid `:authority` header.
 pub struct AnyAuthority<S> {
     stream: S,
     /// Inspected bytes that `h2` hasn't read yet.
@@ -104,12 +104,12 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for AnyAuthority<S> {
 /// The position of the parser in the client's stream.
 #[derive(Default)]
 struct Scan {
-    /// Not enough bytes yet to identify the next element.
+    /// Received bytes that don't form a complete preface or frame yet.
     held: BytesMut,
     begun: bool,
-    /// Remaining bytes of a frame of another type.
+    /// The remaining bytes of the current frame, if it isn't a HEADERS frame.
     rest: usize,
-    /// An authority was replaced, so later ones may need it too.
+    /// Whether an authority has been replaced. If so, later frames are inspected too.
     replacing: bool,
 }
 
@@ -192,7 +192,7 @@ fn replaced(frame: &[u8]) -> Option<BytesMut> {
     Some(changed)
 }
 
-/// Whether a byte is valid anywhere in an authority.
+/// Keeps a byte that is valid anywhere in an authority, and replaces any other by `-`.
 fn harmless(byte: u8) -> u8 {
     match byte {
         b'.' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => byte,

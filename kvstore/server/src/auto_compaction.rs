@@ -20,7 +20,7 @@ const REVISIONS_INTERVAL: Duration = Duration::from_secs(300);
 /// How many revisions are recorded in a period.
 const SAMPLES: u32 = 10;
 
-/// Runs until `cancel`.
+/// Compacts according to `mode` while this member is the leader, until `cancel`.
 pub async fn run(mode: AutoCompaction, consensus: Consensus, store: Arc<Store>, cancel: CancellationToken) {
     let mut plan = match mode {
         AutoCompaction::Off => return,
@@ -52,13 +52,15 @@ pub async fn run(mode: AutoCompaction, consensus: Consensus, store: Arc<Store>, 
             ..Command::default()
         };
         match consensus.propose(&command).await {
-            // Another compaction was faster.
+            // `Compacted` counts as success: a client has compacted this revision already.
             Ok(Ok(_) | Err(Rejection::Compacted)) => {
                 tracing::info!(revision, "automatic compaction finished");
                 plan.done(revision, Instant::now());
             }
-            Ok(Err(rejection)) => tracing::warn!(%rejection, revision, "automatic compaction failed"),
-            Err(status) => tracing::warn!(%status, revision, "automatic compaction failed"),
+            Ok(Err(rejection)) => {
+                tracing::warn!(%rejection, revision, "failed to compact the history automatically")
+            }
+            Err(status) => tracing::warn!(%status, revision, "failed to compact the history automatically"),
         }
     }
 }
@@ -100,8 +102,8 @@ impl Plan {
     }
 }
 
-/// Records the revisions of one period, ten times in each period (or in an hour, if that is shorter). Compacts once
-/// in each period (or in an hour), for the first time after a whole period.
+/// Periodic compaction. It samples the revision ten times in each period (or hour, if that is shorter), and compacts
+/// once in each period (or hour). The first compaction happens after a whole period.
 struct Periodic {
     period: Duration,
     noted: VecDeque<i64>,

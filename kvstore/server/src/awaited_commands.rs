@@ -1,7 +1,7 @@
-//! Commands that this member has forwarded to a leader, by their number in the log.
+//! Lets requests wait until a command that was forwarded to the leader is applied on this member.
 //!
-//! Whatever happens to the leader, a command that was written is eventually applied here, and its result is then known
-//! (etcd `pkg/wait` and its request ids). A number without a waiter costs one look at a counter.
+//! Whatever happens to the leader, a committed command is eventually applied here, and its result is then known (etcd
+//! `pkg/wait` and its request ids). While no request waits, applying a command only costs an atomic load.
 
 use crate::store::Reply;
 use std::collections::BTreeMap;
@@ -9,14 +9,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
-/// The waiting tasks by number.
+/// The waiting requests, by the number of their command.
 #[derive(Default)]
 pub struct AwaitedCommands {
     count: AtomicUsize,
     waiting: Mutex<BTreeMap<u64, oneshot::Sender<Reply>>>,
 }
 
-/// A waiting task. Dropping this removes it.
+/// One request's wait for its command. Dropping it ends the wait.
 pub struct Awaited<'a> {
     commands: &'a AwaitedCommands,
     number: u64,

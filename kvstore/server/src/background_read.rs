@@ -1,4 +1,4 @@
-//! Runs long reads beside everything else: on a thread of their own, one slice at a time, on a single view.
+//! Runs long reads in the background: on a separate thread, one slice at a time, on a single view.
 //!
 //! In a simulation, where time stands still while a task runs, the work is done at once instead.
 
@@ -12,20 +12,20 @@ use tokio::time::Instant;
 /// After each slice, the work pauses for this many times its duration, so it uses at most a quarter of a CPU.
 const PAUSE_FACTOR: u32 = 3;
 
-/// Work in progress. Dropping it stops the work at the next slice.
+/// A read that runs in the background. Dropping it stops the read after the current slice.
 pub struct BackgroundRead<T> {
     result: oneshot::Receiver<T>,
-    /// Exists only to be dropped.
+    /// Dropping this sender tells the thread to stop.
     _stop: Sender<()>,
 }
 
 impl<T> BackgroundRead<T> {
-    /// The result; `None` if the process ended first.
+    /// Waits for the result; `None` if the runtime shut down first.
     pub async fn result(&mut self) -> Option<T> {
         (&mut self.result).await.ok()
     }
 
-    /// The result, returned once; `None` while the work is in progress.
+    /// Takes the result without waiting; `None` while the read is in progress.
     pub fn poll(&mut self) -> Option<T> {
         self.result.try_recv().ok()
     }

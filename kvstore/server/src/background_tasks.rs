@@ -1,4 +1,4 @@
-//! Background tasks of a member: it publishes itself, watches Raft and transfers leadership.
+//! Background tasks of a member: publishing its attributes, checking its health and transferring leadership.
 
 use crate::config::MemberConfig;
 use crate::consensus::{Consensus, done};
@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// How soon a disk failure or a stopped Raft ends the member. Raft's metrics change with every write, so following
-/// them would cause a wake-up for each.
+/// How often a member checks for a failed disk or a stopped Raft. It polls, because Raft's metrics change with every
+/// write and would wake it each time.
 const HEALTH_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a leader that is stopping waits for another one to take over.
 const HANDOVER: Duration = Duration::from_secs(2);
@@ -46,7 +46,8 @@ pub async fn publish(
         }),
         ..Command::default()
     };
-    // A member is shown as started once it has its vote, unless it is a learner, because an operator may rely on it.
+    // Publishing shows the member as started, and operators rely on that. So wait until it is a voter, unless it is a
+    // learner.
     while !consensus.is_voter(id) && !consensus.is_learner(id) {
         tokio::select! {
             biased;
@@ -62,7 +63,9 @@ pub async fn publish(
         };
         match proposed.and_then(done) {
             Ok(_) => return Ok(()),
-            Err(status) => tracing::debug!(%status, "publishing this member"),
+            Err(status) => {
+                tracing::debug!(%status, "failed to publish this member's name and client URLs; retrying")
+            }
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -105,6 +108,6 @@ pub async fn transfer_leadership(consensus: &Consensus) {
         return;
     };
     if let Err(status) = consensus.transfer_leader(next, HANDOVER).await {
-        tracing::warn!(%status, "leadership transfer failed");
+        tracing::warn!(%status, "failed to transfer leadership before stopping");
     }
 }

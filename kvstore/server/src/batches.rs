@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
 
-/// Batches in progress. With a single one, the leader would be idle while the answer travels.
+/// The usual maximum number of batches in flight. With only one, the leader would be idle while the response travels.
 const IN_FLIGHT: usize = 4;
-/// Between regions and on slow disks, a batch takes long without costing anything. So after this time, another one
-/// starts nevertheless, up to a larger number.
+/// After waiting this long, another batch starts anyway, up to `SLOW_IN_FLIGHT` more. Between regions and on slow
+/// disks, batches take long although the leader isn't busy.
 const LONGEST_WAIT: Duration = Duration::from_millis(20);
 const SLOW_IN_FLIGHT: usize = 32;
 /// The maximum number of proposals in a batch, and the size after which no further one is added.

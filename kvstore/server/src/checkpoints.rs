@@ -9,7 +9,7 @@ use kvstore_core::{ReadError, STATE_HASH_DEFINITION, state_hash};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// How many hashes are kept for the leader.
+/// How many recent hashes are kept for the leader to ask for.
 const KEPT: usize = 4;
 
 type Hash = Result<Option<u32>, ReadError>;
@@ -20,7 +20,7 @@ pub enum Checkpoint {
     /// The hash is being computed.
     Pending,
     Hash(u32),
-    /// There will be no hash.
+    /// This member has no hash for the checkpoint, and won't compute one.
     Unknown,
 }
 
@@ -38,7 +38,7 @@ impl Stage {
             Some(Ok(hash)) => *self = Self::Done(hash),
             Some(Err(error)) => {
                 // The error has poisoned the engine, and the member is about to stop.
-                tracing::error!(%error, "hashing the state failed");
+                tracing::error!(%error, "failed to hash the state for a consistency check");
                 *self = Self::Done(None);
             }
         }
@@ -59,7 +59,12 @@ impl Checkpoints {
         let mut stages = self.lock();
         let busy = stages.values_mut().any(Stage::is_hashing);
         if busy || definition != STATE_HASH_DEFINITION {
-            tracing::info!(index, busy, definition, "skipping a checkpoint");
+            tracing::info!(
+                index,
+                busy,
+                definition,
+                "skipping a consistency check: a hash is still being computed, or its version is unknown"
+            );
             return;
         }
         let work = background_read::start(store, |view, on_slice| state_hash(view, on_slice));
@@ -88,7 +93,7 @@ impl Checkpoints {
         }
     }
 
-    /// The state was replaced, so hashes in progress are useless.
+    /// Drops all hashes. Called when a snapshot replaces the state.
     pub fn clear(&self) {
         self.lock().clear();
     }

@@ -16,7 +16,7 @@ use support::tls::{ClientTls, ServerTls};
 pub enum DataDir {
     /// A RocksDB database in this directory.
     Directory(PathBuf, RocksOptions),
-    /// A simulated disk. The caller keeps it, so that it outlives the member. The duration is that of a sync.
+    /// A simulated disk, and the duration of its syncs. The caller keeps the disk, so that it outlives the member.
     #[cfg(feature = "simulation")]
     Simulated(kvstore_storage::MemoryDisk, Duration),
 }
@@ -39,24 +39,24 @@ impl ClusterPeer {
     }
 }
 
-/// Whether the initial cluster has yet to be founded (etcd `--initial-cluster-state`).
+/// Whether this member bootstraps a cluster or joins one (etcd `--initial-cluster-state`).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum InitialState {
-    /// All members of the initial cluster start it together. A member that lost its folder finds the running cluster
+    /// All members of the initial cluster start it together. A member that lost its directory finds the running cluster
     /// and joins it again.
     #[default]
     New,
     /// The cluster is running, and this member was added to it.
     Existing,
-    /// Like [`InitialState::Existing`], for every start of a member. It never founds a cluster, even if its folder is
-    /// lost, waits for admission as long as necessary, and needs to know only some of the other members.
+    /// Like [`InitialState::Existing`], but suitable for every start. The member never bootstraps a cluster, even if
+    /// its data is lost. It waits for admission without a time limit, and needs to know only some of the other members.
     Join,
 }
 
 /// Mutual TLS between members.
 #[derive(Clone)]
 pub struct PeerTls {
-    /// Must require client certificates.
+    /// The server side, which must require client certificates.
     pub server: ServerTls,
     pub client: ClientTls,
 }
@@ -64,9 +64,9 @@ pub struct PeerTls {
 /// An address that only serves metrics and health checks over HTTP.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MetricsListener {
-    /// `host:port`.
+    /// The address to listen on, as `host:port`.
     pub address: String,
-    /// Whether to use the clients' TLS; ignored without [`MemberConfig::client_tls`].
+    /// Whether to serve with [`MemberConfig::client_tls`]; ignored if that isn't set.
     pub tls: bool,
 }
 
@@ -77,7 +77,7 @@ pub struct MemberConfig {
     pub name: String,
     pub cluster_token: String,
     pub data_dir: DataDir,
-    /// The folder of the Raft log, if it isn't inside the other one.
+    /// The directory of the Raft log, if it is outside the data directory.
     pub log_dir: Option<PathBuf>,
     /// `host:port` for clients, with TLS if configured.
     pub client_listen: Vec<String>,
@@ -97,7 +97,7 @@ pub struct MemberConfig {
     pub cors: Vec<String>,
     /// Allowed values of `Host` for plain HTTP without TLS; `*` allows any (etcd `--host-whitelist`).
     pub host_whitelist: Vec<String>,
-    /// `host:port` for other members. A cluster with a single member can do without.
+    /// `host:port` to listen on for other members. A single-member cluster doesn't need it.
     pub peer_listen: Option<String>,
     /// Further addresses for members.
     pub peer_listeners: Vec<PeerListener>,
@@ -105,7 +105,7 @@ pub struct MemberConfig {
     /// URLs at which other members reach this one (etcd `--initial-advertise-peer-urls`). If empty, those in the
     /// initial cluster.
     pub peer_advertise: Vec<String>,
-    /// All members of the cluster that this one founds or joins, including itself. Ignored once the data folder
+    /// All members of the cluster that this one founds or joins, including itself. Ignored once the data directory
     /// belongs to a member.
     pub initial_cluster: Vec<ClusterPeer>,
     pub initial_state: InitialState,
@@ -117,7 +117,7 @@ pub struct MemberConfig {
     /// The maximum number of learners.
     pub max_learners: usize,
     /// How long the leader must have been in contact with a voter to count it as healthy in such changes (etcd
-    /// `HealthInterval`, 5 s). Zero: the voter only has to answer now.
+    /// `HealthInterval`, 5 s). Zero: the voter only has to be reachable now.
     pub health_interval: Duration,
     /// The interval of a leader's heartbeats.
     pub heartbeat: Duration,
@@ -142,7 +142,7 @@ pub struct MemberConfig {
     pub auth_token_ttl: Duration,
     /// The bcrypt cost for passwords, 4 to 31. Other values mean the default.
     pub bcrypt_cost: u32,
-    /// Whether the common name of a certificate identifies clients without a token.
+    /// Whether a client without a token is identified by the common name of its certificate.
     pub client_cert_auth: bool,
     /// The size of the stored versions at which the store stops accepting more (etcd `--quota-backend-bytes`). 0
     /// means no limit, which is the default, because unlike etcd's database file, this store doesn't degrade at a

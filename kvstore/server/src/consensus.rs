@@ -31,7 +31,7 @@ use support::{Random, Sabotage};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-/// The interval at which a request without a leader looks again; well below the duration of an election.
+/// How often a request checks again for a leader while there is none; well below the duration of an election.
 const LEADER_RETRY: Duration = Duration::from_millis(10);
 /// A follower that lacks at most this many entries can catch up within milliseconds.
 const CLOSE: u64 = 500;
@@ -41,7 +41,7 @@ const TIMEOUTS_CONNECTED: u32 = 2;
 /// A member that hasn't answered its leader for this long counts as disconnected.
 const SILENCE: Duration = Duration::from_secs(2);
 
-/// The leader from this member's point of view.
+/// The Raft term, leader and log indexes as this member sees them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaderView {
     pub term: u64,
@@ -92,7 +92,7 @@ impl Consensus {
         }
     }
 
-    /// Whether a simulation has put a known bug back in.
+    /// Enables the bugs that a simulation injects.
     pub fn with_sabotage(mut self, sabotage: Sabotage) -> Self {
         self.sabotage = sabotage;
         self
@@ -145,8 +145,8 @@ impl Consensus {
         })
     }
 
-    /// Whether this member leads, but a quorum doesn't respond. It takes no proposal then, because the next leader can
-    /// give it a certain outcome.
+    /// Whether this member is the leader but gets no responses from a quorum. It then accepts no proposals, because
+    /// their outcome would be uncertain. They wait for the next leader instead.
     fn leads_without_quorum(&self) -> bool {
         self.with_metrics(|metrics| {
             metrics.state == ServerState::Leader
@@ -170,7 +170,7 @@ impl Consensus {
         Some(self.peers.integrity(id, &node.peer_urls))
     }
 
-    /// Drops the connection to a member that didn't answer.
+    /// Drops the connection to a member that didn't respond.
     pub fn reconnect(&self, id: u64) {
         self.peers.reconnect(id);
     }
@@ -179,7 +179,7 @@ impl Consensus {
         self.with_metrics(|metrics| metrics.membership_config.voter_ids().any(|voter| voter == id))
     }
 
-    /// The members that this member's Raft talks to, and whether they answer.
+    /// The members that this one exchanges Raft messages with, and whether each has responded recently.
     pub fn peers_heard(&self) -> Vec<(u64, bool)> {
         self.with_metrics(|metrics| match &metrics.heartbeat {
             Some(heard) => {
@@ -193,8 +193,7 @@ impl Consensus {
         })
     }
 
-    /// The best successor: the other voter with the longest log among those that still answer. Without a quorum, nobody
-    /// can be elected.
+    /// The best successor of this leader: the responsive voter with the longest log. `None` without a quorum.
     pub fn next_leader(&self) -> Option<u64> {
         self.connected_leader()?;
         self.with_metrics(|metrics| {
@@ -213,12 +212,12 @@ impl Consensus {
         })
     }
 
-    /// Transfers leadership to `target` and waits until it is done. Writes are rejected from the moment the target is
-    /// told until it has the whole log. The transfer therefore waits until the target is [`CLOSE`]. It doesn't wait
-    /// until the target is level, which may never happen under load.
+    /// Transfers leadership to `target` and waits until it is done. Writes are rejected from the start of the transfer
+    /// until the target has the whole log, so it starts only once the target lags by at most [`CLOSE`] entries. Waiting
+    /// for no lag at all could take forever under load.
     ///
     /// # Errors
-    /// `Unavailable` if the target isn't the leader within `timeout` and the time that an election takes here.
+    /// `Unavailable` if the target isn't the leader within `timeout` plus the time for an election.
     pub async fn transfer_leader(&self, target: u64, timeout: Duration) -> Result<(), Status> {
         let is_close = || {
             self.with_metrics(|metrics| {
@@ -315,7 +314,7 @@ impl Consensus {
     /// Like [`Consensus::propose`], but only if this member is the leader.
     pub async fn propose_as_leader(&self, bytes: Bytes) -> Result<(Reply, u64), Status> {
         self.within(async {
-            // A newly elected leader rejects proposals until a quorum has answered, and a former leader says so.
+            // A newly elected leader rejects proposals until a quorum has responded, so retry while this member leads.
             loop {
                 match self.propose_here(bytes.clone()).await {
                     Ok(done) => return Ok(done),
@@ -345,7 +344,7 @@ impl Consensus {
                 let write = self.raft.client_write_many(data);
                 let mut results = self.seeded(write).await.map_err(|_| status::stopped())?;
                 let mut responses = Vec::with_capacity(commands.len());
-                // Either all of them are written or none.
+                // Raft appends either all of the commands or none.
                 let mut written = true;
                 while let Some(result) = results.next().await {
                     match result.map_err(|_| status::stopped())? {
@@ -360,7 +359,7 @@ impl Consensus {
                 if written {
                     return Ok(responses);
                 }
-                // A newly elected leader rejects proposals until a quorum has answered.
+                // A newly elected leader rejects proposals until a quorum has responded.
                 if !self.view().is_leader {
                     return Err(status::not_leader());
                 }
@@ -417,13 +416,13 @@ impl Consensus {
         })
         .await
         .map_err(|status| match self.connected_leader() {
-            // etcd `server/etcdserver/v3_server.go`, `waitLeader`.
+            // Return the same error as etcd (`server/etcdserver/v3_server.go`, `waitLeader`).
             None if status.code() == Code::Unavailable => status::no_leader(),
             _ => status,
         })
     }
 
-    /// The answer of leader `id`. Stops waiting for a leader that hangs once another one has been elected.
+    /// Waits for the response of leader `id`, but gives up once another leader has been elected.
     async fn unless_replaced<T>(
         &self,
         id: u64,
@@ -443,7 +442,7 @@ impl Consensus {
         }
     }
 
-    /// Handlers run in the connection's tasks, and openraft derives its random seeds from the calling task.
+    /// Runs `future` with a seed for openraft, which takes its randomness from the calling task.
     async fn seeded<F: Future>(&self, future: F) -> F::Output {
         Runtime::scope(self.random.u64(), future).await
     }
@@ -456,7 +455,7 @@ fn voters_of(metrics: &RaftMetrics<TypeConfig>) -> Voters<'_> {
 pub type IntegrityClient = raftpb::integrity_client::IntegrityClient<tonic::transport::Channel>;
 pub type LeaderClient = raftpb::leader_client::LeaderClient<tonic::transport::Channel>;
 
-/// The reply to a command without a reply of its own.
+/// Converts a rejected command to a gRPC status.
 pub fn done(reply: Reply) -> Result<Response, Status> {
     reply.map_err(status::rejected)
 }

@@ -3,7 +3,7 @@
 //!
 //! The leader writes a checkpoint to the log. Every member that applies it hashes its whole state at that point; the
 //! leader collects the hashes and compares them. The result goes through the log as CORRUPT alarms that name the
-//! members that differ. Such a member refuses its clients, gives up leadership and doesn't become leader again. To
+//! members that differ. Such a member rejects its clients, gives up leadership and doesn't become leader again. To
 //! recover, it needs new state (remove it, wipe it, add it again); then its alarm can be disarmed.
 
 use crate::checkpoints::Checkpoint;
@@ -40,15 +40,16 @@ const FAILURES: u32 = 10;
 const HASH_TIMEOUT: Duration = Duration::from_secs(3600);
 /// After a comparison, pause for this many times its duration.
 const PAUSE_FACTOR: u32 = 10;
-/// Without a majority, or with silent members, this many comparisons in a row must have the same result.
+/// If no majority agrees and some members didn't respond, alarms are raised only after this many such comparisons in a
+/// row.
 const INCONCLUSIVE: u32 = 3;
 
-/// The state of the leader's comparisons.
+/// Runs the leader's consistency checks.
 pub struct Checker {
     pub options: CorruptCheck,
     pub consensus: Consensus,
     pub store: Arc<Store>,
-    /// Whether a member has requested a comparison.
+    /// Notified when a member requests a comparison.
     pub soon: Arc<Notify>,
 }
 
@@ -115,7 +116,7 @@ impl Checker {
         }
     }
 
-    /// Runs one comparison. Returns the result and whether some members didn't answer, or `None` if this member
+    /// Runs one comparison. Returns the result and whether some members didn't respond, or `None` if this member
     /// couldn't complete it.
     async fn check(&self) -> Option<(Verdict, bool)> {
         let command = Command {
@@ -128,7 +129,7 @@ impl Checker {
         let (_, index) = match self.consensus.propose_as_leader(bytes).await {
             Ok(done) => done,
             Err(status) => {
-                tracing::debug!(%status, "writing a checkpoint to the log failed");
+                tracing::debug!(%status, "failed to propose a checkpoint for a consistency check");
                 return None;
             }
         };
@@ -150,7 +151,7 @@ impl Checker {
         ))
     }
 
-    /// The hash of a member at the checkpoint; `None` if it has none or doesn't answer.
+    /// The hash of a member at the checkpoint; `None` if it has none or doesn't respond.
     async fn hash_of(&self, id: u64, index: u64) -> Option<u32> {
         let mut failures = 0;
         let began = Instant::now();
@@ -185,7 +186,7 @@ impl Checker {
                     Progress::Done | Progress::Unknown => Checkpoint::Unknown,
                 })
             }
-            // A release that doesn't know the request can't be compared.
+            // The member runs an older release without this method, so it is skipped.
             Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => Some(Checkpoint::Unknown),
             _ => {
                 self.consensus.reconnect(id);
@@ -224,8 +225,8 @@ impl Checker {
                 continue;
             }
             if let Err(status) = propose_alarm(&self.consensus, alarm, AlarmAction::Activate).await {
-                // The next comparison will find it again.
-                tracing::warn!(%status, "raising an alarm failed");
+                // The next comparison will raise the alarm again.
+                tracing::warn!(%status, "failed to raise an alarm");
             }
         }
     }
@@ -262,14 +263,15 @@ pub async fn ask_for_check(
             () = cancel.cancelled() => return,
             asked = consensus.at_leader(here, there) => match asked {
                 Ok(()) => return,
-                Err(status) => tracing::debug!(%status, "requesting a consistency check failed"),
+                Err(status) => tracing::debug!(%status, "failed to request a consistency check"),
             },
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
 
-/// Prevents this member from leading while it is marked as corrupt and a majority isn't, until `cancel`.
+/// Keeps this member from leading while it is marked as corrupt and a majority of the voters isn't. Runs until
+/// `cancel`.
 pub async fn avoid_leading_if_corrupt(consensus: Consensus, store: Arc<Store>, cancel: CancellationToken) {
     let mut alarms = store.alarms.changes();
     let mut metrics = consensus.raft().server_metrics();
@@ -290,7 +292,10 @@ pub async fn avoid_leading_if_corrupt(consensus: Consensus, store: Arc<Store>, c
         // If most members are suspects, one of them has to lead anyway, because an alarm is disarmed through the log.
         let now = corrupt.contains(&consensus.id) && healthy.len() * 2 > voters.len();
         if now != barred {
-            tracing::warn!(barred = now, "changed whether this member may lead");
+            tracing::warn!(
+                barred = now,
+                "a CORRUPT alarm has changed whether this member may lead"
+            );
             consensus.contact().set_may_lead(!now);
             barred = now;
         }

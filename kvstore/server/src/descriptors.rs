@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 /// All messages and services of etcd v3.
 pub fn etcd() -> &'static DescriptorPool {
-    // It doesn't depend on a member, so members in one process share it.
+    // The pool is immutable, so all members in one process share it.
     static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
         DescriptorPool::decode(proto::ETCD_DESCRIPTORS)
             .expect("the descriptors are compiled with this program")

@@ -1,6 +1,6 @@
 //! Forwards proposals to the leader, many in one message.
 //!
-//! Each member that leads or has led has its own queue, so that nothing waits behind a member that no longer answers.
+//! Each member that leads or has led has its own queue, so that nothing waits behind a member that no longer responds.
 
 use crate::batches;
 use crate::peers::Peers;
@@ -18,7 +18,7 @@ use tonic::{Code, Status};
 
 /// The maximum number of queued proposals. Further ones are rejected, as by a leader that can't keep up.
 const QUEUE: usize = 16 * 1024;
-/// A former leader still answers for what it wrote. After this time, it isn't waited for.
+/// How long to wait for a replaced leader's response. It may still report the results of what it has written.
 const LAST_RESPONSES: Duration = Duration::from_millis(200);
 
 /// The presumed leader.
@@ -79,7 +79,7 @@ impl Forwarder {
         let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
         let queue = queues.entry(to).or_insert_with_key(|target| {
             let (queue, proposals) = mpsc::channel(QUEUE);
-            // Ends when the last handle to the queues is dropped.
+            // The task ends when the last `Forwarder` is dropped.
             tokio::spawn(self.sender.clone().run(target.clone(), proposals));
             queue
         });
@@ -123,7 +123,7 @@ impl ProposalSender {
                 Err(error) => Err(error.clone()),
                 Ok(responses) => match responses.next() {
                     None => Err(ForwardError::Rejected(Status::internal(
-                        "the leader left out an answer",
+                        "the leader sent fewer responses than commands",
                     ))),
                     Some(response) => classify(response),
                 },
@@ -142,7 +142,7 @@ impl ProposalSender {
         let response = tokio::select! {
             biased;
             response = leader.propose_many(ProposeManyRequest { commands }) => response,
-            // It is unknown whether they were written before.
+            // The leader was replaced, and may or may not have written the commands.
             () = async {
                 replaced(&self.raft, target.id).await;
                 tokio::time::sleep(LAST_RESPONSES).await;
@@ -152,9 +152,9 @@ impl ProposalSender {
             Ok(response) => response.into_inner().answers,
             Err(status) if status.code() == Code::FailedPrecondition => return Err(ForwardError::NotLeader),
             Err(status) => {
-                tracing::debug!(%status, "forwarding proposals failed");
+                tracing::debug!(%status, "failed to forward proposals to the leader");
                 self.peers.reconnect(target.id);
-                // They may have arrived, so their result is unknown.
+                // The commands may have reached the leader, so their outcome is unknown.
                 return Err(ForwardError::Lost);
             }
         };
@@ -177,8 +177,7 @@ pub async fn replaced(raft: &Raft, id: u64) {
     }
 }
 
-/// The leader's answer for one command. A command that it wrote before it was replaced or stopped may still be
-/// committed.
+/// Classifies the leader's response to one command. After `Unavailable`, the command may still be committed.
 fn classify(response: ProposeResponse) -> ForwardResult {
     match Code::from_i32(response.code) {
         Code::Ok => Ok(response),

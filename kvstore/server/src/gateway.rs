@@ -32,7 +32,7 @@ use tonic::{Request, Status};
 /// The prefix of headers for metadata that is set by a client library.
 const METADATA: &str = "grpc-metadata-";
 
-/// A path of the gateway.
+/// The gRPC method that a path of the gateway calls.
 #[derive(Clone)]
 struct Target {
     path: PathAndQuery,
@@ -44,7 +44,7 @@ pub struct Gateway {
     /// The methods by their path below `/v3/`.
     targets: BTreeMap<&'static str, Target>,
     limit: usize,
-    /// Calls in progress. etcd's gateway makes all calls as streams of a single connection.
+    /// Limits concurrent calls, as in etcd, whose gateway makes all calls on a single connection.
     streams: Arc<Semaphore>,
 }
 
@@ -64,7 +64,7 @@ impl Gateway {
         });
         Self {
             targets: targets.collect(),
-            // Base64 is a third longer, and JSON adds names and quotes.
+            // Allow twice the size for JSON: base64 is a third longer, and names and quotes add more.
             limit: limit * 2,
             streams: Arc::new(Semaphore::new(streams.min(Semaphore::MAX_PERMITS))),
         }
@@ -92,7 +92,7 @@ impl Gateway {
     }
 }
 
-/// A request on its way to its method.
+/// An HTTP request that is being translated into a gRPC call.
 struct Call {
     target: Target,
     limit: usize,
@@ -124,7 +124,7 @@ impl Call {
                 match requests.next().await {
                     Ok(message) => Some((message?, requests)),
                     Err(status) => {
-                        tracing::debug!(%status, "request in a stream failed");
+                        tracing::debug!(%status, "failed to read a request of a gateway stream");
                         None
                     }
                 }
@@ -150,10 +150,10 @@ fn with<T>(metadata: MetadataMap, message: T) -> Request<T> {
     Request::from_parts(metadata, tonic::Extensions::default(), message)
 }
 
-/// The token, and metadata set by the client.
+/// Converts HTTP headers to gRPC metadata: the token, and headers with the prefix `grpc-metadata-`.
 fn metadata(headers: &HeaderMap) -> MetadataMap {
     let mut metadata = MetadataMap::new();
-    // The mark that grpc-gateway adds to its calls.
+    // Mark the call as coming from the gateway, as grpc-gateway does.
     metadata.insert("grpcgateway-accept", AsciiMetadataValue::from_static("*/*"));
     for (name, value) in headers {
         let value = value.as_bytes();

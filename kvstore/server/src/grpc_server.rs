@@ -31,16 +31,16 @@ use tower::BoxError;
 use tower::util::BoxCloneSyncService;
 use tower::{Service, ServiceExt as _};
 
-/// How long a client of HTTP/1 may take for the head of a request, or stay idle before it (as etcd).
+/// How long an HTTP/1 client may stay idle or take to send a request's headers (as in etcd).
 const HEAD_TIMEOUT: Duration = Duration::from_secs(300);
-/// How much a stream, and a connection, may send ahead of its reader.
+/// The HTTP/2 flow control windows of a stream and of a connection.
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 8 << 20;
 
-/// How tonic's refusal of a message beyond the limit begins.
+/// The prefix of tonic's error for a message that exceeds the size limit.
 const CODEC_TOO_LARGE: &str = "Error, decoded message length too large: found ";
 
-/// For whom there is a listener.
+/// Whether a listener serves clients or other members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Endpoint {
     Client,
@@ -49,19 +49,19 @@ pub enum Endpoint {
 
 type Route = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
 
-/// Services by name.
+/// Routes requests to gRPC services and HTTP endpoints.
 #[derive(Clone, Default)]
 pub struct Router {
     routes: BTreeMap<&'static str, Route>,
     /// Methods by their whole path. They take precedence over the services.
     methods: BTreeMap<&'static str, Route>,
-    /// Methods by their whole path. They take precedence over all others, for requests that allow it.
+    /// Fast paths for frequent unary methods, by path. They take precedence for requests that they support.
     unary: Vec<(&'static str, UnaryMethod)>,
     http: Option<HttpEndpoints>,
     metrics: Option<Arc<Metrics>>,
     guard: Option<LearnerGuard>,
     serves: Serves,
-    /// Unary calls of clients that take longer are logged; zero: none.
+    /// Unary calls of clients that take longer than this are logged. Zero disables the log.
     slow: Duration,
 }
 
@@ -87,20 +87,20 @@ impl Router {
         self
     }
 
-    /// Serves a frequent method faster than its service does. Clients of the network get the same from both; other
-    /// callers and unusual requests use the service.
+    /// Adds a fast path for a frequent unary method. In-process callers and unusual requests still use the method's
+    /// service.
     pub fn with_unary(mut self, path: &'static str, method: UnaryMethod) -> Self {
         self.unary.push((path, method));
         self
     }
 
-    /// Refuses gRPC calls that a learner doesn't serve.
+    /// Rejects gRPC calls that a learner doesn't serve.
     pub fn with_guard(mut self, guard: LearnerGuard) -> Self {
         self.guard = Some(guard);
         self
     }
 
-    /// Answers requests that aren't gRPC.
+    /// Serves requests that aren't gRPC with `http`.
     pub fn with_http(mut self, http: HttpEndpoints) -> Self {
         self.http = Some(http);
         self
@@ -159,7 +159,7 @@ impl Router {
         Response::from_parts(head, body)
     }
 
-    /// Excludes gRPC, or everything else.
+    /// Restricts the router to gRPC or to plain HTTP.
     pub fn only(mut self, serves: Serves) -> Self {
         self.serves = serves;
         if serves == Serves::Grpc {
@@ -168,7 +168,7 @@ impl Router {
         self
     }
 
-    /// The fast way to serve a request, if there is one.
+    /// The fast path for `request`, if there is one.
     fn unary(&self, request: &Request<Incoming>) -> Option<(&UnaryMethod, Record)> {
         let path = request.uri().path();
         let (_, method) = self.unary.iter().find(|(known, _)| *known == path)?;
@@ -194,7 +194,8 @@ impl Router {
         let name = request.uri().path().split('/').nth(1).unwrap_or_default();
         let known = self.routes.contains_key(name) || self.methods.contains_key(request.uri().path());
         if known || is_grpc(&request) {
-            // Set only here: over the JSON gateway, a certificate doesn't identify the client.
+            // The identity is attached only to gRPC calls, because a certificate doesn't identify a user of the JSON
+            // gateway.
             if let Some(identity) = identity {
                 request.extensions_mut().insert(identity);
             }
@@ -215,7 +216,7 @@ impl Router {
     }
 }
 
-/// The codec rejects a request beyond the limit. etcd's clients know grpc-go's error message for it.
+/// Replaces tonic's error for an oversized request by grpc-go's, which etcd's clients recognize.
 fn translate_size_error(response: Response<Body>) -> Response<Body> {
     let too_large = Status::from_header_map(response.headers()).and_then(|status| {
         let numbers = status
@@ -248,7 +249,7 @@ pub async fn serve(
 ) {
     let router = Arc::new(router);
     let mut incoming = support::incoming_with(listener, security, move |remote, error| {
-        // etcd `server/embed/config_logging.go`, `handshakeErr` and similar functions.
+        // Log as etcd does (`server/embed/config_logging.go`, `handshakeErr` and similar functions).
         let error = handshake_failure(error);
         match endpoint {
             Endpoint::Client => {
@@ -270,7 +271,7 @@ pub async fn serve(
             Some(Ok(stream)) => {
                 connections.spawn(connection(stream, Arc::clone(&router), limits, stop.clone()));
             }
-            Some(Err(error)) => tracing::debug!(%error, "accepting a connection failed"),
+            Some(Err(error)) => tracing::debug!(%error, "failed to accept a connection"),
             None => break,
         }
     }
@@ -279,7 +280,7 @@ pub async fn serve(
     connections.wait().await;
 }
 
-/// The requests of one connection.
+/// The hyper service that handles the requests of one connection.
 struct Requests {
     router: Arc<Router>,
     identity: Option<Arc<PeerIdentity>>,
@@ -288,7 +289,7 @@ struct Requests {
 impl hyper::service::Service<Request<Incoming>> for Requests {
     type Response = Response<ResponseBody>;
     type Error = Infallible;
-    /// Boxed at once, because hyper moves it several times.
+    /// The future is boxed, because hyper moves it several times.
     type Future = Call;
 
     fn call(&self, mut request: Request<Incoming>) -> Call {
@@ -324,8 +325,8 @@ async fn connection(
         .keep_alive_interval(limits.ping_interval)
         .keep_alive_timeout(limits.ping_timeout)
         .max_concurrent_streams(limits.streams)
-        // Calls that were cancelled before this member processed them, for example after a pause. By default, 20 of
-        // them would end the connection with all its watches.
+        // Allow many calls to be cancelled before they are accepted, as happens after a pause of this process. By
+        // default, 20 of them would close the connection with all its watches.
         .max_pending_accept_reset_streams(limits.streams as usize)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW);
@@ -342,6 +343,6 @@ async fn connection(
         }
     };
     if let Err(error) = served {
-        tracing::trace!(error, "a connection ended");
+        tracing::trace!(error, "a connection ended with an error");
     }
 }

@@ -30,7 +30,7 @@ pub struct HttpEndpoints {
 }
 
 impl HttpEndpoints {
-    /// For clients. `gateway` is `None` when it is disabled.
+    /// The endpoints of a client listener. `gateway` is `None` when the JSON gateway is disabled.
     pub fn new(shared: Shared, access: AccessControl, gateway: Option<Arc<Gateway>>) -> Self {
         Self {
             shared,
@@ -40,7 +40,7 @@ impl HttpEndpoints {
         }
     }
 
-    /// For monitoring: metrics and health checks only.
+    /// The endpoints of a metrics listener: metrics and health checks only.
     pub fn observed(shared: Shared) -> Self {
         Self {
             shared,
@@ -76,7 +76,7 @@ impl HttpEndpoints {
         {
             return not_found();
         }
-        // etcd uses this name for older versions.
+        // Older versions of etcd served the gateway under `/v3beta/`.
         let below = path
             .strip_prefix("/v3/")
             .or_else(|| path.strip_prefix("/v3beta/"));

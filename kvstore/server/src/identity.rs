@@ -1,4 +1,4 @@
-//! Identities: ids of members and clusters, and their record in the data folder.
+//! Identities: ids of members and clusters, and their record in the data directory.
 //!
 //! Ids are derived, so that the members of a new cluster agree on them without communicating. As in etcd
 //! (`server/etcdserver/api/membership`, `computeMemberID` and `genID`), a member's id follows from its peer URLs and
@@ -39,7 +39,7 @@ pub fn cluster_id(cluster_token: &str, initial: &[ClusterPeer]) -> u64 {
     hash(&[&bytes])
 }
 
-/// The identity stored in the folder, if the folder was ever used.
+/// The identity stored in the directory, if the directory was ever used.
 ///
 /// # Errors
 /// When it can't be read, or was written by an unknown release.
@@ -50,7 +50,10 @@ pub fn load_identity(engine: &dyn Engine) -> Result<Option<Identity>, StorageErr
     let corrupt = |what: String| StorageError::Read(ReadError::corrupt(Space::RaftState, what));
     let identity = Identity::decode(bytes).map_err(|error| corrupt(error.to_string()))?;
     if identity.version != VERSION {
-        return Err(corrupt(format!("identity of version {}", identity.version)));
+        return Err(corrupt(format!(
+            "the member's identity has the unknown version {}",
+            identity.version
+        )));
     }
     Ok(Some(identity))
 }

@@ -1,4 +1,4 @@
-//! Tasks of the leader: it runs the clock of the leases and revokes expired ones.
+//! Background tasks of the leader that track lease deadlines and revoke expired leases.
 
 use crate::consensus::Consensus;
 use crate::status;
@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 /// How many leases are revoked in one proposal (etcd: 1000 a second, 16 at a time).
 const REVOKE_BATCH: usize = 64;
 
-/// Starts the clock of the leases when this member becomes the leader, and stops it afterwards, until `cancel`.
+/// Tracks lease deadlines while this member is the leader, until `cancel`.
 pub async fn run_lease_clock(
     consensus: Consensus,
     store: Arc<Store>,
@@ -38,7 +38,7 @@ pub async fn run_lease_clock(
         store.metrics.state.saw_leader(view.leader);
         if now != leading_term {
             if now.is_some() {
-                tracing::info!(term = view.term, "this member leads");
+                tracing::info!(term = view.term, "this member became the leader");
                 let load = || {
                     let leases = leases(&*store.view())?;
                     Ok::<_, ReadError>(
@@ -49,7 +49,7 @@ pub async fn run_lease_clock(
                     )
                 };
                 if let Err(error) = store.lessor.promote(extra, load) {
-                    tracing::error!(%error, "reading the leases failed");
+                    tracing::error!(%error, "failed to load the leases; they won't expire under this leader");
                 }
             } else {
                 store.lessor.demote();
@@ -81,14 +81,13 @@ pub async fn expire_leases(consensus: Consensus, store: Arc<Store>, cancel: Canc
                     biased;
                     () = cancel.cancelled() => return,
                     results = work => if results.contains(&false) {
-                        // This member isn't the leader any more, or there is no quorum. In both cases, there is
-                        // nothing else to do.
+                        // Leadership or the quorum was lost. Pause before checking again.
                         tokio::time::sleep(Duration::from_millis(50)).await;
                     },
                 }
             }
             Err(until) => {
-                // Far in the future if there is nothing to wait for. A change wakes this task up.
+                // Without any lease, sleep until the next change wakes this task.
                 let until = until.unwrap_or_else(|| Instant::now() + Duration::from_secs(3600));
                 tokio::select! {
                     biased;
@@ -101,7 +100,8 @@ pub async fn expire_leases(consensus: Consensus, store: Arc<Store>, cancel: Canc
     }
 }
 
-/// Proposed only by the leader itself, because the clock of a former leader must not affect the new one.
+/// Revokes an expired lease. The command is never forwarded, because a former leader's deadlines must not affect the
+/// new one.
 async fn revoke(consensus: &Consensus, id: i64, header: Option<RequestHeader>) -> bool {
     let command = Command {
         header,
@@ -117,12 +117,12 @@ async fn revoke(consensus: &Consensus, id: i64, header: Option<RequestHeader>) -
     {
         Ok((reply, _)) => {
             if let Err(rejection) = reply {
-                tracing::debug!(id, status = %status::rejected(rejection), "revoking an expired lease failed");
+                tracing::debug!(id, status = %status::rejected(rejection), "failed to revoke an expired lease");
             }
             true
         }
         Err(status) => {
-            tracing::debug!(id, %status, "revoking an expired lease failed");
+            tracing::debug!(id, %status, "failed to revoke an expired lease");
             false
         }
     }

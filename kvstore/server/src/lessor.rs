@@ -1,4 +1,4 @@
-//! Expiry of leases, by a clock that only the leader runs.
+//! Tracks the deadlines of leases. Only the leader does this.
 //!
 //! A new leader gives every lease its full time to live again. It can't know how much was left, and a lease that lives
 //! too long is safe, while one that expires too early isn't (etcd `server/lease/lessor.go`, `Promote`).
@@ -47,7 +47,7 @@ pub enum Renewal {
     Missing,
     /// The lease has expired and is about to be revoked. Ask again.
     Expiring,
-    /// Only the leader has the clock.
+    /// This member isn't the leader, so it doesn't track deadlines.
     NotLeader,
 }
 
@@ -58,7 +58,7 @@ pub struct Remaining {
     pub granted: i64,
 }
 
-/// The clock of the leader; stopped on other members.
+/// The deadlines of all leases while this member is the leader; empty otherwise.
 #[derive(Default)]
 pub struct Lessor {
     clock: Mutex<Option<Clock>>,
@@ -66,13 +66,13 @@ pub struct Lessor {
 }
 
 impl Lessor {
-    /// Starts the clock with the leases returned by `load`. Each runs for its time to live plus `extra`.
+    /// Starts tracking the leases returned by `load`. Each expires after its time to live plus `extra`.
     pub fn promote<E>(
         &self,
         extra: Duration,
         load: impl FnOnce() -> Result<Vec<(i64, i64)>, E>,
     ) -> Result<(), E> {
-        // Loaded under the lock, so that a grant that is applied at the same time waits and is added afterwards.
+        // Load under the lock, so that a concurrent grant waits and is added afterwards.
         let mut clock = self.lock();
         let mut fresh = Clock::default();
         for (id, ttl) in load()? {
@@ -84,7 +84,7 @@ impl Lessor {
         Ok(())
     }
 
-    /// Stops the clock.
+    /// Stops tracking leases, when this member is no longer the leader.
     pub fn demote(&self) {
         *self.lock() = None;
         self.changed.notify_waiters();
@@ -142,7 +142,7 @@ impl Lessor {
         Some(deadlines.map(|(_, id)| *id).collect())
     }
 
-    /// At most `limit` expired leases, or when to ask again (`None`: after a change).
+    /// Returns at most `limit` expired leases. If there are none, `Err` holds the next deadline, if any.
     pub fn expired(&self, limit: usize) -> Result<Vec<i64>, Option<Instant>> {
         let clock = self.lock();
         let Some(clock) = clock.as_ref() else {
@@ -162,7 +162,8 @@ impl Lessor {
         Ok(expired)
     }
 
-    /// Waits for the next change of the clock. Create the future before checking, and await it afterwards.
+    /// Waits for the next grant, revocation or change of leadership. Create the future before checking, and await it
+    /// afterwards.
     pub fn changed(&self) -> Notified<'_> {
         self.changed.notified()
     }

@@ -19,7 +19,7 @@ pub struct Local {
 }
 
 impl Local {
-    /// For calls on behalf of a client, which count as gRPC calls.
+    /// A channel for calls on behalf of a client, which are counted in the gRPC metrics.
     pub fn of_client(router: Arc<Router>) -> Self {
         Self {
             router,
@@ -27,7 +27,7 @@ impl Local {
         }
     }
 
-    /// For calls that are part of another call.
+    /// A channel for calls that are part of another call, which aren't counted.
     pub fn inner(router: Router) -> Self {
         Self {
             router: Arc::new(router),

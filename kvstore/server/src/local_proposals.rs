@@ -15,9 +15,9 @@ use tonic::Status;
 /// The maximum number of queued proposals. More can't be processed in time and are rejected.
 const QUEUE: usize = 16 * 1024;
 
-/// Why a proposal wasn't decided by this member.
+/// Why this member couldn't handle a proposal or a read itself.
 pub enum LocalError {
-    /// The leader, if known. Nothing was written.
+    /// This member isn't the leader, and nothing was written. Contains the leader, if it is known.
     Leader(Option<(u64, PeerNode)>),
     Failed(Status),
 }
@@ -36,7 +36,7 @@ pub struct LocalProposals {
 }
 
 impl LocalProposals {
-    /// Runs until all handles are dropped.
+    /// Starts the task that batches proposals. It runs until all handles are dropped.
     pub fn start(raft: Raft, random: Random) -> Self {
         let (queue, proposals) = mpsc::channel(QUEUE);
         tokio::spawn(batches::run(
@@ -79,14 +79,14 @@ fn proposal_result(result: Result<WriteResult<TypeConfig>, Fatal<TypeConfig>>) -
     match result {
         Ok(Ok(done)) => Ok((done.response, done.log_id.index)),
         Ok(Err(ClientWriteError::ForwardToLeader(forward))) => Err(LocalError::Leader(leader_of(forward))),
-        // The next leader may still commit it, so it must not be repeated.
+        // The next leader may still commit the command, so it must not be retried.
         Ok(Err(_)) => Err(LocalError::Failed(status::leader_changed())),
         Err(_) => Err(LocalError::Failed(status::stopped())),
     }
 }
 
-/// When Raft stops, for example because the disk is full, it answers once more and then ignores everyone who is
-/// waiting.
+/// Sends each result to its waiter. If Raft stops, for example on a full disk, the stream ends early, and the remaining
+/// waiters get an error.
 async fn send_results(
     responses: impl Stream<Item = ProposalResult>,
     waiting: Vec<oneshot::Sender<ProposalResult>>,
@@ -99,7 +99,7 @@ async fn send_results(
     }
 }
 
-/// The leader that Raft knows.
+/// The leader that openraft's error points to, if it knows one.
 pub fn leader_of(forward: ForwardToLeader<TypeConfig>) -> Option<(u64, PeerNode)> {
     Some((forward.leader_id?, forward.leader_node.unwrap_or_default()))
 }

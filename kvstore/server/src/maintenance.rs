@@ -9,25 +9,25 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-/// The size of the files is asked for at most this often.
+/// How long the size of the files is cached.
 const SIZE_AGE: Duration = Duration::from_secs(1);
-/// Compactions that are remembered (etcd `server/storage/mvcc/hash.go`, `hashStorageMaxSize`).
+/// The number of recent compactions that are remembered (etcd `server/storage/mvcc/hash.go`, `hashStorageMaxSize`).
 const REMEMBERED: usize = 10;
 
-/// Shared by those who apply, those who compact and those who ask.
+/// The size of the store and the progress of compaction, shared by the state machine, the compactor and the services.
 pub struct MaintenanceState {
     added: AtomicU64,
     removed: AtomicU64,
-    /// Up to which revision superseded versions are gone from disk.
+    /// The revision up to which superseded versions have been removed from disk.
     compacted: watch::Sender<i64>,
-    /// The revisions of the last compactions since the start, each with that of the one before it.
+    /// The revisions of the recent compactions, each with the revision of the compaction before it.
     compactions: Mutex<VecDeque<(i64, i64)>>,
-    /// There is something to remove from disk.
+    /// Notified when there may be versions to remove from disk.
     pub wanted: Notify,
-    /// Counts how often the state was replaced. Held while it is, and while a step of compaction is written:
-    /// a step planned on the state before must not be written into the one after.
+    /// The number of times that a snapshot has replaced the state. The lock is held during a replacement and while a
+    /// compaction step is written, so that a step planned on the old state never reaches the new one.
     replacements: Mutex<u64>,
-    /// The size of the kept versions in bytes from which on a write reports that the store is full.
+    /// The quota in bytes. A write that reaches it notifies `over_quota`.
     quota: AtomicU64,
     over_quota: Notify,
     size: Mutex<Option<(Instant, u64)>>,
@@ -55,7 +55,7 @@ impl MaintenanceState {
     fn load(&self, view: &dyn Read, engine: &dyn Engine) -> Result<(), StorageError> {
         let stored = match StoredBytes::read(view)? {
             Some(stored) => stored,
-            // Written before there were counters: the size of the files is the best guess.
+            // Older stores have no counters, so estimate them by the size of the files.
             None if Meta::read(view)?.revision > 1 => StoredBytes {
                 added: engine.size(),
                 removed: 0,
@@ -68,7 +68,7 @@ impl MaintenanceState {
         Ok(())
     }
 
-    /// Runs `install`, which replaces the whole state and gives the new one.
+    /// Runs `install`, which replaces the whole state and returns the new one, and reloads the counters.
     ///
     /// # Errors
     /// When the disk fails.
@@ -86,12 +86,12 @@ impl MaintenanceState {
         self.load(&*view, &**engine)
     }
 
-    /// How often the state was replaced; to be asked before a step of compaction is planned.
+    /// The number of times that the state has been replaced. Read it before planning a compaction step.
     pub fn replacements(&self) -> u64 {
         *self.replacements.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lets `write` write a step that was planned when the state had been replaced `planned` times.
+    /// Calls `write` to write a compaction step, unless the number of replacements has changed from `planned`.
     ///
     /// # Errors
     /// When the disk fails.
@@ -111,7 +111,7 @@ impl MaintenanceState {
         Ok(())
     }
 
-    /// The store has been compacted at `revision`, and at `before` the last time until then.
+    /// Records a compaction at `revision`. `before` is the revision of the previous one.
     pub fn compaction(&self, revision: i64, before: i64) {
         let mut compactions = self.compactions.lock().unwrap_or_else(PoisonError::into_inner);
         compactions.push_back((revision, before));
@@ -128,7 +128,7 @@ impl MaintenanceState {
         found.map(|(_, before)| *before)
     }
 
-    /// Up to which revision superseded versions are gone from disk, now and as it grows.
+    /// Subscribes to the revision up to which superseded versions have been removed from disk.
     pub fn compacted(&self) -> watch::Receiver<i64> {
         self.compacted.subscribe()
     }
@@ -144,17 +144,17 @@ impl MaintenanceState {
         }
     }
 
-    /// The quota for kept versions in bytes.
+    /// Sets the quota for stored versions, in bytes.
     pub fn set_quota(&self, bytes: u64) {
         self.quota.store(bytes, Ordering::Relaxed);
     }
 
-    /// Returns after a write that left the store no smaller than the quota.
+    /// Waits for a write after which the store has reached its quota.
     pub async fn over_quota(&self) {
         self.over_quota.notified().await;
     }
 
-    /// Bytes of kept versions, see [`StoredBytes`].
+    /// The size of the stored versions in bytes; see [`StoredBytes`].
     pub fn in_use(&self) -> u64 {
         let removed = self.removed.load(Ordering::Acquire);
         StoredBytes {
@@ -164,7 +164,7 @@ impl MaintenanceState {
         .kept()
     }
 
-    /// Bytes of the files, as they were within the last second.
+    /// The size of the engine's files in bytes, cached for up to a second.
     pub fn file_bytes(&self, engine: &dyn Engine) -> u64 {
         let mut size = self.size.lock().unwrap_or_else(PoisonError::into_inner);
         match *size {

@@ -64,7 +64,7 @@ const DRAIN: Duration = Duration::from_secs(2);
 /// The interval of pings on idle connections between members.
 const PEER_KEEPALIVE: Duration = Duration::from_secs(2);
 
-/// The runtime of a member in its own process.
+/// Builds the tokio runtime for a member that runs in its own process.
 ///
 /// It has half as many threads as there are CPUs. The log's sync and RocksDB have their own threads, and a second thread
 /// that only passes on work costs more than it gains.
@@ -74,8 +74,8 @@ const PEER_KEEPALIVE: Duration = Duration::from_secs(2);
 pub fn runtime() -> std::io::Result<Runtime> {
     let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
     let mut runtime = Builder::new_multi_thread();
-    // Otherwise, a connection's task would run after each single response, and write it alone. `cargo install --git` builds
-    // without this option of tokio.
+    // With the LIFO slot, a connection's task would run after every response, which defeats write coalescing.
+    // `cargo install --git` builds without `tokio_unstable`.
     #[cfg(tokio_unstable)]
     runtime.disable_lifo_slot();
     runtime
@@ -93,9 +93,9 @@ pub enum MemberError {
     Config(String),
     #[error(transparent)]
     Auth(#[from] AuthError),
-    #[error("listening on {address}")]
+    #[error("failed to listen on {address}")]
     Listen { address: String, source: std::io::Error },
-    #[error("starting {what}")]
+    #[error("failed to start {what}")]
     Start {
         what: &'static str,
         source: std::io::Error,
@@ -125,7 +125,7 @@ impl Member {
     pub fn new(config: MemberConfig, env: Env) -> Result<Self, MemberError> {
         let clients = config.all_client_listeners();
         if clients.is_empty() {
-            return Err(MemberError::Config("no client listener".to_owned()));
+            return Err(MemberError::Config("no client listener is configured".to_owned()));
         }
         let secure = clients
             .iter()
@@ -179,18 +179,18 @@ impl Member {
         })
     }
 
-    /// The id with which this member takes part. It can still change for a fresh folder.
+    /// This member's id. With an empty data directory, it can still change when the member joins.
     pub fn id(&self) -> u64 {
         self.identity_store.identity().member
     }
 
-    /// The id of its cluster; `None` for a fresh folder.
+    /// The id of this member's cluster; `None` if it hasn't bootstrapped or joined one yet.
     pub fn cluster(&self) -> Option<u64> {
         let identity = self.identity_store.identity();
         (identity.standing() != Standing::Fresh).then_some(identity.cluster)
     }
 
-    /// Cancelled once the member serves as part of a cluster with a leader.
+    /// A token that is cancelled once the member is ready: it has a leader and has caught up.
     pub fn ready(&self) -> CancellationToken {
         self.ready.clone()
     }
@@ -210,7 +210,7 @@ impl Member {
             self.store.metrics.extend();
         }
         let peers = Peers::new(&self.config, &self.env);
-        // Shuts down in two steps: first the services and the leader's tasks, then Raft.
+        // The member shuts down in two steps: this token stops the services and background tasks, and then Raft stops.
         let services = CancellationToken::new();
         let gate = Arc::new(RaftGate::default());
         let for_peers = ForPeers::default();
@@ -304,7 +304,7 @@ impl Member {
                 Ok(())
             });
         }
-        // The only voter needn't wait for another leader.
+        // A sole voter can elect itself without waiting for the election timeout.
         let status = consensus.cluster_status();
         if status.voters == [id] && !status.leads && !just_bootstrapped {
             raft.trigger()
@@ -386,7 +386,7 @@ impl Member {
                 biased;
                 () = cancel.cancelled() => break Ok(()),
                 finished = tasks.join_next() => match finished {
-                    // A task that has completed, like publishing.
+                    // Some tasks end normally, such as the one that publishes this member's attributes.
                     Some(Ok(Ok(()))) => {}
                     Some(Ok(Err(error))) => break Err(error),
                     Some(Err(error)) => break Err(MemberError::Raft(error.to_string())),
@@ -403,16 +403,16 @@ impl Member {
             tasks.shutdown().await;
         }
         if let Err(error) = raft.shutdown().await {
-            tracing::warn!(%error, "Raft did not shut down cleanly");
+            tracing::warn!(%error, "failed to shut down Raft cleanly");
         }
-        // Optional: after a clean stop, no entry has to be applied again.
+        // This sync is only an optimization: after a clean stop, no entry has to be applied again.
         if outcome.is_ok() {
             self.store.engine().sync()?;
         }
         outcome
     }
 
-    /// Maintenance of the store while it serves: quota, compaction, comparing data with the other members.
+    /// Spawns the maintenance tasks: quota, automatic compaction and consistency checks.
     fn spawn_maintenance(
         &self,
         tasks: &mut JoinSet<Result<(), MemberError>>,
@@ -453,7 +453,7 @@ impl Member {
         )));
     }
 
-    /// The identity in the folder, or a new one for a fresh folder.
+    /// The stored identity of this member. With an empty data directory, it first bootstraps or joins a cluster.
     async fn identify(&self, peers: &Peers) -> Result<Identity, MemberError> {
         let identity = self.identity_store.identity();
         match identity.standing() {
@@ -479,7 +479,7 @@ impl Member {
         let style = move || engine.sync_style();
         let syncs = SyncQueue::start(self.log.clone(), style, durations, Arc::clone(contact));
         let syncs = syncs.map_err(|source| MemberError::Start {
-            what: "the log's thread",
+            what: "the Raft log's sync thread",
             source,
         })?;
         let log = LogStore::new(self.log.clone(), syncs, metrics.state.wal_bytes.clone());
@@ -501,8 +501,8 @@ impl Member {
         .map_err(|error| MemberError::Raft(error.to_string()))
     }
 
-    /// All founders start the cluster with the same members, in any order. Returns whether this start has done
-    /// so, which includes the first election.
+    /// Initializes Raft with the initial cluster if this member bootstraps it. All initial members do this, in any
+    /// order. Returns whether this call did, which also starts the first election.
     async fn initialize(&self, raft: &Raft, identity: &Identity) -> Result<bool, MemberError> {
         if identity.standing() != Standing::Founder {
             return Ok(false);
@@ -510,7 +510,7 @@ impl Member {
         let members: BTreeMap<u64, PeerNode> = identity.initial.iter().cloned().map(node_in).collect();
         match raft.initialize(members).await {
             Ok(()) => Ok(true),
-            // There is a log already, from the other founders or from an earlier start.
+            // A log exists already, from another initial member or from an earlier start.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(false),
             Err(error) => Err(MemberError::Raft(error.to_string())),
         }
@@ -534,7 +534,7 @@ impl Member {
         changes: Changes,
         stop: CancellationToken,
     ) -> impl Future<Output = Result<(), MemberError>> + Send + 'static {
-        // Between the two limits, the client gets etcd's own error; above, that of gRPC.
+        // Allow some overhead, as etcd does: a request within it gets etcd's own error, and a larger one gets gRPC's.
         let limit = self.config.max_request_bytes + (512 << 10);
         let security = match (clients.security, &self.config.client_tls) {
             (ListenerSecurity::Plain, _) | (_, None) => Security::Plain,
@@ -545,7 +545,7 @@ impl Member {
         let access = AccessControl {
             origins: self.config.cors.clone(),
             hosts: self.config.host_whitelist.clone(),
-            // If both are served, the stricter rule applies to both.
+            // A listener that accepts both plain and TLS connections checks the host on both.
             tls: clients.security == ListenerSecurity::Tls,
         };
         let gateway = self
@@ -623,7 +623,7 @@ impl Member {
     }
 }
 
-/// Requests between members other than Raft's, available once this member takes part.
+/// The peer services other than Raft. They become available once this member has joined its cluster.
 #[derive(Clone, Default)]
 struct ForPeers {
     leader: LateService<LeaderServer<LeaderService>>,
@@ -641,7 +641,7 @@ impl ForPeers {
     }
 }
 
-/// The known bug that a simulation has put into the log.
+/// The bug that a simulation injects into the Raft log, if any.
 fn log_bug(sabotage: Sabotage) -> LogBug {
     if sabotage.is(Bug::LogPurgedTooEarly) {
         LogBug::PurgesTooEarly
@@ -654,18 +654,18 @@ fn log_bug(sabotage: Sabotage) -> LogBug {
     }
 }
 
-/// Rejects a folder with a log but without an identity, because it isn't known which member voted in it.
+/// Rejects a directory with a log but without an identity, because it isn't known which member voted in it.
 fn check_no_orphan_log(log: &RaftLog) -> Result<(), MemberError> {
     if log.vote().is_some() || log.last().is_some() || log.purged().is_some() {
         return Err(MemberError::Config(
-            "the data folder contains a Raft log, but not the identity of its member".to_owned(),
+            "the data directory contains a Raft log, but not the identity of its member".to_owned(),
         ));
     }
     Ok(())
 }
 
-/// Rejects a state whose log has no vote, because a member votes before it applies anything. This finds the lost log of an
-/// earlier release, which didn't record where its log ends.
+/// Fails if entries were applied but the log has no vote, because a member votes before it applies anything. This
+/// detects a lost log of an earlier release, which didn't record where its log ends.
 fn check_vote_present(engine: &dyn Engine, log: &RaftLog, sabotage: Sabotage) -> Result<(), StorageError> {
     let is_checked = !sabotage.is(Bug::LostLogIgnored) && !sabotage.is(Bug::VoteNotPersisted);
     if is_checked && log.vote().is_none() && applied_state::read(&*engine.view())?.log_id.is_some() {
@@ -676,7 +676,7 @@ fn check_vote_present(engine: &dyn Engine, log: &RaftLog, sabotage: Sabotage) ->
     Ok(())
 }
 
-/// Rejects a folder that belongs to another member according to its peer URLs.
+/// Fails if the configured peer URLs belong to another member than the data directory does.
 fn check_own_data(
     config: &MemberConfig,
     engine: &dyn Engine,
@@ -695,7 +695,7 @@ fn check_own_data(
     let me = identity.member;
     match member_list.other_at(&urls, me) {
         Some(id) if !urls.is_empty() => Err(MemberError::Config(format!(
-            "the data folder is of member {me:x}; the peer URLs {urls:?} are of member {id:x}"
+            "the data directory belongs to member {me:x}, but the peer URLs {urls:?} belong to member {id:x}"
         ))),
         _ => Ok(()),
     }

@@ -20,7 +20,7 @@ use tonic::transport::Channel;
 /// The maximum size of a message between members, such as an append of many entries or a chunk of a snapshot.
 pub const MAX_PEER_MESSAGE: usize = 256 << 20;
 
-/// The connections to a member. They are separate, so that a heartbeat or a vote never waits behind data.
+/// The kinds of connections to a member. They are separate, so that a heartbeat or a vote never waits behind data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
     /// Heartbeats and votes.
@@ -33,11 +33,11 @@ pub enum Lane {
 
 struct Open {
     channel: Channel,
-    /// When the connection last answered or was created.
+    /// When the connection last responded or was created.
     responded: Instant,
 }
 
-/// The address of a member.
+/// The addresses of a member, and the connections to it.
 #[derive(Default)]
 struct PeerState {
     urls: Vec<String>,
@@ -47,7 +47,7 @@ struct PeerState {
 }
 
 impl PeerState {
-    /// `host:port`; empty without a peer URL.
+    /// The `host:port` in use; empty if the member has no peer URL.
     fn address(&self) -> String {
         self.urls
             .get(self.at)
@@ -91,7 +91,7 @@ impl Peers {
         }
     }
 
-    /// The shared connection of a lane. It is opened by its first call.
+    /// The shared connection to member `id` for `lane`. It connects at the first call.
     pub fn link(&self, id: u64, lane: Lane) -> Link {
         let mut known = self.lock();
         let member = known.entry(id).or_default();
@@ -124,7 +124,7 @@ impl Peers {
             .max_encoding_message_size(MAX_PEER_MESSAGE)
     }
 
-    /// The shared connection for questions about the membership.
+    /// The shared connection for membership requests.
     pub fn membership(&self, id: u64, urls: &[String]) -> MembersClient<Channel> {
         MembersClient::new(self.channel(id, urls))
     }
@@ -143,7 +143,7 @@ impl Peers {
         }
     }
 
-    /// Whether a peer URL is served with a certificate that isn't from the authority that this member trusts.
+    /// Whether the server at a peer URL presents a certificate from a CA that this member doesn't trust.
     pub async fn has_untrusted_certificate(&self, url: &str) -> bool {
         let (Some(tls), address) = (&self.tls, address_of(url)) else {
             return false;
@@ -185,8 +185,8 @@ impl Peers {
         }
     }
 
-    /// Replaces a connection that has answered nothing during `silence`. After an outage, TCP may wait minutes before it
-    /// tries again. Calls that still use the old connection continue.
+    /// Replaces a connection that has received no response during `silence`. After an outage, TCP may wait minutes
+    /// before it retransmits. Calls that still use the old connection continue.
     fn renew_if_silent(&self, id: u64, lane: Lane, silence: Duration) {
         if let Some(member) = self.lock().get_mut(&id)
             && member

@@ -1,7 +1,7 @@
 //! The limit on the size of the store (etcd `server/etcdserver/api/v3rpc/quota.go`).
 //!
 //! A member raises NOSPACE when it receives a request that doesn't fit, or when writes of other members, whose quota
-//! may be larger, have filled its own (etcd `server/etcdserver/apply`, `quotaApplierV3`). From then on, no member
+//! may be larger, have filled its store (etcd `server/etcdserver/apply`, `quotaApplierV3`). From then on, no member
 //! accepts requests that make the store grow. Unlike in etcd, the alarm clears itself when there is room again, because
 //! a client has compacted the history or the quota was raised. An alarm raised by hand without a member's id stays
 //! until it is disarmed.
@@ -24,11 +24,11 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The leader clears the alarms of other members after its own quota has had room for this long. Members normally do
 /// this themselves, but they may be down or gone.
 const FOREIGN_ALARM_DELAY: Duration = Duration::from_secs(10);
-/// An alarm is cleared when at least this fraction of the quota is free and the rejected request would fit.
-/// Otherwise, the next put would raise the alarm again.
+/// An alarm is cleared only when at least one part in this many of the quota is free, and the rejected request would
+/// fit. Otherwise, the next put would raise it again.
 const FREE_PART: u64 = 16;
 
-/// Resets the flag even if the client that set it disconnects.
+/// Clears the `raising` flag when dropped, even if the request that set it is cancelled.
 struct Raising<'a>(&'a AtomicBool);
 
 impl Drop for Raising<'_> {
@@ -49,7 +49,7 @@ pub struct Quota {
 }
 
 impl Quota {
-    /// `limit` is the size of the stored versions in bytes; 0 means none.
+    /// `limit` is the maximum size of the stored versions in bytes; 0 means no limit.
     pub fn new(limit: u64, store: Arc<Store>, consensus: Consensus) -> Self {
         if limit > 0 {
             store.maintenance.set_quota(limit);
@@ -136,7 +136,7 @@ impl Quota {
                 changed = changes.changed() => if changed.is_err() { return },
                 () = self.store.maintenance.over_quota() => if let Err(status) = self.raise(0).await {
                     // The next write will raise it again.
-                    tracing::debug!(%status, "raising an alarm failed");
+                    tracing::debug!(%status, "failed to raise an alarm");
                 },
                 () = tokio::time::sleep(CHECK_INTERVAL), if !raised.is_empty() => {}
             }
@@ -158,8 +158,8 @@ impl Quota {
                 quota = self.limit,
                 "the store is below its quota again"
             ),
-            // Tried again at the next check.
-            Err(status) => tracing::debug!(%status, "clearing an alarm failed"),
+            // The next check tries again.
+            Err(status) => tracing::debug!(%status, "failed to clear an alarm"),
         }
     }
 
@@ -178,7 +178,7 @@ impl Quota {
 /// Raises or clears an alarm.
 ///
 /// # Errors
-/// When the cluster doesn't take it.
+/// When the proposal fails or is rejected.
 pub async fn propose_alarm(
     consensus: &Consensus,
     alarm: AlarmMember,

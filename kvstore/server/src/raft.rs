@@ -1,5 +1,5 @@
-//! openraft, hidden behind our own log records and messages. Its types are used only in this module, in
-//! [`crate::consensus`] and in [`crate::election`].
+//! Adapts openraft to our own log records and messages. Its types are used only in this module, in [`crate::consensus`]
+//! and in [`crate::election`].
 
 mod append_stream;
 mod convert;

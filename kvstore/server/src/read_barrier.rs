@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tonic::Status;
 
-/// Readers that may wait for a confirmation; more are refused, as the leader can't be that far behind.
+/// The maximum number of reads that wait for a confirmation. Further ones are rejected.
 const QUEUE: usize = 16 * 1024;
 
 type Waiter = oneshot::Sender<Result<(), Status>>;
@@ -22,19 +22,19 @@ pub struct ReadBarrier {
 }
 
 impl ReadBarrier {
-    /// Runs until all its handles are dropped.
+    /// Starts the task that confirms reads. It runs until all handles are dropped.
     pub fn start(consensus: Consensus, metrics: Arc<Metrics>) -> Self {
         let sabotage = consensus.sabotage;
         let (queue, mut waiting) = mpsc::channel(QUEUE);
         tokio::spawn(async move {
             let mut readers: Vec<Waiter> = Vec::new();
             while waiting.recv_many(&mut readers, QUEUE).await > 0 {
-                // Asked after all of them came: so it is new enough for each.
+                // The read index is requested after all these readers arrived, so it is recent enough for each.
                 let asked = Instant::now();
                 let confirmed = consensus.read_index().await.map(|_| ());
                 metrics.state.read_index(confirmed.is_ok(), asked.elapsed());
                 for reader in readers.drain(..) {
-                    // A reader that has gone away needs no answer.
+                    // The reader may have been cancelled.
                     let _ = reader.send(confirmed.clone());
                 }
             }

@@ -1,4 +1,4 @@
-//! Reads of clients. Short ones are answered at once. Those that turn out to be long continue on a thread of their own, so
+//! Executes clients' reads. Short ones run inline. Those that turn out to be long are repeated on a blocking thread, so
 //! that Raft and other clients don't wait for them.
 
 use crate::store::Store;
@@ -8,7 +8,7 @@ use std::num::NonZero;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// What a short read may cost: 30,000 small records or 16 MiB, which take a few milliseconds.
+/// The budget of an inline read: 30,000 small records or 16 MiB, which take a few milliseconds.
 const SHORT: usize = 16 << 20;
 
 /// Limits how many long reads run at the same time.
@@ -21,10 +21,10 @@ impl Default for LongReads {
     }
 }
 
-/// Answers `request` from `view`.
+/// Executes `request` on `view` by calling `handler`.
 ///
 /// # Errors
-/// Those of `handler`.
+/// When `handler` fails.
 pub async fn read<Q: Clone + Send + 'static, A: Send + 'static>(
     store: &Store,
     view: Arc<StateView>,

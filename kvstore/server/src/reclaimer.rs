@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio_util::sync::CancellationToken;
 
-/// Runs at most one round at a time.
+/// Reclaims disk space, with at most one run at a time.
 #[derive(Clone)]
 pub struct Reclaimer {
     engine: Arc<dyn Engine>,
@@ -22,19 +22,19 @@ impl Reclaimer {
         }
     }
 
-    /// Starts a round, unless one is under way, and returns.
+    /// Starts reclaiming in the background, unless that is in progress already.
     pub fn start(&self) {
         if self.busy.swap(true, Ordering::AcqRel) {
             return;
         }
         let Self { engine, busy, cancel } = self.clone();
         let work = move || {
-            // A disk that failed is poisoned: the member learns of it there.
+            // A disk failure also poisons the engine, which stops the member.
             let outcome = engine.reclaim(&mut || !cancel.is_cancelled());
             busy.store(false, Ordering::Release);
             match outcome {
                 Ok(()) => tracing::info!(bytes = engine.size(), "reclaimed disk space"),
-                Err(error) => tracing::error!(%error, "reclaiming disk space failed"),
+                Err(error) => tracing::error!(%error, "failed to reclaim disk space"),
             }
         };
         match self.engine.sync_style() {

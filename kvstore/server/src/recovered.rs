@@ -1,8 +1,8 @@
-//! Turns the folder of a stopped member into the only member of a new cluster with the same data. `trireme restore` and
-//! `trireme server reset-quorum` do this; etcd has no counterpart.
+//! Turns the directory of a stopped member into the only member of a new cluster with the same data. `trireme restore`
+//! and `trireme server reset-quorum` do this; etcd has no counterpart.
 //!
 //! Invariants:
-//! - Cluster and member get random ids, so no message of a former member is taken for one of the new cluster.
+//! - Cluster and member get random ids, so no message of a former member is mistaken for one of the new cluster.
 //! - The revision continues above all that the former cluster or an earlier recovery has used, and everything before it
 //!   counts as compacted. This relies on the clock, because those revisions are unknown.
 //! - The whole log is applied, because an entry that only this member has may have been acknowledged.
@@ -25,7 +25,8 @@ use proto::raftpb::{self, Identity, LogId, Standing};
 use std::sync::Arc;
 use support::{Bug, Env};
 
-/// Added to a revision that is ahead of the clock. This is more than a cluster writes between a backup and its loss.
+/// The increase of a revision that is ahead of the clock. This is more than a cluster writes between a backup and its
+/// loss.
 const BLIND_STEP: i64 = 1_000_000_000;
 /// How many bytes of the log are applied at once.
 const PAGE: usize = 4 << 20;
@@ -43,18 +44,18 @@ pub struct Recovered {
     pub cluster: u64,
     pub member: u64,
     pub revision: i64,
-    /// Whether an alarm said that its data differed from that of the other members. All alarms are cleared.
+    /// Whether the member had a CORRUPT alarm. The recovery clears all alarms.
     pub was_corrupt: bool,
 }
 
-/// Why a folder wasn't recovered.
+/// Why a recovery failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
-    #[error("the data folder has no data of a cluster")]
+    #[error("the data directory has no data of a cluster")]
     Empty,
     #[error("the initial cluster doesn't name this member, {0:?}")]
     NotNamed(String),
-    #[error("the store refused a write of the recovery: {0}")]
+    #[error("the store rejected a write of the recovery: {0}")]
     Rejected(Rejection),
     #[error(transparent)]
     Storage(#[from] StorageError),
@@ -62,11 +63,11 @@ pub enum RecoveryError {
     Read(#[from] ReadError),
 }
 
-/// Makes the member in the folder of `config` the only one of a new cluster. The writes of `stamp` are stored before it
-/// serves its first request.
+/// Makes the stopped member of `config` the only member of a new cluster. The puts that `stamp` returns are stored
+/// before it serves its first request.
 ///
 /// # Errors
-/// When the member runs or has never had data, or the disk fails.
+/// When the member is running or has never had data, or the disk fails.
 pub fn recover(
     config: &MemberConfig,
     env: &Env,
@@ -133,7 +134,7 @@ pub fn recover(
     engine.write(&batch)?;
     engine.sync()?;
 
-    // Members that join later receive the state, because no entry of the log leads to it.
+    // Purge the log, so that members that join later receive a snapshot. No log entry leads to this state.
     log.purge(start)?;
     log.set_vote(raftpb::Vote {
         leader: Some(raftpb::LeaderId {
@@ -182,7 +183,8 @@ fn open(config: &MemberConfig) -> Result<Arc<dyn Engine>, StorageError> {
     })
 }
 
-/// Applies all entries, committed or not. Members and checkpoints concern only the former cluster.
+/// Applies all entries, committed or not. Membership changes and checkpoints are skipped, because they concern the
+/// former cluster.
 fn apply_log(store: &Store, log: &RaftLog) -> Result<(), StorageError> {
     loop {
         let applied = applied_state::read(&*store.view())?.log_id;
@@ -208,7 +210,7 @@ fn apply_log(store: &Store, log: &RaftLog) -> Result<(), StorageError> {
     }
 }
 
-/// Clears the alarms, which name former members, and performs the writes.
+/// Clears the alarms, which name former members, and applies `puts`.
 fn amend(state: &mut Overlay<'_>, puts: Vec<PutRequest>) -> Result<(), RecoveryError> {
     let disarming = alarms(state)?.into_iter().map(|alarm| Command {
         alarm: Some(AlarmRequest {
@@ -233,7 +235,8 @@ fn amend(state: &mut Overlay<'_>, puts: Vec<PutRequest>) -> Result<(), RecoveryE
     Ok(())
 }
 
-/// Records that the state is the result of an entry after the end of the log, which has made `node` the only member.
+/// Marks the state as applied up to a new entry after the end of the log, with `node` as the only member. Returns that
+/// entry's id.
 fn start_alone(state: &mut Overlay<'_>, log: &RaftLog, node: &raftpb::Member) -> Result<LogId, ReadError> {
     let last = applied_state::read(state)?.log_id.unwrap_or_default();
     let voted = log.vote().and_then(|vote| vote.leader).unwrap_or_default();

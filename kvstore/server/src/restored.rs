@@ -1,4 +1,4 @@
-//! The member in a restored folder: the member of a new cluster, at the first position of a new log.
+//! Turns a restored data directory into a member of a new cluster, at the first position of a new log.
 //!
 //! The state counts as the result of the log's first entry, which doesn't exist any more. Members that join later
 //! therefore receive the state instead of a log that starts from nothing.
@@ -14,7 +14,7 @@ use std::sync::Arc;
 /// The log position of every member of a restored cluster.
 const START: raftpb::LogId = raftpb::LogId { term: 1, index: 1 };
 
-/// Why a folder can't be a member's.
+/// Why a restored data directory couldn't be made a member.
 #[derive(Debug, thiserror::Error)]
 pub enum BootstrapError {
     #[error("the initial cluster doesn't name this member, {0:?}")]
@@ -27,18 +27,18 @@ pub enum BootstrapError {
     Read(#[from] ReadError),
 }
 
-/// The identity of a folder.
+/// The cluster id and the member id of a restored member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemberIds {
     pub cluster: u64,
     pub member: u64,
 }
 
-/// Makes `engine`, which holds a state and no log, a member of a new cluster of `initial`. All of them must
-/// hold the same state.
+/// Makes `engine`, which holds a state but no log, the member `name` of a new cluster. All members in `initial` must be
+/// restored from the same state.
 ///
 /// # Errors
-/// When `name` isn't one of them, or the disk fails.
+/// When `initial` doesn't contain `name`, or the disk fails.
 pub fn bootstrap_restored_cluster(
     engine: &Arc<dyn Engine>,
     cluster_token: &str,
@@ -72,7 +72,7 @@ pub fn bootstrap_restored_cluster(
         return Err(BootstrapError::SameUrls);
     }
     let identity = raftpb::Identity {
-        // The identity of the folder doesn't matter for a restored founder.
+        // The incarnation doesn't matter for a restored member, so its id is reused.
         incarnation: member_ids.member,
         standing: raftpb::Standing::Founder.into(),
         cluster: member_ids.cluster,
@@ -102,7 +102,7 @@ pub fn bootstrap_restored_cluster(
     engine.write(&batch)?;
     let log = RaftLog::open(engine)?;
     log.purge(START)?;
-    // A vote of the log's term, for oneself and not elected: the first election is of the next term.
+    // Store an uncommitted vote for this member, so that the first election starts the next term.
     log.set_vote(raftpb::Vote {
         leader: Some(raftpb::LeaderId {
             term: START.term,

@@ -1,4 +1,4 @@
-//! The gRPC services of a member: etcd v3 for clients, and the leader's for followers.
+//! The gRPC services of a member: etcd v3 for clients, and the services that members call on each other.
 
 mod auth;
 mod caller;
@@ -57,10 +57,10 @@ use tonic::{Request, Status};
 /// The etcd version that clients see. Kubernetes asks for watch progress only from versions it trusts
 /// (3.4.31 on, 3.5.13 on).
 pub const ETCD_VERSION: &str = "3.6.5";
-/// The version of etcd's data that this store's is a match for.
+/// The etcd storage version that is reported to clients.
 pub const STORAGE_VERSION: &str = "3.6.0";
 
-/// Election timeouts without a leader before a stream that requires one ends.
+/// A stream that requires a leader ends after this many checks in a row have found none.
 const LEADERLESS_CHECKS: u32 = 3;
 
 /// Minor version of the cluster in etcd's format (`3.6`). All members have the same one.
@@ -84,7 +84,7 @@ pub struct Shared {
     pub election: Duration,
     pub quota: Quota,
     pub reclaimer: Reclaimer,
-    /// Asks the leader's check to hurry.
+    /// Notified to make the leader start a consistency check soon.
     pub check_soon: Arc<Notify>,
     pub snapshots: Snapshots,
     /// Ends the streams when the member stops.
@@ -124,7 +124,7 @@ impl Shared {
         self.store.alarms.stops(self.consensus.id)
     }
 
-    /// Refuses requests that a corrupt member must not serve, and requests that require a leader if there is none.
+    /// Rejects requests that a corrupt member must not serve, and requests that require a leader if there is none.
     fn check_leader<T>(&self, request: &Request<T>) -> Result<(), Status> {
         if self.is_stopped() {
             return Err(status::rejected(Rejection::Corrupt));
@@ -135,8 +135,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Ends when this member has been without a leader for longer than a failover takes, if the client of a stream
-    /// `requires` one (etcd `server/etcdserver/api/v3rpc/interceptor.go`, `monitorLeader`).
+    /// Returns when this member has had no leader for longer than a failover takes. Never returns unless the client
+    /// `requires` a leader (etcd `server/etcdserver/api/v3rpc/interceptor.go`, `monitorLeader`).
     async fn lost_leader(&self, requires: bool) {
         if !requires {
             return std::future::pending().await;
@@ -151,7 +151,7 @@ impl Shared {
         }
     }
 
-    /// Refuses what a learner doesn't serve, because it may be far behind.
+    /// Rejects the request if this member is a learner, which may be far behind.
     fn check_voter(&self) -> Result<(), Status> {
         if self.consensus.is_learner(self.consensus.id) {
             return Err(status::not_for_learners());

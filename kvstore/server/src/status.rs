@@ -3,7 +3,7 @@
 use kvstore_core::{Code, Error, ReadError, Rejection};
 use tonic::Status;
 
-/// A refusal as etcd's clients know it.
+/// Converts a rejection to the gRPC status that etcd returns for it.
 pub fn rejected(rejection: Rejection) -> Status {
     let code = match rejection.code() {
         Code::Unknown => tonic::Code::Unknown,
@@ -32,7 +32,7 @@ pub fn unreadable(error: &ReadError) -> Status {
     Status::internal(error.to_string())
 }
 
-/// Whether a member couldn't be reached, or the connection broke during the call. This has no code of its own.
+/// Whether a member couldn't be reached, or the connection broke during the call. gRPC has no single code for that.
 pub fn is_transport_error(status: &Status) -> bool {
     matches!(
         status.code(),
@@ -40,12 +40,11 @@ pub fn is_transport_error(status: &Status) -> bool {
     )
 }
 
-/// A status on one line, as Go's gRPC prints it (`status.Error`), and as etcd reports the reason of refused watches.
-/// The client of etcd 3.4 compares these texts to detect that its token has expired and that it should request a new
-/// one.
+/// Formats a status as grpc-go does (`status.Error`). etcd uses this form as the reason of a rejected watch, and the
+/// client of etcd 3.4 compares it to detect that its token has expired.
 pub fn in_one_line(status: &Status) -> String {
     let code = match status.code() {
-        // Spelled with one l there.
+        // Go spells this code with one l.
         tonic::Code::Cancelled => "Canceled".to_owned(),
         code => format!("{code:?}"),
     };
@@ -84,7 +83,7 @@ pub fn not_leader() -> Status {
     Status::failed_precondition("etcdserver: not leader")
 }
 
-/// Lock: the lease ran out before its turn came.
+/// The error of a lock whose lease expired while it was waiting.
 pub fn session_expired() -> Status {
     Status::unknown("mutex: session is expired")
 }
@@ -121,7 +120,7 @@ pub fn bad_downgrade_target() -> Status {
     Status::invalid_argument("etcdserver: invalid downgrade target version")
 }
 
-/// Ours: no etcd opens our folders.
+/// The error for enabling a downgrade. It isn't one of etcd's: etcd can't open our data directories.
 pub fn downgrade_unsupported() -> Status {
     Status::failed_precondition(
         "etcdserver: members can't be downgraded in place; save a snapshot and restore it with etcdutl of the older version",

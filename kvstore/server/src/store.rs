@@ -1,4 +1,4 @@
-//! The state machine of a member: the engine, the clock of the leases and the watchers, advanced together.
+//! The state machine of a member. Applying entries updates the engine, the lease deadlines and the watchers together.
 
 use crate::active_alarms::ActiveAlarms;
 use crate::applied_index::AppliedIndex;
@@ -33,7 +33,7 @@ pub enum Committed {
     Blank,
 }
 
-/// The replicated state of a member, and who listens to it. Written to by one task, the state machine's.
+/// The replicated state of a member, and its watchers. Only the state machine's task applies entries to it.
 pub struct Store {
     state: StateCache,
     pub hub: WatchHub,
@@ -41,7 +41,7 @@ pub struct Store {
     pub auth: AuthKeeper,
     /// The index of the last entry applied.
     pub applied: AppliedIndex,
-    /// The commands that this member's clients have sent to leaders.
+    /// The requests that wait for a command that was forwarded to the leader.
     pub awaited: AwaitedCommands,
     pub alarms: ActiveAlarms,
     pub maintenance: MaintenanceState,
@@ -52,7 +52,7 @@ pub struct Store {
 }
 
 impl Store {
-    /// Takes up the state that `engine` holds. A simple token lives for `token_ttl` after its last use.
+    /// Loads the state from `engine`. A simple token lives for `token_ttl` after its last use.
     ///
     /// # Errors
     /// When it can't be read.
@@ -84,7 +84,7 @@ impl Store {
         self.state.engine()
     }
 
-    /// The state as it is now, for as long as it is held.
+    /// A view of the current state. Later writes don't affect it.
     pub fn view(&self) -> Arc<StateView> {
         self.state.view()
     }
@@ -94,7 +94,8 @@ impl Store {
         self.state.open_views() as u64
     }
 
-    /// Writes a step of compaction that was planned when the state had been replaced `planned` times.
+    /// Writes a compaction step, unless a snapshot has replaced the state since it was planned. `planned` is the number
+    /// of replacements at that time.
     ///
     /// # Errors
     /// When the disk fails; the member must stop then.
@@ -103,9 +104,8 @@ impl Store {
             .write_step(step, planned, || self.state.write(&step.batch))
     }
 
-    /// Applies committed entries in one batch; gives a reply for each. When it returns, the state is
-    /// readable, the watchers have been told, and the leases' clock knows. A checkpoint must be the last of
-    /// its batch.
+    /// Applies committed entries in one batch, and returns a reply for each. When it returns, the changes are readable,
+    /// and the watchers and the lessor have been notified. A checkpoint must be the last entry of its batch.
     ///
     /// # Errors
     /// When the disk fails: then nothing was applied and the member must stop.
@@ -191,7 +191,7 @@ impl Store {
         self.metrics.state.committed(begun.elapsed(), written.elapsed());
         self.maintenance.set_added(bytes_added);
         if let Some(checkpoint) = checkpoint {
-            // Only this task applies: the view shows what is applied up to here and nothing else.
+            // Only this task applies entries, so the current view is exactly the state at the checkpoint.
             self.checkpoints.take(self, last.index, checkpoint.definition);
         }
         // The order matters: a client that is notified of a write must be able to read it, and events must be sent before
@@ -238,7 +238,7 @@ impl Store {
         self.alarms.update(&*view)?;
         let (meta, applied) = (Meta::read(&*view)?, applied_state::read(&*view)?);
         if let Some(used) = used {
-            // Only now: the view that is gone held on to what is to be removed.
+            // Remove the previous state only now, because the old view kept its files in use.
             used.clean();
         }
         self.hub.jump(meta.revision);

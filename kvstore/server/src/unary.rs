@@ -1,7 +1,7 @@
 //! Frequent unary calls, served without tonic's generic layers.
 //!
 //! For each call, tonic allocates a decoder, an encoder, two buffers and several boxes. For a small request that costs
-//! more than the answer itself. Here, a call is one future and its response one buffer. Everything unusual, such as a
+//! more than the response itself. Here, a call is one future and its response one buffer. Everything unusual, such as a
 //! compressed request, is left to tonic (see [`is_plain`]).
 
 use crate::metrics::{Counted, Started};
@@ -21,13 +21,13 @@ use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
-/// The size of what precedes a message: whether it is compressed, and its length.
+/// The size of a gRPC message's prefix: the compression flag and the length.
 const HEAD: usize = 5;
 
 /// A call in progress.
 pub type Call = Pin<Box<dyn Future<Output = Result<Response<ResponseBody>, Infallible>> + Send>>;
 
-/// How a call is recorded: in the metrics, and in the log if it takes longer than the duration.
+/// The call's entry in the metrics, and the duration after which it is logged as slow.
 pub type Record = (Started, Duration);
 
 /// Serves the calls of one method.
@@ -38,7 +38,7 @@ pub fn is_plain(request: &Request<Incoming>) -> bool {
     request.version() == http::Version::HTTP_2 && !request.headers().contains_key("grpc-encoding")
 }
 
-/// A method whose requests are at most `limit` bytes long and are answered by `handler`.
+/// Creates a method that passes requests of at most `limit` bytes to `handler`.
 pub fn method<M, A, F>(limit: usize, handler: A) -> UnaryMethod
 where
     M: Message + Default + 'static,
@@ -81,10 +81,10 @@ where
     })
 }
 
-/// The only message of a request.
+/// Reads the single message of a unary request.
 async fn receive(mut body: Incoming, limit: usize) -> Result<Bytes, Status> {
     let message = first_message(&mut body, limit).await?;
-    // Otherwise, the stream would be reset after the response, which costs both sides more than the rest of the body.
+    // Drain the body. Otherwise, the stream would be reset after the response, which costs both sides more.
     while !body.is_end_stream() && matches!(body.frame().await, Some(Ok(_))) {}
     Ok(message)
 }
@@ -124,7 +124,7 @@ async fn next_data(body: &mut Incoming) -> Result<Bytes, Status> {
     Err(Status::internal("the request ended before its message"))
 }
 
-/// The length of the message that `held` starts with; `None` if its head isn't complete.
+/// The length of the message at the start of `held`; `None` if its prefix isn't complete.
 fn length_of(held: &[u8], limit: usize) -> Result<Option<usize>, Status> {
     let Some((mut head, _)) = held.split_at_checked(HEAD) else {
         return Ok(None);
@@ -141,7 +141,7 @@ fn length_of(held: &[u8], limit: usize) -> Result<Option<usize>, Status> {
     Ok(Some(length))
 }
 
-/// The error for a message beyond the limit, in the words of grpc-go, which etcd's clients know.
+/// The error for an oversized message. It uses grpc-go's text, which etcd's clients recognize.
 pub fn too_large(length: impl std::fmt::Display, limit: impl std::fmt::Display) -> Status {
     Status::resource_exhausted(format!(
         "grpc: received message larger than max ({length} vs. {limit})"
@@ -150,7 +150,7 @@ pub fn too_large(length: impl std::fmt::Display, limit: impl std::fmt::Display) 
 
 /// An encoded response message.
 pub struct Reply {
-    /// Including the message's prefix.
+    /// The first part, which starts with the gRPC prefix.
     first: Bytes,
     rest: Vec<Bytes>,
     length: usize,
@@ -161,11 +161,11 @@ impl Reply {
         Self::joined(message, Vec::new(), &())
     }
 
-    /// The message that consists of the encoded `before`, `parts` and `after`. A single part is copied; several are
-    /// sent as they are.
+    /// Concatenates the encoded `before`, `parts` and `after` into one message. A single part is copied; several are
+    /// sent without copying.
     ///
     /// # Errors
-    /// `OutOfRange`: the length of a message has 32 bits in gRPC.
+    /// `OutOfRange` if the length doesn't fit in gRPC's 32 bits.
     pub fn joined(
         before: &impl Message,
         mut parts: Vec<Bytes>,
@@ -173,13 +173,14 @@ impl Reply {
     ) -> Result<Self, Status> {
         let inner: usize = parts.iter().map(Bytes::len).sum();
         let length = before.encoded_len() + inner + after.encoded_len();
-        let counted = u32::try_from(length)
-            .map_err(|_| Status::out_of_range(format!("an answer of {length} bytes is too long")))?;
+        let counted = u32::try_from(length).map_err(|_| {
+            Status::out_of_range(format!("a response of {length} bytes exceeds gRPC's size limit"))
+        })?;
         let copied = if parts.len() > 1 { 0 } else { length };
         let mut first = BytesMut::with_capacity(HEAD + before.encoded_len().max(copied));
         first.put_u8(0);
         first.put_u32(counted);
-        // A buffer that grows has room for everything.
+        // The buffer grows as needed, so encoding doesn't run out of space.
         let encoded = before.encode(&mut first);
         let encoded = encoded.and_then(|()| {
             if parts.len() > 1 {

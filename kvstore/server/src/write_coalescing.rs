@@ -1,4 +1,4 @@
-//! Sends what a connection writes in one piece.
+//! Coalesces the small writes of a connection into few system calls.
 //!
 //! `h2` writes each response with a system call of its own, and on a busy connection these calls cost more than the
 //! responses. Here, output is held while the connection's task runs, and sent when it pauses.
@@ -12,9 +12,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The maximum size of the held output.
+/// The maximum size of the buffered output.
 const HELD: usize = 32 << 10;
-/// A larger piece is sent at once, because copying it would cost more than another system call.
+/// Writes larger than this are sent at once, because copying them would cost more than another system call.
 const COPIED: usize = 8 << 10;
 /// The initial size of the buffer.
 const USUAL: usize = 4 << 10;
@@ -22,11 +22,11 @@ const USUAL: usize = 4 << 10;
 struct Coalescer<S> {
     stream: S,
     held: BytesMut,
-    /// Whether somebody sends the held output later. Otherwise, a flush has to.
+    /// Whether `during` will send the buffered output. If not, a flush has to send it.
     is_coalescing: bool,
 }
 
-/// A stream whose output can be gathered. All clones are the same stream.
+/// A stream whose writes are coalesced. All clones refer to the same stream.
 pub struct CoalescedStream<S>(Arc<Mutex<Coalescer<S>>>);
 
 impl<S> Clone for CoalescedStream<S> {
@@ -44,17 +44,17 @@ impl<S: AsyncWrite + Unpin> CoalescedStream<S> {
         })))
     }
 
-    /// Runs `connection`, which writes to this stream, and sends its output whenever it has to wait. The connection shuts
-    /// the stream down at its end if the rest matters.
+    /// Polls `connection`, which writes to this stream, and sends the buffered output after each poll. To be sure that
+    /// the last output is sent, the connection must shut the stream down.
     pub async fn during<F: Future>(&self, connection: F) -> F::Output {
         let mut connection = std::pin::pin!(connection);
         poll_fn(|cx| {
             self.lock().is_coalescing = true;
             let polled = connection.as_mut().poll(cx);
             let mut this = self.lock();
-            // After the connection, for example after an upgrade, others may write.
+            // Other tasks may write outside of this poll, for example after a protocol upgrade.
             this.is_coalescing = false;
-            // The connection itself learns of an error when it writes or reads again.
+            // An error can be ignored here: the connection sees it at its next read or write.
             let _sent = this.poll_send(cx);
             polled
         })
@@ -67,7 +67,7 @@ impl<S: AsyncWrite + Unpin> CoalescedStream<S> {
 }
 
 impl<S: AsyncWrite + Unpin> Coalescer<S> {
-    /// Sends the held output.
+    /// Sends the buffered output.
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.held.is_empty() {
             let sent = ready!(Pin::new(&mut self.stream).poll_write(cx, &self.held))?;
@@ -98,7 +98,7 @@ impl<S: AsyncWrite + Unpin> Coalescer<S> {
         Poll::Ready(Ok(length))
     }
 
-    /// Sends the held output together with `parts`. Returns how much of `parts` was sent.
+    /// Sends the buffered output together with `parts`. Returns how many bytes of `parts` were sent.
     fn poll_write_at_once(&mut self, cx: &mut Context<'_>, parts: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         while !self.held.is_empty() {
             let held = IoSlice::new(&self.held);

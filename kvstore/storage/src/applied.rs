@@ -1,10 +1,10 @@
-//! How far the log has been applied, which is stored with the state itself.
+//! Reads the id of the last applied log entry, which is stored with the state.
 
 use kvstore_core::{APPLIED_KEY, Read, ReadError, Space};
 use prost::Message as _;
 use proto::raftpb::Applied;
 
-/// The applied position of `view`; the default in an empty store.
+/// The last applied log entry and membership of `view`; the default in an empty store.
 ///
 /// # Errors
 /// When the disk fails or the record is damaged.

@@ -6,9 +6,10 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::Path;
 
-/// Creates `path` with mode 0700, or takes the permissions of group and others from an existing one.
+/// Creates `path` with mode 0700, or removes the permissions of group and others from an existing directory.
 ///
-/// A directory that is another user's, or shared like `/tmp`, stays as it is. As in etcd, that is only a warning.
+/// A directory that belongs to another user, or is shared like `/tmp`, isn't changed. As in etcd, this only logs a
+/// warning.
 ///
 /// # Errors
 /// When it can't be created.

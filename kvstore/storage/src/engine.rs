@@ -7,7 +7,7 @@ use kvstore_core::{Batch, Read, ReadError, Space};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How to run a sync.
+/// Whether a sync blocks a real thread or takes simulated time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SyncStyle {
     /// A sync blocks and should run on its own thread.
@@ -35,13 +35,13 @@ pub trait Engine: Send + Sync + 'static {
     /// When the disk fails.
     fn durable(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, ReadError>;
 
-    /// Makes `batch` readable as a whole.
+    /// Applies `batch` atomically. It is readable at once, but not yet durable.
     ///
     /// # Errors
     /// When the disk fails; the engine is poisoned then.
     fn write(&self, batch: &Batch) -> Result<(), StorageError>;
 
-    /// Whether a write would have to wait now, because the disk is behind.
+    /// Whether a write would block now, because flushes or compactions are behind.
     fn is_stalled(&self) -> bool {
         false
     }
@@ -53,36 +53,37 @@ pub trait Engine: Send + Sync + 'static {
     /// When the disk fails; the engine is poisoned then.
     fn write_and_cut(&self, batch: &Batch, space: Space, from: &[u8], to: &[u8]) -> Result<(), StorageError>;
 
-    /// Empties the stage: a second set of the state's spaces that isn't read and is empty after a crash.
+    /// Clears the staging area: a second set of the state's spaces that receives a snapshot. It isn't read, and is
+    /// empty after a crash.
     ///
     /// # Errors
     /// When the disk fails; the engine is poisoned then.
     fn clear_stage(&self) -> Result<(), StorageError>;
 
-    /// Writes to the stage, which only has the spaces in [`Space::STATE`].
+    /// Writes to the staging area, which only has the spaces in [`Space::STATE`].
     ///
     /// # Errors
     /// When the disk fails; the engine is poisoned then.
     fn stage(&self, batch: &Batch) -> Result<(), StorageError>;
 
-    /// Makes the stage the state in a single, durable step. The previous state becomes the stage and has to be
-    /// cleared. Existing views still show it.
+    /// Replaces the state by the staging area in a single, durable step. The previous state becomes the staging area
+    /// and has to be cleared. Existing views still show it.
     ///
     /// # Errors
     /// When the disk fails; the engine is poisoned then.
     fn promote_stage(&self) -> Result<(), StorageError>;
 
-    /// Returns when every write made before the call is durable. This writes all recent data to new files, so it isn't
-    /// for every request: the Raft log makes those durable.
+    /// Returns when every write made before the call is durable. This flushes all recent data to new files, which is
+    /// too slow for every request. Requests rely on the Raft log for durability.
     ///
     /// # Errors
     /// When the disk fails; the engine is poisoned then.
     fn sync(&self) -> Result<(), StorageError>;
 
-    /// Begins to make all writes durable and doesn't wait for it. A failure poisons the engine.
+    /// Starts making all writes durable, without waiting for the result. A failure poisons the engine.
     fn start_flush(self: Arc<Self>);
 
-    /// Where the Raft log of this store is.
+    /// The files that hold this store's Raft log.
     fn log_files(&self) -> Arc<dyn LogFiles>;
 
     fn sync_style(&self) -> SyncStyle;
@@ -90,7 +91,7 @@ pub trait Engine: Send + Sync + 'static {
     /// The size on disk. Don't call this for every request, because it may look at every file.
     fn size(&self) -> u64;
 
-    /// Reclaims the space of deleted records piece by piece, without stopping anything else. This can take long and
+    /// Reclaims the space of deleted records piece by piece, while reads and writes continue. This can take long and
     /// blocks the thread. `keep_going` is called after each piece; `false` ends the work.
     ///
     /// # Errors

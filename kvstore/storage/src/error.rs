@@ -5,9 +5,9 @@ use kvstore_core::ReadError;
 /// The disk failed or contains invalid data. Retrying doesn't help: the member must stop.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum StorageError {
-    #[error("opening {path}: {reason}")]
+    #[error("failed to open {path}: {reason}")]
     Open { path: String, reason: String },
-    #[error("{operation}: {reason}")]
+    #[error("failed to {operation}: {reason}")]
     Io { operation: &'static str, reason: String },
     #[error("the store is closed after an earlier failure: {0}")]
     Poisoned(String),
@@ -19,11 +19,11 @@ pub enum StorageError {
     },
     #[error("corrupt log record {index}: {reason}")]
     CorruptLog { index: u64, reason: String },
-    #[error("a file of the log is missing: {0:016x}")]
+    #[error("Raft log file {0:016x} is missing")]
     MissingLogFile(u64),
     #[error(
         "the Raft log is missing or incomplete, and acknowledged writes would be lost: {missing}; if the log is on \
-         another disk, mount it; if it is gone for good, remove the data folder and let the member join again, or \
+         another disk, mount it; if it is gone for good, remove the data directory and let the member join again, or \
          restore a backup"
     )]
     LostLog { missing: String },

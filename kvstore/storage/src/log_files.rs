@@ -1,8 +1,8 @@
 //! The files in which the Raft log is stored.
 //!
 //! A file has a number and a fixed size. Its space is allocated when it is created, because a sync takes less time if
-//! it doesn't have to store a new size or new blocks. For the same reason, a file that is no longer needed becomes the
-//! next one instead of being removed.
+//! it doesn't have to store a new size or new blocks. For the same reason, a file that is no longer needed is reused as
+//! the next one instead of being removed.
 
 use rustix::fs::FallocateFlags;
 use std::collections::BTreeMap;
@@ -12,19 +12,19 @@ use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// A folder with numbered files. Writes become durable with [`LogFiles::sync`]; everything else is durable when the
+/// A directory with numbered files. Writes become durable with [`LogFiles::sync`]; everything else is durable when the
 /// call returns.
 pub trait LogFiles: Send + Sync + 'static {
-    /// The usual size of a file.
+    /// The size of a new file, unless a single frame is larger.
     fn file_size(&self) -> u64;
 
-    /// All files and their sizes, in the order of their numbers.
+    /// The numbers and sizes of all files, sorted by number.
     ///
     /// # Errors
     /// When the disk fails.
     fn list(&self) -> io::Result<Vec<(u64, u64)>>;
 
-    /// Creates a file. Its content is undefined: it may be that of `used`, which doesn't exist any more afterwards.
+    /// Creates a file, by reusing the file `used` if that is given. The content of the new file is undefined.
     ///
     /// # Errors
     /// When the disk fails or is full.
@@ -50,8 +50,8 @@ pub trait LogFiles: Send + Sync + 'static {
     /// When the disk fails.
     fn sync(&self, number: u64) -> io::Result<()>;
 
-    /// Records the newest file with durable content. The record is kept with the state, apart from the files, so that
-    /// it outlasts their loss.
+    /// Records `number` as the newest file with durable content. The record is stored with the state, so that a loss of
+    /// the log's files can be detected.
     ///
     /// # Errors
     /// When the disk fails.
@@ -69,19 +69,19 @@ const FILE_SIZE: u64 = 8 << 20;
 
 const ENDING: &str = "raft";
 
-/// The file in the store's folder that holds the number of the newest file of the log, in hexadecimal.
+/// The file in the store's directory that holds the number of the newest file of the log, in hexadecimal.
 const NEWEST: &str = "RAFT-LOG";
 
-/// A folder of the file system.
+/// The files of the Raft log in a directory of the file system.
 pub struct LogDir {
     path: PathBuf,
-    /// The folder of the state.
+    /// The data directory, which holds the record of the newest file.
     store: PathBuf,
     open: Mutex<BTreeMap<u64, Arc<File>>>,
 }
 
 impl LogDir {
-    /// Opens or creates the folder for the log of the state in `store`.
+    /// Opens or creates the directory for the log of the state in `store`.
     ///
     /// # Errors
     /// When the disk fails.
@@ -148,7 +148,7 @@ impl LogFiles for LogDir {
             .open(&path)?;
         if file.metadata()?.len() < size {
             match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, size) {
-                // Some file systems can't allocate space in advance. The log also works without.
+                // Some file systems can't preallocate space. The log works without it.
                 Err(rustix::io::Errno::OPNOTSUPP) => file.set_len(size)?,
                 outcome => outcome?,
             }

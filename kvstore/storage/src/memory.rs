@@ -1,12 +1,12 @@
-//! The simulated disk: a platter that outlives the member and forgets what wasn't synced.
+//! The simulated disk. It outlives the member, and loses unsynced writes in a crash.
 //!
 //! The simulation keeps a [`MemoryDisk`] for each node, and the node opens an engine on it at every boot. Opening shows
 //! what a power failure leaves behind: writes after the last sync are gone, except for those that
-//! [`MemoryDisk::survive`] may grant, because a disk may have written more than it was asked to.
+//! [`MemoryDisk::survive`] has kept, because a disk may have written more than it was asked to.
 //!
 //! The disk can be made slow, full, failing, unreadable or damaged. [`MemoryDisk::ignore_syncs`] and
-//! [`MemoryDisk::tear`] break the promises of an [`Engine`]. No store can work on such a disk: they exist to prove that
-//! a simulation notices.
+//! [`MemoryDisk::tear`] break the guarantees of an [`Engine`]. No store can work on such a disk: they exist to prove
+//! that a simulation notices.
 
 mod disk_state;
 mod files;
@@ -44,7 +44,7 @@ impl MemoryDisk {
         Self::default()
     }
 
-    /// Boots: drops unsynced writes and returns the engine of this boot. `sync_latency` is the duration of a sync in
+    /// Simulates a boot: drops unsynced writes and returns a new engine. `sync_latency` is the duration of a sync in
     /// simulated time.
     pub fn open(&self, sync_latency: Duration) -> MemoryEngine {
         let mut disk_state = self.lock();
@@ -58,8 +58,8 @@ impl MemoryDisk {
         }
     }
 
-    /// Makes the first `writes` unsynced writes durable, as a real disk may do before a power failure. Of the Raft
-    /// log, this keeps everything if nothing else is lost, nothing for zero writes, and otherwise any sectors.
+    /// Makes the first `writes` unsynced writes durable, as a real disk may do before a power failure. The Raft log
+    /// keeps all of its writes if `writes` covers everything, none if it is zero, and arbitrary sectors otherwise.
     pub fn survive(&self, writes: usize) {
         let mut disk_state = self.lock();
         let everything = writes >= disk_state.pending.len() + disk_state.files.unsynced();
@@ -121,7 +121,7 @@ impl MemoryDisk {
         }
     }
 
-    /// Replaces everything with a copy. Engines of earlier boots stay closed.
+    /// Replaces the contents of the disk with `copy`. Engines of earlier boots stay closed.
     pub fn put_back(&self, copy: &DiskCopy) {
         let mut disk_state = self.lock();
         disk_state.wipe();
@@ -130,8 +130,8 @@ impl MemoryDisk {
         disk_state.lose_unsynced();
     }
 
-    /// Ends all of the above except a loss of data, so that the disk works for the next boot. An engine that has seen a
-    /// failure stays closed, and damaged data stays damaged.
+    /// Ends all injected faults, so that the disk works at the next boot. An engine that has seen a failure stays
+    /// closed, and lost or damaged data isn't repaired.
     pub fn heal(&self) {
         self.lock().faults = disk_state::Faults::default();
     }
@@ -159,8 +159,8 @@ impl MemoryDisk {
         found
     }
 
-    /// From now on, syncs report success although nothing is durable. No store survives a crash with such a disk, and
-    /// a simulation that doesn't notice is useless.
+    /// Makes syncs report success without making anything durable. No store survives a crash on such a disk, so a
+    /// simulation must detect it.
     pub fn ignore_syncs(&self, ignore: bool) {
         self.lock().faults.ignores_syncs = ignore;
     }
@@ -202,7 +202,7 @@ pub struct MemoryEngine {
 }
 
 impl MemoryEngine {
-    /// Runs `operation` on the platter if this engine may still use it, and records a failure.
+    /// Runs `operation` on the disk if this engine may still use it. A failure poisons the engine.
     fn guarded(
         &self,
         name: &'static str,
@@ -214,7 +214,7 @@ impl MemoryEngine {
         }
         let mut disk_state = self.disk.lock();
         let outcome = if disk_state.boot != self.boot {
-            Err("the disk was opened again")
+            Err("the disk was reopened by a later boot")
         } else if disk_state.faults.failing {
             Err("simulated failure")
         } else {
@@ -247,14 +247,14 @@ impl Engine for MemoryEngine {
     }
 
     fn write(&self, batch: &Batch) -> Result<(), StorageError> {
-        self.guarded("writing a batch", |disk_state| match disk_state.take(batch) {
+        self.guarded("write a batch", |disk_state| match disk_state.take(batch) {
             true => Ok(()),
             false => Err(NO_SPACE),
         })
     }
 
     fn write_and_cut(&self, batch: &Batch, space: Space, from: &[u8], to: &[u8]) -> Result<(), StorageError> {
-        self.guarded("writing a batch", |disk_state| {
+        self.guarded("write a batch", |disk_state| {
             let mut whole = batch.clone();
             for key in disk_state.keys_between(space, from, to) {
                 whole.delete(space, key);
@@ -267,14 +267,14 @@ impl Engine for MemoryEngine {
     }
 
     fn clear_stage(&self) -> Result<(), StorageError> {
-        self.guarded("emptying the stage", |disk_state| {
+        self.guarded("clear the staging area", |disk_state| {
             disk_state.stage = Default::default();
             Ok(())
         })
     }
 
     fn stage(&self, batch: &Batch) -> Result<(), StorageError> {
-        self.guarded("writing to the stage", |disk_state| {
+        self.guarded("write to the staging area", |disk_state| {
             match disk_state.take_staged(batch) {
                 true => Ok(()),
                 false => Err(NO_SPACE),
@@ -283,7 +283,7 @@ impl Engine for MemoryEngine {
     }
 
     fn promote_stage(&self) -> Result<(), StorageError> {
-        self.guarded("promoting the stage", |disk_state| {
+        self.guarded("install a staged snapshot", |disk_state| {
             disk_state.promote();
             if !disk_state.faults.ignores_syncs {
                 disk_state.persist(usize::MAX);
@@ -293,7 +293,7 @@ impl Engine for MemoryEngine {
     }
 
     fn sync(&self) -> Result<(), StorageError> {
-        self.guarded("syncing", |disk_state| {
+        self.guarded("sync the state", |disk_state| {
             if !disk_state.faults.ignores_syncs {
                 disk_state.persist(usize::MAX);
             }
@@ -302,7 +302,7 @@ impl Engine for MemoryEngine {
     }
 
     fn start_flush(self: Arc<Self>) {
-        // A failure is recorded in the engine.
+        // The error can be ignored here, because it poisons the engine.
         let _ = self.sync();
     }
 

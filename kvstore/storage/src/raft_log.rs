@@ -1,4 +1,4 @@
-//! The Raft log and vote, in files of their own.
+//! Stores the Raft log and the vote in files, separately from the state.
 //!
 //! Changes are collected in memory, written together and synced together. Adding entries never waits for the disk.
 //!
@@ -8,8 +8,8 @@
 //! - An entry is only removed from disk when the state that it led to is durable. So after a crash, the log continues
 //!   where the state ends.
 //! - A file is complete and durable before the next one begins.
-//! - The newest file with durable content is recorded with the state before a sync returns. So a log that was lost, or
-//!   lost its last files, isn't taken for a new or a shorter one.
+//! - The newest file with durable content is recorded with the state before a sync returns. A log that has lost some or
+//!   all of its files is therefore detected.
 //! - After a failed read, write or sync, the log accepts no more changes.
 
 mod compression;
@@ -37,16 +37,16 @@ const MAX_FRAME: usize = 64 << 10;
 /// With more files than this, the state is written to disk so that the oldest can be removed.
 const MAX_FILES: usize = 8;
 
-/// A known bug that a simulation puts in to prove that it finds it.
+/// A bug that a simulation injects to prove that it can detect it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum LogBug {
     #[default]
     None,
     /// Entries are removed although the state that they led to isn't durable.
     PurgesTooEarly,
-    /// The oldest file becomes the next one although its entries are needed.
+    /// The oldest file is reused although its entries are still needed.
     ReusesTooEarly,
-    /// A lost log is taken for an empty one.
+    /// A lost log is mistaken for an empty one.
     IgnoresLoss,
 }
 
@@ -69,9 +69,9 @@ struct Shared {
 struct Disk {
     /// The file with writes that aren't durable.
     unsynced: Option<u64>,
-    /// A file that isn't needed any more and becomes the next one.
+    /// A file that is no longer needed and will be reused as the next one.
     spare: Option<u64>,
-    /// The oldest file when the state was last written to disk in order to remove it.
+    /// The oldest file for whose removal a flush of the state has already been started.
     flushed_for: Option<u64>,
     /// The file that is recorded as the newest.
     recorded: Option<u64>,
@@ -86,7 +86,7 @@ impl RaftLog {
         Self::open_with(engine, LogBug::None)
     }
 
-    /// Like [`RaftLog::open`], with a known bug.
+    /// Like [`RaftLog::open`], with an injected bug.
     ///
     /// # Errors
     /// Those of [`RaftLog::open`].
@@ -94,16 +94,14 @@ impl RaftLog {
         let files = engine.log_files();
         let is_v1 = format_v1::is_v1(&**engine)?;
         if is_v1 {
-            // The rest of an interrupted conversion, if there is anything.
-            for (number, _) in files.list().map_err(failed("listing the files of the log"))? {
-                files
-                    .remove(number)
-                    .map_err(failed("removing a file of the log"))?;
+            // Remove any files that an interrupted conversion has left.
+            for (number, _) in files.list().map_err(failed("list the Raft log files"))? {
+                files.remove(number).map_err(failed("remove a Raft log file"))?;
             }
         }
         let recorded = files
             .recorded_newest()
-            .map_err(failed("reading where the log ends"))?;
+            .map_err(failed("read the number of the newest Raft log file"))?;
         let ignored = is_v1 || cfg!(feature = "simulation") && bug == LogBug::IgnoresLoss;
         let recorded = recorded.filter(|_| !ignored);
         let index = recovery::recover(&*files, recorded)?;
@@ -150,7 +148,7 @@ impl RaftLog {
         Ok(())
     }
 
-    /// The entries from `start` to before `end`, up to about `max_bytes` (at least one, if there is one).
+    /// Reads the entries from `start` (inclusive) to `end` (exclusive), up to about `max_bytes` but at least one.
     ///
     /// # Errors
     /// When the disk fails or a record is damaged.
@@ -168,7 +166,7 @@ impl RaftLog {
             for part in parts {
                 let found = match self.read_part(&part) {
                     Ok(found) => found,
-                    // It was removed in the meantime, and its file may have another content.
+                    // The entries were removed in the meantime, and their file may have been reused.
                     Err(_) if !self.index()?.contains(&part) => continue 'again,
                     Err(error) => return Err(error),
                 };
@@ -213,7 +211,7 @@ impl RaftLog {
         self.lock_index().committed = id;
     }
 
-    /// Removes all entries after `last`, or all.
+    /// Removes all entries after `last`; with `None`, removes all entries.
     ///
     /// # Errors
     /// When the disk has failed.
@@ -233,7 +231,7 @@ impl RaftLog {
             index.purge(id);
             index.tail() < id.index
         };
-        // The log continues after a gap, so record where. This happens when a snapshot has replaced the state.
+        // The purge goes beyond the last entry when a snapshot has replaced the state. Record where the log continues.
         if beyond {
             if self.durable_state()?.is_none_or(|state| state.index < id.index) {
                 self.shared.engine.sync()?;
@@ -279,11 +277,11 @@ impl RaftLog {
         self.write_waiting(disk)?;
         let written = self.index()?.written();
         if let Some(file) = disk.unsynced {
-            self.checked("syncing the log", self.shared.files.sync(file))?;
+            self.checked("sync the Raft log", self.shared.files.sync(file))?;
             disk.unsynced = None;
             if disk.recorded != Some(file) {
                 self.checked(
-                    "recording where the log ends",
+                    "record the number of the newest Raft log file",
                     self.shared.files.record_newest(file),
                 )?;
                 disk.recorded = Some(file);
@@ -302,14 +300,14 @@ impl RaftLog {
         for chunk in waiting {
             if let Some(size) = chunk.creates {
                 if let Some(before) = disk.unsynced.take() {
-                    self.checked("syncing the log", files.sync(before))?;
+                    self.checked("sync the Raft log", files.sync(before))?;
                 }
                 let created = files.create(chunk.file, size, disk.spare.take());
-                self.checked("creating a file of the log", created)?;
+                self.checked("create a Raft log file", created)?;
             }
             disk.unsynced = Some(chunk.file);
             self.checked(
-                "writing the log",
+                "write the Raft log",
                 files.write(chunk.file, chunk.offset, &chunk.bytes),
             )?;
         }
@@ -317,7 +315,7 @@ impl RaftLog {
         Ok(())
     }
 
-    /// Removes files whose entries were all purged and whose effects are durable.
+    /// Removes files whose entries have all been purged and applied durably.
     fn remove_old_files(&self, disk: &mut Disk) -> Result<(), StorageError> {
         let (oldest, files, purged) = {
             let index = self.index()?;
@@ -353,16 +351,17 @@ impl RaftLog {
         self.sync_written(disk)?;
         let removed = self.index()?.remove_files(upto.index, early);
         for number in removed {
-            // The older ones go first, so that no number is missing in between.
+            // Remove files from oldest to newest, so that the remaining numbers have no gap.
             if let Some(older) = disk.spare.replace(number) {
-                self.checked("removing a file of the log", self.shared.files.remove(older))?;
+                self.checked("remove a Raft log file", self.shared.files.remove(older))?;
             }
         }
         Ok(())
     }
 
-    /// Makes the log continue the state. After a crash, the state can be ahead, because it contains entries that were
-    /// committed by others before they were durable here. The log may then end with entries that were replaced.
+    /// Restarts the log after the last applied entry if the log doesn't contain that entry. After a crash, the state
+    /// can be ahead of the log, because it contains entries that others committed before they were durable here. The
+    /// log may then end with entries that a later leader has replaced.
     fn align_with_state(&self) -> Result<(), StorageError> {
         let Some(state) = applied::applied(&*self.shared.engine.view())?.log_id else {
             return match self.purged() {
@@ -388,7 +387,7 @@ impl RaftLog {
         if !known {
             tracing::info!(
                 index = state.index,
-                "the log ended before the state and starts again after it"
+                "the Raft log is behind the applied state; restarting it after the last applied entry"
             );
             self.truncate_after(None)?;
             self.purge(state)?;
@@ -397,7 +396,7 @@ impl RaftLog {
         Ok(())
     }
 
-    /// The last entry whose effects are durable.
+    /// The id of the last entry that has been applied durably.
     fn durable_state(&self) -> Result<Option<LogId>, StorageError> {
         let record = self.shared.engine.durable(Space::Meta, APPLIED_KEY)?;
         Ok(applied::decode(record)?.log_id)
@@ -409,8 +408,8 @@ impl RaftLog {
             reason: reason.to_owned(),
         };
         let read = self.shared.files.read(part.file, part.offset, part.length);
-        let bytes = self.checked("reading the log", read)?.into();
-        let frame = frame::parse(&bytes, part.file).ok_or_else(|| corrupt("checksum"))?;
+        let bytes = self.checked("read the Raft log", read)?.into();
+        let frame = frame::parse(&bytes, part.file).ok_or_else(|| corrupt("checksum mismatch"))?;
         let message = LogFrame::decode(frame.message).map_err(|error| corrupt(&error.to_string()))?;
         compression::entries(message).map_err(|error| corrupt(&error))
     }
@@ -419,7 +418,7 @@ impl RaftLog {
         self.shared.index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The index, unless the disk has failed.
+    /// Locks the index. Fails if the disk has failed before.
     fn index(&self) -> Result<MutexGuard<'_, Index>, StorageError> {
         let index = self.lock_index();
         match &index.failure {
@@ -432,7 +431,7 @@ impl RaftLog {
         self.shared.disk.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records a failure. The contents of the disk are unknown afterwards.
+    /// Poisons the log if `outcome` is an error, because the contents of the disk are unknown afterwards.
     fn checked<T>(&self, operation: &'static str, outcome: io::Result<T>) -> Result<T, StorageError> {
         outcome.map_err(|error| {
             tracing::error!(operation, %error, "disk failure; stopping the store");

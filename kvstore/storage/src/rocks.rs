@@ -1,7 +1,7 @@
 //! RocksDB as an engine: one database, one column family for each space.
 //!
-//! Spaces of the state have two column families each: one side is the state, the other is the stage. A record says
-//! which is which, and writing that record promotes the stage to the state.
+//! Each space of the state has two column families, called sides. One side holds the state, and the other is the
+//! staging area for snapshots. A record says which is which, so a single write swaps them.
 //!
 //! Recent writes are kept in memory, without a write-ahead log, because the Raft log can restore them. All column
 //! families are written to files together, so a crash leaves the state as it was after one of the writes. Databases of
@@ -33,37 +33,37 @@ use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Which side is the state: one byte; 0 if the record is missing. It isn't part of a snapshot.
+/// The key of the byte that says which side holds the state; 0 if it is missing. It isn't part of a snapshot.
 const SIDE_KEY: &[u8] = b"side";
 
-/// The folder of the Raft log, if it is outside the store's.
+/// The key that holds the path of the Raft log, if the log is outside the data directory.
 const LOG_DIR_KEY: &[u8] = b"log_folder";
 
-/// A folder with this name inside a store's folder marks an unfinished restore.
+/// A directory with this name inside the data directory marks an unfinished restore.
 pub const UNFINISHED_RESTORE: &str = ".restoring";
 
 /// The read-ahead size of scans.
 const SCAN_READAHEAD: usize = 1 << 20;
 
-/// A key after nearly all others.
+/// The end of a range deletion. It sorts after nearly all keys.
 const LATE: &[u8] = &[0xff; 64];
 
 /// For how long a file of the last level may contain overwritten records that no view needs any more, in seconds.
 /// Without a delay, RocksDB would write a small store's files twice: once with and once without these records.
 const REWRITE_DELAY: &str = "3600";
 
-/// Limits of the memory and threads that RocksDB uses.
+/// Limits of the memory that RocksDB uses.
 #[derive(Debug, Clone, Copy)]
 pub struct RocksOptions {
     /// The size of the cache for decoded blocks.
     pub block_cache: usize,
-    /// The size of recent writes in memory for all spaces together, before they are written to table files.
+    /// The total size of all memtables, which hold recent writes until they are flushed to table files.
     pub write_buffers: usize,
 }
 
 impl Default for RocksOptions {
-    /// Small, because the whole control plane shares the machine. A busy store with gigabytes of data benefits from a
-    /// larger cache.
+    /// The defaults are small, because the whole control plane shares the machine. A busy store with gigabytes of data
+    /// benefits from a larger cache.
     fn default() -> Self {
         Self {
             block_cache: 32 << 20,
@@ -72,7 +72,7 @@ impl Default for RocksOptions {
     }
 }
 
-/// A database directory.
+/// An engine that stores its data in a RocksDB database.
 pub struct RocksEngine {
     db: DB,
     log_files: Arc<LogDir>,
@@ -89,7 +89,7 @@ impl RocksEngine {
         Self::open_with_log(path, None, options)
     }
 
-    /// Like [`RocksEngine::open`], with the Raft log in another folder. The store remembers which.
+    /// Like [`RocksEngine::open`], with the Raft log in the directory `log`. The store records that path.
     ///
     /// # Errors
     /// Those of [`RocksEngine::open`], and when the store's log is somewhere else.
@@ -104,7 +104,7 @@ impl RocksEngine {
         };
         if path.join(UNFINISHED_RESTORE).exists() {
             return Err(failed(
-                "restoring a snapshot into this folder was interrupted: restore it again".to_owned(),
+                "restoring a snapshot into this directory was interrupted: restore it again".to_owned(),
             ));
         }
         crate::store_directory(path).map_err(|error| failed(error.to_string()))?;
@@ -154,7 +154,7 @@ impl RocksEngine {
         Ok(engine)
     }
 
-    /// Stores where the log is, before anything is written to it.
+    /// Records the log's directory durably. This must happen before anything is written to the log.
     fn save_log_location(&self, outside: Option<&Path>) -> Result<(), StorageError> {
         let mut record = Batch::default();
         match outside {
@@ -169,7 +169,7 @@ impl RocksEngine {
         self.sync()
     }
 
-    /// Format 1 differs in where the Raft log is. It is converted when the log is opened.
+    /// Rejects unknown formats. Format 1 is accepted, and converted when the Raft log is opened.
     fn check_format(&self) -> Result<(), StorageError> {
         match self.view().get(Space::RaftState, FORMAT_KEY)?.as_deref() {
             None | Some([1..=FORMAT]) => Ok(()),
@@ -181,10 +181,11 @@ impl RocksEngine {
         }
     }
 
-    /// Determines which side is the state and empties the other, which may contain the rest of a stage after a crash.
+    /// Reads which side holds the state, and clears the other, which may hold part of a snapshot after a crash.
     fn find_state(&self) -> Result<(), StorageError> {
         if let Some(record) = self.view().get(Space::RaftState, SIDE_KEY)? {
-            let side = Side::parse(&record).ok_or_else(|| ReadError::corrupt(Space::RaftState, "side"))?;
+            let side = Side::parse(&record)
+                .ok_or_else(|| ReadError::corrupt(Space::RaftState, "invalid side marker"))?;
             self.state.set(side);
         }
         self.clear_stage()
@@ -239,7 +240,7 @@ impl RocksEngine {
     }
 
     fn write_encoded(&self, writes: WriteBatch) -> Result<(), StorageError> {
-        self.guarded("writing a batch", || {
+        self.guarded("write a batch", || {
             self.db
                 .write_opt(writes, &without_log())
                 .map_err(|error| error.to_string())
@@ -271,10 +272,10 @@ impl RocksEngine {
         poison.get_or_insert_with(|| reason.to_owned());
     }
 
-    /// Records a failed read, because the data may be missing anywhere.
+    /// Poisons the engine after a failed read, because any other data may be missing too.
     fn unreadable(&self, error: &rocksdb::Error) -> ReadError {
         let reason = error.to_string();
-        self.poison("reading", &reason);
+        self.poison("read the state", &reason);
         ReadError::Io(reason)
     }
 }
@@ -343,7 +344,7 @@ impl Engine for RocksEngine {
 
     fn promote_stage(&self) -> Result<(), StorageError> {
         let stage = self.state.get().other();
-        // The record and the data that it makes the state become durable together.
+        // One sync makes both the staged data and the record that promotes it durable.
         let mut promotion = Batch::default();
         promotion.put(Space::RaftState, SIDE_KEY, stage.record());
         self.write(&promotion)?;
@@ -353,17 +354,17 @@ impl Engine for RocksEngine {
     }
 
     fn sync(&self) -> Result<(), StorageError> {
-        self.guarded("writing recent data to files", || flush(&self.db))
+        self.guarded("flush the state to disk", || flush(&self.db))
     }
 
     fn start_flush(self: Arc<Self>) {
-        // A thread, because RocksDB may wait for a compaction before it begins.
+        // Flush on a separate thread, because RocksDB may wait for a compaction before it begins.
         let started = std::thread::Builder::new()
             .name("state-flush".to_owned())
-            // A failure is recorded in the engine.
+            // The error can be ignored here, because it poisons the engine.
             .spawn(move || drop(self.sync()));
         if let Err(error) = started {
-            tracing::warn!(%error, "the state isn't written to disk yet");
+            tracing::warn!(%error, "failed to start the thread that flushes the state; old Raft log files are kept for now");
         }
     }
 
@@ -387,7 +388,7 @@ impl Engine for RocksEngine {
     }
 
     fn reclaim(&self, keep_going: &mut dyn FnMut() -> bool) -> Result<(), StorageError> {
-        self.guarded("reclaiming space", || reclaim::reclaim(&self.db, keep_going))
+        self.guarded("reclaim disk space", || reclaim::reclaim(&self.db, keep_going))
     }
 
     fn failure(&self) -> Option<StorageError> {
@@ -396,7 +397,7 @@ impl Engine for RocksEngine {
     }
 }
 
-/// What the database says about the place of the log.
+/// Reads the location of the Raft log from the database.
 fn read_log_location(db: &DB) -> Result<LogLocation, String> {
     let name = Space::RaftState.name();
     let family = db
@@ -413,8 +414,8 @@ fn read_log_location(db: &DB) -> Result<LogLocation, String> {
     })
 }
 
-/// Whether a database that RocksDB considers corrupt only has a torn end: a write that was in progress during a power
-/// failure and was never acknowledged.
+/// Checks that a database that RocksDB considers corrupt only has a torn last write. Such a write was in progress
+/// during a power failure and was never acknowledged.
 fn check_torn_end(path: &Path, reason: &str) -> Result<(), String> {
     match wal::damage(path) {
         Ok(Some(damage)) if damage.followed => Err(format!(
@@ -432,7 +433,7 @@ fn check_torn_end(path: &Path, reason: &str) -> Result<(), String> {
             Ok(())
         }
         Ok(None) => Err(reason.to_owned()),
-        Err(error) => Err(format!("{reason}; reading the write-ahead log: {error}")),
+        Err(error) => Err(format!("{reason}; failed to read the write-ahead log: {error}")),
     }
 }
 
@@ -445,7 +446,7 @@ fn database_options(options: RocksOptions) -> Options {
     db.set_max_background_jobs(2);
     db.set_keep_log_file_num(4);
     db.set_bytes_per_sync(1 << 20);
-    // Detects a log of format 1 that is missing or shorter than when it was synced.
+    // Detects a write-ahead log of format 1 that is missing or shorter than when it was synced.
     db.set_track_and_verify_wals_in_manifest(true);
     db
 }
@@ -455,13 +456,13 @@ fn family_options(space: Space, cache: &Cache, write_buffers: usize) -> Options 
     table.set_block_cache(cache);
     table.set_format_version(5);
     if matches!(space, Space::Live | Space::History | Space::Leases) {
-        // For point lookups of keys that mostly exist. A filter saves reads from deeper levels.
+        // A Bloom filter saves point lookups from reading levels that don't contain the key.
         table.set_bloom_filter(10.0, false);
     }
     let mut family = Options::default();
     family.set_block_based_table_factory(&table);
     if Space::STATE.contains(&space) {
-        // On all levels, so that files can move to another level without being rewritten.
+        // Use the same compression on all levels, so that files can move to another level without being rewritten.
         family.set_compression_type(DBCompressionType::Lz4);
     }
     family.set_write_buffer_size(write_buffers / 2);
@@ -484,7 +485,7 @@ fn flush(db: &DB) -> Result<(), String> {
         .map_err(|error| error.to_string())
 }
 
-/// Options for all writes.
+/// The options for all writes: RocksDB's write-ahead log is disabled.
 fn without_log() -> WriteOptions {
     let mut options = WriteOptions::default();
     options.disable_wal(true);
@@ -499,8 +500,7 @@ struct RocksView<'a> {
 
 impl<'a> RocksView<'a> {
     fn new(engine: &'a RocksEngine) -> Self {
-        // Taken together, because a promotion in between would combine the snapshot of one side with the name of the
-        // other.
+        // Retry if the sides were swapped in between, because the snapshot and the side must match.
         loop {
             let side = engine.state.get();
             let snapshot = engine.db.snapshot();
@@ -580,7 +580,7 @@ impl RocksCursor<'_> {
     fn moved(&mut self, step: impl FnOnce(&mut DBRawIterator<'_>)) -> Result<(), ReadError> {
         let iterator = self.iterator.as_mut().map_err(|error| error.clone())?;
         step(iterator);
-        // A cursor with a position has had no failure. The status is only checked if it has none.
+        // A valid iterator has had no error, so the status only needs checking otherwise.
         if iterator.valid() {
             return Ok(());
         }

@@ -1,8 +1,8 @@
 //! The whole replicated state as a stream of records: the content of a Raft snapshot.
 //!
-//! Neither side holds more than a chunk of it in memory. The receiver writes to the engine's stage, which isn't read
-//! and is emptied after a crash. The stage becomes the state in one step, once the stream is complete and its
-//! digest matches the sender's.
+//! Neither side holds more than a chunk of it in memory. The receiver writes to the engine's staging area, which isn't
+//! read and is emptied after a crash. The staging area becomes the state in one step, once the stream is complete and
+//! its digest matches the sender's.
 
 use crate::engine::Engine;
 use crate::error::StorageError;
@@ -57,7 +57,7 @@ impl StateDigest {
 /// Calls `visit` with the state in `view`, in chunks. Returns the digest of everything.
 ///
 /// # Errors
-/// When the disk fails, or the visitor's own.
+/// When the disk fails, or `visit` fails.
 pub fn each_state_chunk<E: From<ReadError>>(
     view: &dyn Read,
     mut visit: impl FnMut(Vec<StateRecord>) -> Result<(), E>,
@@ -87,7 +87,7 @@ pub fn each_state_chunk<E: From<ReadError>>(
     Ok(digest)
 }
 
-/// A state that is being written to an engine.
+/// A snapshot that is being written to the engine's staging area.
 pub struct StagedState {
     engine: Arc<dyn Engine>,
     digest: StateDigest,
@@ -95,7 +95,7 @@ pub struct StagedState {
 }
 
 impl StagedState {
-    /// Starts with an empty stage. Only one can be in progress for an engine.
+    /// Clears the staging area and starts a snapshot. Only one can be in progress for an engine.
     ///
     /// # Errors
     /// When the disk fails.
@@ -111,7 +111,7 @@ impl StagedState {
     /// Adds the records of one chunk.
     ///
     /// # Errors
-    /// When the disk fails, or a record isn't of the state.
+    /// When the disk fails, or a record belongs to a space that isn't replicated.
     pub fn add(&mut self, records: Vec<StateRecord>) -> Result<(), StorageError> {
         let mut batch = Batch::default();
         for record in records {
@@ -119,7 +119,9 @@ impl StagedState {
             let space = Space::STATE
                 .into_iter()
                 .find(|space| space.number() as u32 == record.space)
-                .ok_or_else(|| StorageError::Snapshot(format!("a record of space {}", record.space)))?;
+                .ok_or_else(|| {
+                    StorageError::Snapshot(format!("a record belongs to the unknown space {}", record.space))
+                })?;
             batch.put(space, record.key, record.value);
         }
         self.engine.stage(&batch)
@@ -134,13 +136,13 @@ impl StagedState {
             return Ok(());
         }
         Err(StorageError::Snapshot(format!(
-            "received {:?}, sent was {sent:?}",
+            "digest mismatch: received {:?}, expected {sent:?}",
             self.digest
         )))
     }
 
-    /// Makes it the state in a single, durable step. Afterwards, the stage contains the previous state and has to be
-    /// cleared once it isn't read any more.
+    /// Replaces the state by this snapshot in a single, durable step. Afterwards, the staging area contains the
+    /// previous state and has to be cleared once no view reads it.
     ///
     /// # Errors
     /// When the disk fails.
@@ -152,12 +154,12 @@ impl StagedState {
 }
 
 impl Drop for StagedState {
-    /// An abandoned state is removed to free its space.
+    /// Removes a snapshot that wasn't promoted, to free its space.
     fn drop(&mut self) {
         if !self.promoted
             && let Err(error) = self.engine.clear_stage()
         {
-            tracing::warn!(%error, "emptying the stage");
+            tracing::warn!(%error, "failed to remove a partly received snapshot");
         }
     }
 }

@@ -1,8 +1,8 @@
 //! The replicated state as readers see it: one view, shared by all readers and renewed after each write.
 //!
 //! A view of the engine costs locks and lookups, so one is taken after each batch of writes instead of one for each
-//! reader. Two spaces are needed by every request, the scalars and the counts. They are small and are kept in memory
-//! beside the view, in maps that share their structure from one view to the next.
+//! reader. Two spaces are needed by every request, `Meta` and `Counts`. They are small and are kept in memory beside
+//! the view, in maps that share their structure from one view to the next.
 //!
 //! Invariants:
 //! - A view shows a single state, between two batches. This includes the spaces in memory.
@@ -109,7 +109,7 @@ impl StateCache {
 
     /// The number of readers that hold a view, whether it is the newest or not.
     pub fn open_views(&self) -> usize {
-        // This struct holds the newest view itself.
+        // Don't count the reference that this cache holds.
         let newest = Arc::strong_count(&self.current()) - 1;
         let former = self.former.lock().unwrap_or_else(PoisonError::into_inner);
         newest + former.iter().map(Weak::strong_count).sum::<usize>()
@@ -144,7 +144,7 @@ impl StateCache {
         Ok(())
     }
 
-    /// Reads everything again after `replace` has installed another state.
+    /// Calls `replace` to install another state, and then reloads the view.
     ///
     /// # Errors
     /// Those of `replace`, and when the new state can't be read.
@@ -166,7 +166,7 @@ impl StateCache {
             former.push(Arc::downgrade(&before));
         }
         drop(former);
-        // Outside the lock, because dropping the engine's view takes other locks.
+        // Drop the old view outside the lock, because that takes other locks in the engine.
         drop(before);
     }
 

@@ -640,7 +640,7 @@ fn counts_stay_exact_across_many_stretches() {
             .expect("applies");
         world.engine.write(&state.into_batch()).expect("the disk works");
     };
-    // Scattered, so that stretches are cut in the middle.
+    // Scattered, so that buckets are cut in the middle.
     for step in 0..3000 {
         run(&world, &put(step * 7919 % 3000));
     }

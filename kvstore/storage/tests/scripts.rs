@@ -1,7 +1,7 @@
 //! Stories of the store's semantics: commands and what they come to, in `tests/scripts/*.txt`.
 //!
-//! A script is a list of paragraphs. Lines that begin with `#` tell the story, `> ` begins a command, and what
-//! follows is what it comes to. With `KVSTORE_SCRIPTS=write` the answers are written instead of compared.
+//! A script is a list of paragraphs. Lines that begin with `#` tell the story, `> ` begins a command, and what follows
+//! is what it comes to. With `KVSTORE_SCRIPTS=write` the responses are written instead of compared.
 //!
 //! Commands (`KEY` may hold `\0` and `\xff`; `END` is a key, or `*` for no end):
 //! ```text
@@ -460,7 +460,7 @@ fn lines(lines: impl IntoIterator<Item = String>) -> String {
     lines.into_iter().collect::<Vec<_>>().join("\n")
 }
 
-/// The script with the answers that its commands come to.
+/// The script with the responses that its commands come to.
 fn play(script: &str) -> String {
     let stage = Stage::new();
     let mut out = String::new();

@@ -1,4 +1,4 @@
-//! Runs simulated worlds that check who may found a store; see `chaos_store::bootstrap`.
+//! Runs simulations that check when members may bootstrap a store; see `chaos_store::bootstrap`.
 
 use chaos_store::bootstrap::{BOOTSTRAP_BUGS, BootstrapWorld};
 use chaos_store::sabotage::Bug;

@@ -1,4 +1,4 @@
-//! The machines of such a world: how each one is started the next time, and what happens to them.
+//! The machines of a bootstrap simulation: their configuration for the next start, and the faults that hit them.
 
 use crate::history::now;
 use crate::members::{Exit, Exits};
@@ -26,7 +26,7 @@ pub enum Order {
     Cut(&'static str),
     /// All messages to and from the machine are delayed, as if its process were stopped.
     Pause(&'static str),
-    /// Ends both of these.
+    /// Ends a partition or a pause.
     Mend(&'static str),
 }
 
@@ -41,7 +41,7 @@ struct State {
     orders: Vec<Order>,
 }
 
-/// Cheap to clone.
+/// The machines of a simulation. Cheap to clone.
 #[derive(Clone)]
 pub struct Machines {
     names: &'static [&'static str],
@@ -84,14 +84,14 @@ impl Machines {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes effect at the next start.
+    /// Sets a member's initial state. It takes effect at the next start.
     pub fn set_state(&self, name: &str, state: InitialState) {
         if let Some(seat) = self.lock().machines.get_mut(name) {
             seat.state = state;
         }
     }
 
-    /// Takes effect at the next start.
+    /// Sets `--force-new-cluster` for a member. It takes effect at the next start.
     pub fn force_new_cluster(&self, name: &str, force: bool) {
         if let Some(seat) = self.lock().machines.get_mut(name) {
             seat.force_new_cluster = force;

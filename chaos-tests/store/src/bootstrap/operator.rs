@@ -1,5 +1,5 @@
-//! The operator of such a world. Writes a value, has members replaced, loses most of them, checks who serves what,
-//! and recovers the store from what is left.
+//! The operator of a bootstrap simulation. It writes a value, replaces members, wipes most of them, checks what they
+//! serve, and recovers the store from the survivors.
 
 use super::at_present;
 use super::machines::{Machines, Order};
@@ -15,9 +15,9 @@ use support::{Env, Random};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
-/// How long a member may take to answer.
+/// How long a member may take to respond.
 const CALL: Duration = Duration::from_millis(1_000);
-/// A condition that isn't met by then counts as broken.
+/// A condition that isn't met within this time is a violation.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_millis(100);
 const PRECIOUS: &str = "precious";
@@ -72,7 +72,7 @@ impl Operator {
         }
         let mut last = "0".to_owned();
         self.write(&last).await?;
-        // Started with the same command forever, or configured after the first start to join a store.
+        // Members either keep their original flags, or are configured to join after their first start.
         if self.chance(50) {
             self.note("from now on, members are configured to join");
             for name in self.names {
@@ -128,7 +128,7 @@ impl Operator {
             .map(|_| ())
     }
 
-    /// The value that a member returns for the key; `None` if it doesn't answer.
+    /// The value that a member returns for the key; `None` if it doesn't respond.
     async fn read_value(&self, name: &str, serializable: bool) -> Option<String> {
         let request = RangeRequest {
             key: PRECIOUS.into(),

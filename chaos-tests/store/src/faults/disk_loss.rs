@@ -12,9 +12,9 @@ use kvstore_storage::DiskCopy;
 use std::time::Duration;
 use turmoil::Sim;
 
-/// A member that hasn't stopped by this time after its start takes part in the store.
+/// A member that lost its log must exit within this time after its start.
 const TIME_TO_EXIT: Duration = Duration::from_secs(1);
-/// A step that takes longer has failed. Much longer than an election, a reconnection and a snapshot.
+/// The timeout of a step. It is much longer than an election, a reconnection and a snapshot.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A loss in progress.
@@ -28,11 +28,11 @@ pub(super) struct DiskLoss {
 enum Step {
     /// Earlier faults end, and every member shows that it serves.
     Settling,
-    /// The member goes on, so that the copy of its disk gets old.
+    /// The member keeps running, so that the copy of its disk becomes outdated.
     Ageing(&'static str, DiskCopy),
     /// The member is down until the others have written without it. Then they have everything that it will lose.
     Down(&'static str, DiskCopy),
-    /// The member was started without its log. The copy is complete.
+    /// The member was started without its log and must exit. The copy holds its complete disk.
     Refusing(&'static str, DiskCopy),
     Returning(&'static str),
 }

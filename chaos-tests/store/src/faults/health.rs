@@ -13,7 +13,8 @@ use turmoil::Sim;
 /// When hosts and links were last impaired.
 #[derive(Debug, Default)]
 pub(super) struct Health {
-    /// By the names at both ends in order. A host is a link to itself.
+    /// The time of the last impairment by pair of hosts, in sorted order. A host's own faults are stored under a pair
+    /// with itself.
     impaired_at: BTreeMap<(&'static str, &'static str), Duration>,
     /// Members that have lost data and haven't served since, with the time of the loss.
     refilling: BTreeMap<&'static str, Duration>,
@@ -28,15 +29,15 @@ impl Health {
         self.refilling.insert(member, now);
     }
 
-    /// Since when all these hosts have worked and reached each other.
+    /// The time since which all these hosts have been running and connected.
     fn well_since(&self, hosts: &[&'static str]) -> Duration {
         let concerned = self.impaired_at.iter();
         let concerned = concerned.filter(|((a, b), _)| hosts.contains(a) && hosts.contains(b));
         concerned.map(|(_, at)| *at).max().unwrap_or_default()
     }
 
-    /// The majority of `members` that has been well for the longest time, together with one of `fronts` if there are
-    /// any.
+    /// The majority of `members` that has been healthy for longest, together with one of the API servers in `fronts`,
+    /// if any.
     fn best_group(&self, members: &[&'static str], fronts: &[&'static str]) -> Option<Vec<&'static str>> {
         let majorities = (0..1_usize << members.len())
             .filter(|chosen| chosen.count_ones() as usize == members.len() / 2 + 1)
@@ -59,7 +60,7 @@ impl Faults {
     /// Records what is impaired now. Called at intervals, and before anything is repaired.
     pub(super) fn note_health(&mut self, sim: &mut Sim<'_>) {
         let now = sim.elapsed();
-        // An API server's answer says nothing about the member on its machine.
+        // An API server's response says nothing about the member on its machine.
         if self.targets.fronts.is_empty() {
             let refilling = &mut self.health.refilling;
             refilling.retain(|member, lost| !self.progress.has_served_since(member, *lost));
@@ -87,7 +88,7 @@ impl Faults {
     }
 
     /// # Errors
-    /// When a majority has been well for the limit, and no write was acknowledged in that time.
+    /// When a majority has been healthy for longer than the limit, and no write was acknowledged in that time.
     pub(super) fn check_progress(&self, now: Duration) -> Result<(), Violation> {
         let (last, limit) = (self.progress.last(), self.progress.limit());
         if now <= last + limit {

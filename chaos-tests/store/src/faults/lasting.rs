@@ -1,4 +1,4 @@
-//! Cuts that last longer than a majority may stall, so that waiting for their end isn't enough.
+//! Partitions that last longer than a majority may stall, so that the store has to make progress during them.
 
 use super::Faults;
 use crate::fault_kind::FaultKind;

@@ -6,7 +6,7 @@
 //! The store numbers its writes and so reports its own order. There is no need to search for one: an answered write
 //! that changed something has its place at the revision in its header, and a read directly after that revision. What
 //! remains to be checked:
-//! - Each answer is what the model returns at that place, and each revision contains the events of its write.
+//! - Each response is what the model returns at that place, and each revision contains the events of its write.
 //! - The order agrees with real time: a request that was called after another one returned has a later place.
 //! - Every revision was caused by an answered write, by a write with an unknown outcome, or by the expiry of a lease,
 //!   and no request caused two.
@@ -57,7 +57,7 @@ fn describe(number: usize, operation: &Operation) -> String {
     )
 }
 
-/// Whether the request is about keys, so that the model can predict its answer.
+/// Whether the request is about keys, so that the model can predict its response.
 fn is_about_keys(request: &Request) -> bool {
     matches!(
         request,
@@ -65,7 +65,7 @@ fn is_about_keys(request: &Request) -> bool {
     )
 }
 
-/// Whether the answer reports a change.
+/// Whether the response reports a change.
 fn changed(answer: &Answer) -> bool {
     use proto::etcdserverpb::response_op::Response;
     match answer {
@@ -80,7 +80,7 @@ fn changed(answer: &Answer) -> bool {
     }
 }
 
-/// Finds the cause of each revision, and checks every answer on the way.
+/// Finds the cause of each revision, and checks every response on the way.
 fn place(operations: &[Operation], chronicle: &Chronicle) -> Result<Causes, Violation> {
     let mut writes: BTreeMap<i64, usize> = BTreeMap::new();
     let mut reads: BTreeMap<i64, Vec<usize>> = BTreeMap::new();
@@ -181,7 +181,7 @@ fn judge_reads(
     Ok(())
 }
 
-/// Compares an answer, and the events of its revision, with the model's.
+/// Compares a response, and the events of its revision, with the model's.
 fn check_response(
     number: usize,
     operation: &Operation,
@@ -213,7 +213,7 @@ fn same_events(a: &[Event], b: &[Event]) -> bool {
     a.len() == b.len() && a.iter().zip(b).all(|(a, b)| a.r#type == b.r#type && a.kv == b.kv)
 }
 
-/// The cause of a revision that no answer reported.
+/// The cause of a revision that no response reported.
 fn unreported_cause(
     operations: &[Operation],
     unknown: &mut BTreeSet<usize>,
@@ -266,11 +266,11 @@ struct Placed {
     revision: i64,
     /// Whether the operation changed something, and so created that revision.
     made: bool,
-    /// Whether the answer may come from the past.
+    /// Whether the response may come from the past.
     stale: bool,
 }
 
-/// Goes through time with the newest revision that anybody has seen.
+/// Checks that the order agrees with real time, by tracking the newest revision that any client has seen.
 fn in_real_time(operations: &[Operation], chronicle: &Chronicle, causes: &Causes) -> Result<(), Violation> {
     let mut placed: BTreeMap<usize, Placed> = BTreeMap::new();
     for (revision, cause) in causes {

@@ -95,7 +95,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Checks that everything up to the revision of a progress notice was delivered.
+    /// Checks that everything up to the revision of a progress notification was delivered.
     fn progress(&mut self, next: i64, revision: i64) -> Result<(), Violation> {
         if let Some((missing, event)) = self.wanted(next, revision).first() {
             return Err(self.violation(

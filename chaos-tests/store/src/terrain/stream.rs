@@ -10,7 +10,7 @@ use support::BoxedIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-/// Timers have no finer steps. Shorter waits add up in the link.
+/// The resolution of timers. Shorter waits accumulate in the link.
 const RESOLUTION: Duration = Duration::from_millis(1);
 
 pub(super) struct PacedStream {

@@ -8,7 +8,7 @@ use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
 use std::time::Duration;
 
-/// Few keys, so that clients compete for them.
+/// The number of keys. It is small, so that clients compete for them.
 const KEYS: u64 = 6;
 
 /// Works until the faults are over.

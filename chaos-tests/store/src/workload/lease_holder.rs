@@ -12,7 +12,7 @@ pub async fn lease_holder(mut client: Client, board: Board, pace: Duration) {
     let mut count = 0_i64;
     while board.working() {
         count += 1;
-        // Drawn, not counted, because two holders must not have the same ids.
+        // The id is random, because two holders must not use the same one.
         let id = (client.random.u64() >> 2).cast_signed() + 1;
         hold(&mut client, &board, id, count, pace).await;
         client.think(pace * 4).await;
@@ -43,7 +43,7 @@ async fn hold(client: &mut Client, board: &Board, id: i64, count: i64, pace: Dur
         if !board.working() {
             return;
         }
-        // Sometimes in good time, sometimes at the last moment, sometimes too late.
+        // Renew sometimes early, sometimes at the last moment, and sometimes too late.
         let wait = client.random.below(0..u64::try_from(ttl).unwrap_or(1) * 1_100);
         tokio::time::sleep(Duration::from_millis(wait)).await;
         let renewed = client.ask(Request::KeepAlive(id)).await;

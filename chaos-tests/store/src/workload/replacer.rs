@@ -50,7 +50,7 @@ fn peer_url(member: &str) -> String {
     format!("http://{member}:2380")
 }
 
-/// Asks one of the members. Pauses briefly if there is no answer.
+/// Asks one of the members. Pauses briefly if there is no response.
 async fn ask<T>(
     client: &mut Client,
     request: impl AsyncFnOnce(ClusterClient<Channel>) -> Result<Response<T>, Status>,
@@ -70,7 +70,7 @@ async fn ask<T>(
     }
 }
 
-/// The member with the address of `name`, according to a linearizable read. `None` if nobody answered.
+/// The member with the address of `name`, according to a linearizable read. `None` if nobody responded.
 async fn find(client: &mut Client, name: &str) -> Option<Option<Member>> {
     let list = ask(client, async |mut cluster| {
         cluster

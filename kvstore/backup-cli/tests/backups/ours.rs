@@ -89,7 +89,7 @@ fn three_members_restore_one_backup_and_serve_it() {
     });
 }
 
-/// A folder on a separate disk can't be replaced by another folder.
+/// A directory on a separate disk can't be replaced by another directory.
 #[test]
 fn an_empty_folder_is_restored_into_and_stays_the_same_one() {
     runtime().block_on(async {

@@ -109,7 +109,7 @@ impl Etcd {
             .args(["--listen-client-urls", &format!("http://{client}")])
             .args(["--advertise-client-urls", &format!("http://{client}")])
             .args(["--listen-peer-urls", &format!("http://{peer}")])
-            // A restored folder has a cluster already; this is for a fresh one.
+            // A restored directory has a cluster already; this is for a fresh one.
             .args(["--initial-advertise-peer-urls", "http://localhost:2380"])
             .env("ETCD_UNSUPPORTED_ARCH", std::env::consts::ARCH)
             .stdin(Stdio::null())

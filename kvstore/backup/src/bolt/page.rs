@@ -1,10 +1,10 @@
 //! Pages and their contents.
 
-/// Bytes of a page header: id (8), flags (2), count (2), overflow (4).
+/// The size of a page header: id (8), flags (2), count (2), overflow (4).
 pub const HEADER: usize = 16;
-/// Bytes of an element, of branch and leaf pages alike.
+/// The size of an element in a branch or leaf page.
 pub const ELEMENT: usize = 16;
-/// Bytes of a bucket's record before its inline page: root page (8), sequence (8).
+/// The size of a bucket's record before its inline page: root page (8), sequence (8).
 pub const BUCKET_HEADER: usize = 16;
 
 pub const BRANCH: u16 = 0x01;
@@ -17,9 +17,9 @@ pub const BUCKET: u32 = 0x01;
 
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;
-/// Bytes of a meta record, its checksum included.
+/// The size of a meta record, including its checksum.
 pub const META_RECORD: usize = 64;
-/// The checksum covers everything before itself.
+/// The number of bytes of a meta record that its checksum covers.
 const META_SUMMED: usize = 56;
 
 /// The record in a meta page.
@@ -50,7 +50,7 @@ impl Meta {
         out
     }
 
-    /// `None` when it isn't a meta record of this version, or a damaged one.
+    /// Parses a meta record; `None` if it is damaged or has another version.
     pub fn parse(record: &[u8; META_RECORD]) -> Option<Self> {
         let meta = Self {
             page_size: u32_at(record, 8)?,
@@ -74,7 +74,7 @@ pub struct PageHeader {
     pub id: u64,
     pub flags: u16,
     pub count: u16,
-    /// How many pages follow that belong to this one.
+    /// The number of overflow pages that follow this page.
     pub overflow: u32,
 }
 

@@ -8,19 +8,19 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 
-/// The deepest tree: with two children a branch it would hold more pages than can be numbered.
+/// The maximum depth of a tree. A deeper one would need more pages than 64 bits can number.
 const MAX_DEPTH: usize = 64;
-/// The smallest and the greatest page size tried when the first meta page is damaged (bbolt `getPageSize`).
+/// The page sizes, as powers of two, that are tried when the first meta page is damaged (bbolt `getPageSize`).
 const PAGE_SIZES: std::ops::Range<u32> = 9..21;
 
 /// Bytes that can be read at any offset.
 pub trait Source {
     /// # Errors
-    /// When they can't be read, or end before `buffer` is full.
+    /// When the read fails, or the source ends before `buffer` is full.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
 
     /// # Errors
-    /// When it can't be told.
+    /// When the length can't be determined.
     fn length(&self) -> io::Result<u64>;
 }
 
@@ -68,7 +68,7 @@ pub struct Database<S> {
     meta: Meta,
 }
 
-/// Where the entries of a bucket are.
+/// The name of a bucket, and the location of its entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bucket {
     pub name: Vec<u8>,
@@ -82,7 +82,7 @@ enum Location {
 }
 
 impl<S: Source> Database<S> {
-    /// Opens a file; what follows the database's last page isn't looked at.
+    /// Opens a database. Bytes after its last page are ignored.
     ///
     /// # Errors
     /// When it isn't a database, or ends before its last page.
@@ -96,12 +96,12 @@ impl<S: Source> Database<S> {
         Ok(Self { source, meta })
     }
 
-    /// The size of the database in bytes. What follows isn't part of it.
+    /// The size of the database in bytes, without anything that follows it in the file.
     pub fn size(&self) -> u64 {
         self.meta.pages * u64::from(self.meta.page_size)
     }
 
-    /// All buckets, by name.
+    /// All buckets, sorted by name.
     ///
     /// # Errors
     /// When the file can't be read or is damaged.
@@ -113,11 +113,11 @@ impl<S: Source> Database<S> {
                 page: self.meta.root,
                 what,
             };
-            let root = u64_at(value, 0).ok_or_else(|| damaged("a bucket without a root"))?;
+            let root = u64_at(value, 0).ok_or_else(|| damaged("a bucket has no root page"))?;
             let location = match value.get(BUCKET_HEADER..) {
                 Some(inline) if root == 0 => Location::Inline(inline.to_vec()),
                 Some(_) => Location::Root(root),
-                None => return Err(damaged("a bucket cut short")),
+                None => return Err(damaged("a bucket's record is truncated")),
             };
             found.push(Bucket {
                 name: name.to_vec(),
@@ -135,23 +135,23 @@ impl<S: Source> Database<S> {
     fn page(&self, id: u64, visited: &mut Visited) -> Result<Page, FormatError> {
         let damaged = |what| FormatError::Page { page: id, what };
         if !(2..self.meta.pages).contains(&id) {
-            return Err(damaged("outside the file"));
+            return Err(damaged("it is outside the file"));
         }
         let size = u64::from(self.meta.page_size);
         let mut header = [0; HEADER];
         self.source.read_at(id * size, &mut header)?;
-        let header = PageHeader::parse(&header).ok_or_else(|| damaged("no header"))?;
+        let header = PageHeader::parse(&header).ok_or_else(|| damaged("it has no header"))?;
         if header.id != id {
-            return Err(damaged("has another page's number"));
+            return Err(damaged("it has another page's id"));
         }
         let end = id + 1 + u64::from(header.overflow);
         if end > self.meta.pages {
-            return Err(damaged("reaches past the end of the file"));
+            return Err(damaged("it extends past the end of the file"));
         }
         if !visited.mark(id..end) {
-            return Err(damaged("is referred to twice"));
+            return Err(damaged("it is referenced twice"));
         }
-        // No longer than the file, which is there: the length is not made up.
+        // The length was checked against the size of the file, so a damaged header can't cause a huge allocation.
         let length = usize::try_from((end - id) * size).map_err(io::Error::other)?;
         let mut bytes = vec![0; length];
         self.source.read_at(id * size, &mut bytes)?;
@@ -181,11 +181,11 @@ fn newest_meta(source: &impl Source) -> Result<Meta, FormatError> {
         .ok_or(FormatError::NoMeta)
 }
 
-/// One bit a page.
+/// A bitmap of the pages that have been visited.
 struct Visited(Vec<u64>);
 
 impl Visited {
-    /// Marks pages; false when one was marked before.
+    /// Marks pages as visited. Returns `false` if one of them was marked already.
     fn mark(&mut self, pages: std::ops::Range<u64>) -> bool {
         pages.into_iter().all(|page| {
             let (word, bit) = ((page / 64) as usize, 1 << (page % 64));
@@ -223,12 +223,12 @@ impl Page {
         let leaf = match header.flags {
             LEAF => true,
             BRANCH if header.count > 0 => false,
-            BRANCH => return Err(damaged("a branch without children")),
-            _ => return Err(damaged("neither leaf nor branch")),
+            BRANCH => return Err(damaged("a branch page has no children")),
+            _ => return Err(damaged("it is neither a leaf nor a branch")),
         };
         let count = usize::from(header.count);
         if HEADER + count * ELEMENT > bytes.len() {
-            return Err(damaged("more elements than fit"));
+            return Err(damaged("it has more elements than fit"));
         }
         Ok(Self {
             id,
@@ -241,7 +241,7 @@ impl Page {
     fn element(&self, index: usize) -> Result<Element<'_>, FormatError> {
         let damaged = || FormatError::Page {
             page: self.id,
-            what: "an element points outside of it",
+            what: "an element points outside the page",
         };
         let at = HEADER + index * ELEMENT;
         if !self.leaf {
@@ -269,7 +269,7 @@ impl Page {
     }
 }
 
-/// Key and value, as long as their page.
+/// A key and a value, borrowed from their page.
 pub type Item<'a> = (&'a [u8], &'a [u8]);
 
 /// Walks the entries of one bucket.
@@ -312,7 +312,7 @@ impl<'a, S: Source> Entries<'a, S> {
         let element = page.element(*next)?;
         *next += 1;
         let Element::Entry { bucket, key, value } = element else {
-            return Err(damaged("a branch where a leaf belongs"));
+            return Err(damaged("found a branch element in place of a leaf element"));
         };
         if bucket != self.of_buckets {
             return Err(damaged("a bucket among entries, or an entry among buckets"));
@@ -326,7 +326,7 @@ impl<'a, S: Source> Entries<'a, S> {
         Ok(Some((key, value)))
     }
 
-    /// Goes to the leaf that has the next entry; false at the end.
+    /// Moves to the leaf that has the next entry. Returns `false` at the end.
     fn settle(&mut self) -> Result<bool, FormatError> {
         if let Some(start) = self.start.take() {
             let page = match start {
@@ -334,7 +334,7 @@ impl<'a, S: Source> Entries<'a, S> {
                 Location::Inline(bytes) => {
                     let header = PageHeader::parse(&bytes).ok_or(FormatError::Page {
                         page: 0,
-                        what: "an inline bucket without a page",
+                        what: "an inline bucket has no page",
                     })?;
                     Page::parse(0, header, bytes)?
                 }
@@ -355,7 +355,7 @@ impl<'a, S: Source> Entries<'a, S> {
                 if self.path.len() == MAX_DEPTH {
                     return Err(FormatError::Page {
                         page: id,
-                        what: "too deep in its tree",
+                        what: "the tree is too deep",
                     });
                 }
                 let page = self.database.page(id, &mut self.visited)?;

@@ -6,10 +6,10 @@ use super::page::{
 };
 use std::io::{self, Seek, SeekFrom, Write};
 
-/// The page size of bbolt on nearly every machine. Files contain it, so others can be read too.
+/// The page size that bbolt uses on nearly every machine. Each file records its own, so readers accept others too.
 const PAGE_SIZE: usize = 4096;
 const FREELIST_PAGE: u64 = 2;
-/// A bucket at most this long stands inside its record (bbolt `maxInlineBucketSize`).
+/// A bucket of at most this size is stored inline in its parent's record (bbolt `maxInlineBucketSize`).
 const MAX_INLINE: usize = PAGE_SIZE / 4;
 /// The longest key (bbolt `MaxKeySize`).
 const MAX_KEY: usize = 32_768;
@@ -48,7 +48,7 @@ impl<W: Write + Seek> BoltWriter<W> {
             out,
             next: FREELIST_PAGE,
         };
-        // A file written in one go has no free page.
+        // Write an empty freelist, because a file that is written in one pass has no free pages.
         pages.write(FREELIST, 0, &[])?;
         Ok(Self {
             pages,
@@ -57,7 +57,7 @@ impl<W: Write + Seek> BoltWriter<W> {
         })
     }
 
-    /// Ends the bucket before it and begins the bucket `name`.
+    /// Ends the current bucket and begins the bucket `name`.
     ///
     /// # Errors
     /// When the names are out of order, or the output fails.
@@ -67,7 +67,7 @@ impl<W: Write + Seek> BoltWriter<W> {
         Ok(())
     }
 
-    /// Adds an entry to the bucket begun last.
+    /// Adds an entry to the current bucket.
     ///
     /// # Errors
     /// When the keys are out of order or an entry is too long, or the output fails.
@@ -78,7 +78,7 @@ impl<W: Write + Seek> BoltWriter<W> {
         }
     }
 
-    /// Completes the file; gives the output back, at its end, and the file's length.
+    /// Completes the file. Returns the output, positioned at its end, and the file's length.
     ///
     /// # Errors
     /// When the output fails.
@@ -105,7 +105,7 @@ impl<W: Write + Seek> BoltWriter<W> {
             page[..HEADER].copy_from_slice(&header.encode());
             page[HEADER..HEADER + META_RECORD].copy_from_slice(&meta.encode());
             out.write_all(&page)?;
-            // The second copy is the older one: the next transaction overwrites that.
+            // The second meta page gets the older transaction id, so bbolt overwrites it next.
             meta.transaction = 1;
         }
         let end = out.seek(SeekFrom::End(0))?;
@@ -129,7 +129,7 @@ impl<W: Write + Seek> BoltWriter<W> {
     }
 }
 
-/// Hands out pages in the order in which they are written.
+/// Writes pages and numbers them consecutively.
 struct Pages<W> {
     out: W,
     next: u64,
@@ -180,7 +180,7 @@ impl Tree {
         if value.len() > MAX_VALUE {
             return Err(WriteError::ValueTooLong(value.len()));
         }
-        // An empty key, too, is one that bbolt doesn't take.
+        // This also rejects an empty key, which bbolt doesn't allow.
         if key <= self.last_key.as_deref().unwrap_or_default() {
             return Err(WriteError::Order(String::from_utf8_lossy(name).into_owned()));
         }
@@ -206,7 +206,7 @@ impl Tree {
             self.branches.push(Branch::default());
         }
         let branch = &mut self.branches[level];
-        // Two children at least, or the tree would not get narrower.
+        // A branch needs at least two children, or the levels would never converge to a root.
         if branch.children.len() >= 2 && branch.len() + ELEMENT + first.len() > PAGE_SIZE {
             let (above, written) = std::mem::take(branch).write(pages)?;
             self.add_child(pages, level + 1, above, written)?;
@@ -215,7 +215,7 @@ impl Tree {
         Ok(())
     }
 
-    /// The tree as the one page of an inline bucket, when it is small enough.
+    /// The only page of an inline bucket, if the tree is small enough for that.
     fn inline(&self) -> Option<Vec<u8>> {
         if !self.branches.is_empty() || self.leaf.len() > MAX_INLINE {
             return None;
@@ -246,7 +246,7 @@ impl Tree {
 
 #[derive(Default)]
 struct Leaf {
-    /// Flags, length of the key, length of the value.
+    /// The flags, key length and value length of each element.
     elements: Vec<(u32, usize, usize)>,
     data: Vec<u8>,
 }
@@ -257,11 +257,11 @@ impl Leaf {
     }
 
     fn count(&self) -> u16 {
-        // A page that isn't one long element is no longer than PAGE_SIZE.
+        // This can't overflow: a page with several elements is at most `PAGE_SIZE` long.
         u16::try_from(self.elements.len()).unwrap_or(u16::MAX)
     }
 
-    /// Bytes of the page.
+    /// The size of the page in bytes.
     fn len(&self) -> usize {
         HEADER + self.elements.len() * ELEMENT + self.data.len()
     }
@@ -276,10 +276,10 @@ impl Leaf {
         let mut out = Vec::with_capacity(self.len());
         let mut at = self.elements.len() * ELEMENT;
         for (flags, key, value) in &self.elements {
-            // A position counts from its own element on.
+            // The offset of a key is relative to its element.
             let position = at - out.len();
             for number in [*flags as usize, position, *key, *value] {
-                // Lengths are checked before: they fit.
+                // The cast is safe, because `Tree::put` has checked the lengths.
                 out.extend_from_slice(&(number as u32).to_le_bytes());
             }
             at += key + value;

@@ -1,23 +1,23 @@
-//! Which members make the cluster.
+//! Flags for bootstrapping and changing the cluster.
 
 use super::{no_effect, supported, unsupported};
 use crate::flag::{Flag, Kind};
 
-const NO_DISCOVERY: &str = "there is no discovery: name the members with --initial-cluster";
-const ONLY_DISCOVERY: &str = "it only concerns discovery, which there is not";
+const NO_DISCOVERY: &str = "discovery isn't implemented: name the members with --initial-cluster";
+const ONLY_DISCOVERY: &str = "it only applies to discovery, which isn't implemented";
 
 pub const FLAGS: &[Flag] = &[
     supported(
         "initial-advertise-peer-urls",
         Kind::Urls,
         "http://localhost:2380",
-        "Where the other members reach this one.",
+        "URLs at which the other members reach this one.",
     ),
     supported(
         "advertise-client-urls",
         Kind::Urls,
         "http://localhost:2379",
-        "Where clients reach this member, as shown by `member list`.",
+        "URLs at which clients reach this member, as shown by `member list`.",
     ),
     supported(
         "initial-cluster",
@@ -29,38 +29,33 @@ pub const FLAGS: &[Flag] = &[
         "initial-cluster-state",
         Kind::Choice(&["new", "existing"]),
         "new",
-        "`new` to found a cluster, `existing` to join one to which this member was added.",
+        "`new` to bootstrap a cluster, `existing` to join one to which this member was added.",
     ),
     supported(
         "initial-cluster-token",
         Kind::Text,
         "etcd-cluster",
-        "A word that distinguishes clusters with the same members.",
+        "Token that distinguishes clusters with the same members.",
     ),
     supported(
         "strict-reconfig-check",
         Kind::Bool,
         "true",
-        "Refuse changes of members that would endanger the quorum.",
+        "Reject membership changes that would endanger the quorum.",
     ),
     supported(
         "max-learners",
         Kind::Int,
         "1",
-        "Learners that the cluster may have at a time.",
+        "Maximum number of learners in the cluster.",
     ),
     supported(
         "force-new-cluster",
         Kind::Bool,
         "false",
-        "Make a cluster of this member alone, with the data it has. Unsafe.",
+        "Force a new single-member cluster with this member's data. Unsafe.",
     ),
-    no_effect(
-        "pre-vote",
-        Kind::Bool,
-        "true",
-        "members always ask before they call an election",
-    ),
+    no_effect("pre-vote", Kind::Bool, "true", "pre-vote is always enabled"),
     unsupported("discovery-srv", Kind::Text, "", NO_DISCOVERY),
     unsupported("discovery-srv-name", Kind::Text, "", NO_DISCOVERY),
     unsupported("discovery-endpoints", Kind::Set, "", NO_DISCOVERY),

@@ -1,4 +1,4 @@
-//! Names of etcd 3.4 to 3.6 and of long before.
+//! Deprecated and removed flags of older etcd versions.
 
 use super::{flag, no_effect, unsupported};
 use crate::flag::{Flag, Kind, Support};
@@ -15,7 +15,7 @@ const fn gate(old: &'static str, default: &'static str, name: &'static str) -> F
 }
 
 const fn ignored(name: &'static str) -> Flag {
-    no_effect(name, Kind::Ignored, "", "etcd has been ignoring it for years")
+    no_effect(name, Kind::Ignored, "", "etcd ignores it too")
 }
 
 pub const FLAGS: &[Flag] = &[
@@ -160,7 +160,7 @@ pub const FLAGS: &[Flag] = &[
         "experimental-wait-cluster-ready-timeout",
         Kind::Duration,
         "5s",
-        "a member reports to be ready once it has a leader",
+        "a member reports readiness once it has a leader",
     ),
     unsupported("experimental-enable-v2v3", Kind::Text, "", NO_V2),
     unsupported("enable-v2", Kind::Bool, "false", NO_V2),
@@ -176,7 +176,7 @@ pub const FLAGS: &[Flag] = &[
         "discovery-fallback",
         Kind::Choice(&["exit", "proxy"]),
         "exit",
-        "it only concerns discovery, which there is not",
+        "it only applies to discovery, which isn't implemented",
     ),
     unsupported("proxy", Kind::Choice(&["off", "readonly", "on"]), "off", NO_PROXY),
     no_effect("proxy-failure-wait", Kind::Uint, "5000", NO_PROXY),
@@ -184,8 +184,8 @@ pub const FLAGS: &[Flag] = &[
     no_effect("proxy-dial-timeout", Kind::Uint, "1000", NO_PROXY),
     no_effect("proxy-write-timeout", Kind::Uint, "5000", NO_PROXY),
     no_effect("proxy-read-timeout", Kind::Uint, "0", NO_PROXY),
-    no_effect("debug", Kind::Bool, "false", "say --log-level=debug"),
-    no_effect("log-package-levels", Kind::Text, "", "say --log-level"),
+    no_effect("debug", Kind::Bool, "false", "use --log-level=debug"),
+    no_effect("log-package-levels", Kind::Text, "", "use --log-level"),
     ignored("cluster-active-size"),
     ignored("cluster-remove-delay"),
     ignored("cluster-sync-interval"),

@@ -1,9 +1,9 @@
-//! Where a member keeps its data and where it listens.
+//! Flags for a member's data, listeners, timers and limits.
 
 use super::{no_effect, supported, unsupported};
 use crate::flag::{Flag, Kind};
 
-const NO_BBOLT: &str = "the data are in RocksDB, which has no such setting";
+const NO_BBOLT: &str = "the store uses RocksDB, which has no such setting";
 
 pub const FLAGS: &[Flag] = &[
     supported("name", Kind::Text, "default", "Name of this member."),
@@ -11,49 +11,49 @@ pub const FLAGS: &[Flag] = &[
         "data-dir",
         Kind::Text,
         "",
-        "Folder of this member's data; NAME.etcd when not given.",
+        "Directory of this member's data; NAME.etcd when not given.",
     ),
     supported(
         "wal-dir",
         Kind::Text,
         "",
-        "Folder of the Raft log, for example on a separate disk; by default inside --data-dir.",
+        "Directory of the Raft log, for example on a separate disk; by default inside --data-dir.",
     ),
     supported(
         "listen-client-urls",
         Kind::Urls,
         "http://localhost:2379",
-        "Where to serve clients: http, https, unix or unixs; plain and TLS may share a port.",
+        "URLs to listen on for clients: http, https, unix or unixs; plain and TLS may share a port.",
     ),
     supported(
         "listen-client-http-urls",
         Kind::Urls,
         "",
-        "Where to serve plain HTTP and JSON; --listen-client-urls then serves gRPC only.",
+        "URLs to listen on for HTTP and JSON; --listen-client-urls then serves gRPC only.",
     ),
     supported(
         "listen-peer-urls",
         Kind::Urls,
         "http://localhost:2380",
-        "Where to serve the other members.",
+        "URLs to listen on for other members.",
     ),
     supported(
         "listen-metrics-urls",
         Kind::Urls,
         "",
-        "Where to serve metrics and health besides.",
+        "Additional URLs to listen on for metrics and health checks.",
     ),
     supported(
         "heartbeat-interval",
         Kind::Uint,
         "100",
-        "Milliseconds between two signs of life of a leader; 50 when neither this nor --election-timeout is given.",
+        "Milliseconds between two heartbeats of a leader; 50 when neither this nor --election-timeout is given.",
     ),
     supported(
         "election-timeout",
         Kind::Uint,
         "1000",
-        "Least milliseconds without a leader before an election, which distance lengthens; 250 when neither this nor --heartbeat-interval is given.",
+        "Minimum milliseconds without a leader before an election; it grows with network latency; 250 when neither this nor --heartbeat-interval is given.",
     ),
     no_effect(
         "initial-election-tick-advance",
@@ -65,7 +65,7 @@ pub const FLAGS: &[Flag] = &[
         "snapshot-count",
         Kind::Uint,
         "10000",
-        "Entries of the log that are kept for members that lag; 5000 when not given.",
+        "Number of log entries that are kept for members that lag; 5000 when not given.",
     ),
     no_effect(
         "snapshot-catchup-entries",
@@ -73,35 +73,45 @@ pub const FLAGS: &[Flag] = &[
         "5000",
         "--snapshot-count sets how many entries are kept for members that lag",
     ),
-    no_effect("max-wals", Kind::Uint, "5", "the log is cut at --snapshot-count"),
+    no_effect(
+        "max-wals",
+        Kind::Uint,
+        "5",
+        "the log is truncated according to --snapshot-count",
+    ),
     no_effect("max-snapshots", Kind::Uint, "5", "there are no snapshot files"),
     supported(
         "quota-backend-bytes",
         Kind::Int,
         "0",
-        "Bytes of data from which on writes are refused; 0 and less: no bound.",
+        "Size of the data in bytes at which writes are rejected; 0 or less means no limit.",
     ),
     no_effect("backend-bbolt-freelist-type", Kind::Text, "", NO_BBOLT),
     no_effect("backend-batch-interval", Kind::Duration, "0", NO_BBOLT),
     no_effect("backend-batch-limit", Kind::Int, "0", NO_BBOLT),
-    supported("max-txn-ops", Kind::Uint, "128", "Operations in one transaction."),
+    supported(
+        "max-txn-ops",
+        Kind::Uint,
+        "128",
+        "Maximum number of operations in a transaction.",
+    ),
     supported(
         "max-request-bytes",
         Kind::Uint,
         "1572864",
-        "Bytes of one request.",
+        "Maximum size of a request in bytes.",
     ),
     supported(
         "max-concurrent-streams",
         Kind::Uint32,
         "4294967295",
-        "Streams that one connection may have open at a time; 100000 when not given.",
+        "Maximum number of concurrent streams on a client connection; 100000 when not given.",
     ),
     no_effect(
         "grpc-keepalive-min-time",
         Kind::Duration,
         "5s",
-        "clients are not turned away for pinging often",
+        "clients aren't disconnected for pinging too often",
     ),
     supported(
         "grpc-keepalive-interval",
@@ -131,12 +141,12 @@ pub const FLAGS: &[Flag] = &[
         "raft-read-timeout",
         Kind::Duration,
         "5s",
-        "connections between members are watched by pings",
+        "connections between members are monitored with pings",
     ),
     no_effect(
         "raft-write-timeout",
         Kind::Duration,
         "5s",
-        "connections between members are watched by pings",
+        "connections between members are monitored with pings",
     ),
 ];

@@ -1,4 +1,4 @@
-//! Logs, compaction, checks, metrics.
+//! Flags for logs, compaction, consistency checks, metrics and tracing.
 
 use super::{no_effect, supported, unsupported};
 use crate::flag::{Flag, Kind};
@@ -8,9 +8,9 @@ pub const FLAGS: &[Flag] = &[
         "config-file",
         Kind::Text,
         "",
-        "A YAML file with the configuration; flags and environment then don't count.",
+        "A YAML file with the configuration; flags and environment variables are then ignored.",
     ),
-    supported("version", Kind::Bool, "false", "Print the version and end."),
+    supported("version", Kind::Bool, "false", "Print the version and exit."),
     supported(
         "log-level",
         Kind::Text,
@@ -29,13 +29,13 @@ pub const FLAGS: &[Flag] = &[
         "enable-log-rotation",
         Kind::Bool,
         "false",
-        "log files are rotated by logrotate or the like",
+        "use logrotate or a similar tool to rotate log files",
     ),
     no_effect(
         "log-rotation-config-json",
         Kind::Text,
         r#"{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}"#,
-        "log files are rotated by logrotate or the like",
+        "use logrotate or a similar tool to rotate log files",
     ),
     supported(
         "auto-compaction-mode",
@@ -95,7 +95,7 @@ pub const FLAGS: &[Flag] = &[
         "metrics",
         Kind::Text,
         "basic",
-        "'extensive' measures the time of gRPC calls as well.",
+        "'basic', or 'extensive' to also measure the duration of gRPC calls.",
     ),
     no_effect(
         "enable-pprof",
@@ -131,13 +131,13 @@ pub const FLAGS: &[Flag] = &[
         "distributed-tracing-sampling-rate",
         Kind::Int,
         "0",
-        "Of a million requests that belong to no trace, how many are traced.",
+        "Samples per million requests that aren't already part of a trace.",
     ),
     no_effect(
         "downgrade-check-time",
         Kind::Duration,
         "5s",
-        "members decide about downgrades when they are asked",
+        "downgrades are only checked on request",
     ),
     no_effect(
         "warning-apply-duration",
@@ -167,6 +167,6 @@ pub const FLAGS: &[Flag] = &[
         "unsafe-no-fsync",
         Kind::Bool,
         "false",
-        "every acknowledged write is synced all the same",
+        "every acknowledged write is always synced",
     ),
 ];

@@ -30,7 +30,7 @@ impl From<&RequestHeader> for Identity {
     }
 }
 
-/// The permissions of an identity while auth is enabled. Created by [`super::PermissionCache::authorizer`].
+/// Checks requests against the permissions of one identity. Created by [`super::PermissionCache::authorizer`].
 #[derive(Debug, Clone)]
 pub struct Authorizer {
     pub(super) current: AuthState,
@@ -218,7 +218,8 @@ impl Authorizer {
     }
 }
 
-/// Changes reserved to root. Compaction, alarms and similar requests are checked when they arrive.
+/// Whether only root may send `command`. Compaction, alarms and similar requests are authorized when they arrive
+/// instead.
 pub fn needs_admin(command: &Command) -> bool {
     command.auth_enable.is_some()
         || command.auth_disable.is_some()

@@ -23,7 +23,7 @@ pub struct PermissionCache {
 }
 
 impl PermissionCache {
-    /// The judge for `identity`, if its permissions at `state` are cached.
+    /// The authorizer for `identity`, if its permissions at `state` are cached.
     pub fn cached(&self, state: AuthState, identity: &Identity) -> Option<Authorizer> {
         if self.revision != state.revision {
             return None;
@@ -36,7 +36,7 @@ impl PermissionCache {
         })
     }
 
-    /// The judge for `identity`, where `state` is the auth state of `view`.
+    /// The authorizer for `identity`. `state` must be the auth state of `view`.
     ///
     /// # Errors
     /// When the store can't be read.

@@ -19,7 +19,7 @@ use proto::etcdserverpb::{
 /// The user and role that must exist while auth is enabled.
 pub const ROOT: &str = "root";
 
-/// Applies `command` if it manages auth; `None` for others.
+/// Applies `command` if it changes users, roles or auth settings. Returns `None` for all other commands.
 ///
 /// # Errors
 /// When the request is rejected as by etcd, or when the store can't be read.
@@ -280,7 +280,8 @@ fn hash_of(hashed: &str) -> Result<Bytes, Rejection> {
     Ok(Bytes::from(hash))
 }
 
-/// Returns a single key, a range up to a later key, or all following keys. Never an empty range.
+/// Whether a permission covers a single key, a range up to a later key, or all following keys. An empty range is
+/// invalid.
 fn is_grantable(permission: &Permission) -> bool {
     let range = KeyRange::new(permission.key.clone(), permission.range_end.clone());
     !range.start.is_empty() && (matches!(range.end, End::Open) || !range.is_empty())

@@ -10,7 +10,7 @@ use proto::authpb::{Permission, permission::Type};
 /// The permissions of a user at one auth revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Permissions {
-    /// Sorted.
+    /// The names of the user's roles, sorted.
     pub roles: Vec<String>,
     read: Intervals,
     write: Intervals,
@@ -24,7 +24,7 @@ impl Permissions {
         };
         let mut granted: Vec<Permission> = Vec::new();
         for role in &user.roles {
-            // A granted role needn't exist, and `root` rarely does.
+            // A granted role may have no record. That is usual for `root`.
             if let Some(role) = record::role(view, role)? {
                 granted.extend(role.key_permission);
             }

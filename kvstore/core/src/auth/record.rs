@@ -21,9 +21,9 @@ const ROLE: &[u8] = b"auth/role/";
 #[derive(Debug, Clone, PartialEq)]
 pub struct StoredAuth {
     pub state: AuthState,
-    /// Sorted by name.
+    /// All users, sorted by name.
     pub users: Vec<User>,
-    /// Sorted by name.
+    /// All roles, sorted by name.
     pub roles: Vec<Role>,
 }
 
@@ -31,7 +31,9 @@ impl StoredAuth {
     /// # Errors
     /// When the store can't be read, or was written by a newer release.
     pub fn read(view: &dyn Read) -> Result<Self, ReadError> {
-        let missing = |name: &String| ReadError::corrupt(Space::Meta, format!("no record of {name:?}"));
+        let missing = |name: &String| {
+            ReadError::corrupt(Space::Meta, format!("the user or role {name:?} has no record"))
+        };
         let users = user_names(view)?;
         let users = users
             .iter()
@@ -48,7 +50,7 @@ impl StoredAuth {
     }
 }
 
-/// Writes the auth state to a state under construction.
+/// Writes the auth state to a state that is being restored.
 pub fn restore_auth(batch: &mut Batch, kept: &StoredAuth) {
     batch.put(Space::Meta, STATE, state_record(kept.state));
     for user in &kept.users {
@@ -77,7 +79,10 @@ pub fn auth_state(view: &dyn Read) -> Result<AuthState, ReadError> {
         });
     };
     if state.format > FORMAT {
-        let what = format!("auth records of the newer format {}", state.format);
+        let what = format!(
+            "the auth records have format {}, which is newer than this release",
+            state.format
+        );
         return Err(ReadError::corrupt(Space::Meta, what));
     }
     Ok(AuthState {
@@ -124,7 +129,7 @@ pub fn delete_user(state: &mut Overlay<'_>, name: &str) {
     state.delete(Space::Meta, record_key(USER, name));
 }
 
-/// All users, sorted.
+/// The names of all users, sorted.
 ///
 /// # Errors
 /// When the store can't be read.
@@ -144,7 +149,7 @@ pub fn delete_role(state: &mut Overlay<'_>, name: &str) {
     state.delete(Space::Meta, record_key(ROLE, name));
 }
 
-/// All roles, sorted.
+/// The names of all roles, sorted.
 ///
 /// # Errors
 /// When the store can't be read.

@@ -225,7 +225,7 @@ async fn sign_in(contender: &Contender) -> AsciiMetadataValue {
     let _on = auth.auth_enable(AuthEnableRequest {}).await;
     let answer = auth.authenticate(credentials("writer")).await.unwrap();
     let token: AsciiMetadataValue = answer.into_inner().token.parse().unwrap();
-    // A member that doesn't know about this yet would refuse.
+    // A member that doesn't know about this yet would reject.
     for address in contender.addresses() {
         while client(&address)
             .put(put_as(&token, put_request(0, 1)))

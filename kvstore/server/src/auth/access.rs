@@ -40,7 +40,7 @@ pub struct Settings {
 
 impl Settings {
     /// # Errors
-    /// When the settings make no sense or a key can't be read.
+    /// When the settings are invalid or a key can't be read.
     pub fn new(config: &MemberConfig, env: &Env, style: SyncStyle) -> Result<Self, AuthError> {
         let provider = match TokenOptions::parse(&config.auth_token)? {
             TokenOptions::Simple => Provider::Simple,
@@ -77,7 +77,7 @@ impl Access {
         &self.settings.passwords
     }
 
-    /// The user of `request`; `None` for an unidentified client, and while auth is disabled.
+    /// The user of `request`; `None` if the client is unauthenticated or auth is disabled.
     ///
     /// # Errors
     /// `invalid auth token`.
@@ -135,7 +135,8 @@ impl Access {
         })
     }
 
-    /// Authorizes what `caller` reads from `view`; `None` while auth is disabled. Call it after taking the view.
+    /// The authorizer for what `caller` reads from `view`; `None` while auth is disabled. Call it after taking the
+    /// view.
     ///
     /// # Errors
     /// When the store can't be read.
@@ -175,7 +176,7 @@ impl Access {
         }))
     }
 
-    /// Rejects unidentified clients.
+    /// Rejects unauthenticated clients while auth is enabled.
     ///
     /// # Errors
     /// `user name is empty`, `invalid auth token`.
@@ -202,7 +203,7 @@ impl Access {
         }
     }
 
-    /// The prefix of the log entry that publishes a new token; empty if tokens are signed.
+    /// The random part of a new simple token, which is published through the log; empty for JWTs.
     ///
     /// # Errors
     /// When tokens are disabled.
@@ -214,7 +215,7 @@ impl Access {
         }
     }
 
-    /// The token of a user who has logged in: the simple one from the log, or a signed one.
+    /// The token for a user who has logged in: `simple` for simple tokens, or a newly signed JWT.
     ///
     /// # Errors
     /// When there's no key to sign with.

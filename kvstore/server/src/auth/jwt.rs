@@ -17,7 +17,7 @@ struct Given<'a> {
     exp: i64,
 }
 
-/// The auth revision. Other holders of the key may write numbers with a fraction.
+/// The claims of a received token. Numbers are floats, because other issuers may write them with a fraction.
 #[derive(Deserialize)]
 struct Claims {
     username: String,
@@ -95,7 +95,7 @@ impl Jwt {
         }
         Some(Bearer {
             username: claims.username,
-            // Converts the number as etcd does: a fraction is cut off, and anything else isn't a revision.
+            // Convert the number as etcd does, which truncates a fraction.
             revision: claims.revision as u64,
         })
     }

@@ -10,7 +10,7 @@ use ring::signature::{
 };
 use std::path::Path;
 
-/// Both keys, or only the public one.
+/// The key that verifies tokens, and the one that signs them if it is configured.
 pub struct JwtKey {
     pub algorithm: Algorithm,
     pub signing: Option<EncodingKey>,
@@ -25,7 +25,7 @@ impl JwtKey {
     /// that the two keys belong together.
     pub fn load(options: &JwtOptions) -> Result<Self, AuthError> {
         let method = &options.sign_method;
-        // ES512 is missing because no library that we trust signs on that curve.
+        // ES512 isn't supported, because the cryptography library can't sign with P-521.
         let algorithm: Algorithm = method.parse().map_err(|_| AuthError::Method(method.clone()))?;
         let read = |path: &Path| {
             std::fs::read(path).map_err(|source| AuthError::File {
@@ -120,7 +120,7 @@ fn pair(algorithm: Algorithm, pem: &[u8]) -> Result<(EncodingKey, DecodingKey), 
     }
 }
 
-/// A curve and its name in PKCS#8.
+/// An elliptic curve and its identifier in PKCS#8.
 struct Curve {
     signing: &'static EcdsaSigningAlgorithm,
     /// The `AlgorithmIdentifier` of a key on this curve, in DER.

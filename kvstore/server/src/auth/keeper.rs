@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
-/// The user on whose behalf a member acts by itself.
+/// The user of commands that a member proposes by itself.
 const ROOT: &str = "root";
 
 /// The auth state of this member.
@@ -19,9 +19,9 @@ pub struct AuthKeeper {
     /// first and then checks this flag never misses that auth is enabled in the view.
     enabled: AtomicBool,
     revision: AtomicU64,
-    /// The gate for commands; used only by the task of the state machine.
+    /// Authorizes commands. Only the state machine's task uses it.
     gate: Mutex<Gate>,
-    /// The permissions for readers.
+    /// The cached permissions with which reads are authorized.
     permissions: RwLock<PermissionCache>,
     pub tokens: SimpleTokens,
 }
@@ -79,26 +79,26 @@ impl AuthKeeper {
         }
     }
 
-    /// Call this before readers can see state with this auth status.
+    /// Call this before readers can see a view with the auth state `state`.
     pub fn before(&self, state: AuthState) {
         if state.enabled {
             self.enabled.store(true, Ordering::Release);
         }
     }
 
-    /// Call this once readers can see state with this auth status.
+    /// Call this once readers can see a view with the auth state `state`.
     pub fn after(&self, state: AuthState) {
         self.revision.store(state.revision, Ordering::Release);
         self.enabled.store(state.enabled, Ordering::Release);
     }
 
-    /// Call this before the state is replaced by another member's, so that no request passes unchecked.
+    /// Call this before a snapshot replaces the state, so that no request passes unchecked.
     pub fn before_install(&self) {
         self.enabled.store(true, Ordering::Release);
     }
 
-    /// Adopts the replaced state. All tokens are forgotten, because it is unknown which ones were dropped in the
-    /// meantime. Clients get new ones.
+    /// Reloads the auth state after a snapshot was installed. All tokens are dropped, because some may have been
+    /// revoked in the meantime. Clients log in again.
     pub fn installed(&self, view: &dyn Read) -> Result<(), ReadError> {
         let gate = Gate::open(view)?;
         let state = gate.state();
@@ -109,8 +109,8 @@ impl AuthKeeper {
         Ok(())
     }
 
-    /// Authorizes a request that `view` will answer; `None` while auth is disabled. An identity without a revision
-    /// uses that of the view.
+    /// The authorizer for a request that is served from `view`; `None` while auth is disabled. Without `revision`, the
+    /// auth revision of the view applies.
     ///
     /// # Errors
     /// When the store can't be read.

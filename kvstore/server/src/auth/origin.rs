@@ -4,12 +4,13 @@ use std::sync::Arc;
 use support::tls::PeerIdentity;
 use tonic::Request;
 
-/// Metadata keys that carry a token: etcd's own and the one of HTTP.
+/// The metadata keys that can carry a token: etcd's own, and HTTP's.
 const TOKEN: [&str; 2] = ["token", "authorization"];
-/// Set by the JSON gateway: the certificate of its connection doesn't belong to the client.
+/// The metadata key that marks calls of the JSON gateway. For these, the connection's certificate doesn't identify a
+/// user.
 const GATEWAY: &str = "grpcgateway-accept";
 
-/// The unverified credentials of a request. It has no `Debug` on purpose.
+/// The unverified credentials of a request. It doesn't implement `Debug`, so that tokens aren't logged.
 #[derive(Clone, Default)]
 pub struct Origin {
     pub token: Option<String>,

@@ -10,7 +10,7 @@ use support::Random;
 use tokio::sync::Semaphore;
 use tonic::Status;
 
-/// etcd's default, also used if the configured cost is invalid.
+/// etcd's default bcrypt cost, also used if the configured cost is invalid.
 const DEFAULT_COST: u32 = 10;
 /// bcrypt ignores everything after this many bytes.
 const MAX_BYTES: usize = 72;
@@ -21,7 +21,7 @@ pub struct Passwords {
     random: Random,
     /// Whether to use a separate thread; not in a simulation.
     threads: bool,
-    /// One for each CPU. More would only slow each other down.
+    /// Limits concurrent hashing to one password for each CPU.
     turns: Arc<Semaphore>,
 }
 
@@ -69,7 +69,7 @@ impl Passwords {
         Ok(STANDARD.encode(hashed.format_for_version(bcrypt::Version::TwoA)))
     }
 
-    /// Whether `hash` belongs to `password`.
+    /// Whether `password` matches `hash`.
     ///
     /// # Errors
     /// When the member is stopping.

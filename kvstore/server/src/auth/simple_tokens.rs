@@ -9,7 +9,8 @@ use tokio::time::Instant;
 
 const LETTERS: &[u8] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 const LENGTH: usize = 16;
-/// How often to look for expired tokens, at most. Their number is limited by the time that checking a password takes.
+/// The minimum time between two sweeps for expired tokens. Few tokens accumulate, because each needs a slow password
+/// check.
 const SWEEP: Duration = Duration::from_secs(1);
 
 struct Token {
@@ -65,7 +66,7 @@ impl SimpleTokens {
         );
     }
 
-    /// The user of a token. Its time to live starts again.
+    /// Looks up the user of a token, and extends the token's lifetime.
     pub fn user(&self, token: &str) -> Option<String> {
         let now = Instant::now();
         let mut tokens = self.lock();

@@ -18,7 +18,7 @@ pub enum AuthError {
     MissingKey,
     #[error("auth: public and private keys don't match")]
     KeyMismatch,
-    #[error("auth: reading {path}")]
+    #[error("auth: failed to read {path}")]
     File { path: PathBuf, source: std::io::Error },
     #[error("auth: {what} key for {method}: {why}")]
     Key {
@@ -75,7 +75,7 @@ impl TokenOptions {
                 };
                 for key in options.keys() {
                     if !["sign-method", "pub-key", "priv-key", "ttl"].contains(key) {
-                        tracing::warn!(key, "unknown JWT option");
+                        tracing::warn!(key, "ignoring an unknown JWT option");
                     }
                 }
                 Ok(Self::Jwt(JwtOptions {

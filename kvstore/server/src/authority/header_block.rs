@@ -1,11 +1,11 @@
-//! Finds the authority in a block of headers (RFC 7541, section 6) without a header table, so only where its value is
-//! written as a literal.
+//! Finds `:authority` in an HPACK header block (RFC 7541, section 6). There is no header table, so only a literal value
+//! is found.
 
 use super::huffman;
 use bytes::{BufMut as _, BytesMut};
 use std::ops::Range;
 
-/// `:authority` in the static table.
+/// The index of `:authority` in HPACK's static table.
 const AUTHORITY: usize = 1;
 const HUFFMAN: u8 = 0x80;
 /// How many bytes of an integer after its prefix are read, which allows values up to 2^21.
@@ -15,7 +15,7 @@ const LONGEST: usize = 3;
 #[derive(Debug, PartialEq, Eq)]
 pub struct Authority {
     pub value: Vec<u8>,
-    /// The range of its length and text in the block.
+    /// The position of the encoded string, including its length prefix, in the block.
     pub span: Range<usize>,
 }
 
@@ -25,13 +25,13 @@ pub fn authority(block: &[u8]) -> Option<Authority> {
     loop {
         let first = *block.get(reader.at)?;
         let bits = match first {
-            // An entry of a table.
+            // Skip an indexed header field.
             0x80.. => {
                 reader.integer(7)?;
                 continue;
             }
             0x40.. => 6,
-            // The size of the table.
+            // Skip a dynamic table size update.
             0x20.. => {
                 reader.integer(5)?;
                 continue;

@@ -11,17 +11,17 @@ pub struct ClientListener {
     pub serves: Serves,
 }
 
-/// How connections start.
+/// Whether a listener uses TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ListenerSecurity {
     Plain,
-    /// With the clients' TLS.
+    /// TLS with the certificate for client connections.
     Tls,
-    /// Either, depending on the first byte of each connection.
+    /// Plain or TLS, depending on the first byte of each connection.
     Either,
 }
 
-/// The protocols on a connection.
+/// The protocols that a listener serves.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Serves {
     #[default]
@@ -31,12 +31,12 @@ pub enum Serves {
     Http,
 }
 
-/// One address on which a member serves the others.
+/// One address on which a member listens for other members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerListener {
     /// `host:port`, or `unix:` and the path of a socket.
     pub address: String,
-    /// Whether to use the members' TLS.
+    /// Whether to use the TLS settings for peers.
     pub tls: bool,
 }
 
@@ -52,7 +52,7 @@ pub struct ConnectionLimits {
 }
 
 impl Default for ConnectionLimits {
-    /// A high limit, because the API servers' watches share a few connections.
+    /// The limit on streams is high, because the API servers' watches share a few connections.
     fn default() -> Self {
         Self {
             streams: 100_000,

@@ -1,4 +1,4 @@
-//! The members as Raft knows them, and changes to them. Where documented, only the leader's answers are valid.
+//! Reads and changes the membership through Raft.
 
 use super::{Consensus, LEADER_RETRY};
 use crate::membership::MemberList;
@@ -13,16 +13,16 @@ use std::time::Duration;
 use tonic::Status;
 use tonic::transport::Channel;
 
-/// A member's progress as the leader sees it.
+/// A member's replication progress, as the leader sees it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Progress {
     /// The last log index that is known to match the leader's; `None` if the member has never answered this leader.
     pub matching: Option<u64>,
-    /// How long the member has been silent; `None` if it has never answered.
+    /// How long the member has been silent; `None` if it has never responded.
     pub silence: Option<Duration>,
 }
 
-/// The effective membership, which may not be committed yet.
+/// The effective membership, which may not be committed yet, and the progress of replication.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterStatus {
     pub leads: bool,
@@ -45,7 +45,7 @@ impl Consensus {
         MemberList::read(&*self.store.view()).map_err(|error| status::unreadable(&error))
     }
 
-    /// Whether a member stays a learner until it is promoted.
+    /// Whether member `id` was added as a learner and hasn't been promoted.
     pub fn is_learner(&self, id: u64) -> bool {
         self.with_metrics(|metrics| {
             let membership = metrics.membership_config.membership();
@@ -80,14 +80,14 @@ impl Consensus {
         })
     }
 
-    /// Updates the addresses of the members.
+    /// Updates the peer connections with the addresses in the current membership.
     pub fn learn_addresses(&self) {
         for (id, node) in self.members() {
             self.peers.learn(id, &node.peer_urls);
         }
     }
 
-    /// A connection for questions about the membership.
+    /// A client of the membership service of member `id`.
     pub fn membership_client(&self, id: u64) -> MembersClient<Channel> {
         let node = self.members().remove(&id).unwrap_or_default();
         self.peers.membership(id, &node.peer_urls)
@@ -102,7 +102,7 @@ impl Consensus {
     pub async fn change_members(&self, changes: ChangeMembers<u64, PeerNode>) -> Result<u64, Status> {
         loop {
             let change = self.raft.change_membership(changes.clone(), false);
-            // Boxed because the future is large, and its callers' futures are larger.
+            // Box the future, because it is large and would inflate the futures of all callers.
             match self.seeded(change).boxed().await {
                 Ok(done) => return Ok(done.log_id.index),
                 Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
@@ -124,7 +124,7 @@ impl Consensus {
         }
     }
 
-    /// Limits the duration of a client request.
+    /// Runs `work` with the timeout of a client request.
     pub async fn bounded<T>(&self, work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
         self.within(work).await
     }

@@ -1,9 +1,9 @@
-//! Proposals of this member's clients that another member, the leader, decides on.
+//! Proposals that this member forwards to the leader on behalf of its clients.
 //!
 //! A leader that dies may or may not have written what it received. So nothing is sent twice, and a client gets an
 //! error only when the outcome is certain: either this member applies the command, or it applies an entry of a later
-//! leader, after which entries of the earlier one are void. (In etcd, `processInternalRaftRequestOnce` in
-//! `server/etcdserver/v3_server.go` waits for the whole timeout instead.)
+//! leader, after which entries of the earlier one can't be committed any more. (In etcd,
+//! `processInternalRaftRequestOnce` in `server/etcdserver/v3_server.go` waits for the whole timeout instead.)
 
 use super::Consensus;
 use crate::forwarder::{ForwardError, Target};
@@ -18,7 +18,7 @@ use prost::Message as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tonic::Status;
 
-/// A command and the number that identifies it in the log.
+/// A forwarded command, and the random number by which it is recognized when it is applied.
 pub(super) struct Forwarded<'a> {
     command: &'a Command,
     number: u64,
@@ -84,7 +84,7 @@ impl Consensus {
         }
     }
 
-    /// The error for a proposal without a timely answer. `lost` means that the leader couldn't be reached (etcd
+    /// The error for a proposal that has timed out. `lost` means that the leader couldn't be reached (etcd
     /// `server/etcdserver/server.go`, `parseProposeCtxErr`).
     pub(super) fn proposal_timed_out(&self, lost: bool) -> Status {
         match self.connected_leader() {
@@ -93,7 +93,7 @@ impl Consensus {
         }
     }
 
-    /// Returns when this member has applied an entry of a term after `term`, with the error for the client.
+    /// Waits until this member has applied an entry of a term after `term`. Returns the error for the client.
     async fn outlived(&self, term: u64) -> Status {
         let mut metrics = self.raft().data_metrics();
         loop {

@@ -86,13 +86,13 @@ impl Consensus {
     async fn confirm(&self, term: u64, asked: Instant) -> Result<(), LocalError> {
         let is_confirmed =
             || self.with_metrics(|metrics| self.contact.confirms(term, voters_of(metrics), asked));
-        // Most reads are covered by the lease.
+        // Most reads are confirmed at once by the leader's read lease.
         if is_confirmed() {
             return Ok(());
         }
         let mut has_asked = false;
         loop {
-            // Before the check, so that no response is missed.
+            // Subscribe before the check, so that no response is missed.
             let response = self.contact.next_response();
             if is_confirmed() {
                 return Ok(());
@@ -105,7 +105,7 @@ impl Consensus {
                 let triggered = self.raft.trigger().heartbeat().await;
                 triggered.map_err(|_| LocalError::Failed(status::stopped()))?;
             }
-            // Without a response, look again whether this member still leads.
+            // If no response arrives, check again whether this member still leads.
             let _ = tokio::time::timeout(self.contact.heartbeat, response).await;
         }
     }

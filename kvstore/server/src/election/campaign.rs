@@ -1,4 +1,4 @@
-//! The pre-vote: a member asks whether a quorum would elect it, before it disturbs anybody with a new term (Raft
+//! The pre-vote: a member asks whether a quorum would elect it, before it disrupts the cluster with a new term (Raft
 //! dissertation, section 9.6).
 
 use super::contact::Contact;
@@ -22,7 +22,7 @@ pub struct Campaign<'a> {
 
 impl Campaign<'_> {
     /// Whether a quorum agrees. Gives up when this member hears of a leader or a better candidate, or when the first
-    /// answers have become too old to rely on.
+    /// responses have become too old to rely on.
     pub async fn pre_vote(&self) -> bool {
         let others: BTreeSet<u64> = self.voters.0.iter().flatten().copied().collect();
         let others = others.into_iter().filter(|id| *id != self.id);
@@ -42,8 +42,8 @@ impl Campaign<'_> {
         false
     }
 
-    /// Asks `member` until it agrees, and returns its id. Its promise to the last leader may end a little later than
-    /// this member's.
+    /// Asks `member` for a pre-vote until it is granted, and returns the member's id. Retries are needed because its
+    /// promise to the last leader may end a little later than this member's.
     async fn persuade(&self, member: u64) -> u64 {
         let mut term = self.term;
         loop {
@@ -70,7 +70,7 @@ impl Campaign<'_> {
                 if response.granted {
                     return member;
                 }
-                // Members of earlier releases refuse a term that is behind theirs.
+                // Members of earlier releases reject a term that is behind theirs.
                 term = term.max(
                     response
                         .vote

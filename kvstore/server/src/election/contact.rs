@@ -14,10 +14,10 @@ use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::Instant;
 
-/// After this number of election timeouts without a quorum, a leader lets its followers elect another one.
+/// After this many election timeouts without a quorum, a leader lets its followers elect another one.
 const TIMEOUTS_TO_GIVE_UP: u32 = 4;
 
-/// This member's contact with its leader or its followers.
+/// Tracks when this member last heard from its leader or its followers, and decides on votes and timeouts.
 pub struct Contact {
     id: u64,
     log: RaftLog,
@@ -47,7 +47,7 @@ struct State {
 #[error("this member is voting in a later term")]
 pub struct Superseded;
 
-/// Permits one vote. Hold it until Raft has received the request.
+/// Permission to cast one vote. Hold it until Raft has received the request.
 pub struct Ballot<'a> {
     contact: &'a Contact,
     term: u64,
@@ -63,7 +63,8 @@ impl Contact {
     pub fn new(id: u64, config: &MemberConfig, log: RaftLog, sabotage: Sabotage) -> Self {
         let now = Instant::now();
         let vote = log.vote().filter(|_| !sabotage.is(Bug::VoteRightAfterAStart));
-        // A leader of an earlier release assumes a promise of the configured length.
+        // After a restart, wait out any forgotten promise. A leader of an earlier release assumes one of a whole
+        // election timeout.
         let abstention = vote.map_or(Duration::ZERO, |_| LONGEST_PROMISE.max(config.election_timeout));
         let term = vote.and_then(|vote| vote.leader).map_or(0, |leader| leader.term);
         Self {
@@ -116,7 +117,7 @@ impl Contact {
         }
     }
 
-    /// How long the log has been waiting for its disk.
+    /// How long the current sync of the log has been running; zero if there is none.
     pub fn syncing_for(&self) -> Duration {
         self.lock()
             .syncing
@@ -138,15 +139,16 @@ impl Contact {
         self.lock().pace.round()
     }
 
-    /// How long a small request to another member may take.
+    /// The timeout of a small request to another member.
     pub fn rpc_timeout(&self) -> Duration {
         self.lock().pace.rpc_timeout()
     }
 }
 
-/// As a follower.
+/// Methods for a follower.
 impl Contact {
-    /// Records a message of the leader of `term`, before Raft sees it. Returns the promise to state in the response.
+    /// Records a message from the leader of `term`, before Raft sees it. Returns for how long this member promises not
+    /// to vote.
     ///
     /// # Errors
     /// When Raft must not see the message.
@@ -169,13 +171,13 @@ impl Contact {
         Ok(timeout.min(LONGEST_PROMISE))
     }
 
-    /// How long no leader has sent anything.
+    /// The time since the last message from a leader.
     pub fn silence(&self) -> Duration {
         self.lock().heard.map_or(self.started, |(_, at)| at).elapsed()
     }
 }
 
-/// As a voter and a candidate.
+/// Methods for a voter or a candidate.
 impl Contact {
     /// Whether this member would vote for `candidate`.
     pub fn pre_vote(&self, candidate: Candidate) -> bool {
@@ -185,7 +187,7 @@ impl Contact {
         state.voter.pre_vote(candidate, myself, round, Instant::now())
     }
 
-    /// Permits a vote for `candidate` in `term`, unless this member must not give it.
+    /// Permits a vote for `candidate` in `term`; `None` if this member must not vote for it now.
     pub fn ballot(&self, term: u64, candidate: Candidate) -> Option<Ballot<'_>> {
         let is_open = self.lock().voter.open_ballot(term, candidate, Instant::now());
         is_open.then(|| Ballot { contact: self, term })
@@ -218,21 +220,22 @@ impl Contact {
         state.voter.quiet_until(myself).max(listened)
     }
 
-    /// Whether this member supports itself as a candidate at this moment.
+    /// Whether this member may start an election now.
     pub(super) fn may_campaign(&self) -> bool {
         let may_lead = self.lock().may_lead;
         may_lead && self.quiet_until() <= Instant::now() && self.pre_vote(self.myself())
     }
 
-    /// Permits this member's vote for itself. Its term isn't known before Raft chooses it.
+    /// Permits this member to vote for itself. The highest term is used, because Raft hasn't chosen the real one yet.
     pub(super) fn own_ballot(&self) -> Option<Ballot<'_>> {
         self.ballot(u64::MAX, self.myself())
     }
 }
 
-/// As the leader of `term`.
+/// Methods for the leader of `term`.
 impl Contact {
-    /// Records that `member` accepted a request from the time `sent`.
+    /// Records that `member` has accepted a request that was sent at `sent`, and has promised not to vote for
+    /// `promise`.
     pub fn responded(&self, term: u64, member: u64, sent: Instant, promise: Duration) {
         let now = Instant::now();
         if let Some(followers) = self.lock().followers_in(term, now) {
@@ -252,7 +255,7 @@ impl Contact {
         self.lock().followers_in(term, now)?.silence_of(member, now)
     }
 
-    /// Whether the responses of a quorum are at most this number of election timeouts overdue.
+    /// Whether a quorum has responded recently: no more than `timeouts` election timeouts later than expected.
     pub fn has_quorum(&self, term: u64, voters: Voters<'_>, timeouts: u32) -> bool {
         let now = Instant::now();
         let mut state = self.lock();
@@ -269,13 +272,13 @@ impl Contact {
         followers.is_some_and(|followers| followers.confirms(self.id, voters, asked, now))
     }
 
-    /// Whether the leader's messages should say that it has no quorum. Otherwise, a follower that it still reaches would
-    /// keep a majority without it from electing another.
+    /// Whether the leader's messages should say that it has no quorum. Otherwise, the followers that it still reaches
+    /// would keep refusing to vote, and the rest might be unable to elect a new leader.
     pub fn has_given_up(&self, term: u64) -> bool {
         self.lock().given_up == Some(term)
     }
 
-    /// Reviews the contact with the followers before a heartbeat.
+    /// Checks before each heartbeat whether the leader still has a quorum.
     pub(super) fn review(&self, term: u64, voters: Voters<'_>) {
         let is_followed = self.has_quorum(term, voters, 1);
         let gives_up = !self.has_quorum(term, voters, TIMEOUTS_TO_GIVE_UP)
@@ -283,7 +286,7 @@ impl Contact {
         let now = Instant::now();
         let mut state = self.lock();
         if is_followed {
-            // Like its followers, a leader votes for nobody else.
+            // While it has a quorum, the leader doesn't vote for other members either.
             let until = now + state.pace.timeout(now);
             state.voter.follow(term, until, now);
             state.heard = Some((term, now));
@@ -301,7 +304,7 @@ impl Contact {
 }
 
 impl State {
-    /// The followers in `term`, unless this member has led in a later one.
+    /// The state of the followers in `term`; `None` if this member has led in a later term.
     fn followers_in(&mut self, term: u64, now: Instant) -> Option<&mut Followers> {
         if term > self.followers.term {
             self.followers = Followers::new(term, now + self.pace.round());

@@ -24,11 +24,11 @@ pub struct Driver {
     pub random: Random,
 }
 
-/// What this member is in its term.
+/// This member's role in its current term.
 enum Role {
     Leader,
     Voter,
-    /// A learner, or a leader without followers. Neither needs a clock.
+    /// A learner, or the leader of a single-member cluster. Neither needs timers.
     Idle,
 }
 
@@ -108,17 +108,18 @@ impl Driver {
             self.contact.stood();
             self.raft.trigger().elect(false).await?;
         }
-        // While a disk is frozen, elections must not pile up in Raft's queue.
+        // Wait until Raft has processed the trigger, so that elections don't pile up in its queue while a disk hangs.
         self.raft.with_raft_state(|_| ()).await
     }
 
-    /// Waits for the earliest time of a campaign, and a little at random. Returns `false` if that time has moved.
+    /// Sleeps until a campaign may start, plus a random delay. Returns `false` if it was postponed meanwhile.
     async fn await_silence(&self) -> bool {
         let quiet = self.contact.quiet_until();
         let spread = self.contact.heartbeat.max(self.contact.timeout() / 8);
         let due = quiet.max(Instant::now()) + self.random.jitter(spread / 4, 3.0);
         tokio::time::sleep_until(due).await;
-        // If this process didn't run, the leader may not have run either, or its messages haven't been read yet.
+        // If this process was paused, the leader's messages may still be unread, or it may have been paused too. So
+        // wait a bit longer.
         let overslept = due.elapsed();
         if overslept > Duration::from_millis(20) && self.contact.quiet_until() <= due {
             tokio::time::sleep((overslept * 2).min(self.contact.timeout())).await;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A follower that takes longer to respond is gone, not slow.
+/// Longer response times are treated as an outage, and aren't recorded.
 const SLOWEST: Duration = Duration::from_secs(3);
 
 /// The followers in one term.
@@ -22,9 +22,9 @@ pub struct Followers {
 struct Follower {
     responded: Instant,
     response_times: Peak,
-    /// When the latest request that it accepted was sent.
+    /// The send time of the latest request that the follower has accepted.
     accepted: Instant,
-    /// Until then, it certainly votes for nobody.
+    /// The follower has promised not to vote before this time.
     promised: Instant,
 }
 
@@ -37,7 +37,7 @@ impl Followers {
         }
     }
 
-    /// Records that `member` accepted the leader in a response to a request from the time `sent`.
+    /// Records that `member` has accepted a request that was sent at `sent`.
     pub fn record(&mut self, member: u64, sent: Instant, promise: Duration, now: Instant) {
         let follower = self.known.entry(member).or_insert_with(|| Follower {
             responded: now,
@@ -50,7 +50,7 @@ impl Followers {
         if now - sent <= SLOWEST {
             follower.response_times.record(now - sent, now);
         }
-        // The promise began after `sent`. A quarter of it is left for clocks that run at different speeds.
+        // The promise began after `sent`. Only three quarters of it count, to allow for clock drift.
         follower.promised = follower.promised.max(sent + promise * 3 / 4);
     }
 
@@ -73,7 +73,7 @@ impl Followers {
     /// Whether no other leader had been elected at the time `asked`, provided that `leader` hadn't voted for one. A
     /// follower counts if it has accepted a later request (ReadIndex), or is still bound by its promise (the lease).
     pub fn confirms(&self, leader: u64, voters: Voters<'_>, asked: Instant, now: Instant) -> bool {
-        // The others of a leader that is being removed may include one that needs no votes.
+        // A leader that is being removed can't use its lease, because a sole remaining voter could elect itself.
         let stays = voters.0.iter().all(|set| set.contains(&leader));
         let confirms = |follower: &Follower| follower.accepted >= asked || stays && now < follower.promised;
         voters.is_quorum(|id| id == leader || self.known.get(&id).is_some_and(confirms))

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What scheduling alone may add to any step on a LAN.
+/// The allowance for scheduling delays, which occur even on a LAN.
 const SLACK: Duration = Duration::from_millis(250);
-/// Late heartbeats raise the election timeout up to etcd's default.
+/// The limit up to which late heartbeats raise the election timeout. It is etcd's default timeout.
 const WHEN_BUSY: Duration = Duration::from_secs(1);
-/// A longer round trip or sync is an outage, and counts as this long.
+/// Measured round trips and syncs are capped at this, because longer ones are outages.
 const LONGEST_SAMPLE: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
@@ -42,8 +42,8 @@ impl Pace {
         self.syncs.record(took.min(LONGEST_SAMPLE));
     }
 
-    /// Records the time between two messages of a leader. One beyond the timeout was an outage, and says nothing about
-    /// the next one.
+    /// Records the time between two messages of a leader. Gaps beyond the election timeout are outages, and are
+    /// ignored.
     pub fn record_gap(&mut self, gap: Duration, now: Instant) {
         if gap <= self.timeout(now) {
             self.gaps.record(gap, now);
@@ -78,7 +78,7 @@ impl Pace {
         self.slack() + self.round_trip() * 2 + self.syncs.median() * 4
     }
 
-    /// How long a small request to another member may take, with a handshake and a sync.
+    /// The timeout of a small request to another member. It allows for a handshake and a sync.
     pub fn rpc_timeout(&self) -> Duration {
         Duration::from_secs(1) + self.round_trip() * 4 + self.syncs.median() * 2
     }

@@ -38,7 +38,7 @@ impl Peak {
 
     pub fn record(&mut self, sample: Duration, now: Instant) {
         let peak = self.get(now);
-        // A measurement close to the peak shows that it still applies.
+        // A measurement close to the peak keeps the peak from expiring.
         if sample >= peak * 7 / 8 {
             self.0 = Some((sample.max(peak), now));
         }

@@ -1,4 +1,4 @@
-//! When a member supports a candidate, itself included.
+//! Decides whether this member votes for a candidate, including itself.
 //!
 //! Promises and [`Voter::lacks_committed`] are needed for safety. Everything else only avoids split votes, which cost
 //! seconds between regions: members that lose their leader at the same moment agree on one candidate in the pre-vote.
@@ -8,14 +8,14 @@ use std::cmp::Reverse;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The longest promise that a member states. After a start it abstains for as long, because it has forgotten its
-/// promises. This must never become shorter in a later release.
+/// The longest time for which a member promises not to vote. It abstains for as long after a restart, because it has
+/// forgotten its promises. This must never become shorter in a later release.
 pub const LONGEST_PROMISE: Duration = Duration::from_millis(750);
 
-/// How often the time for an election doubles while elections have no winner.
+/// The maximum number of times that the election time doubles while elections have no winner.
 const DOUBLINGS: u32 = 4;
 
-/// The last entry of a log. Raft prefers the greater one.
+/// The term and index of a log's last entry, ordered as Raft compares logs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogEnd {
     term: u64,
@@ -28,7 +28,7 @@ impl From<LogId> for LogEnd {
     }
 }
 
-/// A member that asks for votes. The greater one is preferred.
+/// A member that asks for votes. Candidates are ordered by preference: the longer log, then the lower id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Candidate {
     log: Option<LogEnd>,
@@ -46,23 +46,23 @@ impl Candidate {
 
 #[derive(Debug)]
 pub struct Voter {
-    /// The latest term whose leader this member has heard, or in which it has voted.
+    /// The latest term in which this member has heard from a leader or has voted.
     term: u64,
     promised_until: Instant,
     /// The terms of votes that Raft is deciding on.
     ballots: Vec<u64>,
-    /// Until then, the last election may still have a winner.
+    /// Until this time, the last election may still produce a winner, so no new one starts.
     undecided_until: Instant,
     /// The number of elections since this member last had a leader.
     elections: u32,
-    /// The best candidate of the current pre-vote, and until when no worse one is supported.
+    /// The best candidate of the current pre-vote, and the time until which worse ones are rejected.
     favourite: Option<(Candidate, Instant)>,
     /// The last entry that a leader has reported as committed.
     committed: Option<LogEnd>,
 }
 
 impl Voter {
-    /// A member whose stored vote is of `term`, and that votes for nobody during `abstention`.
+    /// Creates a voter whose stored vote has `term`, and which doesn't vote during `abstention`.
     pub fn new(term: u64, abstention: Duration, now: Instant) -> Self {
         Self {
             term,
@@ -75,8 +75,8 @@ impl Voter {
         }
     }
 
-    /// Whether a message of the leader of `term` has to be refused, because Raft may be about to vote against that
-    /// leader without waiting for a new promise.
+    /// Whether a message from the leader of `term` must be rejected. Raft may be about to vote in a later term, so this
+    /// member can't promise that leader anything.
     pub fn is_voting_against(&self, term: u64) -> bool {
         self.ballots.iter().any(|ballot| *ballot > term)
     }
@@ -96,7 +96,8 @@ impl Voter {
         self.committed = self.committed.max(committed);
     }
 
-    /// Raft compares a candidate's log with the voter's. That isn't enough if the voter's disk went back in time.
+    /// Whether `candidate` lacks an entry that is known to be committed. Raft only compares it with this member's own
+    /// log, which isn't enough if this member's disk was restored from an older copy.
     pub fn lacks_committed(&self, candidate: Candidate) -> bool {
         candidate.log < self.committed
     }
@@ -110,8 +111,8 @@ impl Voter {
         }
     }
 
-    /// Whether this member, `myself`, would vote for `candidate`. If so, it supports no worse one for a `round`. That
-    /// time isn't extended, or a candidate that can't win would hold back one that can.
+    /// Whether this member, `myself`, would vote for `candidate`. If so, it rejects worse candidates for one `round`.
+    /// That time isn't extended, so that a candidate that can't win doesn't block one that can.
     pub fn pre_vote(
         &mut self,
         candidate: Candidate,
@@ -131,8 +132,8 @@ impl Voter {
         true
     }
 
-    /// Lets Raft decide on a vote for `candidate` in `term`, unless this member must not give it. Each `true` has to be
-    /// followed by [`Voter::close_ballot`].
+    /// Whether Raft may decide on a vote for `candidate` in `term`. Each `true` must be followed by
+    /// [`Voter::close_ballot`].
     pub fn open_ballot(&mut self, term: u64, candidate: Candidate, now: Instant) -> bool {
         let may_vote = now >= self.promised_until && !self.lacks_committed(candidate);
         if may_vote {
@@ -153,7 +154,8 @@ impl Voter {
         self.await_winner(round, now);
     }
 
-    /// Leaves an election its time. Slower disks than this member's own may be the reason that the last one failed.
+    /// Postpones the next election, for twice as long after each one without a winner. Other members' disks may be
+    /// slower than the one that was measured here.
     pub fn await_winner(&mut self, round: Duration, now: Instant) {
         self.undecided_until = now + round * (1 << self.elections.min(DOUBLINGS));
         self.elections = self.elections.saturating_add(1);

@@ -21,7 +21,7 @@ pub fn write(message: &DynamicMessage, text: &mut Vec<u8>) -> Result<(), Status>
         .map_err(|error| Status::internal(error.to_string()))
 }
 
-/// `{"code":…,"message":…}`, a `google.rpc.Status`.
+/// Formats `status` as a `google.rpc.Status`: `{"code":…,"message":…}`.
 pub fn error(status: &Status) -> serde_json::Value {
     let mut error = serde_json::Map::new();
     // Defaults are omitted here too.

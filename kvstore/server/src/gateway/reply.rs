@@ -13,7 +13,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tonic::body::Body;
 use tonic::{Code, Status, Streaming};
 
-/// grpc-gateway `runtime.HTTPStatusFromCode`.
+/// Maps a gRPC code to an HTTP status, as grpc-gateway's `runtime.HTTPStatusFromCode` does.
 fn http_status(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,
@@ -70,8 +70,8 @@ fn success(body: Body) -> Response<Body> {
     response
 }
 
-/// The response to a streaming call. It waits for the first message, because an error instead of it decides the
-/// status. The call releases its `permit` when the response is complete or its reader is gone.
+/// The response to a streaming call. It waits for the first message, because an error at that point sets the HTTP
+/// status. `permit` is released when the response is complete or the client disconnects.
 pub async fn stream(mut messages: Streaming<DynamicMessage>, permit: OwnedSemaphorePermit) -> Response<Body> {
     let first = line(messages.message().await);
     let mut response = match &first {

@@ -47,7 +47,7 @@ pub fn handle(mut request: Request<Body>, key: &str, call: Call) -> Response<Bod
         outgoing.insert(SEC_WEBSOCKET_ACCEPT, accept);
     }
     let mut headers = request.headers().clone();
-    // Browsers can't set headers for a WebSocket, but they can set protocols.
+    // Browsers can't set headers for a WebSocket, so they send the token as a subprotocol.
     let protocols = headers
         .get(SEC_WEBSOCKET_PROTOCOL)
         .and_then(|value| value.to_str().ok());
@@ -66,7 +66,7 @@ async fn serve(upgrade: OnUpgrade, headers: HeaderMap, call: Call) {
     let upgraded = match upgrade.await {
         Ok(upgraded) => TokioIo::new(upgraded),
         Err(error) => {
-            tracing::debug!(%error, "WebSocket handshake failed");
+            tracing::debug!(%error, "failed to complete a WebSocket handshake");
             return;
         }
     };
@@ -121,7 +121,7 @@ async fn exchange(
     }
 }
 
-/// Responses are JSON and therefore UTF-8.
+/// Wraps a line of the response in a text message. Responses are JSON and therefore UTF-8.
 fn text(line: &[u8]) -> Message {
     Message::text(String::from_utf8_lossy(line).into_owned())
 }

@@ -1,17 +1,17 @@
-//! Restricts access to plain HTTP: host names against DNS rebinding, origins of browsers (etcd `server/embed/serve.go`,
-//! `accessController`).
+//! Restricts access to plain HTTP by host name (against DNS rebinding) and by origin (CORS), like etcd's
+//! `accessController` in `server/embed/serve.go`.
 
 use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST, ORIGIN,
 };
 use http::{HeaderMap, HeaderValue, Request};
 
-/// The rules of a listener.
+/// The allowed origins and hosts of a listener.
 #[derive(Debug, Clone, Default)]
 pub struct AccessControl {
-    /// Allowed hosts. Empty or with a `*`: any.
+    /// Allowed CORS origins. An empty list or `*` allows any.
     pub origins: Vec<String>,
-    /// Allowed origins, in the same form. Not checked over TLS.
+    /// Allowed values of `Host`. An empty list or `*` allows any. Not checked over TLS.
     pub hosts: Vec<String>,
     pub tls: bool,
 }
@@ -22,7 +22,7 @@ fn allows(list: &[String], name: &str) -> bool {
 
 impl AccessControl {
     /// # Errors
-    /// What etcd answers with 421 to a host that isn't on the list.
+    /// When the host isn't allowed. The error is the body of etcd's 421 response.
     pub fn check_host<B>(&self, request: &Request<B>) -> Result<(), String> {
         let host = match request.uri().authority() {
             Some(authority) => authority.as_str(),
@@ -46,7 +46,7 @@ impl AccessControl {
         ))
     }
 
-    /// Tells a browser which responses its page may read.
+    /// Adds the CORS headers if `origin` is allowed.
     pub fn mark(&self, origin: Option<&HeaderValue>, headers: &mut HeaderMap) {
         let any = HeaderValue::from_static("*");
         let origin = match origin {

@@ -77,7 +77,7 @@ impl<'a> Health<'a> {
         plain(status, json!({ "health": healthy, "reason": reason }).to_string())
     }
 
-    /// etcd's order: alarms, leader, a read.
+    /// The reason why this member is unhealthy, if it is. Checks in etcd's order: alarms, the leader, then a read.
     async fn failure(&self) -> Option<String> {
         let serializable = self.asks("serializable", "true");
         match alarms(&*self.shared.store.view()) {
@@ -85,7 +85,7 @@ impl<'a> Health<'a> {
             Ok(raised) => {
                 let mut names = raised
                     .iter()
-                    // A corrupt member has stopped serving, which doesn't affect this one.
+                    // A CORRUPT alarm for another member doesn't make this one unhealthy.
                     .filter(|alarm| alarm.alarm != ALARM_CORRUPT || self.shared.is_stopped())
                     .map(|alarm| alarm.alarm().as_str_name());
                 if let Some(name) = names.find(|name| !self.asks("exclude", name)) {

@@ -1,4 +1,4 @@
-//! Information that a member can give without asking the others: versions, the state of Raft, metrics.
+//! Endpoints that a member serves from its own state: versions, the status of Raft, and metrics.
 
 use super::{plain, respond};
 use crate::metrics::Snapshot;
@@ -9,7 +9,7 @@ use proto::etcdserverpb::RangeRequest;
 use serde_json::json;
 use tonic::body::Body;
 
-/// The cluster's version (`3.6`), written by its first leader; `None` before that.
+/// The cluster's version (`3.6`); `None` until the first log entry has been applied.
 fn cluster_version(shared: &Shared) -> Option<&'static str> {
     (shared.store.applied.get() > 0).then(services::cluster_version)
 }
@@ -19,14 +19,14 @@ pub fn version(shared: &Shared) -> Response<Body> {
         Some(minor) => format!("{minor}.0"),
         None => "not_decided".to_owned(),
     };
-    // In etcd's order, because some scripts cut the output without a JSON parser.
+    // Keep etcd's order of fields, because some scripts read the output without a JSON parser.
     let body = format!(
         r#"{{"etcdserver":"{ETCD_VERSION}","etcdcluster":"{cluster}","storage":"{STORAGE_VERSION}"}}"#
     );
     respond("application/json", body)
 }
 
-/// etcd's `/debug/vars`, except for what concerns Go.
+/// Serves etcd's `/debug/vars`, without the variables of the Go runtime.
 pub fn variables(shared: &Shared) -> Response<Body> {
     let view = shared.consensus.view();
     let leader = shared.consensus.connected_leader();
@@ -86,7 +86,7 @@ fn snapshot(shared: &Shared) -> Result<Snapshot, ReadError> {
         db_size: maintenance.file_bytes(&**engine),
         db_size_in_use: maintenance.in_use(),
         quota: shared.quota.limit(),
-        // The request contains nothing that could be rejected.
+        // This range can't be rejected, so the fallback only applies to read errors.
         keys: range(&*view, &every_key).map_or(0, |all| all.count),
         revision: meta.revision,
         compact_revision: meta.compacted,
@@ -106,7 +106,7 @@ fn snapshot(shared: &Shared) -> Result<Snapshot, ReadError> {
     })
 }
 
-/// The number of open file descriptors of this process, and its limit; 0 if the system doesn't tell.
+/// The number of open file descriptors of this process, and their limit; 0 if `/proc` can't be read.
 fn descriptors() -> (u64, u64) {
     let open = std::fs::read_dir("/proc/self/fd").map_or(0, |open| open.count() as u64);
     let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();

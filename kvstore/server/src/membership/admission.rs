@@ -1,38 +1,37 @@
-//! How the leader treats a fresh folder that claims to belong to a member.
+//! Decides how the leader admits a member that starts with an empty data directory.
 //!
-//! A member that was never started keeps its id. The leader records the new folder as the one that belongs to the member;
-//! whatever is committed afterwards has a quorum without that folder. A member that may have taken part before had another
-//! folder, which is lost. It is replaced by a new member with the same peer URLs, so that no decision relies on the
-//! contents of the lost folder.
+//! A member that was never started keeps its id, and the leader records the incarnation of its data directory. A member
+//! that may have taken part before has lost its data. It is replaced by a new member with the same peer URLs, so that
+//! no decision relies on the lost data.
 
 use super::member_list::MemberList;
 use kvstore_core::Rejection;
 use proto::raftpb::AdmitRequest;
 
-/// How to answer the request.
+/// The leader's decision on a request for admission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// The member was admitted before but hasn't received the answer. Contains its id.
+    /// The member was admitted before but hasn't received the response. Contains its id.
     AlreadyAdmitted(u64),
-    /// This is the first folder of the member. Record it.
+    /// The member starts for the first time. Record the incarnation of its data directory.
     First(u64),
-    /// The member's previous folder is lost. Replace the member.
+    /// The member's previous directory is lost. Replace the member.
     Replace(u64),
-    /// The member is alive. Reject the request for now.
+    /// A member with these peer URLs is still running. Reject the request for now.
     Alive(u64),
 }
 
-/// What the leader knows in addition to the roster.
+/// What the leader knows about the members, in addition to the member list.
 #[derive(Clone, Copy)]
 pub struct JoinContext<'a> {
     pub leader: u64,
     /// Whether a member has ever answered this leader.
     pub met: &'a dyn Fn(u64) -> bool,
-    /// Whether a member answers now.
+    /// Whether a member is responding now.
     pub alive: &'a dyn Fn(u64) -> bool,
 }
 
-/// Decides on a request whose peer URLs are sorted.
+/// Decides on a request for admission. Its peer URLs must be sorted.
 pub fn decide(
     member_list: &MemberList,
     context: JoinContext<'_>,

@@ -1,55 +1,56 @@
-//! Decides whether a fresh folder may found its cluster, based on the answers of the other members.
+//! Decides whether a member with an empty data directory may bootstrap its cluster, based on the responses of the
+//! others.
 //!
-//! One thing must never happen: a cluster has acknowledged writes, some of its folders are lost, and fresh folders
-//! found an empty cluster in its place. A fresh folder therefore founds a cluster only if
-//! - enough others for a quorum are also fresh, or are founders that saw this very folder fresh (identified by its
-//!   incarnation) when they founded. In that case it hasn't taken part in anything since, because it would remember;
-//! - no member answers that belongs to a cluster and hasn't seen this folder fresh. Whatever was restored, replaced or
-//!   lost before, the cluster belongs to such members, and its leader admits others (see [`super::admission`]); and
-//! - none of the members that don't answer may be alive. Only a machine that refuses connections proves that no member
-//!   runs there. A machine that accepts connections without answering is slow, and an unreachable one may be cut off.
+//! One thing must never happen: a cluster has acknowledged writes, some members lose their data, and they bootstrap an
+//! empty cluster in its place. A member with an empty data directory therefore bootstraps only if
+//! - enough others for a quorum are also empty, or saw this same directory (identified by its incarnation) empty when
+//!   they bootstrapped. In that case it hasn't taken part in anything since, because it would have stored that;
+//! - no member responds that belongs to a cluster and hasn't seen this directory empty. Whatever was restored, replaced
+//!   or lost before, the cluster belongs to such members, and its leader admits others (see [`super::admission`]); and
+//! - none of the members that don't respond may be alive. Only a machine that refuses connections proves that no member
+//!   runs there. A machine that accepts connections without responding is slow, and an unreachable one may be
+//!   partitioned.
 //!
-//! A member that isn't running may be about to start, or may return with the cluster's data, so the folder waits for
-//! it.
+//! A member that isn't running may be about to start, or may return with the cluster's data, so the others wait for it.
 
 use proto::raftpb::{DescribeResponse, Founder, Standing};
 
-/// An empty data folder that may found a cluster.
+/// A member with an empty data directory, which may bootstrap a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BootstrapCandidate {
     pub cluster: u64,
     pub member: u64,
     pub incarnation: u64,
-    /// Members of the initial cluster, itself included.
+    /// The number of members in the initial cluster, including this one.
     pub size: usize,
-    /// Whether it has waited long enough for members that don't run.
+    /// Whether it has waited long enough for members that aren't running.
     pub wait_over: bool,
 }
 
-/// What is known about the other members of the initial cluster, without those that don't run.
+/// The responses of the other members of the initial cluster. Members that certainly aren't running are left out.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Others {
     pub responses: Vec<DescribeResponse>,
-    /// Ids of those that may be alive and didn't answer.
+    /// The ids of the members that may be alive but didn't respond.
     pub silent: Vec<u64>,
 }
 
-/// The next step.
+/// What a member with an empty data directory does next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Found the cluster, having seen these ready.
+    /// Bootstrap the cluster. Contains the other members that were seen to be ready.
     Bootstrap(Vec<Founder>),
     /// The cluster is running: ask its leader for admission, and check again.
     AskAdmission,
-    /// Too few answer.
+    /// Too few members have responded for a quorum.
     Wait,
-    /// Enough answer, but one that doesn't may have the cluster's data.
+    /// A quorum has responded, but a member that hasn't may have the cluster's data.
     WaitForSilent,
-    /// Enough answer, and the rest doesn't run: it may be about to start.
+    /// A quorum has responded. The other members aren't running, but may be about to start.
     WaitForAll,
 }
 
-/// Decides from what is known of the others.
+/// Decides whether to bootstrap, to ask for admission or to wait.
 pub fn next_step(candidate: &BootstrapCandidate, others: &Others) -> Step {
     let me = Founder {
         member: candidate.member,
@@ -89,7 +90,7 @@ pub fn next_step(candidate: &BootstrapCandidate, others: &Others) -> Step {
         return Step::WaitForSilent;
     }
     let all = ready.len() + 1 == candidate.size;
-    // One that has founded has waited already.
+    // If another member has bootstrapped, it has done the waiting already.
     if all || candidate.wait_over || !seen.is_empty() {
         Step::Bootstrap(ready)
     } else {
@@ -182,7 +183,8 @@ mod tests {
         assert_eq!(next_step(&THREE, &silent(vec![founder])), found(&[2]));
     }
 
-    /// Two of three members lose their folders, while the third one was restored, was admitted, or has another token.
+    /// Two of three members lose their directories, while the third one was restored, was admitted, or has another
+    /// token.
     #[test]
     fn fresh_folders_dont_found_beside_one_that_belongs_to_a_cluster() {
         let fresh = || response(2, Standing::Fresh, &[]);
@@ -225,7 +227,7 @@ mod tests {
 
     #[test]
     fn a_wiped_folder_doesnt_found_beside_its_old_cluster() {
-        // The founder knew an earlier folder of this member, or never met it.
+        // The founder knew an earlier directory of this member, or never met it.
         for known in [&[(1, 99)][..], &[(3, 13)][..]] {
             let founder = response(2, Standing::Founder, known);
             assert_eq!(step(&THREE, &[founder]), Step::AskAdmission);

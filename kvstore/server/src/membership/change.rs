@@ -1,4 +1,4 @@
-//! A requested change to the membership, as a value.
+//! A requested change to the membership.
 
 use crate::raft::{PeerNode, node_in, node_out};
 use proto::raftpb::{ChangeRequest, change_request};

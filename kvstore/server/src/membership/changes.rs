@@ -1,4 +1,4 @@
-//! Membership changes, made by the leader one at a time, and how other members request them.
+//! Membership changes. The leader makes them one at a time, and other members forward them to it.
 
 use super::admission::{JoinContext, Verdict, decide};
 use super::change::Change;
@@ -19,19 +19,19 @@ use support::Random;
 use tokio::sync::Mutex;
 use tonic::{Code, Status};
 
-/// A member that has answered within this time is active.
+/// A member that has responded within this time is active.
 const ACTIVE: Duration = Duration::from_secs(1);
-/// A member may be given a vote when it is at most this many entries behind: it takes a moment to fetch
-/// them, and until then the others may have to wait for it.
+/// A member may become a voter when it lags by at most this many entries. Until it has them, commits may have to wait
+/// for it.
 const MAX_LAG: u64 = 500;
-/// How long a promotion waits until the learner has caught up. After that, the caretaker completes it.
+/// How long a promotion waits for the learner to catch up. After that, the reconciler completes it.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(10);
 
-/// The conditions of a change.
+/// The checks that a membership change must pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rules {
-    /// The quorum must not be endangered.
+    /// Whether to reject changes that would endanger the quorum.
     pub strict: bool,
     pub max_learners: usize,
     /// How long a voter must have been in contact to count as healthy.
@@ -65,7 +65,7 @@ impl Changes {
         &self.consensus
     }
 
-    /// Whether the duration of the contact matters.
+    /// Whether the health interval is enabled, so that the leader must track which members respond.
     pub fn observes(&self) -> bool {
         self.peer_health.is_enabled()
     }
@@ -77,13 +77,13 @@ impl Changes {
         }
     }
 
-    /// An id that no member has or had.
+    /// A random id for a new member.
     pub fn new_id(&self) -> u64 {
-        // Also positive when read as a signed number.
+        // Clear the top bit, so that the id is also positive as a signed number.
         (self.random.u64() >> 1).max(1)
     }
 
-    /// Has the leader make a change, and waits until this member has applied it.
+    /// Sends a change to the leader, and waits until this member has applied it.
     ///
     /// # Errors
     /// `Unavailable` if no leader makes it in time.
@@ -135,14 +135,14 @@ impl Changes {
         }
     }
 
-    /// Makes a change if this member leads; gives the index at which it is made. `repeated`: it may have
-    /// been made already.
+    /// Makes a change if this member is the leader, and returns its log index. `repeated` means that an earlier attempt
+    /// may have succeeded.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION`: it doesn't lead.
+    /// `FAILED_PRECONDITION` if this member isn't the leader.
     pub async fn execute(&self, change: &Change, repeated: bool) -> Changed<u64> {
         let _one = self.one_at_a_time.lock().await;
-        // Then the roster is as new as what earlier leaders have done.
+        // Wait for a read index, so that the member list includes all changes of earlier leaders.
         let applied = self.consensus.read_index_as_leader().await?;
         let member_list = self.consensus.member_list()?;
         let promotions = &self.consensus.store().metrics.promotions;
@@ -294,10 +294,10 @@ impl Changes {
         }
     }
 
-    /// Admits a fresh folder that belongs to a member, if this member leads; gives the member's id.
+    /// Admits a member with an empty data directory, if this member is the leader. Returns the id that it gets.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION`: it doesn't lead. `Unavailable`: not now.
+    /// `FAILED_PRECONDITION` if this member isn't the leader; `Unavailable` if the request should be retried later.
     pub async fn admit(&self, request: &AdmitRequest) -> Changed<u64> {
         let _one = self.one_at_a_time.lock().await;
         self.consensus.read_index_as_leader().await?;
@@ -345,15 +345,15 @@ impl Changes {
                 tracing::warn!(
                     old = format!("{old:x}"),
                     new = format!("{id:x}"),
-                    "replacing a member that lost its data folder"
+                    "replacing a member that lost its data directory"
                 );
                 Ok(Ok(id))
             }
         }
     }
 
-    /// Completes what an earlier leader left unfinished, and makes members voters that wait for this and have caught
-    /// up. Returns whether there is anything left to do.
+    /// Completes changes that an earlier leader left unfinished, and makes pending members voters once they have caught
+    /// up. Returns whether anything is left to do.
     pub async fn settle(&self) -> Result<bool, Status> {
         let _one = self.one_at_a_time.lock().await;
         let cluster = self.consensus.cluster_status();
@@ -386,7 +386,7 @@ impl Changes {
         Ok(index)
     }
 
-    /// Makes a promoted member a voter if it has caught up soon. Otherwise, the background task will.
+    /// Makes a promoted member a voter if it catches up soon. Otherwise, the reconciler does that later.
     async fn give_vote_soon(&self, id: u64, promoted: u64) -> Result<u64, Status> {
         let level = async {
             while !has_caught_up(&self.consensus.cluster_status(), id) {
@@ -408,13 +408,13 @@ impl Changes {
         match self.consensus.transfer_leader(next, CATCH_UP_TIMEOUT).await {
             Ok(()) => Err(status::not_leader()),
             Err(error) => {
-                tracing::warn!(%error, "removing the leader without a leadership transfer");
+                tracing::warn!(%error, "failed to transfer leadership; removing the leader anyway");
                 Ok(())
             }
         }
     }
 
-    /// Members that vote, or will.
+    /// The current and pending voters, with their health.
     fn voters(&self, member_list: &MemberList, cluster: &ClusterStatus) -> Vec<Voter> {
         self.observe();
         let voter = |(id, member): (&u64, &MemberInfo)| {
@@ -456,7 +456,7 @@ fn has_caught_up(cluster: &ClusterStatus, id: u64) -> bool {
     is_active(*progress) && matching > 0 && cluster.last_index.saturating_sub(matching) <= MAX_LAG
 }
 
-/// Members that will vote but don't yet.
+/// The pending voters: members that aren't learners but don't vote yet.
 fn waiting(nodes: &BTreeMap<u64, PeerNode>, voters: &[u64]) -> Vec<u64> {
     let without = nodes.iter().filter(|(id, _)| !voters.contains(id));
     without

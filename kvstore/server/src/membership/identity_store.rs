@@ -1,4 +1,4 @@
-//! What this member reports to others: its identity, and what it knows about the cluster.
+//! Stores this member's identity, and serves the membership requests of other members.
 
 use super::change::Change;
 use super::changes::Changes;
@@ -15,16 +15,16 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use support::Random;
 use tonic::{Request, Response, Status};
 
-/// Keeps the identity, in memory as in the folder.
+/// This member's identity, cached in memory and stored in the data directory.
 pub struct IdentityStore {
     engine: Arc<dyn Engine>,
     identity: Mutex<Identity>,
-    /// There once the member takes part.
+    /// Set once the member has joined its cluster.
     changes: OnceLock<Changes>,
 }
 
 impl IdentityStore {
-    /// Takes up the identity that the folder holds; a folder without one gets an incarnation.
+    /// Loads the identity from the data directory. An empty directory gets a random incarnation, which identifies it.
     ///
     /// # Errors
     /// When the disk fails.
@@ -36,7 +36,7 @@ impl IdentityStore {
                     incarnation: random.u64().max(1),
                     ..Identity::default()
                 };
-                // Stored before it is used, because it identifies the folder.
+                // Store the incarnation before other members see it, so that it survives a restart.
                 save_identity(&*engine, &fresh)?;
                 fresh
             }
@@ -52,14 +52,14 @@ impl IdentityStore {
         self.lock().clone()
     }
 
-    /// The identity that a new member will get; only in memory.
+    /// Sets the ids that this member will have if it bootstraps the cluster. They aren't stored yet.
     pub fn intend(&self, cluster: u64, member: u64) {
         let mut identity = self.lock();
         identity.cluster = cluster;
         identity.member = member;
     }
 
-    /// Keeps a new identity, durably.
+    /// Stores a new identity durably.
     ///
     /// # Errors
     /// When the disk fails.
@@ -70,7 +70,7 @@ impl IdentityStore {
         Ok(())
     }
 
-    /// Keeps a new standing, durably.
+    /// Stores a new standing, such as `Removed`, durably.
     ///
     /// # Errors
     /// When the disk fails.
@@ -81,9 +81,9 @@ impl IdentityStore {
         })
     }
 
-    /// The member takes part from now on.
+    /// Starts serving membership changes, once the member has joined its cluster.
     pub fn open_changes(&self, changes: Changes) {
-        // Opened once: a second time would be a fault of ours, and change nothing.
+        // This is called only once. A second call would be a bug and would change nothing.
         let _ = self.changes.set(changes);
     }
 
@@ -165,8 +165,9 @@ impl members_server::Members for MembershipService {
         let changes = self.identity_store.changes()?;
         let request = request.into_inner();
         let repeated = request.repeated;
-        let change = Change::requested(request)
-            .ok_or_else(|| Status::unimplemented("a change that this release doesn't know"))?;
+        let change = Change::requested(request).ok_or_else(|| {
+            Status::unimplemented("this release doesn't support the requested membership change")
+        })?;
         let changed = changes
             .consensus()
             .bounded(changes.execute(&change, repeated))

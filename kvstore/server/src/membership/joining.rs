@@ -1,5 +1,5 @@
-//! How a fresh folder becomes a member: it founds a cluster together with other fresh folders, or is admitted to a
-//! running one.
+//! How a member with an empty data directory gets its identity: it bootstraps a cluster with the other initial members,
+//! or is admitted to a running one.
 
 use super::bootstrap::{BootstrapCandidate, Others, Step, next_step};
 use super::identity_store::IdentityStore;
@@ -21,26 +21,26 @@ use tonic::Code;
 
 /// How long another member may take to identify itself. With a new connection, that is three round trips.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// A leader gets this long to admit a member: it may have to reach a quorum first.
+/// The timeout of a request for admission. The leader may have to reach a quorum first.
 const ADMIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// A machine gets this long to accept or refuse a connection.
+/// How long a machine may take to accept or refuse a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long founders wait for members that aren't running. This is longer than a restart.
+/// How long a bootstrap waits for members that aren't running. This is longer than a restart takes.
 const BOOTSTRAP_WAIT: Duration = Duration::from_secs(5);
 /// How often the others are asked.
 const RETRY: Duration = Duration::from_millis(50);
-/// How often it is said what is waited for.
+/// How often a waiting member logs what it is waiting for.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// This member's position in the configuration.
+/// This member and its initial cluster, as configured.
 struct LocalMember {
     cluster: u64,
-    /// If it founds the cluster.
+    /// The id that this member gets if it bootstraps the cluster.
     member: u64,
     name: String,
-    /// Sorted.
+    /// This member's peer URLs, sorted.
     peer_urls: Vec<String>,
-    /// All of the initial cluster, this member included.
+    /// All members of the initial cluster, including this one.
     initial: Vec<Member>,
 }
 
@@ -120,8 +120,7 @@ fn same_urls(urls: &[String], sorted: &[String]) -> bool {
     urls == sorted
 }
 
-/// Checks that the configuration gives a fresh folder a place; gives the cluster's id and the member's, if it
-/// founds the cluster.
+/// Validates the initial cluster. Returns the cluster id and the member id that a bootstrap would use.
 ///
 /// # Errors
 /// When the configuration contradicts itself.
@@ -129,7 +128,7 @@ pub fn initial_ids(config: &MemberConfig) -> Result<(u64, u64), MemberError> {
     LocalMember::from_config(config).map(|local| (local.cluster, local.member))
 }
 
-/// Finds the place of a fresh folder; ends when it has one, durably.
+/// Bootstraps or joins a cluster with an empty data directory. Returns the new identity once it is stored durably.
 ///
 /// # Errors
 /// When the configuration contradicts itself or the cluster, or the disk fails.
@@ -153,7 +152,7 @@ pub async fn bootstrap_or_join(
     Ok(identity)
 }
 
-/// Says now and then what a member waits for.
+/// Logs at intervals what a member is waiting for.
 struct WaitReporter(Instant);
 
 impl WaitReporter {
@@ -178,7 +177,7 @@ impl WaitReporter {
                     tracing::error!(
                         member = member.name,
                         url,
-                        "it has a certificate of another authority: it belongs to another cluster, or one of the two has \
+                        "the member presents a certificate from another CA: it belongs to another cluster, or one of the two has \
                          the wrong keys"
                     );
                 }
@@ -222,17 +221,17 @@ async fn bootstrap_or_rejoin(
                 if let Some(admitted) = ask_admission(local, incarnation, &others.responses, peers).await {
                     return admitted_as(local, incarnation, admitted);
                 }
-                "the cluster runs already, and no leader has admitted this member yet. If most members have lost \
+                "the cluster is already running, and no leader has admitted this member yet. If most members have lost \
                  their data, start one that has it with --force-new-cluster"
             }
-            Step::Wait => "too few of the initial cluster answer",
+            Step::Wait => "too few members of the initial cluster respond",
             Step::WaitForSilent => {
-                "enough of the initial cluster answer, but one that can't be asked may have the cluster's data"
+                "a quorum of the initial cluster responds, but an unreachable member may have the cluster's data"
             }
             Step::WaitForAll => {
                 let since = *enough_since.get_or_insert_with(Instant::now);
                 candidate.wait_over = since.elapsed() >= BOOTSTRAP_WAIT;
-                "some of the initial cluster don't run"
+                "some members of the initial cluster aren't running"
             }
         };
         reporter.waits(local, peers, &others, waiting_for).await;
@@ -240,12 +239,12 @@ async fn bootstrap_or_rejoin(
     }
 }
 
-/// Asks to be admitted for as long as it takes; founds nothing.
+/// Asks for admission until it is granted. Never bootstraps a cluster.
 async fn rejoin(local: &LocalMember, incarnation: u64, peers: &Peers) -> Result<Identity, MemberError> {
     if local.others().next().is_none() {
         return Err(MemberError::Config(format!(
-            "the data folder of {:?} is empty, and no other member is known that could have the cluster's data: \
-             restore a backup, or found a new cluster",
+            "the data directory of {:?} is empty, and no other member is known that could have the cluster's data: \
+             restore a backup, or bootstrap a new cluster",
             local.name
         )));
     }
@@ -286,7 +285,7 @@ async fn join(
                 "the leader hasn't admitted this member in time".to_owned()
             }
         };
-        // The member that answered may lag behind.
+        // Retry until the deadline, because the responding member's list may be out of date.
         if Instant::now() >= deadline {
             return Err(MemberError::Config(problem));
         }
@@ -294,11 +293,11 @@ async fn join(
     }
 }
 
-/// Follows etcd's `ValidateClusterAndAssignIDs`. A member that lost its folder can return with its original command, even
-/// if the other members have changed since.
+/// Checks that the initial cluster matches the running one, like etcd's `ValidateClusterAndAssignIDs`. A member that
+/// lost its data can return with its original flags, even if the other members have changed since.
 fn matches_cluster(local: &LocalMember, members: &[Member]) -> Result<(), String> {
     let comes_back = members.iter().any(|member| {
-        // A founder has had its name from the start, one added since was let in with a folder.
+        // An initial member has always had a name, and one that was admitted later has an incarnation.
         let was_here = !member.name.is_empty() || member.incarnation != 0;
         was_here && same_urls(&member.peer_urls, &local.peer_urls)
     });
@@ -352,7 +351,7 @@ fn admitted_as(
     )))
 }
 
-/// The responses of the others, and which of them may be alive without responding.
+/// Asks the other initial members for their identities, and finds out which of the silent ones may be alive.
 async fn ask_others(local: &LocalMember, peers: &Peers) -> Others {
     let asked = local.others().map(|member| async move {
         for url in &member.peer_urls {
@@ -360,8 +359,8 @@ async fn ask_others(local: &LocalMember, peers: &Peers) -> Others {
             let describe = client.describe(DescribeRequest { from: 0 });
             match tokio::time::timeout(DESCRIBE_TIMEOUT, describe).await {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
-                Ok(Err(status)) => tracing::debug!(url, %status, "asking a member for its identity failed"),
-                Err(_) => tracing::debug!(url, "asking a member for its identity timed out"),
+                Ok(Err(status)) => tracing::debug!(url, %status, "failed to ask a member for its identity"),
+                Err(_) => tracing::debug!(url, "timed out asking a member for its identity"),
             }
         }
         for url in &member.peer_urls {
@@ -382,7 +381,7 @@ async fn ask_others(local: &LocalMember, peers: &Peers) -> Others {
     others
 }
 
-/// Asks the known leader, or else all members. `None` if there is no decision.
+/// Requests admission from the known leader, and then from all other members. `None` if none of them decides.
 async fn ask_admission(
     local: &LocalMember,
     incarnation: u64,
@@ -412,8 +411,8 @@ async fn ask_admission(
         match tokio::time::timeout(ADMIT_TIMEOUT, client.admit(request)).await {
             Ok(Ok(response)) => return Some(response.into_inner()),
             Ok(Err(status)) if status.code() == Code::FailedPrecondition => {}
-            Ok(Err(status)) => tracing::debug!(url, %status, "requesting admission to the cluster failed"),
-            Err(_) => tracing::debug!(url, "requesting admission to the cluster timed out"),
+            Ok(Err(status)) => tracing::debug!(url, %status, "failed to request admission to the cluster"),
+            Err(_) => tracing::debug!(url, "timed out requesting admission to the cluster"),
         }
     }
     None

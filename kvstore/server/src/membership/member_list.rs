@@ -7,7 +7,7 @@ use kvstore_core::{MemberAttributes, Overlay, Read, ReadError, member_attributes
 use proto::{etcdserverpb, raftpb};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A member.
+/// One entry of the member list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberInfo {
     pub node: PeerNode,
@@ -40,10 +40,10 @@ impl MemberList {
         Ok(Self::new(stored.membership.unwrap_or_default(), published))
     }
 
-    /// The members of `membership` with what they have published.
+    /// Combines `membership` with the attributes that the members have published.
     pub fn new(membership: raftpb::Membership, mut published: BTreeMap<u64, MemberAttributes>) -> Self {
         let membership = membership_in(membership);
-        // During a change between two sets of voters, the later one counts.
+        // In a joint configuration, use the new set of voters.
         let voters = membership.get_joint_config().last().cloned().unwrap_or_default();
         let members = membership.nodes().map(|(id, node)| {
             let member = MemberInfo {
@@ -66,8 +66,8 @@ impl MemberList {
             .map(|(id, member)| (*id, member))
     }
 
-    /// Members other than `id` with these peer URLs, which are sorted. In a roster from before `id` was admitted,
-    /// they may still belong to the member that it replaces.
+    /// The member other than `id` that has these sorted peer URLs. `None` if the list doesn't contain `id` yet, because
+    /// the URLs may then still belong to the member that it replaces.
     pub fn other_at(&self, peer_urls: &[String], id: u64) -> Option<u64> {
         let (other, _) = self.find(peer_urls)?;
         (other != id && self.members.contains_key(&id)).then_some(other)
@@ -86,7 +86,7 @@ impl MemberList {
     }
 }
 
-/// Applies a change of the membership to the state. Members that are missing were removed for good.
+/// Records the members that are in `before` but not in `after` as permanently removed.
 pub fn record_membership(
     state: &mut Overlay<'_>,
     before: Option<&raftpb::StoredMembership>,

@@ -1,9 +1,9 @@
 //! Finds members that have been connected long enough to count when the membership changes (etcd
 //! `server/etcdserver/cluster_util.go`, `isConnectedSince`).
 //!
-//! etcd's members are all connected to each other and remember since when. Here, only the leader hears from the others,
-//! and a new leader can't know how long another one did. It therefore counts members that answer and haven't been
-//! silent since it became leader. Only a member that has just started has no information at all, and waits.
+//! etcd's members are all connected to each other and know for how long. Here, only the leader hears from the others,
+//! so a new leader has no history. It counts a member as healthy if it responds and hasn't been silent since the
+//! election. Only a leader whose process has just started waits for the whole interval.
 
 use crate::consensus::ClusterStatus;
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What this member has observed since it became the leader.
+/// The leader's record of which members have recently failed to respond.
 #[derive(Debug)]
 pub struct PeerHealth {
     /// How long a member must have been in contact; zero disables the check.
@@ -40,7 +40,7 @@ impl PeerHealth {
         !self.interval.is_zero()
     }
 
-    /// Records which members are silent now: those that haven't answered for `timeout`.
+    /// Records which members are silent now: those that haven't responded for `timeout`.
     pub fn observe(&self, cluster: &ClusterStatus, timeout: Duration) {
         let now = Instant::now();
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
@@ -60,7 +60,8 @@ impl PeerHealth {
         }
     }
 
-    /// Whether `id`, which answers now, has done so for long enough. Its silence was noticed `timeout` late.
+    /// Whether member `id`, which responds now, has done so for the whole health interval. `timeout` is the delay with
+    /// which silence is noticed.
     pub fn is_steady(&self, id: u64, timeout: Duration) -> bool {
         let enough = self.interval.saturating_sub(timeout);
         let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,9 +1,9 @@
-//! Asks every other member once a second how it sees this one.
+//! Probes every other member once a second.
 //!
-//! This has three purposes. It measures round trips, which the timeouts of elections follow. It keeps connections open, so
-//! that an election needs no handshake. And it tells a member that it was removed: such a member may not have the log entry
-//! that removed it, and may even have a leader, if a forced new cluster has left a majority behind. Any member may answer,
-//! because its answer is based on committed state.
+//! This has three purposes. It measures round trips, from which election timeouts are derived. It keeps connections
+//! open, so that an election needs no handshake. And it tells a member that it was removed: such a member may not have
+//! the log entry that removed it, and may even have a leader, if a forced new cluster has left a majority behind. Any
+//! member may respond, because its response is based on committed state.
 //!
 //! A member also stops if a later recovery ([`crate::recover`]) answers at the address of another member. Otherwise a majority
 //! of the former members would go on accepting writes. A recovered copy at any other address isn't noticed, so trying out a
@@ -27,16 +27,16 @@ use tokio_util::sync::CancellationToken;
 /// How often a member looks for new members, and for its removal in its own state.
 const TICK: Duration = Duration::from_millis(250);
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The connections that aren't used for measurements are checked after this number of probes.
+/// The data and request connections are checked once in this many probes.
 const PROBES_PER_CHECK: u32 = 10;
-/// A probe is what finds out how slow a link is, so it gets this much more time than is expected.
+/// A probe gets this much more time than other requests, because it has to measure unexpectedly slow links.
 const UNEXPECTED: Duration = Duration::from_secs(2);
 
 /// How the probing of a member has ended.
 enum End {
-    /// It has left the cluster.
+    /// The probed member has left the cluster.
     Left(u64),
-    /// It reports that this member was removed, or belongs to a cluster that has replaced ours.
+    /// The probed member reports that this one was removed, or belongs to a cluster that has replaced ours.
     Removed,
 }
 
@@ -95,13 +95,13 @@ async fn probe(consensus: &Consensus, id: u64) -> End {
             );
             return End::Removed;
         }
-        // The first probe includes a handshake.
+        // Don't measure the first probe, because it includes a handshake.
         if successes > 0 {
             consensus.contact().record_round_trip(id, took);
             consensus.store().metrics.peers.for_member(id).responded(took);
         }
         if successes % PROBES_PER_CHECK == 1 {
-            // A call that fails has its connection replaced.
+            // The results don't matter: a failed call causes its connection to be replaced.
             let _ = tokio::join!(
                 describe(consensus, id, Lane::Data),
                 describe(consensus, id, Lane::Requests)
@@ -115,7 +115,8 @@ async fn probe(consensus: &Consensus, id: u64) -> End {
     End::Left(id)
 }
 
-/// Whether the answer comes from a later recovery than our own cluster. A state that can't be read ends the member anyway.
+/// Whether the response comes from a cluster that was recovered later than ours. A read error counts as no, because it
+/// stops the member anyway.
 fn is_successor(consensus: &Consensus, description: &DescribeResponse) -> bool {
     description.cluster != consensus.cluster_id
         && recovered_at(&*consensus.store().view()).is_ok_and(|own| description.recovered_at > own)

@@ -7,10 +7,10 @@ use tokio_util::sync::CancellationToken;
 
 /// How often the leader checks members that are catching up.
 const TICK: Duration = Duration::from_millis(50);
-/// How often the leader checks which members are silent, if that matters.
+/// How often the leader records which members don't respond, if the health interval is enabled.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Follows the membership until `cancel`. Every member updates the addresses of the others, and the leader completes
+/// Reconciles the membership until `cancel`. Every member updates the addresses of the others, and the leader completes
 /// changes.
 pub async fn reconcile(changes: Changes, cancel: CancellationToken) {
     let mut metrics = changes.consensus().raft().server_metrics();
@@ -23,7 +23,7 @@ pub async fn reconcile(changes: Changes, cancel: CancellationToken) {
             settled = changes.settle() => settled,
         };
         let more = settled.unwrap_or_else(|status| {
-            tracing::debug!(%status, "maintaining the membership failed");
+            tracing::debug!(%status, "failed to reconcile the membership");
             true
         });
         tokio::select! {

@@ -7,11 +7,11 @@ use kvstore_core::Rejection;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Voter {
     pub id: u64,
-    /// It was started at least once.
+    /// Whether the member has been started at least once.
     pub started: bool,
-    /// The leader is in contact with it, or it is the leader.
+    /// Whether the member is the leader, or in contact with it.
     pub active: bool,
-    /// It has been active long enough to count as healthy.
+    /// Whether the member has been active long enough to count as healthy.
     pub steady: bool,
 }
 
@@ -26,7 +26,7 @@ fn count(voters: &[Voter], what: impl Fn(&Voter) -> bool) -> usize {
 /// Whether a member may be added. The new member doesn't count, so the others must have a quorum without it.
 pub fn may_add(voters: &[Voter], learner: bool) -> Result<(), Rejection> {
     let started = count(voters, |voter| voter.started);
-    // One member may become two. This is how a restored member becomes a cluster.
+    // A single member may always add a second one. This is how a restored member grows into a cluster.
     let exempt = learner || (started == 1 && voters.len() == 1);
     if !exempt && started < quorum(voters.len() + 1) {
         return Err(Rejection::NotEnoughStarted);

@@ -10,18 +10,19 @@ use crate::raft::{membership_in, node_out};
 use kvstore_storage::{Engine, RaftLog, StorageError};
 use proto::raftpb::{Entry, LogId, Membership, Voters, entry};
 
-/// Appends a membership with `member` alone to its log. Does nothing if that is already so.
+/// Appends a membership that contains only `member` to the log, unless it is the only member already.
 ///
 /// # Errors
-/// When the folder doesn't belong to a member with this id, or the disk fails.
+/// When the directory doesn't belong to a member with this id, or the disk fails.
 pub fn force_new_cluster(engine: &dyn Engine, log: &RaftLog, member: u64) -> Result<(), MemberError> {
     let newest = newest_membership(engine, log)?;
     let last = log.last().or(log.purged()).unwrap_or_default();
     let known = membership_in(newest);
-    let node: PeerNode = known
-        .get_node(&member)
-        .cloned()
-        .ok_or_else(|| MemberError::Config(format!("the data folder's cluster has no member {member:x}")))?;
+    let node: PeerNode = known.get_node(&member).cloned().ok_or_else(|| {
+        MemberError::Config(format!(
+            "the membership in the data directory doesn't contain member {member:x}"
+        ))
+    })?;
     let alone = known.nodes().count() == 1 && known.voter_ids().eq([member]);
     if alone {
         return Ok(());

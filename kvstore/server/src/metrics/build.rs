@@ -1,4 +1,4 @@
-//! Makes metrics and registers them.
+//! Creates and registers metrics.
 
 use prometheus::core::Collector;
 use prometheus::process_collector::ProcessCollector;
@@ -7,7 +7,7 @@ use prometheus::{
     exponential_buckets,
 };
 
-/// None of these calls can fail.
+/// The reason why creating and registering a metric can't fail.
 const LITERAL: &str = "names and labels are literals, each registered once";
 
 /// The upper bounds of a histogram: `count` of them, starting with `start`, each `factor` times the previous one.
@@ -36,7 +36,7 @@ impl Builder {
         &self.registry
     }
 
-    /// Memory, CPU time and descriptors of the process, shared by the registries of its members.
+    /// Registers the metrics of the process: memory, CPU time and file descriptors.
     pub fn register_process(&self, process: ProcessCollector) {
         self.registry.register(Box::new(process)).expect(LITERAL);
     }
@@ -67,7 +67,7 @@ impl Builder {
         self.register(Histogram::with_opts(histogram(name, help, buckets)).expect(LITERAL))
     }
 
-    /// With the default buckets of Prometheus: 5 ms to 10 s.
+    /// Creates histograms with the default buckets of Prometheus: 5 ms to 10 s.
     pub fn default_histograms(&self, name: &str, help: &str, labels: &[&str]) -> HistogramVec {
         self.register(HistogramVec::new(HistogramOpts::new(name, help), labels).expect(LITERAL))
     }

@@ -6,7 +6,7 @@ use prometheus::{Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, I
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The number of members with their own metrics. Clusters are far smaller.
+/// The maximum number of members that get their own metrics. Real clusters are far smaller.
 const PEERS: usize = 32;
 
 /// The metrics of another member.
@@ -43,18 +43,18 @@ impl PeerMetrics {
         self.round_trip.observe(after.as_secs_f64());
     }
 
-    /// Records a snapshot that is being sent, until the guard is told that it has arrived.
+    /// Records the start of sending a snapshot. Call `succeeded` on the guard when it has arrived.
     pub fn sending_snapshot(&self) -> Transfer<'_> {
         self.sent.begin()
     }
 
-    /// Records a snapshot that is being received, until the guard is told that it has arrived.
+    /// Records the start of receiving a snapshot. Call `succeeded` on the guard when it has arrived.
     pub fn receiving_snapshot(&self) -> Transfer<'_> {
         self.received.begin()
     }
 }
 
-/// A snapshot in transit. If it is dropped before its end, it has failed.
+/// A snapshot transfer in progress. If it is dropped without `succeeded`, it counts as failed.
 pub struct Transfer<'a> {
     snapshots: &'a Snapshots,
     begun: Instant,

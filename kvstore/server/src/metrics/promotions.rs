@@ -27,7 +27,7 @@ impl PromotionMetrics {
         self.succeeded.inc();
     }
 
-    /// `reason` is one of the refusals, so there are few values.
+    /// Counts a failed promotion. `reason` is the message of a rejection, so the label has few values.
     pub fn failed(&self, reason: &str) {
         self.failed.with_label_values(&[reason]).inc();
     }

@@ -6,8 +6,8 @@ use prometheus::{Histogram, HistogramVec};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// Labels of `etcd_server_request_duration_seconds` (etcd `server/etcdserver/v3_server.go`, `getRequestType`).
-/// Everything else has the last one.
+/// Labels of `etcd_server_request_duration_seconds` (etcd `server/etcdserver/v3_server.go`, `getRequestType`). Other
+/// commands get the last label.
 const KINDS: [&str; 22] = [
     "Put",
     "DeleteRange",
@@ -66,7 +66,7 @@ fn kind(command: &Command) -> usize {
 /// Durations by kind and result. A kind appears after its first request.
 pub struct RequestMetrics {
     seconds: HistogramVec,
-    /// Indexed by [`KINDS`], then failed and answered.
+    /// The histograms, indexed by [`KINDS`] and then by success.
     resolved: [[OnceLock<Histogram>; 2]; KINDS.len()],
 }
 
@@ -83,7 +83,7 @@ impl RequestMetrics {
         }
     }
 
-    /// Records a command that was `responded`, which includes refusals, or abandoned.
+    /// Records the duration of a command. `responded` is true if it got a result, even a rejection.
     pub fn ended(&self, command: &Command, responded: bool, took: Duration) {
         let at = kind(command);
         let success = if responded { "true" } else { "false" };

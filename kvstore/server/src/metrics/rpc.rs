@@ -36,7 +36,7 @@ const CODES: [&str; 17] = [
     "Unauthenticated",
 ];
 
-/// How many versions of client libraries have their own metrics.
+/// The maximum number of client versions that get their own metrics.
 const VERSIONS: usize = 16;
 
 struct Method {
@@ -187,7 +187,7 @@ fn methods() -> impl Iterator<Item = (String, String, &'static str)> {
     etcd.chain(health.map(|(method, kind)| ("grpc.health.v1.Health".to_owned(), method.to_owned(), kind)))
 }
 
-/// A call in progress. If it is dropped before its end, the client has cancelled it.
+/// A call in progress. If it is dropped before it has finished, it counts as cancelled.
 pub struct Started {
     method: Arc<Method>,
     begun: Instant,
@@ -203,7 +203,7 @@ impl Started {
         &self.method.path
     }
 
-    /// Since its start.
+    /// The time since the call started.
     fn elapsed(&self) -> Duration {
         self.begun.elapsed()
     }
@@ -215,12 +215,13 @@ impl Started {
         }
         let spent = self.elapsed();
         if spent > slow {
-            // etcd `server/etcdserver/api/v3rpc/interceptor.go`, `logExpensiveRequestStats`.
+            // The fields are those of etcd's `logExpensiveRequestStats` (`server/etcdserver/api/v3rpc/interceptor.go`).
             tracing::warn!("response type" = self.method.path, "time spent" = ?spent, "request stats");
         }
     }
 
-    /// Counts a unary call that ends with `code`. A message of 0 bytes wasn't `received` or `sent`.
+    /// Counts a unary call that ends with `code`. `received` and `sent` are the sizes of its messages, or 0 if there
+    /// was none.
     pub fn finished(mut self, code: Code, received: usize, sent: usize) {
         let method = &self.method;
         method.received.inc_by(u64::from(received > 0));
@@ -275,10 +276,10 @@ impl Drop for Started {
     }
 }
 
-/// Finds the messages in a body. Each starts with a flag and a length.
+/// Counts the gRPC messages in a body. Each starts with a flag and a length.
 #[derive(Default)]
 struct Messages {
-    /// Bytes of the current header that were seen.
+    /// How many bytes of the current message header have been seen.
     head: u8,
     length: u32,
     /// Bytes until the next header.

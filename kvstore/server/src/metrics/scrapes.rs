@@ -5,7 +5,7 @@ use prometheus::{IntCounter, IntGauge};
 
 pub struct ScrapeMetrics {
     under_way: IntGauge,
-    /// Failed, then answered.
+    /// The numbers of failed and of successful scrapes.
     ended: [IntCounter; 2],
 }
 
@@ -25,7 +25,7 @@ impl ScrapeMetrics {
         }
     }
 
-    /// Counts the result of `scrape`, which doesn't include itself.
+    /// Runs `scrape` and counts its result.
     pub fn count<T, E>(&self, scrape: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
         self.under_way.inc();
         let outcome = scrape();

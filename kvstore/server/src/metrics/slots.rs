@@ -1,10 +1,10 @@
-//! Metrics with a label whose value comes from a client or peer: few values, found without a lock.
+//! Lock-free storage for metrics whose label value comes from a client or peer.
 
 use std::borrow::Borrow;
 use std::sync::OnceLock;
 
-/// The first `N` values that appear. Later ones share a common slot, so that clients can't make a member store an
-/// unlimited number.
+/// Metrics for the first `N` label values that appear. Later values share one slot, so that clients can't create
+/// unlimited series.
 pub struct Slots<K, V, const N: usize> {
     slots: [OnceLock<(K, V)>; N],
     rest: OnceLock<V>,

@@ -9,7 +9,7 @@ use prometheus::{IntGauge, IntGaugeVec};
 pub struct Snapshot {
     pub member_id: u64,
     pub server_version: &'static str,
-    /// `None` if it isn't decided yet.
+    /// `None` until the first log entry has been applied.
     pub cluster_version: Option<&'static str>,
     pub has_leader: bool,
     pub is_leader: bool,
@@ -18,7 +18,7 @@ pub struct Snapshot {
     pub applied_index: u64,
     pub db_size: u64,
     pub db_size_in_use: u64,
-    /// 0 if there is no quota.
+    /// The quota in bytes; 0 if there is none.
     pub quota: u64,
     pub keys: i64,
     pub revision: i64,
@@ -35,9 +35,9 @@ pub struct Snapshot {
     pub descriptors: (u64, u64),
     /// Members and the names of their alarms.
     pub alarms: Vec<(u64, &'static str)>,
-    /// All members.
+    /// The ids of all members.
     pub members: Vec<u64>,
-    /// The members that this member's Raft contacts, and whether they answer.
+    /// The members that this member's Raft contacts, and whether they respond.
     pub peers: Vec<(u64, bool)>,
 }
 
@@ -177,7 +177,7 @@ impl Gauges {
         self.server_version
             .with_label_values(&[now.server_version])
             .set(1);
-        // The label has changed, so the old series must be removed.
+        // Reset first, so that a series with an old label disappears.
         self.cluster_version.reset();
         if let Some(version) = now.cluster_version {
             self.cluster_version.with_label_values(&[version]).set(1);

@@ -14,7 +14,7 @@ use std::time::Duration;
 const SLOW_APPLY: Duration = Duration::from_millis(100);
 const SLOW_READ_INDEX: Duration = Duration::from_millis(500);
 
-/// Labels of `etcd_server_apply_duration_seconds`. Everything else has the last one.
+/// Labels of `etcd_server_apply_duration_seconds`. Other commands get the last label.
 const OPERATIONS: [&str; 9] = [
     "Put",
     "Txn",
@@ -51,9 +51,9 @@ pub struct StateMetrics {
     pub txns: IntCounter,
     pub ranges: IntCounter,
     put_bytes: IntGauge,
-    /// Refused, then answered.
+    /// The durations of failed and of successful ranges.
     range_seconds: [Histogram; 2],
-    /// Indexed by [`OPERATIONS`], then refused and applied.
+    /// The histograms, indexed by [`OPERATIONS`] and then by success.
     apply: [[Histogram; 2]; OPERATIONS.len()],
     slow_applies: IntCounter,
     /// Duration of writing applied entries to the engine.
@@ -98,7 +98,7 @@ impl StateMetrics {
             factor: 2.0,
             count: 15,
         };
-        // Always 0, because defragmentation never stops a member from serving.
+        // This gauge stays 0, because defragmentation never stops a member from serving.
         builder.gauge(
             "etcd_disk_defrag_inflight",
             "Whether or not defrag is active on the member. 1 means active, 0 means not.",
@@ -279,7 +279,8 @@ impl StateMetrics {
         self.range_seconds[usize::from(responded)].observe(took.as_secs_f64());
     }
 
-    /// Records a batch of commands that was written to the engine: `took` in total, of which `write` in the engine.
+    /// Records a batch of applied commands. `took` is its total duration, and `write` the part spent writing to the
+    /// engine.
     pub fn committed(&self, took: Duration, write: Duration) {
         self.backend_commit.observe(write.as_secs_f64());
         if took > SLOW_APPLY {
@@ -287,7 +288,7 @@ impl StateMetrics {
         }
     }
 
-    /// Records a proposal until the guard is told that it is done.
+    /// Counts a pending proposal. Call `done` on the guard when it has a result.
     pub fn proposal(&self) -> Proposal<'_> {
         self.proposals_pending.inc();
         Proposal {
@@ -315,7 +316,7 @@ impl StateMetrics {
     }
 }
 
-/// A proposal in progress. If it is dropped before its end, it has failed.
+/// A pending proposal. If it is dropped without `done`, it counts as failed.
 pub struct Proposal<'a> {
     metrics: &'a StateMetrics,
     done: bool,

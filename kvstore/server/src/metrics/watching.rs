@@ -51,7 +51,7 @@ impl WatchingMetrics {
         self.responses.observe(took.as_secs_f64());
     }
 
-    /// Records that the idle watchers of a stream were notified.
+    /// Records that the idle watchers of a stream were sent a progress notification.
     pub fn noticed(&self, took: Duration) {
         self.progress.observe(took.as_secs_f64());
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-/// A connection to a member. What its calls experience decides whether it is replaced.
+/// A connection to a member. It is replaced when its calls fail or time out.
 #[derive(Clone)]
 pub struct Link {
     pub(super) peers: Peers,
@@ -52,10 +52,10 @@ impl Link {
         }
     }
 
-    /// Takes note of the outcome of a call, or of a message of a stream.
+    /// Records the outcome of a call or of a message on a stream, and returns it.
     ///
     /// # Errors
-    /// That of `outcome`.
+    /// When `outcome` is an error.
     pub fn ended<T>(&self, outcome: Result<T, Status>) -> Result<T, Status> {
         match &outcome {
             Ok(_) => self.peers.responded(self.id, self.lane),
@@ -65,7 +65,7 @@ impl Link {
         outcome
     }
 
-    /// Takes note that nothing happened during `timeout`.
+    /// Records that a call got no response within `timeout`.
     pub fn timed_out(&self, timeout: Duration) -> CallError {
         self.peers.renew_if_silent(self.id, self.lane, timeout);
         CallError::Timeout(timeout)

@@ -25,29 +25,29 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-/// The maximum number of appends in transit, and their size from which no further one is sent. This keeps a distant
-/// follower busy while its responses travel.
+/// The maximum number and total size of appends in flight. Pipelining keeps a distant follower busy while its responses
+/// travel.
 const IN_FLIGHT: usize = 64;
 const BYTES_IN_FLIGHT: usize = 8 << 20;
 
-/// A committed write is answered after about this number of steps in other tasks: it is applied, and its reply is
-/// forwarded, encoded and sent.
+/// How often to yield before a commit is announced to a follower. In about as many steps, other tasks apply the write
+/// and send its response to the client.
 const AFTER_CLIENTS: usize = 4;
 
 type Item = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 /// The responses to a stream of appends, if it could be opened.
 pub type Opened<'s> = Result<BoxStream<'s, Item>, RPCError<TypeConfig>>;
 
-/// An append that hasn't been answered yet.
+/// An append that is waiting for its response.
 struct Sent {
     previous: Option<LogIdOf<TypeConfig>>,
     last: Option<LogIdOf<TypeConfig>>,
     bytes: usize,
-    /// When it was sent, or when the append before it was answered.
+    /// When the append was sent, or when the previous one got its response, whichever is later.
     since: Instant,
 }
 
-/// The stream itself.
+/// An open gRPC stream of appends.
 struct Open {
     link: Link,
     requests: mpsc::Sender<raftpb::AppendRequest>,
@@ -58,7 +58,7 @@ struct AppendStream<'s, S> {
     route: &'s Route,
     timeouts: &'s mut TransferTimeout,
     input: Option<S>,
-    /// Created for the first append and not earlier, because creating it includes the pause after a failure.
+    /// The stream is opened for the first append, not earlier.
     open: Option<Open>,
     sent: VecDeque<Sent>,
 }
@@ -110,8 +110,7 @@ where
                 request = next_of(&mut self.input), if sends && self.input.is_some() => match request {
                     Some(request) => {
                         if request.entries.is_empty() {
-                            // This message reports committed entries to the follower. Clients that are waiting for
-                            // them come first.
+                            // An empty append only announces the commit index. Let the responses to clients go first.
                             for _ in 0..AFTER_CLIENTS {
                                 tokio::task::yield_now().await;
                             }
@@ -154,7 +153,7 @@ where
     fn on_response(&mut self, response: Result<raftpb::AppendResponse, Status>, allowed: Duration) -> Item {
         let response = response.map_err(|status| self.error(status.into()))?;
         let Some(sent) = self.sent.pop_front() else {
-            return Err(self.error(Status::internal("an answer to nothing").into()));
+            return Err(self.error(Status::internal("received a response without a pending append").into()));
         };
         self.timeouts.progressed(sent.since.elapsed(), allowed);
         if let Some(next) = self.sent.front_mut() {
@@ -168,7 +167,7 @@ where
     }
 }
 
-/// The channel has room for all appends in transit, so this fails only if the stream is gone.
+/// Queues an append. The channel has room for all appends in flight, so this fails only if the stream has ended.
 fn enqueue(
     requests: &mpsc::Sender<raftpb::AppendRequest>,
     message: raftpb::AppendRequest,
@@ -178,7 +177,7 @@ fn enqueue(
         .map_err(|_| Status::unavailable("the stream of appends has ended"))
 }
 
-/// Opens the stream. Its `first` message doesn't wait for that.
+/// Opens the stream, with `first` already queued so that it is sent without another round trip.
 async fn connect(route: &Route, timeouts: Duration, first: raftpb::AppendRequest) -> Result<Open, CallError> {
     let (requests, receiver) = mpsc::channel(IN_FLIGHT);
     enqueue(&requests, first)?;

@@ -106,8 +106,7 @@ pub fn membership_in(membership: raftpb::Membership) -> Membership<u64, PeerNode
         .map(|voters| voters.ids.into_iter().collect::<BTreeSet<u64>>())
         .collect();
     let nodes: BTreeMap<u64, PeerNode> = membership.members.into_iter().map(node_in).collect();
-    // A value that was a valid membership before is still one. An invalid membership from a damaged peer must not
-    // stop this member.
+    // Only a corrupt peer can send an invalid membership, and that must not stop this member.
     Membership::new(configs, nodes).unwrap_or_else(|error| {
         tracing::error!(%error, "invalid membership in the log");
         Membership::default()

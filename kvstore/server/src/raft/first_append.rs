@@ -1,8 +1,8 @@
 //! The first append of a new leader to a follower.
 //!
-//! openraft finds the end of a follower's log by a binary search from the middle, which takes up to ten round trips. But
-//! nearly always the follower has all committed entries. So the first append starts there instead. If the follower accepts
-//! it, openraft's probes are answered without asking again.
+//! openraft finds the end of a follower's log by a binary search from the middle, which takes up to ten round trips.
+//! But nearly always the follower has all committed entries. So the first append starts there instead. If the follower
+//! accepts it, openraft's probes are served without asking again.
 
 use super::convert::log_id_in;
 use super::log_store::MAX_READ_BYTES;
@@ -18,18 +18,18 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult
 use prost::Message as _;
 use proto::raftpb::{Entry, LogId};
 
-/// How far the search for the end of a follower's log is.
+/// The state of the search for the end of a follower's log.
 #[derive(Clone, Copy)]
 pub enum Search {
     NotBegun,
-    /// The follower has just acknowledged everything up to here.
+    /// The follower has just acknowledged all entries up to this one.
     Matched(Option<LogIdOf<TypeConfig>>),
-    /// All further requests go to the follower.
+    /// The search is over, and all further requests are sent to the follower.
     Over,
 }
 
 impl Search {
-    /// The result of `probe`, or `None` if it has to be sent.
+    /// Responds to `probe` from what the follower has acknowledged; `None` if it has to be sent.
     ///
     /// # Errors
     /// When the follower doesn't respond.
@@ -51,7 +51,8 @@ impl Search {
         if last.is_none() || probe.prev_log_id >= matched {
             return Ok(None);
         }
-        // Once the search has reached the end, what was known is used up. The follower's log may still go back.
+        // Stop using the acknowledged position once the search has reached it, because the follower's log may still
+        // revert.
         if last < matched {
             *self = Self::Matched(matched);
         }
@@ -83,14 +84,15 @@ async fn try_from_committed(
     Ok(Some(result).filter(|result| !matches!(result, Err(StreamAppendError::Conflict(_)))))
 }
 
-/// The committed entry, if it is beyond the start of `probe` and of an earlier term, and those that follow it.
+/// The last committed entry and the entries after it. `None` unless it is from an earlier term and beyond the start of
+/// `probe`.
 fn uncommitted(log: &RaftLog, probe: &AppendEntriesRequest<TypeConfig>) -> Option<(LogId, Vec<Entry>)> {
     let term = probe.vote.leader_id.term;
     let is_further = |id: &LogId| Some(id.index) > probe.prev_log_id.map(|id| id.index);
     let committed = log.committed().filter(|id| id.term < term && is_further(id))?;
-    // A disk that fails here also fails for openraft, which reports it.
+    // A read error can be ignored here, because openraft will hit and report it too.
     let mut entries = log.read(committed.index + 1, u64::MAX, MAX_READ_BYTES).ok()?;
-    // The search ends at the first entry of this term.
+    // Send entries up to the first one of this term, where openraft's search ends.
     let own = entries
         .iter()
         .position(|entry| entry.id.is_some_and(|id| id.term >= term));

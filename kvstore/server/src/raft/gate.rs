@@ -11,15 +11,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tonic::Status;
 
-/// Accepts Raft messages once the member knows its identity: those addressed to it, from members that weren't removed.
+/// Admits Raft messages once the member knows its identity, if they are addressed to it and their sender wasn't
+/// removed.
 #[derive(Default)]
 pub struct RaftGate {
     inside: OnceLock<Inside>,
-    /// The last sender that was found to be a member. A leader that removes itself still has to complete that.
+    /// The last sender that was admitted. It isn't checked again, so that a leader can complete its own removal.
     admitted: AtomicU64,
 }
 
-/// What is behind the gate.
+/// The Raft node and its state, which admitted messages reach.
 pub struct Inside {
     pub raft: Raft,
     pub contact: Arc<Contact>,
@@ -33,7 +34,7 @@ impl RaftGate {
         let _ = self.inside.set(inside);
     }
 
-    /// Admits a message `to` this member from the leader or candidate that `vote` names.
+    /// Checks a message that is addressed to `to` and comes from the leader or candidate named in `vote`.
     pub(super) fn admit(&self, vote: Option<Vote>, to: Option<Receiver>) -> Result<&Inside, Status> {
         let inside = self
             .inside
@@ -61,8 +62,8 @@ impl RaftGate {
 }
 
 impl Inside {
-    /// Whether `sender` was removed. After a forced new cluster, the former members can have a majority and a later term,
-    /// and would overwrite the log. The only voter refuses them even before it has applied their removal.
+    /// Whether `sender` was removed. After a forced new cluster, the former members can have a majority and a later
+    /// term, and would overwrite the log. A sole voter rejects them even before it has applied their removal.
     fn is_removed_sender(&self, sender: u64) -> Result<bool, Status> {
         let metrics = self.raft.server_metrics();
         let is_only_voter = metrics

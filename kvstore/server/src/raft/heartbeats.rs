@@ -15,11 +15,11 @@ use tokio::time::Instant;
 
 /// Heartbeats are no longer repeated for a member that has been silent for this long.
 const GONE: Duration = Duration::from_secs(3);
-/// How much longer than expected a response may take and still count.
+/// A response still counts if it arrives this long after the usual timeout.
 const LATE: Duration = Duration::from_secs(4);
 
 pub struct Heartbeats {
-    /// When the last response came, or when this was created.
+    /// The time of the last response, or of this value's creation.
     responded: Instant,
     /// Whether the member has been reported as silent.
     inactive: bool,
@@ -33,10 +33,10 @@ impl Heartbeats {
         }
     }
 
-    /// The first response to `request` or to one of its repetitions.
+    /// Sends `request` at every heartbeat interval, and returns the first response.
     ///
     /// # Errors
-    /// When one of them fails, or none is answered in the time that the measurements suggest.
+    /// When an attempt fails, or none gets a response before the timeout.
     pub async fn send(
         &mut self,
         route: &Route,
@@ -61,7 +61,7 @@ impl Heartbeats {
         let (sender, mut outcomes) = mpsc::channel(1);
         let end = Instant::now() + timeout;
         loop {
-            // A task of its own, because the response counts even if another came first.
+            // Each attempt runs in its own task, because its response renews the lease even if another one came first.
             let (beat, sender) = (beat(route, link.clone(), request, timeout + LATE), sender.clone());
             tokio::spawn(async move { drop(sender.try_send(beat.await)) });
             let silence = contact.silence_of(request.vote.leader_id.term, route.target);
@@ -88,7 +88,8 @@ impl Heartbeats {
                 if std::mem::take(&mut self.inactive) {
                     tracing::info!("peer-id" = peer(), "peer became active");
                 }
-                // A heartbeat refers to the last entry that the follower has acknowledged.
+                // A heartbeat refers to the last entry that the follower has acknowledged, so a conflict means that it
+                // has lost data.
                 if matches!(response.result, Some(append_response::Result::Conflict(_))) {
                     tracing::warn!(
                         "peer-id" = peer(),
@@ -108,7 +109,7 @@ impl Heartbeats {
     }
 }
 
-/// Sends one heartbeat, and records the follower's promise.
+/// Sends one heartbeat, and records for how long the follower promises not to vote.
 fn beat(
     route: &Route,
     link: Link,

@@ -8,7 +8,7 @@ use openraft::EntryPayload;
 use openraft::alias::EntryOf;
 use std::collections::VecDeque;
 
-/// The size of the cached commands. A follower that is further behind is served from disk.
+/// The maximum size of the cached commands. A follower that is further behind is served from disk.
 const MAX_BYTES: usize = 8 << 20;
 /// The maximum number of cached entries, however small.
 const MAX_ENTRIES: usize = 16 * 1024;
@@ -39,7 +39,7 @@ impl LogCache {
         }
     }
 
-    /// The entries from `start` up to but excluding `end`, or to the last, of about `max_bytes` and at least one;
+    /// Reads the entries from `start` (inclusive) to `end` (exclusive), up to about `max_bytes` but at least one.
     /// `None` if some of them may only be on disk.
     pub fn read(&self, start: u64, end: u64, max_bytes: usize) -> Option<Vec<EntryOf<TypeConfig>>> {
         let first = self.entries.front()?.log_id.index;
@@ -56,7 +56,7 @@ impl LogCache {
         Some(found)
     }
 
-    /// Removes everything after `index`, or everything.
+    /// Removes all entries after `index`; with `None`, removes all entries.
     pub fn truncate_after(&mut self, index: Option<u64>) {
         while let Some(last) = self.entries.back()
             && index.is_none_or(|index| last.log_id.index > index)

@@ -16,8 +16,8 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use support::{Bug, Sabotage};
 
-/// The size of the entries in a replication message. A single entry may exceed it. Each response is a sign of progress,
-/// so messages are small.
+/// The maximum size of the entries in a replication message; a single entry may exceed it. Messages are small, so that
+/// a slow link still shows progress regularly.
 pub(super) const MAX_READ_BYTES: usize = 256 << 10;
 
 /// The log as openraft uses it.
@@ -42,7 +42,7 @@ impl LogStore {
         }
     }
 
-    /// Whether a simulation has put a known bug back in.
+    /// Enables the bugs that a simulation injects.
     pub fn with_sabotage(mut self, sabotage: Sabotage) -> Self {
         self.sabotage = sabotage;
         self
@@ -123,7 +123,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             return Ok(());
         }
         let vote = vote_out(vote);
-        // The vote for this leader is durable already. That it has won needn't be, and is stored with its first entry.
+        // If the vote is for the same leader, only its `committed` flag changes. That needs no sync, and is stored with
+        // the next entry.
         let has_won = self.log.vote().is_some_and(|before| before.leader == vote.leader);
         self.log.set_vote(vote)?;
         if has_won {

@@ -30,7 +30,8 @@ use tonic::Status;
 
 /// How often an unreachable member is tried again, so that a restarted one is back within a heartbeat or two.
 const RETRY: Duration = Duration::from_millis(100);
-/// How long the response to a vote request or a leadership transfer still counts. The next election doesn't wait for this.
+/// The timeout of a vote request or a leadership transfer. It can be long, because the next election doesn't wait for
+/// it.
 const ELECTION_CALL_LIMIT: Duration = Duration::from_secs(30);
 
 /// Creates connections for openraft.
@@ -68,7 +69,7 @@ impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
     }
 }
 
-/// The way from this member to another.
+/// The network and the id of one target member.
 #[derive(Clone)]
 pub(super) struct Route {
     pub network: RaftNetwork,
@@ -87,13 +88,13 @@ impl Route {
         })
     }
 
-    /// The message for an append that is about to be sent.
+    /// Converts openraft's append request to our message.
     pub fn append_out(&self, request: &AppendEntriesRequest<TypeConfig>) -> raftpb::AppendRequest {
         let entries = request.entries.iter().map(entry_out).collect();
         self.append_of(request, request.prev_log_id.as_ref().map(log_id_out), entries)
     }
 
-    /// Like [`Route::append_out`], with other entries.
+    /// Like [`Route::append_out`], but with the given entries instead of the request's.
     pub fn append_of(
         &self,
         request: &AppendEntriesRequest<TypeConfig>,
@@ -123,10 +124,10 @@ impl Route {
             .inc();
     }
 
-    /// The failure of a call in openraft's terms.
+    /// Converts a failed call to openraft's error type.
     pub fn error(&self, action: RPCTypes, error: CallError) -> RPCError<TypeConfig> {
         match error {
-            // Whatever the reason, openraft pauses before the next attempt.
+            // Report every failure as `Unreachable`, so that openraft backs off before it retries.
             CallError::Failed(status) => Unreachable::new(&status).into(),
             CallError::Timeout(timeout) => Timeout {
                 action,
@@ -139,10 +140,10 @@ impl Route {
     }
 }
 
-/// What one of openraft's tasks uses to reach a member.
+/// The connection through which one of openraft's tasks reaches a member.
 pub struct Connection {
     route: Route,
-    /// Only for the task that sends heartbeats.
+    /// Set only on the connection that sends heartbeats.
     heartbeats: Option<Heartbeats>,
     search: Search,
     timeouts: TransferTimeout,
@@ -159,7 +160,7 @@ pub(super) fn append_in(
         }
         Some(AppendResult::Conflict(_)) => AppendEntriesResponse::Conflict,
         Some(AppendResult::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote_in(Some(vote))),
-        None => return Err(NetworkError::new(&Status::internal("append answer without a result")).into()),
+        None => return Err(NetworkError::new(&Status::internal("an append response has no result")).into()),
     })
 }
 
@@ -231,7 +232,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let SnapshotData::Here(store) = snapshot.snapshot else {
-            let reason = Status::internal("a snapshot that isn't installed yet is not passed on");
+            let reason = Status::internal("a snapshot can't be sent before it is installed");
             return Err(StreamingError::Network(NetworkError::new(&reason)));
         };
         let first = raftpb::SnapshotChunk {

@@ -35,7 +35,7 @@ pub struct RaftService {
 }
 
 impl RaftService {
-    /// `stop` ends the streams.
+    /// Creates the service. Cancelling `stop` ends its streams.
     pub fn new(
         gate: Arc<RaftGate>,
         engine: Arc<dyn Engine>,
@@ -52,7 +52,7 @@ impl RaftService {
         }
     }
 
-    /// Handlers run in the connection's tasks, and openraft derives its random seeds from the calling task.
+    /// Runs `future` with a seed for openraft, which takes its randomness from the calling task.
     async fn seeded<F: Future>(&self, future: F) -> F::Output {
         Runtime::scope(self.random.u64(), future).await
     }
@@ -71,7 +71,7 @@ fn candidate_of(request: &raftpb::VoteRequest) -> Candidate {
     Candidate::new(id, request.last_log)
 }
 
-/// The response to a vote request that Raft didn't see.
+/// The response to a vote request that is decided without asking openraft.
 fn own_response(inside: &Inside, granted: bool) -> Response<raftpb::VoteResponse> {
     let known = inside.raft.server_metrics().borrow_watched().vote;
     Response::new(raftpb::VoteResponse {
@@ -81,7 +81,7 @@ fn own_response(inside: &Inside, granted: bool) -> Response<raftpb::VoteResponse
     })
 }
 
-/// Records an append before Raft sees it. Returns the promise that its leader gets.
+/// Records an append before Raft sees it. Returns for how long this member promises its leader not to vote.
 fn hear(inside: &Inside, message: &raftpb::AppendRequest) -> Result<Duration, Status> {
     if message.without_quorum {
         return Ok(Duration::ZERO);
@@ -157,13 +157,14 @@ impl raft_server::Raft for RaftService {
     ) -> Result<Response<Self::AppendStreamStream>, Status> {
         let (stop, metrics) = (self.stop.clone(), Arc::clone(&self.metrics));
         let gate = Arc::clone(&self.gate);
-        // An error is the end: the leader has gone away, or opens another stream.
+        // End the stream at the first error: the leader is gone, or will open another stream.
         let mut messages = request
             .into_inner()
             .take_while(|message| std::future::ready(message.is_ok()))
             .filter_map(|message| std::future::ready(message.ok()))
             .boxed();
-        // The first message names the receiver. A leader may wait with it until the stream is accepted.
+        // The first message names the receiver. Read it lazily, because a leader may send it only after the stream is
+        // accepted.
         let responses = async move {
             let Some(first) = messages.next().await else {
                 return Ok(futures::stream::empty().boxed());
@@ -178,11 +179,11 @@ impl raft_server::Raft for RaftService {
                 .map(move |message| append_in(&metrics, message));
             Ok::<_, Status>(raft.stream_append(requests).map_err(fatal).boxed())
         };
-        // openraft draws its seeds from the task it is called in.
+        // openraft takes its randomness from the calling task.
         let responses = Runtime::scope(self.random.u64(), responses)
             .try_flatten_stream()
             .map_ok(stream_append_out)
-            // Without this, the stream would delay the shutdown of a member.
+            // End the stream at shutdown, which it would otherwise delay.
             .take_until(stop.cancelled_owned())
             .boxed();
         Ok(Response::new(responses))
@@ -195,7 +196,7 @@ impl raft_server::Raft for RaftService {
         let message = request.into_inner();
         let inside = self.gate.admit(message.vote, message.to)?;
         let term = term_of(message.vote);
-        // A leader that transfers its leadership has given up its lease, so no promise to it counts.
+        // A leader that transfers its leadership has given up its lease, so the promise not to vote no longer applies.
         let ballot = inside.contact.ballot(term, candidate_of(&message));
         if ballot.is_none() && !message.leadership_transfer {
             return Ok(own_response(inside, false));
@@ -218,7 +219,7 @@ impl raft_server::Raft for RaftService {
         }))
     }
 
-    /// Terms aren't compared. A candidate whose term is behind learns that from the vote itself.
+    /// Responds to a pre-vote. Terms aren't compared: a candidate with an old term learns that from the real vote.
     async fn pre_vote(
         &self,
         request: Request<raftpb::VoteRequest>,
@@ -239,11 +240,11 @@ impl raft_server::Raft for RaftService {
         let first = chunks
             .message()
             .await?
-            .ok_or_else(|| Status::invalid_argument("an empty snapshot"))?;
+            .ok_or_else(|| Status::invalid_argument("the snapshot stream is empty"))?;
         let Inside { raft, contact, .. } = self.gate.admit(first.vote, first.to)?;
         let format = first.meta.as_ref().map_or(0, |meta| meta.format);
         check_state_format(format).map_err(|error| Status::failed_precondition(error.to_string()))?;
-        // A leader of the past must not break off what the present one sends.
+        // A former leader must not interrupt the snapshot that the current one is sending.
         let known = raft.metrics().borrow_watched().vote;
         if vote_in(first.vote) < known {
             return Ok(Response::new(raftpb::SnapshotResponse {
@@ -263,7 +264,7 @@ impl raft_server::Raft for RaftService {
             },
             snapshot: SnapshotData::Received(state),
         };
-        // A leader of an earlier release counts the response for its lease.
+        // Record the contact, because a leader of an earlier release renews its lease with this response.
         contact.hear(term_of(vote), None).map_err(fatal)?;
         let install = raft.install_full_snapshot(vote_in(vote), snapshot);
         let response = self.seeded(install).await.map_err(fatal)?;

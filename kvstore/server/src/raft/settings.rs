@@ -4,12 +4,12 @@ use crate::config::MemberConfig;
 use openraft::{Config, ConfigError, SnapshotPolicy};
 use support::{Bug, Sabotage};
 
-/// openraft's clock is off, and [`crate::election`] takes its place. What remains of its timers are limits on calls and on
-/// the leader's lease. They are so long that ours always come first.
+/// The value of openraft's own timeouts. [`crate::election`] replaces its timers, but these still limit calls and the
+/// leader's lease, so they are set far above ours.
 const UNREACHED_MS: u64 = 120_000;
 
 /// # Errors
-/// When openraft refuses the settings.
+/// When openraft rejects the settings.
 pub fn settings(config: &MemberConfig, sabotage: Sabotage) -> Result<Config, ConfigError> {
     let call_limit_ms = if sabotage.is(Bug::FixedRaftDeadlines) {
         45
@@ -26,7 +26,7 @@ pub fn settings(config: &MemberConfig, sabotage: Sabotage) -> Result<Config, Con
         max_in_snapshot_log_to_keep: config.snapshot_entries,
         replication_lag_threshold: config.snapshot_entries * 2,
         purge_batch_size: 256,
-        // A follower whose disk went back in time gets its entries again.
+        // A follower whose disk was restored from an older copy gets its entries again.
         allow_log_reversion: Some(!sabotage.is(Bug::RevertedLogIgnored)),
         // A former leader doesn't know what it had committed. If it became the leader again without an election, it
         // would answer reads with state from before acknowledged writes.

@@ -1,8 +1,8 @@
-//! Receives a Raft snapshot and writes it to the engine's stage as it arrives.
+//! Receives a Raft snapshot and writes it to the engine's staging area as it arrives.
 //!
-//! There is only one stage, so one snapshot can arrive at a time. A newer one interrupts an older one that is still
-//! arriving, because the sender of the latter may be dead. A complete snapshot isn't interrupted: it keeps the stage
-//! until Raft has installed or dropped it.
+//! There is only one staging area, so one snapshot can arrive at a time. A newer one interrupts an older one that is
+//! still arriving, whose sender may be dead. A complete snapshot isn't interrupted: it keeps the staging area until
+//! Raft has installed or dropped it.
 
 use kvstore_storage::{Engine, StagedState, StateDigest, StorageError, SyncStyle};
 use proto::raftpb::{SnapshotChunk, SnapshotMeta, Vote};
@@ -11,21 +11,21 @@ use tokio::sync::OwnedMutexGuard;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
-/// A complete snapshot, and the right to the stage that it is in.
+/// A completely received snapshot.
 pub struct ReceivedSnapshot {
     pub vote: Option<Vote>,
     pub meta: SnapshotMeta,
     pub state: ReceivedState,
 }
 
-/// The state of a complete snapshot.
+/// The data of a complete snapshot, and the lock on the staging area that holds it.
 pub struct ReceivedState {
     staged: StagedState,
     stage: OwnedMutexGuard<()>,
 }
 
 impl ReceivedState {
-    /// One that came in some other way.
+    /// Wraps a state that a test has staged directly.
     #[cfg(test)]
     pub fn from_staged(staged: StagedState) -> Self {
         let stage = Arc::new(tokio::sync::Mutex::new(()));
@@ -35,7 +35,7 @@ impl ReceivedState {
         }
     }
 
-    /// Makes it the state.
+    /// Replaces the member's state by this snapshot.
     ///
     /// # Errors
     /// When the disk fails.
@@ -48,7 +48,7 @@ impl ReceivedState {
     }
 }
 
-/// A stage with a former state in it.
+/// The staging area after a promotion, when it holds the previous state.
 pub struct UsedStage {
     engine: Arc<dyn Engine>,
     _stage: OwnedMutexGuard<()>,
@@ -60,12 +60,12 @@ impl UsedStage {
         let style = self.engine.sync_style();
         let work = move || {
             if let Err(error) = self.engine.clear_stage() {
-                tracing::error!(%error, "removing the previous state failed");
+                tracing::error!(%error, "failed to remove the previous state after installing a snapshot");
             }
         };
         match style {
             SyncStyle::Simulated(_) => work(),
-            // The end of the runtime waits for it: it holds the database open.
+            // A blocking task is used because the runtime waits for it at shutdown, and it holds the database open.
             SyncStyle::Thread => {
                 tokio::task::spawn_blocking(work);
             }
@@ -77,7 +77,7 @@ impl UsedStage {
 pub struct SnapshotReceiver {
     engine: Arc<dyn Engine>,
     stage: Arc<tokio::sync::Mutex<()>>,
-    /// Breaks off the one that is arriving.
+    /// Cancels the snapshot that is currently arriving.
     arriving: Mutex<CancellationToken>,
 }
 
@@ -90,10 +90,10 @@ impl SnapshotReceiver {
         }
     }
 
-    /// Takes in all of a snapshot. `first` is its first message.
+    /// Receives a whole snapshot. `first` is its first message.
     ///
     /// # Errors
-    /// `Aborted` when it ends early or a newer one comes, `DataLoss` when it was damaged on its way.
+    /// `Aborted` if the stream ends early or a newer snapshot arrives; `DataLoss` if the digest doesn't match.
     pub async fn receive(
         &self,
         first: SnapshotChunk,
@@ -109,7 +109,7 @@ impl SnapshotReceiver {
             let meta = first
                 .meta
                 .clone()
-                .ok_or_else(|| Status::invalid_argument("a snapshot without its meta"))?;
+                .ok_or_else(|| Status::invalid_argument("the snapshot has no metadata"))?;
             let vote = first.vote;
             let mut staged = StagedState::begin(Arc::clone(&self.engine)).map_err(|error| failed(&error))?;
             let mut next = Some(first);
@@ -135,12 +135,12 @@ impl SnapshotReceiver {
         };
         tokio::select! {
             biased;
-            () = broken_off.cancelled() => Err(Status::aborted("a newer snapshot comes in")),
+            () = broken_off.cancelled() => Err(Status::aborted("the snapshot was superseded by a newer one")),
             received = arrive => received,
         }
     }
 }
 
 fn failed(error: &StorageError) -> Status {
-    Status::unavailable(format!("staging a snapshot: {error}"))
+    Status::unavailable(format!("failed to stage a snapshot: {error}"))
 }

@@ -15,18 +15,19 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// Chunks that wait for the network; each is about a mebibyte.
+/// The maximum number of chunks queued for the network; each is about a mebibyte.
 const QUEUE: usize = 2;
 
-/// At most this much of what the connection has taken is still on its way: HTTP/2's window and one chunk.
+/// The maximum number of bytes in flight: HTTP/2's window and one chunk.
 const IN_TRANSIT: usize = 5 << 20;
-/// The least time for the receiver to make the state durable.
+/// The minimum time that the receiver gets to make the snapshot durable.
 const INSTALLATION: Duration = Duration::from_secs(5);
 
-/// Sends a snapshot of the current state. It may take any time, as long as the connection takes chunk after chunk.
+/// Sends a snapshot of the current state. There is no overall timeout, as long as the connection keeps accepting
+/// chunks.
 ///
 /// # Errors
-/// When the receiver refuses it, or there is no progress.
+/// When the receiver rejects it, or there is no progress.
 pub async fn send_snapshot(
     link: &Link,
     timeouts: &mut TransferTimeout,
@@ -59,7 +60,7 @@ pub async fn send_snapshot(
 /// until then.
 fn snapshot_chunks(store: Arc<Store>, first: SnapshotChunk) -> ReceiverStream<SnapshotChunk> {
     if let SyncStyle::Simulated(_) = store.engine().sync_style() {
-        // A simulation has one thread, and little data.
+        // A simulation has one thread and little data, so read all chunks at once.
         let mut chunks = Vec::new();
         let done = read(&store, first, |chunk| {
             chunks.push(chunk);
@@ -68,23 +69,23 @@ fn snapshot_chunks(store: Arc<Store>, first: SnapshotChunk) -> ReceiverStream<Sn
         report(done);
         let (sender, receiver) = mpsc::channel(chunks.len().max(1));
         for chunk in chunks {
-            // There is room for all of them.
+            // This can't fail: the channel has room for all chunks.
             let _ = sender.try_send(chunk);
         }
         return ReceiverStream::new(receiver);
     }
     let (sender, receiver) = mpsc::channel(QUEUE);
-    // The end of the runtime waits for it: it holds the database open.
+    // A blocking task is used because the runtime waits for it at shutdown, and it holds the database open.
     tokio::task::spawn_blocking(move || {
         report(read(&store, first, |chunk| sender.blocking_send(chunk).is_ok()));
     });
     ReceiverStream::new(receiver)
 }
 
-/// A stream that ends early is one that its receiver doesn't take.
+/// Logs a read error. The stream then ends early, so the receiver discards the snapshot.
 fn report(done: Result<(), Stopped>) {
     if let Err(Stopped::Failed(error)) = done {
-        tracing::error!(%error, "reading the state for a snapshot failed");
+        tracing::error!(%error, "failed to read the state for a snapshot");
     }
 }
 

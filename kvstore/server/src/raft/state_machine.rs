@@ -16,10 +16,10 @@ use proto::raftpb;
 use std::io;
 use std::sync::Arc;
 
-/// Entries applied in one batch: enough to share the cost of a write, few enough to answer soon.
+/// The maximum number of entries in a batch: enough to share the cost of a write, few enough to respond soon.
 const MAX_BATCH: usize = 512;
 
-/// Larger batches are applied on a thread of their own.
+/// Batches of this size or larger are applied on a blocking thread.
 const SHORT: usize = 1 << 20;
 
 /// Applies committed entries to a [`Store`].
@@ -33,8 +33,8 @@ impl StateMachine {
         Self { store }
     }
 
-    /// The position of the state in the log. The state itself is the snapshot: the log keeps the entries that led to
-    /// it until it is durable.
+    /// Describes the current state as a snapshot. No copy is made: the log keeps the applied entries until the state is
+    /// durable.
     fn snapshot(&self) -> Result<SnapshotOf<TypeConfig, SnapshotData>, StorageError> {
         let applied = applied_state::read(&*self.store.view())?;
         Ok(SnapshotOf::<TypeConfig, SnapshotData> {
@@ -46,7 +46,8 @@ impl StateMachine {
         })
     }
 
-    /// Applies `batch`, and doesn't hold up Raft and the connections if that takes long.
+    /// Applies `batch`. If that may take long, it runs on a blocking thread, so that Raft and the connections aren't
+    /// delayed.
     async fn apply_batch(&self, batch: &mut Batch) -> Result<(), io::Error> {
         let batch = std::mem::take(batch);
         let engine = self.store.engine();
@@ -166,7 +167,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         snapshot: SnapshotData,
     ) -> Result<(), io::Error> {
         match snapshot {
-            // Our own state, returned at a restart. It is already in place.
+            // openraft passes our own state back at a restart. It is already in place.
             SnapshotData::Here(_) => Ok(()),
             SnapshotData::Received(state) => Ok(self.store.install(state)?),
         }

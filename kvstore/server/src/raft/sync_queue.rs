@@ -11,10 +11,10 @@ use std::thread::JoinHandle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-/// Changes that may wait for a sync. openraft pauses long before that: its own queue is smaller.
+/// The maximum number of changes that wait for a sync. It isn't reached, because openraft's own queue is smaller.
 const QUEUE: usize = 4096;
 
-/// Notified when a change of the log is durable.
+/// A waiter that is notified when its change to the log is durable.
 enum Waiting {
     Raft(IOFlushed<TypeConfig>),
     Task(oneshot::Sender<io::Result<()>>),
@@ -39,15 +39,15 @@ impl Drop for Shared {
         if let Some(thread) = self.thread.take()
             && thread.thread().id() != std::thread::current().id()
         {
-            // It ends without a result; a panic has been reported already.
+            // The result can be ignored: a panic has been reported already.
             let _ended = thread.join();
         }
     }
 }
 
 impl SyncQueue {
-    /// Runs until all its handles are dropped. `durations` receives how long each sync took, `writes` how long it took to
-    /// pass the changes to the operating system before. `contact` learns of both together.
+    /// Starts the task that syncs the log. It runs until all handles are dropped. `writes` and `durations` record how
+    /// long each write and each sync took. `contact` is told the time for both together.
     pub fn start(
         log: RaftLog,
         style: impl Fn() -> SyncStyle + Send + 'static,
@@ -82,7 +82,7 @@ impl SyncQueue {
                         contact.begin_sync();
                         let written = write(&log);
                         let begun = Instant::now();
-                        // Asked every time: a simulated disk may become slower.
+                        // Read the latency every time, because a simulated disk may become slower.
                         if let SyncStyle::Simulated(latency) = style() {
                             tokio::time::sleep(latency).await;
                         }
@@ -122,10 +122,11 @@ impl SyncQueue {
 }
 
 fn stopped() -> io::Error {
-    io::Error::other("the log's thread has stopped")
+    io::Error::other("the Raft log's sync thread has stopped")
 }
 
-/// One sync for all that wait. They changed the log before they came here, so it covers them.
+/// Reports the result of a sync to all waiters. The sync covers their changes, because they made them before they
+/// queued.
 fn complete(outcome: Result<(), StorageError>, waiting: &mut Vec<Waiting>) {
     for waiting in waiting.drain(..) {
         let outcome = outcome.clone().map_err(Into::into);

@@ -1,14 +1,14 @@
 //! How long a transfer to a follower may go without progress.
 //!
-//! Data that was sent may wait in buffers before a narrow link, so the time grows with its amount. It also doubles after
-//! each timeout. However slow a link is, a transfer therefore ends up with enough time instead of starting over for ever.
+//! Data that was sent may wait in buffers before a slow link, so the timeout grows with its size. It also doubles each
+//! time that it expires. So a transfer eventually gets enough time on any link, instead of restarting forever.
 
 use crate::election::Contact;
 use std::sync::Arc;
 use std::time::Duration;
 use support::Bug;
 
-/// The time for each mebibyte, which is what a link of 1 Mbit/s needs.
+/// The time allowed for each mebibyte, which is what a link of 1 Mbit/s needs.
 const PER_MEBIBYTE: Duration = Duration::from_secs(8);
 const MOST_DOUBLINGS: u32 = 6;
 
@@ -25,12 +25,12 @@ impl TransferTimeout {
         }
     }
 
-    /// The time for the response to a request without data. It doesn't grow, so that an outage is over when it is over.
+    /// The timeout of a request without data. It never doubles, so that the end of an outage is noticed quickly.
     pub fn for_request(&self) -> Duration {
         self.contact.rpc_timeout()
     }
 
-    /// The time until the next sign of progress, for which `bytes` have to arrive.
+    /// The timeout for a step of a transfer that has to deliver `bytes`.
     pub fn for_data(&self, bytes: usize) -> Duration {
         if self.contact.sabotage.is(Bug::FixedTransferDeadline) {
             return Duration::from_secs(1);
@@ -39,12 +39,12 @@ impl TransferTimeout {
         (self.for_request() + sending) * (1 << self.doublings)
     }
 
-    /// Records that the time of [`TransferTimeout::for_data`] wasn't enough.
+    /// Records that the timeout of [`TransferTimeout::for_data`] has expired, which doubles it.
     pub fn ran_out(&mut self) {
         self.doublings = (self.doublings + 1).min(MOST_DOUBLINGS);
     }
 
-    /// Records progress after `took`, of the time `allowed`.
+    /// Records that a step took `took` of the time `allowed`. A fast step undoes one doubling.
     pub fn progressed(&mut self, took: Duration, allowed: Duration) {
         if took * 4 < allowed {
             self.doublings = self.doublings.saturating_sub(1);

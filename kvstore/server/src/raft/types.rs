@@ -8,7 +8,7 @@ use openraft_rt::deterministic_rng::DeterministicRng;
 use openraft_rt_tokio::TokioRuntime;
 use std::fmt;
 
-/// Election timeouts are derived from a seed, so that a simulation can be repeated.
+/// openraft's runtime, with seeded randomness so that a simulation can be repeated.
 pub type Runtime = DeterministicRng<TokioRuntime>;
 
 openraft::declare_raft_types!(
@@ -41,15 +41,15 @@ impl fmt::Display for CommandBytes {
     }
 }
 
-/// A member as the membership names it.
+/// A member, as it is stored in Raft's membership.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PeerNode {
     pub name: String,
-    /// Sorted.
+    /// The member's peer URLs, sorted.
     pub peer_urls: Vec<String>,
-    /// Stays without a vote until it is promoted. A node that neither votes nor is a learner is to vote as
-    /// soon as it has caught up.
+    /// Whether the member stays without a vote until it is promoted. Any other member becomes a voter as soon as it has
+    /// caught up.
     pub learner: bool,
-    /// The data folder that holds the member; 0 for those that started the cluster.
+    /// The random id of the member's data directory; 0 for the initial members.
     pub incarnation: u64,
 }

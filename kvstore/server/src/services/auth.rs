@@ -1,7 +1,7 @@
 //! Auth: users, roles and authentication (etcd `server/etcdserver/v3_server.go`).
 //!
-//! Changes go through the log and are authorized when they are applied. Reads are answered from this member's state
-//! after the read barrier. The answers are the same as etcd's, which sends reads through its log too.
+//! Changes go through the log and are authorized when they are applied. Reads are served from this member's state after
+//! the read barrier. The responses are the same as etcd's, which sends reads through its log too.
 
 use super::Shared;
 use super::reply::expect_response;
@@ -60,7 +60,7 @@ impl AuthService {
         Ok(self.header())
     }
 
-    /// Answers a question about users and roles, if the sender of `request` is permitted.
+    /// Serves a read of users or roles with `handler`, if `may` authorizes the sender of `request`.
     async fn ask<T, A>(
         &self,
         request: &Request<T>,
@@ -77,7 +77,7 @@ impl AuthService {
         handler(&*view)
     }
 
-    /// The password hash of a user, and the auth revision that it is of.
+    /// The password hash of a user, and the auth state in which it was read.
     fn credentials(&self, name: &str) -> Result<(Bytes, AuthState), Status> {
         let view = self.shared.store.view();
         let hash = credentials(&*view, name).map_err(|error| status::failed(&error))?;
@@ -110,7 +110,7 @@ impl auth_server::Auth for AuthService {
         Ok(Response::new(AuthDisableResponse { header }))
     }
 
-    /// Anyone may ask whether to log in.
+    /// Needs no authentication, because clients call it to find out whether to log in.
     async fn auth_status(
         &self,
         request: Request<AuthStatusRequest>,
@@ -141,10 +141,10 @@ impl auth_server::Auth for AuthService {
                 .verify(password.clone(), hash)
                 .await?
             {
-                tracing::info!(user = name, "wrong password");
+                tracing::info!(user = name, "failed to authenticate a user: wrong password");
                 return Err(status::rejected(Rejection::AuthFailed));
             }
-            // The password stays here: the log only has to agree that the user may have a token.
+            // The password isn't replicated. The log only has to agree that the user may have a token.
             let command = Command {
                 authenticate: Some(InternalAuthenticateRequest {
                     name: name.clone(),
@@ -155,7 +155,7 @@ impl auth_server::Auth for AuthService {
             };
             let reply = self.shared.consensus.propose(&command).await?;
             let simple = expect_response!(reply, Authenticate).token;
-            // Was the password perhaps changed after it was checked?
+            // If the auth revision has changed, so may the password have. In that case, check it again.
             if self.shared.store.auth.revision() == checked.revision {
                 return Ok(Response::new(AuthenticateResponse {
                     header: self.header(),

@@ -1,4 +1,4 @@
-//! Calls that a service makes to the others on behalf of its client.
+//! Lets the lock and election services call KV, Watch and Lease on behalf of their client.
 
 use crate::local::Local;
 use bytes::Bytes;
@@ -22,7 +22,7 @@ use tonic::{Extensions, Request, Status, Streaming};
 /// The client's metadata that is passed on in calls on its behalf.
 const CARRIED: [&str; 4] = ["token", "authorization", "hasleader", "client-api-version"];
 
-/// The other services, as the client of a request reaches them: with its rights, no others.
+/// A client of this member's other services, with the credentials of the original request.
 #[derive(Clone)]
 pub struct Caller {
     services: Local,
@@ -31,7 +31,7 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// Splits a request.
+    /// Splits `request` into a caller with its credentials, and its message.
     pub fn from_request<T>(services: &Local, request: Request<T>) -> (Self, T) {
         let (given, extensions, message) = request.into_parts();
         let mut metadata = MetadataMap::new();
@@ -61,7 +61,7 @@ impl Caller {
         Ok(response.map_err(plain)?.into_inner())
     }
 
-    /// Does `done` if `key` was created at `revision` (0: is not there), else `otherwise`.
+    /// Runs the operations `done` if `key` was created at `revision` (0: if it doesn't exist), and `otherwise` if not.
     pub async fn if_created_at(
         &self,
         (key, revision): (Bytes, i64),
@@ -96,7 +96,7 @@ impl Caller {
         Ok(response.map_err(plain)?.into_inner())
     }
 
-    /// A new lease of `ttl` seconds.
+    /// Grants a lease of `ttl` seconds and returns its id.
     pub async fn grant(&self, ttl: i64) -> Result<i64, Status> {
         let grant = LeaseGrantRequest { ttl, id: 0 };
         let mut leases = LeaseClient::new(self.services.clone());
@@ -158,7 +158,7 @@ impl Events {
     /// The next response; `None`: a watch was cancelled because its start has been compacted.
     ///
     /// # Errors
-    /// When the watch is refused or the stream ends.
+    /// When the watch is rejected or the stream ends.
     pub async fn next(&mut self) -> Result<Option<WatchResponse>, Status> {
         let Some(response) = self.responses.message().await.map_err(plain)? else {
             return Err(Status::unknown("lost watcher waiting for delete"));
@@ -173,7 +173,7 @@ impl Events {
     }
 }
 
-/// The keys that begin with `prefix`, which ends with a `/`: the one created first.
+/// A request for the oldest key under `prefix`, which must end with `/`.
 pub fn first_created(prefix: &Bytes) -> RangeRequest {
     RangeRequest {
         key: prefix.clone(),
@@ -185,7 +185,7 @@ pub fn first_created(prefix: &Bytes) -> RangeRequest {
     }
 }
 
-/// As [`first_created`], but of those created before `revision` the last.
+/// A request for the newest key under `prefix` that was created before `revision`.
 pub fn last_created_before(prefix: &Bytes, revision: i64) -> RangeRequest {
     RangeRequest {
         sort_order: SortOrder::Descend as i32,
@@ -197,7 +197,7 @@ pub fn last_created_before(prefix: &Bytes, revision: i64) -> RangeRequest {
 pub fn prefix_end(prefix: &Bytes) -> Bytes {
     let mut end = prefix.to_vec();
     if let Some(last) = end.last_mut() {
-        // A `/` is followed by a `0`.
+        // The prefix ends with `/`, so this can't overflow.
         *last += 1;
     }
     end.into()

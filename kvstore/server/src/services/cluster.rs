@@ -22,7 +22,7 @@ impl ClusterService {
         Self { shared, changes }
     }
 
-    /// etcd leaves the revision of these headers 0.
+    /// The response header. Its revision is 0, as in etcd's Cluster service.
     fn header(&self) -> Option<ResponseHeader> {
         Some(self.shared.consensus.header(0))
     }
@@ -31,7 +31,7 @@ impl ClusterService {
         Ok(self.shared.consensus.member_list()?.listed())
     }
 
-    /// The members after the change.
+    /// Makes a change and returns the resulting members.
     async fn change(&self, change: Change) -> Result<Vec<Member>, Status> {
         self.changes.request(&change).await?.map_err(status::rejected)?;
         self.members()

@@ -1,7 +1,7 @@
 //! Maintenance.Downgrade, which etcd's operators call before they return to an older version.
 //!
-//! Requests are answered as by etcd 3.6 (`server/etcdserver/version`): the only valid target is the previous minor
-//! version. A downgrade can't be started, because no etcd can read a member's folder. To return to etcd, restore a
+//! Requests are served as by etcd 3.6 (`server/etcdserver/version`): the only valid target is the previous minor
+//! version. A downgrade can't be started, because no etcd can read a member's directory. To return to etcd, restore a
 //! snapshot, which any etcd can read. There is therefore never a downgrade to cancel; etcd answers that case with
 //! success.
 
@@ -12,8 +12,8 @@ use proto::etcdserverpb::{DowngradeRequest, DowngradeResponse};
 use tonic::Status;
 
 /// # Errors
-/// `InvalidArgument` when the target is no version, or not the one before; `FailedPrecondition` when it is to
-/// be done; `Unavailable` without a quorum.
+/// `InvalidArgument` if the target isn't the previous minor version; `FailedPrecondition` for a request to enable a
+/// downgrade; `Unavailable` without a quorum.
 pub async fn handle(shared: &Shared, request: &DowngradeRequest) -> Result<DowngradeResponse, Status> {
     let action = DowngradeAction::try_from(request.action).map_err(|_| status::unknown_method())?;
     if action != DowngradeAction::Cancel {
@@ -32,7 +32,7 @@ pub async fn handle(shared: &Shared, request: &DowngradeRequest) -> Result<Downg
     })
 }
 
-/// The minor version before the cluster's.
+/// The only valid target of a downgrade: the minor version before the cluster's.
 fn target_allowed() -> Option<(u64, u64)> {
     let (major, minor) = minor_version(cluster_version())?;
     Some((major, minor.checked_sub(1)?))

@@ -17,9 +17,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-/// Leaders that wait for an observer's connection.
+/// The maximum number of responses queued for an observer.
 const QUEUE: usize = 16;
-/// The lease of a leader that names none, in seconds.
+/// The time to live of the lease that is granted if a proclamation names none, in seconds.
 const SESSION_TTL: i64 = 60;
 
 /// etcd's Election service, built on KV, Watch and Lease.
@@ -133,7 +133,7 @@ impl election_server::Election for ElectionService {
                 observed = observe(&caller, &prefix, &leaders) => observed,
             };
             if let Err(status) = observed {
-                // An observer that is gone needs no reason.
+                // The observer may have disconnected.
                 let _ = leaders.send(Err(status)).await;
             }
         });
@@ -178,7 +178,7 @@ async fn send(leaders: &Leaders, header: ResponseHeader, kv: KeyValue) -> bool {
     leaders.send(Ok(leader)).await.is_ok()
 }
 
-/// The first key below `prefix` that is written from revision `since` on. `None` means to check again.
+/// Waits for the first put under `prefix` from revision `since` on. `None` means that the caller must check again.
 async fn first_put(
     caller: &Caller,
     prefix: &Bytes,
@@ -197,7 +197,7 @@ async fn first_put(
             .into_iter()
             .filter(|event| event.r#type() == EventType::Put);
         if let Some(kv) = puts.next().and_then(|event| event.kv) {
-            // The response may hold later revisions too.
+            // Use the key's own revision, because the response may contain later ones too.
             let header = ResponseHeader {
                 revision: kv.mod_revision,
                 ..response.header.unwrap_or_default()
@@ -208,7 +208,7 @@ async fn first_put(
     Ok(None)
 }
 
-/// Sends the values of one leader until it is gone.
+/// Sends the values of one leader until its key is deleted.
 async fn follow(caller: &Caller, key: Bytes, since: i64, leaders: &Leaders) -> Result<(), Status> {
     let watched = WatchCreateRequest {
         key,

@@ -15,27 +15,28 @@ use tonic::body::Body;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::{Code, Status};
 
-/// The prefix of a message: whether it is compressed, and its length.
+/// The size of a gRPC message's prefix: the compression flag and the length.
 const HEAD: usize = 5;
 
-/// A protobuf message in parts that follow one another.
+/// An encoded protobuf message in three consecutive parts.
 #[derive(Debug, Default)]
 pub struct Encoded(pub [Bytes; 3]);
 
-/// A protobuf message in many parts. As an extension of a response it takes the place of the response's message:
-/// its parts become the body as they are, where an encoder would copy them all into one.
+/// An encoded protobuf message in many parts. Set as an extension of a response, it replaces the response's message,
+/// and its parts become the body without being copied.
 #[derive(Debug, Clone, Default)]
 pub struct Pieces(pub Vec<Bytes>);
 
 impl Pieces {
-    /// The body of a unary answer that is this message.
+    /// Builds the body of a unary gRPC response from this message.
     ///
     /// # Errors
-    /// `OutOfRange`: gRPC counts the bytes of a message in 32 bits.
+    /// `OutOfRange` if the length doesn't fit in gRPC's 32 bits.
     pub fn into_body(self) -> Result<Body, Status> {
         let length: usize = self.0.iter().map(Bytes::len).sum();
-        let length = u32::try_from(length)
-            .map_err(|_| Status::out_of_range(format!("an answer of {length} bytes is too long")))?;
+        let length = u32::try_from(length).map_err(|_| {
+            Status::out_of_range(format!("a response of {length} bytes exceeds gRPC's size limit"))
+        })?;
         let mut head = BytesMut::with_capacity(HEAD);
         head.put_u8(0);
         head.put_u32(length);

@@ -27,14 +27,14 @@ impl KvService {
         Self { shared }
     }
 
-    /// Fills in what the state machine doesn't know.
+    /// Adds the cluster id, member id and term to a header from the state machine.
     fn header(&self, header: &mut Option<ResponseHeader>) {
         let revision = header.as_ref().map_or(0, |header| header.revision);
         *header = Some(self.shared.consensus.header(revision));
     }
 
     /// # Errors
-    /// Those of the method.
+    /// When `KV.Put` is rejected or fails.
     pub async fn handle_put(&self, request: Request<PutRequest>) -> Result<PutResponse, Status> {
         self.shared.check_leader(&request)?;
         self.shared.quota.admit(put_cost(request.get_ref())).await?;
@@ -53,7 +53,7 @@ impl KvService {
     }
 
     /// # Errors
-    /// Those of the method.
+    /// When `KV.Txn` is rejected or fails.
     pub async fn handle_txn(&self, request: Request<TxnRequest>) -> Result<TxnResponse, Status> {
         self.shared.check_leader(&request)?;
         let message = request.get_ref();
@@ -75,7 +75,7 @@ impl KvService {
     }
 }
 
-/// The steps before a client's range: checks, and the barrier unless a stale result is allowed. Returns the caller.
+/// Validates a range request and, unless it is serializable, waits for the read barrier. Returns the caller.
 pub(super) async fn admit_range(
     shared: &Shared,
     request: &Request<RangeRequest>,
@@ -91,7 +91,7 @@ pub(super) async fn admit_range(
     shared.access.caller_of(request).await
 }
 
-/// Answers a range that was admitted from this member's state.
+/// Authorizes and executes a range on this member's state. Call [`admit_range`] first.
 pub(super) async fn handle_range(
     shared: &Shared,
     caller: Option<&Caller>,
@@ -113,7 +113,8 @@ fn is_serializable(ops: &[RequestOp]) -> bool {
     })
 }
 
-/// Answers a transaction that only reads from this member's state, after the barrier unless it may be stale.
+/// Executes a read-only transaction on this member's state. Unless it is serializable, it first waits for the read
+/// barrier.
 async fn handle_txn(shared: &Shared, request: &Request<TxnRequest>) -> Result<TxnResponse, Status> {
     let message = request.get_ref();
     if !is_serializable(&message.success) || !is_serializable(&message.failure) {
@@ -178,8 +179,8 @@ impl kv_server::Kv for KvService {
         self.handle_txn(request).await.map(Response::new)
     }
 
-    /// The versions go from disk in the background. With `physical` the answer waits until they are gone
-    /// from this member's.
+    /// Old versions are removed from disk in the background. With `physical`, the response waits until this member has
+    /// removed them.
     async fn compact(
         &self,
         request: Request<CompactionRequest>,

@@ -1,4 +1,4 @@
-//! The fast path of `KV.Range`: from stored records to the wire without values in between.
+//! The fast path of `KV.Range`, which copies stored records into the response without decoding them.
 
 use super::encoded::{Encoded, EncodedCodec, Pieces};
 use super::{Shared, kv};
@@ -23,7 +23,7 @@ use tower::Service;
 /// The method's path.
 pub const PATH: &str = "/etcdserverpb.KV/Range";
 
-/// Serves the method.
+/// The tower service for `KV.Range`.
 #[derive(Clone)]
 pub struct RangeMethod {
     shared: Shared,
@@ -76,16 +76,16 @@ impl UnaryService<RangeRequest> for RangeHandler {
     }
 }
 
-/// Answers a client's range without tonic's generic layers.
+/// Serves a range without tonic's generic layers.
 ///
 /// # Errors
-/// Those of the method.
+/// When `KV.Range` is rejected or fails.
 pub async fn range(shared: &Shared, request: Request<RangeRequest>) -> Result<Reply, Status> {
     let Found { head, kvs, tail } = find(shared, request).await?;
     Reply::joined(&head, kvs, &tail)
 }
 
-/// A response in parts that follow one another.
+/// A range response in three parts, whose encodings are concatenated.
 struct Found {
     head: RangeResponse,
     /// The keys and values as they are stored, unless `head` contains them.
@@ -94,7 +94,7 @@ struct Found {
 }
 
 impl Found {
-    /// Few parts are copied together, many are sent as they are.
+    /// Builds the response. A single chunk of keys is copied into the message, and several are sent without copying.
     fn into_response(self) -> Response<Encoded> {
         let (head, mut pieces) = (self.head.encode_to_vec().into(), self.kvs);
         let tail = self.tail.encode_to_vec().into();
@@ -145,7 +145,7 @@ async fn find(shared: &Shared, request: Request<RangeRequest>) -> Result<Found, 
 
 enum Range {
     Encoded(EncodedRange),
-    /// What has to be sorted, filtered or trimmed.
+    /// The result of a range that had to be sorted, filtered or trimmed.
     Decoded(RangeResponse),
 }
 

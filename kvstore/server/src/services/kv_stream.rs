@@ -14,13 +14,13 @@ use tonic::Status;
 
 pub type RangeStream = ReceiverStream<Result<RangeStreamResponse, Status>>;
 
-/// Chunks that wait for the client.
+/// The maximum number of chunks queued for the client.
 const QUEUE: usize = 2;
 /// The number of keys in the first chunk. Later chunks come close to the request limit.
 const FIRST_CHUNK: i64 = 10;
 
-/// Refuses what can't be answered in chunks (etcd `server/etcdserver/api/v3rpc/key.go`,
-/// `checkRangeStreamRequest`). With a target but no order each chunk is sorted for itself, as in etcd.
+/// Rejects a request that can't be served in chunks (etcd `server/etcdserver/api/v3rpc/key.go`,
+/// `checkRangeStreamRequest`). With a sort target but no order, each chunk is sorted separately, as in etcd.
 pub fn check(request: &RangeRequest) -> Result<(), Status> {
     check_range(request).map_err(status::rejected)?;
     let in_order = match request.sort_order() {
@@ -47,7 +47,7 @@ pub fn check(request: &RangeRequest) -> Result<(), Status> {
     Ok(())
 }
 
-/// Starts answering `request`, which was admitted; the revision is pinned by the first chunk.
+/// Starts streaming the result of a validated `request`. All chunks are read at the revision of the first.
 pub async fn start(
     shared: Shared,
     caller: Option<Caller>,
@@ -56,7 +56,7 @@ pub async fn start(
     let limit = request.limit;
     let target = request.sort_target();
     let mut page = request;
-    // Chunks follow each other by key; a target sorts what is in one.
+    // Chunks are read in key order. The sort target only applies within each chunk.
     page.sort_target = SortTarget::Key as i32;
     page.limit = chunk_limit(limit, FIRST_CHUNK);
     let first = kv::handle_range(&shared, caller.as_ref(), &page).await?;
@@ -105,7 +105,7 @@ pub async fn start(
             chunk = match kv::handle_range(&shared, caller.as_ref(), &page).await {
                 Ok(chunk) => chunk,
                 Err(status) => {
-                    // The client is gone, or learns why the stream ends.
+                    // The client may have disconnected.
                     let _ = sender.send(Err(status)).await;
                     return;
                 }

@@ -1,4 +1,4 @@
-//! The methods of KV that clients call most.
+//! Fast paths for the KV methods that clients call most.
 
 use super::kv::KvService;
 use super::{Shared, kv_range};

@@ -33,7 +33,7 @@ impl leader_server::Leader for LeaderService {
     async fn propose(&self, request: Request<ProposeRequest>) -> Result<Response<ProposeResponse>, Status> {
         let command = request.into_inner().command;
         if self.shared.is_stopped() && !is_alarm(&command) {
-            // The response would be based on a wrong state. Another member will lead soon.
+            // This member's state is corrupt, so its response would be wrong. Another member will lead soon.
             return Err(status::not_leader());
         }
         let (reply, index) = self.shared.consensus.propose_as_leader(command).await?;

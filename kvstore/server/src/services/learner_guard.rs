@@ -5,7 +5,7 @@ use crate::consensus::Consensus;
 use crate::status;
 use tonic::Status;
 
-/// The methods that a learner serves. The two in the middle check the request themselves.
+/// The methods that a learner serves. `Range` and `MemberList` reject linearizable requests themselves.
 const SERVED: [&str; 4] = [
     "/etcdserverpb.Maintenance/Status",
     "/etcdserverpb.KV/Range",
@@ -14,7 +14,7 @@ const SERVED: [&str; 4] = [
 ];
 const HEALTH: &str = "/grpc.health.v1.Health/";
 
-/// Refuses calls while this member is a learner.
+/// Rejects calls while this member is a learner.
 #[derive(Clone)]
 pub struct LearnerGuard {
     consensus: Consensus,
@@ -26,7 +26,7 @@ impl LearnerGuard {
     }
 
     /// # Errors
-    /// When a learner doesn't serve what is called by this path, and this member is one.
+    /// When this member is a learner, and learners don't serve the method at `path`.
     pub fn check(&self, path: &str) -> Result<(), Status> {
         if SERVED.contains(&path) || path.starts_with(HEALTH) || !self.consensus.is_learner(self.consensus.id)
         {

@@ -1,4 +1,5 @@
-//! Lease: grants and revocations go through the log. Questions about the remaining time go to the leader.
+//! The Lease service. Grants and revocations go through the log. Renewals and requests for the remaining time go to the
+//! leader.
 
 use super::reply::expect_response;
 use super::{Shared, requires_leader};
@@ -18,9 +19,9 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Renewals whose answers wait for the client.
+/// The maximum number of keep-alive responses queued for the client.
 const QUEUE: usize = 16;
-/// Interval at which the renewal of a lease that is being revoked checks again.
+/// How often a renewal checks again while its expired lease is being revoked.
 const EXPIRING_RETRY: Duration = Duration::from_millis(20);
 
 /// etcd's Lease service.
@@ -35,8 +36,8 @@ impl LeaseService {
     }
 }
 
-/// Renews a lease on the leader's clock. Returns 0 if there is no such lease, and `FAILED_PRECONDITION` if this
-/// member isn't the leader.
+/// Renews a lease on this member. Returns 0 if there is no such lease, and `FAILED_PRECONDITION` if this member isn't
+/// the leader.
 ///
 /// A quorum must first confirm that this member leads: one that was replaced without noticing would promise time that
 /// the new leader's clock doesn't grant (etcd `server/etcdserver/v3_server.go`, `ensureLeadership`). The confirmation
@@ -61,7 +62,7 @@ pub(super) async fn renew_here(shared: &Shared, id: i64) -> Result<i64, Status> 
     }
 }
 
-/// Reads the leader's clock. `FAILED_PRECONDITION`: not the leader.
+/// The remaining time of a lease; `FAILED_PRECONDITION` if this member isn't the leader.
 pub(super) fn remaining_here(shared: &Shared, id: i64) -> Result<LeaseRemainingResponse, Status> {
     let remaining = shared
         .store
@@ -78,7 +79,7 @@ pub(super) fn remaining_here(shared: &Shared, id: i64) -> Result<LeaseRemainingR
     })
 }
 
-/// A lease outlives an election, half as long again, in whole seconds (etcd `server/etcdserver/server.go`,
+/// The minimum time to live: 1.5 election timeouts, rounded up to seconds (etcd `server/etcdserver/server.go`,
 /// `minTTL`).
 fn least_ttl(election: Duration) -> i64 {
     let seconds = election.as_millis().saturating_mul(3).div_ceil(2_000);
@@ -93,7 +94,7 @@ async fn renew(shared: &Shared, id: i64) -> Result<i64, Status> {
     shared.consensus.at_leader(|| renew_here(shared, id), there).await
 }
 
-/// Renews what the client asks for, until it asks for no more or a renewal is refused.
+/// Serves a keep-alive stream until the client ends it or a renewal fails.
 async fn keep_alive(
     shared: &Shared,
     origin: &Origin,
@@ -116,7 +117,7 @@ async fn keep_alive(
     Ok(())
 }
 
-/// Whether the client that renews a lease may write all its keys (etcd `checkLeaseRenew`).
+/// Checks that the client that renews a lease may write all its keys (etcd `checkLeaseRenew`).
 async fn check_renewal(shared: &Shared, origin: &Origin, id: i64) -> Result<(), Status> {
     let caller = shared.access.caller(origin).await?;
     let view = shared.store.view();
@@ -146,7 +147,7 @@ impl lease_server::Lease for LeaseService {
         }
         request.ttl = request.ttl.max(least_ttl(self.shared.election));
         while request.id == 0 {
-            // Positive, as etcd's are.
+            // Choose a positive id, as etcd does.
             request.id = (self.shared.random.u64() >> 1).cast_signed();
         }
         let command = Command {
@@ -185,7 +186,7 @@ impl lease_server::Lease for LeaseService {
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         self.shared.check_leader(&request)?;
         let shared = self.shared.clone();
-        // Auth may be enabled while the stream lives.
+        // Keep the credentials, because auth may be enabled while the stream is open.
         let origin = Origin::from_request(&request);
         let needs_leader = requires_leader(&request);
         let mut requests = request.into_inner();
@@ -201,7 +202,7 @@ impl lease_server::Lease for LeaseService {
                     Err(rejected) => rejected,
                 },
             };
-            // The client learns why, if it is still there.
+            // The client may have disconnected.
             let _ = sender.send(Err(end)).await;
         });
         Ok(Response::new(ReceiverStream::new(receiver)))
@@ -255,7 +256,7 @@ impl lease_server::Lease for LeaseService {
         self.shared.access.require_user(&request).await?;
         let caller = self.shared.access.caller_of(&request).await?;
         let view = self.shared.store.view();
-        // As in etcd, in the order of expiry; only the leader knows it.
+        // The leader lists leases in the order of their expiry, as etcd does. Other members don't know that order.
         let ids: Vec<i64> = match self.shared.store.lessor.by_expiry() {
             Some(ids) => ids,
             None => leases(&*view)

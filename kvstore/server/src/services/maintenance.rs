@@ -65,7 +65,7 @@ impl maintenance_server::Maintenance for MaintenanceService {
         Ok(Response::new(response))
     }
 
-    /// Answered by this member alone, with or without a quorum.
+    /// Served from this member's own state, even without a quorum.
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         self.shared.access.require_user(&request).await?;
         let (raft, leader) = (
@@ -107,7 +107,7 @@ impl maintenance_server::Maintenance for MaintenanceService {
         }))
     }
 
-    /// The engine releases space automatically. This only makes it start now, and doesn't wait.
+    /// The engine reclaims space automatically. This call only starts that now, and doesn't wait for it.
     async fn defragment(
         &self,
         request: Request<DefragmentRequest>,
@@ -117,7 +117,7 @@ impl maintenance_server::Maintenance for MaintenanceService {
         self.shared.reclaimer.start();
         let took = begun.elapsed().as_secs_f64();
         self.shared.store.metrics.state.defrag.observe(took);
-        // As in etcd, without a header.
+        // etcd's response has no header either.
         Ok(Response::new(DefragmentResponse::default()))
     }
 
@@ -162,7 +162,7 @@ impl maintenance_server::Maintenance for MaintenanceService {
 
     type SnapshotStream = ReceiverStream<Result<SnapshotResponse, Status>>;
 
-    /// Any member has a snapshot to give, a learner and one without a leader too.
+    /// Any member serves snapshots, including a learner and a member without a leader.
     async fn snapshot(
         &self,
         request: Request<SnapshotRequest>,

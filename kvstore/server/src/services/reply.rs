@@ -1,4 +1,4 @@
-//! Replies that the leader sends to the member whose client made the request.
+//! Encodes and decodes the leader's reply to a forwarded command.
 
 use crate::status;
 use crate::store::Reply;
@@ -33,7 +33,7 @@ pub fn encode_reply(reply: Reply, index: u64) -> ProposeResponse {
     }
 }
 
-/// The reply to `command`; which kind it is follows from the command.
+/// Decodes the leader's reply to `command`, whose kind determines the type of the response.
 pub fn decode_reply(command: &Command, response: ProposeResponse) -> Result<Reply, Status> {
     if !response.refusal.is_empty() {
         return match Rejection::from_text(&response.refusal) {
@@ -42,35 +42,35 @@ pub fn decode_reply(command: &Command, response: ProposeResponse) -> Result<Repl
         };
     }
     fn parse<M: Message + Default>(
-        result: &ProposeResponse,
+        response: &ProposeResponse,
         wrap: fn(M) -> Response,
     ) -> Result<Reply, Status> {
-        M::decode(result.response.clone())
+        M::decode(response.response.clone())
             .map(|message| Ok(wrap(message)))
-            .map_err(|error| Status::internal(format!("the leader's reply: {error}")))
+            .map_err(|error| Status::internal(format!("failed to decode the leader's reply: {error}")))
     }
     if command.put.is_some() {
-        parse(&result, Response::Put)
+        parse(&response, Response::Put)
     } else if command.txn.is_some() {
-        parse(&result, Response::Txn)
+        parse(&response, Response::Txn)
     } else if command.delete_range.is_some() {
-        parse(&result, Response::DeleteRange)
+        parse(&response, Response::DeleteRange)
     } else if command.compaction.is_some() {
-        parse(&result, Response::Compaction)
+        parse(&response, Response::Compaction)
     } else if command.lease_grant.is_some() {
-        parse(&result, Response::LeaseGrant)
+        parse(&response, Response::LeaseGrant)
     } else if command.lease_revoke.is_some() {
-        parse(&result, Response::LeaseRevoke)
+        parse(&response, Response::LeaseRevoke)
     } else if command.alarm.is_some() {
-        parse(&result, Response::Alarm)
+        parse(&response, Response::Alarm)
     } else if command.authenticate.is_some() {
-        parse(&result, Response::Authenticate)
+        parse(&response, Response::Authenticate)
     } else {
         Ok(Ok(Response::Done))
     }
 }
 
-/// The response of the kind that the command has; anything else is a fault of ours.
+/// Unwraps the response of the given kind, or returns an error. A response of another kind is a bug.
 macro_rules! expect_response {
     ($reply:expr, $kind:ident) => {
         match $reply.map_err($crate::status::rejected)? {
@@ -82,6 +82,6 @@ macro_rules! expect_response {
 pub(super) use expect_response;
 
 pub(super) fn mismatch(response: &Response) -> Status {
-    tracing::error!(?response, "unexpected kind of reply");
+    tracing::error!(?response, "the reply doesn't match the kind of its command");
     status::stopped()
 }

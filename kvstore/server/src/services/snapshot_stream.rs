@@ -23,21 +23,21 @@ use tonic::Status;
 
 /// Bytes of the state in one message (etcd `snapshotSendBufferSize`).
 const BLOB: usize = 32 << 10;
-/// Messages that wait for the client: enough to keep a connection busy.
+/// The maximum number of messages queued for the client; enough to keep a connection busy.
 const QUEUE: usize = 16;
-/// Snapshots at once; each is a file as large as the state. Others wait for one to end.
+/// The maximum number of concurrent snapshots. Each needs a file as large as the state, so further ones wait.
 const AT_ONCE: usize = 4;
 /// The file is written in pieces of this size.
 const WRITE_BYTES: usize = 1 << 20;
 
 type Message = Result<SnapshotResponse, Status>;
 
-/// Makes snapshots for clients.
+/// Creates snapshots for clients.
 #[derive(Clone)]
 pub struct Snapshots {
     store: Arc<Store>,
-    /// The folder for the files: beside the data, where there is most space. `None` in a simulation, where they are
-    /// in memory.
+    /// The directory for temporary files: the data directory, which has the most space. `None` in a simulation, which
+    /// keeps them in memory.
     dir: Option<PathBuf>,
     permits: Arc<Semaphore>,
     stop: CancellationToken,
@@ -57,10 +57,10 @@ impl Snapshots {
         }
     }
 
-    /// The messages of a snapshot of now.
+    /// Starts a snapshot of the current state, and returns its messages.
     ///
     /// # Errors
-    /// `Unavailable` when the member stops, or can't begin.
+    /// `Unavailable` when the member is stopping.
     pub async fn stream(&self, members: Vec<OriginMember>) -> Result<mpsc::Receiver<Message>, Status> {
         let stopping = || Status::unavailable("etcdserver: server stopped");
         let permit = tokio::select! {
@@ -76,8 +76,8 @@ impl Snapshots {
         Ok(receiver)
     }
 
-    /// Reading the state and hashing it takes processor time: it belongs where it may block. The end of the runtime
-    /// waits for it: it holds the database open.
+    /// Produces the snapshot on a blocking thread, because reading and hashing the state takes long. The runtime waits
+    /// for the thread at shutdown, which matters because it holds the database open.
     fn start_blocking(
         &self,
         dir: PathBuf,
@@ -103,7 +103,7 @@ impl Snapshots {
         });
     }
 
-    /// A simulation has one thread, and little data.
+    /// Produces the whole snapshot in memory, for a simulation, which has one thread and little data.
     fn start_task(
         &self,
         members: Vec<OriginMember>,
@@ -189,7 +189,7 @@ fn message(blob: Vec<u8>, remaining: u64) -> SnapshotResponse {
 }
 
 fn failed(error: &dyn std::error::Error) -> Status {
-    Status::internal(format!("etcdserver: making a snapshot: {error}"))
+    Status::internal(format!("etcdserver: failed to create a snapshot: {error}"))
 }
 
 /// A file whose writes fail once the client is gone.
@@ -201,7 +201,7 @@ struct WhileWanted<'a, F> {
 impl<F: Write> Write for WhileWanted<'_, F> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if (self.gone)() {
-            return Err(io::Error::other("nobody waits for the snapshot any more"));
+            return Err(io::Error::other("the snapshot was cancelled"));
         }
         self.file.write(bytes)
     }

@@ -18,42 +18,42 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-/// The lease of a contestant that brings none, in seconds (etcd `defaultSessionTTL`).
+/// The time to live of the lease that is created for a candidate without one, in seconds (etcd `defaultSessionTTL`).
 const SESSION_TTL: i64 = 60;
 const SESSION_RENEWAL: Duration = Duration::from_secs(20);
 
 /// The request of a candidate.
 pub struct Entry {
     pub name: Bytes,
-    /// 0: one is made.
+    /// The candidate's lease. With 0, a new one is granted.
     pub lease: i64,
     pub value: Bytes,
 }
 
-/// A contestant's place.
+/// A candidate's position in the queue.
 #[derive(Debug, Clone)]
 pub struct QueuePosition {
-    /// The name and a `/`.
+    /// The name of the lock or election, followed by `/`.
     pub prefix: Bytes,
     pub key: Bytes,
-    /// The revision at which its key was created. Later candidates are behind it.
+    /// The revision at which the candidate's key was created, which determines its position.
     pub revision: i64,
     pub lease: i64,
-    /// Whether the lease was created for it.
+    /// Whether the lease was granted only for this candidate.
     own_lease: bool,
-    /// The value that its key had already.
+    /// The value of the key, if it existed already.
     pub present: Option<Bytes>,
-    /// The header of the response that made it the holder, or until then, of the one that gave it its place.
+    /// The header of the response in which the candidate joined the queue or, later, reached its front.
     pub header: Option<ResponseHeader>,
     first: bool,
 }
 
-/// `name` and a `/`.
+/// The key prefix of a lock or election: `name`, followed by `/`.
 pub fn prefix(name: &Bytes) -> Bytes {
     [&name[..], b"/"].concat().into()
 }
 
-/// Takes a place, or finds the one that the same lease has.
+/// Adds a candidate to the queue, or finds the position that its lease already has.
 pub async fn enter(caller: &Caller, entry: Entry) -> Result<QueuePosition, Status> {
     let own_lease = entry.lease == 0;
     let lease = match entry.lease {
@@ -62,7 +62,7 @@ pub async fn enter(caller: &Caller, entry: Entry) -> Result<QueuePosition, Statu
     };
     let entered = enqueue(caller, &entry, lease).await;
     if entered.is_err() && own_lease {
-        // It would be removed automatically, but later.
+        // If this fails, the lease expires by itself.
         let _ = caller.revoke(lease).await;
     }
     entered.map(|position| QueuePosition {
@@ -111,7 +111,7 @@ async fn enqueue(caller: &Caller, entry: &Entry, lease: i64) -> Result<QueuePosi
 }
 
 impl QueuePosition {
-    /// Waits until everyone before has gone. `false`: the place was lost meanwhile, with its lease.
+    /// Waits until all earlier candidates have left. Returns `false` if this candidate's key was deleted meanwhile.
     async fn wait(&mut self, caller: &Caller) -> Result<bool, Status> {
         if self.first {
             return Ok(true);
@@ -139,7 +139,7 @@ impl QueuePosition {
         Ok(own.kvs.first().is_some_and(still))
     }
 
-    /// Waits until `key` may be gone; `false`: the contestant's own is.
+    /// Waits until `key` may have been deleted. Returns `false` if this candidate's own key was deleted instead.
     async fn wait_for_deletion(&self, caller: &Caller, key: Bytes, since: i64) -> Result<bool, Status> {
         let watched = [key, self.key.clone()].map(|key| WatchCreateRequest {
             key,
@@ -157,19 +157,19 @@ impl QueuePosition {
         Ok(true)
     }
 
-    /// Renews the lease until dropped, if it belongs to this place.
+    /// Renews the lease, if it was granted for this candidate, until the future is dropped.
     async fn keep_alive(&self, caller: &Caller) {
         loop {
             tokio::time::sleep(SESSION_RENEWAL).await;
             if self.own_lease
                 && let Err(status) = caller.renew(self.lease).await
             {
-                tracing::debug!(%status, "renewing the lease of a lock or election candidate failed");
+                tracing::debug!(%status, "failed to renew the lease of a lock or election candidate");
             }
         }
     }
 
-    /// Gives up the place.
+    /// Removes the candidate from the queue.
     pub async fn leave(&self, caller: &Caller) -> Result<Option<ResponseHeader>, Status> {
         if self.own_lease {
             return caller.revoke(self.lease).await.map(|()| None);
@@ -189,11 +189,11 @@ pub async fn resign(caller: &Caller, key: Bytes, revision: i64) -> Result<Option
     Ok(response.header)
 }
 
-/// Waits for `position` to be the first, in a task of its own: when the client goes away, its call is dropped,
-/// but its place must still be given up.
+/// Waits until `position` is at the front of the queue. This runs in its own task, so that the candidate is removed
+/// even if the client disconnects and the call is dropped.
 ///
 /// # Errors
-/// `lost` when the place was lost meanwhile.
+/// The result of `lost` if the candidate's key was deleted meanwhile.
 pub async fn hold(
     caller: Caller,
     position: QueuePosition,
@@ -215,8 +215,8 @@ async fn wait_for_turn(
     let seat = position.clone();
     let outcome = tokio::select! {
         biased;
-        () = responder.closed() => Err(Status::cancelled("the client is gone")),
-        // The member stops: its clients find their places again at another.
+        () = responder.closed() => Err(Status::cancelled("the client has disconnected")),
+        // This member is stopping. Keep the key, so that the client can continue on another member.
         () = cancel.cancelled() => {
             let _ = responder.send(Err(status::stopped()));
             return;
@@ -228,7 +228,7 @@ async fn wait_for_turn(
         },
         () = seat.keep_alive(&caller) => return,
     };
-    // A client that went away in the last moment doesn't know what it holds.
+    // If the client has just disconnected, it doesn't know that it has won, so its key must be removed.
     let unheard = match outcome {
         Ok(()) => responder.send(Ok(position)).is_err(),
         Err(status) => {
@@ -237,7 +237,7 @@ async fn wait_for_turn(
         }
     };
     if unheard && let Err(status) = seat.leave(&caller).await {
-        // The lease will end it.
-        tracing::debug!(%status, "withdrawing from an election or lock failed");
+        // The key is deleted anyway when its lease expires.
+        tracing::debug!(%status, "failed to withdraw from an election or lock");
     }
 }

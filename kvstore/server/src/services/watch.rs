@@ -20,13 +20,13 @@ use tonic::server::{Grpc, StreamingService};
 use tonic::{Request, Response, Status, Streaming};
 use tower::Service;
 
-/// Responses that wait for the client's connection; behind them the hub's own queue fills up.
+/// The maximum number of responses queued for the client's connection. After that, the hub's queue fills up.
 const QUEUE: usize = 16;
 
 /// The only method of etcd's Watch service.
 pub const PATH: &str = "/etcdserverpb.Watch/Watch";
 
-/// Serves the method.
+/// The tower service for `Watch.Watch`.
 #[derive(Clone)]
 pub struct WatchMethod {
     shared: Shared,
@@ -83,7 +83,7 @@ fn start(
         store: Arc::clone(&shared.store),
         consensus: shared.consensus.clone(),
         access: shared.access.clone(),
-        // Auth may be enabled while the stream lives.
+        // Keep the credentials, because auth may be enabled while the stream is open.
         origin: Origin::from_request(&request),
         random: shared.random.clone(),
         progress_interval: shared.progress_interval,
@@ -98,7 +98,7 @@ fn start(
         tokio::select! {
             biased;
             () = &mut serving => return,
-            // The client continues with a member whose data is right.
+            // This member's data is corrupt. End the stream, so that the client moves to another member.
             () = store.alarms.stopped(id) => stop.cancel(),
         }
         serving.await;

@@ -13,7 +13,7 @@ use tokio::sync::{Notify, mpsc};
 pub struct Published {
     pub revision: i64,
     pub events: Arc<[Event]>,
-    /// About what it takes in memory.
+    /// The approximate size of the events in memory.
     pub bytes: usize,
 }
 
@@ -31,7 +31,7 @@ impl Published {
     }
 }
 
-/// The properties of a watch. Watchers with the same ones get the same bytes.
+/// The key range and filters of a watch. Watchers with equal ones share their encoded events.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Interest {
     pub range: KeyRange,
@@ -49,7 +49,7 @@ impl Interest {
         }
     }
 
-    /// The event as this watcher sees it, if it does.
+    /// The event as this watcher receives it; `None` if it is filtered out.
     pub fn pick(&self, event: &Event) -> Option<Event> {
         let kv = event.kv.as_ref()?;
         if !self.wants(event) || !self.range.contains(&kv.key) {
@@ -66,16 +66,16 @@ impl Interest {
 /// The tag of field 11, `events`, of an `etcdserverpb.WatchResponse`.
 const EVENTS_TAG: u8 = 11 << 3 | 2;
 
-/// Events as they stand in a response, encoded once for all who are given them.
+/// Events encoded as fields of a `WatchResponse`, shared by all watchers that receive them.
 #[derive(Debug, Clone)]
 pub struct EncodedEvents {
     bytes: Bytes,
-    /// The end of each event.
+    /// The offset in `bytes` at which each event ends.
     ends: Arc<[usize]>,
 }
 
 impl EncodedEvents {
-    /// Encodes `events`, without their previous values unless `previous`.
+    /// Encodes `events`. Their previous values are included only with `previous`.
     pub fn new<'a>(events: impl IntoIterator<Item = &'a Event>, previous: bool) -> Self {
         let (mut bytes, mut ends) = (BytesMut::new(), Vec::new());
         for event in events {
@@ -110,12 +110,12 @@ impl EncodedEvents {
         self.ends.is_empty()
     }
 
-    /// All of them.
+    /// All events in one buffer.
     pub fn whole(&self) -> Bytes {
         self.bytes.clone()
     }
 
-    /// Cut into parts of at most `limit` bytes, or one event.
+    /// Splits the events into parts of at most `limit` bytes. A larger event gets a part of its own.
     pub fn parts(&self, limit: usize) -> Vec<Bytes> {
         let (mut parts, mut start, mut end) = (Vec::new(), 0, 0);
         for next in self.ends.iter().copied() {
@@ -140,34 +140,34 @@ pub enum Message {
         events: EncodedEvents,
     },
     Progress {
-        /// -1: of all watchers of the stream.
+        /// The watcher that is notified; -1 addresses all watchers of the stream.
         watch_id: i64,
         revision: i64,
     },
 }
 
-/// A stream's end of the hub.
+/// The receiving end through which a stream gets messages from the hub.
 pub struct Subscription {
     pub id: u64,
     pub queue: mpsc::Receiver<Message>,
-    /// Wakes when a watcher has fallen behind.
+    /// Notified when a watcher of the stream has fallen behind.
     pub behind: Arc<Notify>,
 }
 
-/// The watchers of a stream that are behind.
+/// Whether a stream has a watcher that needs to catch up.
 pub enum Behind {
     Nobody,
-    /// Someone, whose older events are still in the queue.
+    /// A watcher is behind, but its older events must leave the queue first.
     AfterQueue,
     Now(CatchUp),
 }
 
-/// A watcher to be caught up: from where to where, and the events if the ring has them.
+/// The revisions that a watcher has missed.
 pub struct CatchUp {
     pub watch_id: i64,
     pub interest: Interest,
     pub from: i64,
     pub to: i64,
-    /// `None`: to be read from disk.
+    /// The missed events if they are still in the ring buffer; `None` if they must be read from disk.
     pub recent: Option<HistoryPage>,
 }

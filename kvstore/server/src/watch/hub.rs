@@ -18,21 +18,21 @@ use support::{Bug, Sabotage};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc};
 
-/// Bytes of keys and values kept in the ring for watchers that fall a little behind.
+/// The size of the ring buffer of recent events, from which watchers that are slightly behind catch up.
 const RING_BYTES: usize = 8 << 20;
-/// Bytes of events put into one message; a single revision may exceed it.
+/// The maximum size of the events in one message; a single revision may exceed it.
 const MESSAGE_BYTES: usize = 1 << 20;
-/// Messages a stream may lag before its watchers are caught up instead (etcd: 128).
+/// The capacity of a stream's queue. When it is full, watchers fall behind and catch up later (etcd: 128).
 const STREAM_QUEUE: usize = 128;
 
-/// How far a watcher is.
+/// Whether a watcher has received all published events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SyncState {
     Synced,
     Behind {
         /// The next revision to process.
         next: i64,
-        /// Messages of the stream that must be delivered first: there are older events among them.
+        /// The number of queued messages that the stream must deliver first, because they contain older events.
         after: u64,
     },
 }
@@ -46,7 +46,7 @@ struct Watcher {
     start_revision: i64,
 }
 
-/// Stream and watcher.
+/// The id of a stream and the id of a watcher in it.
 type WatcherKey = (u64, i64);
 
 /// The synced watchers with the same properties, each with its first requested revision.
@@ -102,14 +102,14 @@ impl Synced {
 struct Stream {
     queue: mpsc::Sender<Message>,
     behind: Arc<Notify>,
-    /// Messages put into the queue so far.
+    /// The total number of messages that have been put into the queue.
     queued: u64,
     watchers: BTreeMap<i64, Watcher>,
 }
 
 #[derive(Default)]
 struct State {
-    /// Everything up to here is published.
+    /// The last published revision.
     revision: i64,
     ring: VecDeque<Published>,
     ring_bytes: usize,
@@ -119,7 +119,7 @@ struct State {
 }
 
 impl State {
-    /// The events of the ring from `from` on that `interest` picks, as many as one message holds.
+    /// The events in the ring buffer that match `interest`, from revision `from` on, up to the size of one message.
     fn recent(&self, interest: &Interest, from: i64) -> HistoryPage {
         let start = self.ring.partition_point(|published| published.revision < from);
         let mut page = HistoryPage {
@@ -142,13 +142,13 @@ impl State {
         page
     }
 
-    /// Hands the events of a batch to the watchers that are synced, one message to each.
+    /// Sends the events of a batch to the synced watchers, in one message for each.
     fn publish(&mut self, batch: Vec<Published>) {
         let Some(last) = batch.last().map(|published| published.revision) else {
             return;
         };
         let state = self;
-        // The messages for each group from the whole batch: one message to each of its members.
+        // Collect the matching events of the whole batch for each group of watchers.
         let mut hits: BTreeMap<u64, Vec<(i64, &Event)>> = BTreeMap::new();
         for published in &batch {
             for event in published.events.iter() {
@@ -189,7 +189,7 @@ impl State {
                 };
                 match stream.queue.try_send(message) {
                     Ok(()) => stream.queued += 1,
-                    // A stream about to unsubscribe.
+                    // The stream has ended and is about to unsubscribe.
                     Err(TrySendError::Closed(_)) => {}
                     Err(TrySendError::Full(_)) => {
                         if let Some(found) = stream.watchers.get_mut(&watcher.1) {
@@ -226,7 +226,7 @@ impl State {
     }
 }
 
-/// How much there is to do.
+/// The numbers of watchers, streams and queued messages, for the metrics.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct HubSizes {
     pub watchers: u64,
@@ -237,7 +237,7 @@ pub struct HubSizes {
     pub pending: u64,
 }
 
-/// The hub of a member.
+/// Distributes a member's events to its watch streams.
 pub struct WatchHub {
     state: Mutex<State>,
     sabotage: Sabotage,
@@ -254,7 +254,7 @@ impl WatchHub {
         }
     }
 
-    /// Adds a known bug, in a simulation.
+    /// Enables the bugs that a simulation injects.
     pub fn with_sabotage(mut self, sabotage: Sabotage) -> Self {
         self.sabotage = sabotage;
         self
@@ -359,7 +359,7 @@ impl WatchHub {
         gone.is_some()
     }
 
-    /// Hands new events to the watchers that are synced.
+    /// Sends new events to the synced watchers.
     pub fn publish(&self, batch: Vec<Published>) {
         let mut state = self.lock();
         let (mut part, mut bytes) = (Vec::new(), 0);
@@ -374,7 +374,7 @@ impl WatchHub {
         state.publish(part);
     }
 
-    /// The state was replaced by a snapshot: every watcher has to read on from disk.
+    /// Moves to `revision` after a snapshot has replaced the state. Every watcher then has to catch up from disk.
     pub fn jump(&self, revision: i64) {
         let mut state = self.lock();
         let state = &mut *state;
@@ -399,8 +399,8 @@ impl WatchHub {
         }
     }
 
-    /// The next watcher of `stream` after `last` that is behind, round and round. `delivered` is how many
-    /// messages of the queue the stream has passed on.
+    /// Finds the next watcher of `stream` that is behind, in round-robin order after `last`. `delivered` is the number
+    /// of queued messages that the stream has delivered.
     pub fn catch_up(&self, stream: u64, last: i64, delivered: u64) -> Behind {
         let state = self.lock();
         let Some(stream) = state.streams.get(&stream) else {
@@ -442,7 +442,7 @@ impl WatchHub {
         })
     }
 
-    /// A watcher has been given everything before `next`: synced, if nothing came since.
+    /// Records that a watcher has received all events before `next`. It becomes synced if no later ones were published.
     pub fn caught_up(&self, stream: u64, watch_id: i64, next: i64) {
         let mut state = self.lock();
         let synced = next > state.revision;
@@ -464,8 +464,8 @@ impl WatchHub {
         }
     }
 
-    /// Puts a progress notice of one watcher, or of all (`None`), into the stream's queue: if there are any, all
-    /// are synced and have reached the revision they started at. Otherwise nothing happens, as in etcd
+    /// Queues a progress notification for one watcher, or for all of the stream with `None`. As in etcd, nothing
+    /// happens unless they exist, are all synced and have reached their start revisions
     /// (`server/storage/mvcc/watchable_store.go`, `progressIfSync`).
     pub fn progress(&self, stream: u64, watch_id: Option<i64>) {
         let mut state = self.lock();
@@ -488,7 +488,7 @@ impl WatchHub {
                 watch_id: watch_id.unwrap_or(-1),
                 revision: state.revision,
             };
-            // A full queue contains events, which tell the client the revision.
+            // If the queue is full, drop the notification. The queued events tell the client the revision.
             if stream.queue.try_send(notice).is_ok() {
                 stream.queued += 1;
             }

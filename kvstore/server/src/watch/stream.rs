@@ -27,9 +27,9 @@ const PAGE: PageLimits = PageLimits {
     revisions: 1000,
     bytes: 1 << 20,
 };
-/// The id in notices that speak for all watchers of the stream, and in answers to watches that never were.
+/// The watch id in progress notifications for all watchers of a stream, and in responses to rejected watches.
 const ALL: i64 = -1;
-/// The number of messages that are passed on before anything else is processed.
+/// The maximum number of queued messages that are delivered before the stream handles anything else.
 const AT_ONCE: usize = 64;
 /// How often a stream that requires a leader looks for one.
 const LEADER_CHECK: Duration = Duration::from_millis(500);
@@ -39,14 +39,14 @@ pub struct StreamOptions {
     pub store: Arc<Store>,
     pub consensus: Consensus,
     pub access: Access,
-    /// The user of the stream.
+    /// The credentials of the stream's client.
     pub origin: Origin,
     pub random: Random,
     /// Interval between progress notifications for idle watchers that requested them.
     pub progress_interval: Duration,
     /// A fragmented response holds at most this many bytes of events.
     pub fragment_bytes: usize,
-    /// Without a leader for this long the stream ends; `None`: it may be served by a member without one.
+    /// The stream ends after this long without a leader; `None` if the client doesn't require one.
     pub leaderless_timeout: Option<Duration>,
 }
 
@@ -75,12 +75,12 @@ pub async fn serve(
         behind: true,
         behind_queue: false,
     };
-    // Gone or not, what remains to do is the same.
+    // The cleanup is the same whether or not the client has disconnected.
     let _ = stream.run(&mut requests, &cancel).await;
     store.hub.unsubscribe(id);
 }
 
-/// What the stream itself knows about a watcher.
+/// The options of a watcher that the stream handles, rather than the hub.
 #[derive(Default)]
 struct WatcherOptions {
     fragment: bool,
@@ -94,13 +94,13 @@ struct WatchStream {
     watchers: BTreeMap<i64, WatcherOptions>,
     next_id: i64,
     last_caught_up: i64,
-    /// Messages of the queue that were passed on.
+    /// The total number of queued messages that have been delivered.
     delivered: u64,
-    /// Watchers that were given events since the last progress notice: they need none.
+    /// The watchers that have received events in this progress interval, and so need no progress notification.
     busy: BTreeSet<i64>,
-    /// Someone may be behind.
+    /// Whether a watcher may be behind.
     behind: bool,
-    /// Someone is behind whose older events are still in the queue.
+    /// Whether a watcher is behind but has to wait for its older events in the queue.
     behind_queue: bool,
 }
 
@@ -123,7 +123,7 @@ impl WatchStream {
                 () = self.responses.closed() => return Err(Gone),
                 request = requests.message(), if asking => match request {
                     Ok(Some(request)) => self.request(request).await?,
-                    // The client asks for no more, but it still listens.
+                    // The client has closed its side of the stream, but still receives events.
                     Ok(None) => asking = false,
                     Err(_) => return Ok(()),
                 },
@@ -134,7 +134,7 @@ impl WatchStream {
                             self.deliver(message).await?;
                             self.delivered += 1;
                             passed += 1;
-                            // Passes on further messages up to a limit, so that the other branches get their turn.
+                            // Deliver a limited number of messages, so that the other branches get their turn.
                             if passed == AT_ONCE {
                                 break;
                             }
@@ -202,7 +202,7 @@ impl WatchStream {
             }
             Some(RequestUnion::ProgressRequest(_)) => {
                 self.options.store.hub.progress(self.subscription.id, None);
-                // The notice speaks for the watchers of now: it must be out before there is another one.
+                // The notification covers only the current watchers, so it must be sent before another one is created.
                 self.drain().await
             }
             None => Ok(()),
@@ -218,7 +218,7 @@ impl WatchStream {
             self.deliver(message).await?;
             self.delivered += 1;
         }
-        // Watchers that waited for space in the queue may continue.
+        // Watchers that waited for the queue to drain can now catch up.
         self.behind |= self.behind_queue;
         Ok(())
     }
@@ -276,7 +276,7 @@ impl WatchStream {
         };
         let hub = &self.options.store.hub;
         let revision = hub.watch(self.subscription.id, watch_id, interest, create.start_revision);
-        // Its events pass through this task, so they come after this.
+        // The watcher's events are sent by this task too, so they can't overtake this response.
         let response = WatchResponse {
             watch_id,
             created: true,
@@ -285,7 +285,7 @@ impl WatchStream {
         self.handle(response).await
     }
 
-    /// Whether the client may watch a range. Checked once, as in etcd.
+    /// Checks that the client may watch a range. As in etcd, this is only checked when the watch is created.
     async fn permitted(&self, key: &Bytes, range_end: &Bytes) -> Result<(), Status> {
         let caller = self.options.access.caller(&self.options.origin).await?;
         let view = self.options.store.view();
@@ -295,7 +295,7 @@ impl WatchStream {
         }
     }
 
-    /// A watch that never was: created and canceled in one message.
+    /// Rejects a watch with a response that is both `created` and `canceled`.
     async fn reject(&self, revision: i64, reason: String) -> Result<(), Gone> {
         self.handle(WatchResponse {
             watch_id: -1,
@@ -329,7 +329,7 @@ impl WatchStream {
 
     async fn send_events(&mut self, watch_id: i64, revision: i64, events: EncodedEvents) -> Result<(), Gone> {
         let Some(watcher) = self.watchers.get(&watch_id) else {
-            // Cancelled while this was queued.
+            // The watch was cancelled while these events were queued.
             return Ok(());
         };
         self.options
@@ -390,7 +390,8 @@ impl WatchStream {
             }
             Ok(Page::Compacted(compact_revision)) => {
                 self.options.store.hub.unwatch(self.subscription.id, watch_id);
-                // As in etcd, the id stays taken until its client cancels it. Header revision 0 and no reason, as etcd sends it.
+                // As in etcd, the id stays in use until the client cancels it, and the response has revision 0 and no
+                // reason.
                 let response = WatchResponse {
                     watch_id,
                     canceled: true,
@@ -420,7 +421,7 @@ impl WatchStream {
         }
         if let Some(mut page) = work.recent {
             for event in &mut page.events {
-                // Events before the compacted revision aren't available, neither here nor on disk.
+                // Omit previous values that are compacted, as a read from disk would.
                 if event
                     .kv
                     .as_ref()
@@ -459,7 +460,7 @@ impl WatchStream {
         }
     }
 
-    /// Answers a request.
+    /// Sends the response to a create or cancel request, and records its duration.
     async fn handle(&self, response: WatchResponse) -> Result<(), Gone> {
         let begun = Instant::now();
         self.send(response).await?;
@@ -471,7 +472,7 @@ impl WatchStream {
         self.send_with(response, Bytes::new()).await
     }
 
-    /// Sends a response whose events are encoded already: they stand at its end.
+    /// Sends `response` with the already encoded `events` appended.
     async fn send_with(&self, response: WatchResponse, events: Bytes) -> Result<(), Gone> {
         let response = Encoded([response.encode_to_vec().into(), events, Bytes::new()]);
         self.responses.send(Ok(response)).await.map_err(|_| Gone)

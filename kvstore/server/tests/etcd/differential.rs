@@ -1,4 +1,4 @@
-//! The same requests to Debian's etcd and to ours: the answers must be the same.
+//! The same requests to Debian's etcd and to ours: the responses must be the same.
 
 #[path = "differential/limits.rs"]
 mod limits;

@@ -333,7 +333,7 @@ fn requests_writes_of_the_log_compactions_and_promotions_are_measured() {
         let requests = |kind: &str| {
             after[&format!("etcd_server_request_duration_seconds_count{{success=\"true\",type=\"{kind}\"}}")]
         };
-        // A refusal is an answer.
+        // A rejection is a response.
         assert_eq!((requests("Put"), requests("Compaction")), (2.0, 2.0));
         let writes = "etcd_disk_wal_write_duration_seconds_count";
         assert!(after[writes] > before[writes]);
@@ -342,7 +342,7 @@ fn requests_writes_of_the_log_compactions_and_promotions_are_measured() {
     });
 }
 
-/// Of many keys and of one that is larger than any part that an answer is sent in.
+/// Of many keys and of one that is larger than any part that a response is sent in.
 #[test]
 fn a_long_answer_is_one_message_whole_and_in_order() {
     let node = single();

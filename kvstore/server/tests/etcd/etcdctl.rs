@@ -58,7 +58,7 @@ fn stdout(node: &Node, args: &[&str]) -> String {
     output.stdout
 }
 
-/// The body of an answer in plain HTTP/1.1.
+/// The body of a response in plain HTTP/1.1.
 fn http_get(node: &Node, path: &str) -> String {
     let mut stream = std::net::TcpStream::connect(&node.address).unwrap();
     let request = format!("GET /{path} HTTP/1.1\r\nHost: store\r\nConnection: close\r\n\r\n");

@@ -71,7 +71,7 @@ pub async fn post(address: &str, path: &str, body: &str) -> Answer {
     send(address, "POST", path, &[], body).await
 }
 
-/// An answer of one JSON value a line.
+/// A response of one JSON value a line.
 pub struct Lines {
     pub status: u16,
     body: Incoming,

@@ -1,8 +1,8 @@
-//! Concurrent clients of three members while the leader dies: is there one order that explains every answer?
+//! Concurrent clients of three members while the leader dies: is there one order that explains every response?
 //!
 //! The store names the order itself: each write has a revision, each read is of a revision. So the check needs no
 //! search. With the history as a watcher tells it at the end, it is enough that
-//! - every acknowledged write is in the history once, at the revision in its answer;
+//! - every acknowledged write is in the history once, at the revision in its response;
 //! - every read and comparison agrees with the history at the revision in its header;
 //! - the revisions respect real time: a request that began after another had ended isn't before it.
 

@@ -1,4 +1,4 @@
-//! Members are added, removed and restarted, and lose their folders, while clients continue.
+//! Members are added, removed and restarted, and lose their directories, while clients continue.
 
 #[path = "membership/seats.rs"]
 mod seats;
@@ -246,7 +246,7 @@ fn a_wiped_member_rejoins_by_its_own_command() {
     });
 }
 
-/// Two of three members lose their folders, and the third one was admitted later, so that no founder knows it.
+/// Two of three members lose their directories, and the third one was admitted later, so that no founder knows it.
 #[test]
 fn lost_folders_found_nothing_beside_one_with_data() {
     run(async {
@@ -345,7 +345,7 @@ fn a_server_that_was_not_added_cannot_join() {
             "{error}"
         );
         assert_eq!(seats[0].members().await.len(), 4);
-        // Its folder isn't another member's.
+        // Its directory isn't another member's.
         four.node = None;
         let mut thief = seats[1].config.clone();
         thief.data_dir = DataDir::Simulated(MemoryDisk::new(), Duration::ZERO);
@@ -369,7 +369,7 @@ fn a_folder_of_another_member_is_refused() {
             ..seats[1].config.clone()
         };
         let error = Member::new(swapped, Env::production()).err().unwrap().to_string();
-        assert!(error.contains("the data folder is of member"), "{error}");
+        assert!(error.contains("the data directory belongs to member"), "{error}");
     });
 }
 
@@ -603,7 +603,7 @@ fn etcdctl_changes_the_members() {
             promoted.starts_with(&format!("Member {id:>16} promoted in cluster ")),
             "{promoted}"
         );
-        // If an answer is lost, the new member may lead already: then it is asked to move to itself.
+        // If a response is lost, the new member may lead already: then it is asked to move to itself.
         let moved = until("the leader moves", async || {
             let leads = leader(&seats).await;
             etcdctl(&seats[leads], &["move-leader", &id]).ok()

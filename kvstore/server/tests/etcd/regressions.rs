@@ -163,7 +163,7 @@ fn issue_14370_a_single_member_keeps_what_it_acknowledged_right_before_a_crash()
         for round in 0..8 {
             let node = Node::start(&config);
             put_soon(&node.address, "begun", "").await;
-            // Many wait for the same sync; the first answer is the moment.
+            // Many wait for the same sync; the first response is the moment.
             let mut writes = tokio::task::JoinSet::new();
             for number in 0..8 {
                 let address = node.address.clone();
@@ -517,7 +517,7 @@ fn issue_18055_two_snapshots_in_a_row_are_taken() {
     });
 }
 
-/// A range at a compacted revision refuses the transaction on every member alike, whatever is left on its disk.
+/// A range at a compacted revision rejects the transaction on every member alike, whatever is left on its disk.
 #[test]
 fn issue_18667_a_transaction_that_reads_a_compacted_revision_changes_nothing_anywhere() {
     let trio = Trio::start(1000);
@@ -634,7 +634,7 @@ fn issue_20271_a_store_killed_while_compacting_opens_whole() {
 }
 
 /// A leader that was stopped and continued doesn't know that it leads no more; a read that reaches it must not be
-/// answered with what it knows.
+/// served with what it knows.
 #[test]
 fn issue_20418_a_leader_that_was_paused_gives_no_stale_reads() {
     let trio = Trio::start(1000);
@@ -650,7 +650,7 @@ fn issue_20418_a_leader_that_was_paused_gives_no_stale_reads() {
                     ..RangeRequest::default()
                 };
                 let answer = client.range(request).await;
-                // It may have no answer, but not a wrong one.
+                // It may have no response, but not a wrong one.
                 if let Ok(answer) = answer {
                     let answer = answer.into_inner();
                     assert_eq!(answer.kvs[0].value, value, "round {round}");

@@ -96,7 +96,7 @@ async fn a_full_store_refuses_what_grows_it_and_recovers_by_itself_after_compact
     let member_id = full.header.unwrap().member_id;
     let alarm = AlarmType::Nospace as i32;
     assert_eq!(alarms(address).await, [AlarmMember { member_id, alarm }]);
-    // Everything that makes the store grow is refused, however it is sent.
+    // Everything that makes the store grow is rejected, however it is sent.
     let op = |request| RequestOp {
         request: Some(request),
     };

@@ -44,11 +44,11 @@ struct Plan {
 
 /// The operator's orders for the simulation.
 enum Order {
-    /// A new folder, and a start to join these.
+    /// A new directory, and a start to join these.
     Join(usize, Vec<&'static str>),
     Crash(usize),
     Return(usize),
-    /// The folder is lost; the member is started to join these again.
+    /// The directory is lost; the member is started to join these again.
     Wipe(usize, Vec<&'static str>),
 }
 
@@ -105,7 +105,7 @@ impl Operator {
             for seat in SEATS {
                 match timeout(CALL, call(ClusterClient::new(self.channel(seat)))).await {
                     Ok(Ok(answer)) => return Ok(answer),
-                    // An answer all the same.
+                    // A response all the same.
                     Ok(Err(status)) if status.message().starts_with("etcdserver: ") => match status.code() {
                         tonic::Code::Unavailable => {}
                         _ if status.message().contains("not supported for learner") => {}
@@ -144,8 +144,8 @@ impl Operator {
         }
     }
 
-    /// Waits until a member that lost its folder has a new identity. Until then, the old one counts, and another loss
-    /// could be too much.
+    /// Waits until a member that lost its directory has a new identity. Until then, the old one counts, and another
+    /// loss could be too much.
     async fn replaced(&self, id: u64) {
         let deadline = Instant::now() + CALM;
         while self.members().await.iter().any(|member| member.id == id) {
@@ -209,7 +209,7 @@ impl Operator {
         });
         let members = match added.await {
             Ok(members) => members,
-            // An earlier try came through and its answer was lost.
+            // An earlier try came through and its response was lost.
             Err(status) if status.message().ends_with("Peer URLs already exists") => self.members().await,
             Err(status) => {
                 self.desk

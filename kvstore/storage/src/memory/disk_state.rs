@@ -7,22 +7,22 @@ use rpds::RedBlackTreeMapSync;
 use std::ops::Bound;
 use std::time::Duration;
 
-/// With this many writes that aren't durable, all become durable, as when a database writes its recent data to a file.
+/// When more writes than this are pending, all become durable, as when RocksDB flushes its memtables.
 const MAX_PENDING: usize = 1_000;
 
-/// Maps that share their structure, so a view is a cheap copy.
+/// A persistent map. Clones share their structure, so a view is cheap.
 pub type Records = RedBlackTreeMapSync<Bytes, Bytes>;
 pub type Spaces = [Records; Space::ALL.len()];
 
 /// A write that isn't durable yet.
 pub enum Pending {
     Batch(Batch),
-    /// A stage that became the state.
+    /// The staging area replaces the state.
     Promotion(Box<Spaces>),
 }
 
 impl Pending {
-    /// Gives by how many bytes `spaces` grew.
+    /// Applies this write to `spaces`. Returns the change in size, in bytes.
     fn apply(&self, spaces: &mut Spaces) -> i64 {
         match self {
             Self::Batch(batch) => apply(spaces, batch),
@@ -47,7 +47,7 @@ pub struct DiskState {
     pub pending: Vec<Pending>,
     /// Durable and pending data together, as readers see it.
     pub current: Spaces,
-    /// The stage, which is lost in a crash.
+    /// The staging area for snapshots, which is lost in a crash.
     pub stage: Spaces,
     /// The Raft log.
     pub files: Files,
@@ -68,7 +68,7 @@ impl DiskState {
         self.bytes = self.current.iter().map(bytes_of).sum();
     }
 
-    /// Engines of earlier boots stay closed.
+    /// Deletes all data. Engines of earlier boots stay closed.
     pub fn wipe(&mut self) {
         self.durable = Spaces::default();
         self.files = Files::default();
@@ -93,14 +93,14 @@ impl DiskState {
         true
     }
 
-    /// The keys that a reader sees from `from` to before `to`.
+    /// The current keys from `from` (inclusive) to `to` (exclusive).
     pub fn keys_between(&self, space: Space, from: &[u8], to: &[u8]) -> Vec<Bytes> {
         let range = (Bound::Included(from), Bound::Excluded(to));
         let records = self.current[space.number()].range::<[u8], _>(range);
         records.map(|(key, _)| key.clone()).collect()
     }
 
-    /// Applies a write to the stage; `false` if there is no space for it.
+    /// Applies a write to the staging area; `false` if there is no space for it.
     pub fn take_staged(&mut self, batch: &Batch) -> bool {
         if !self.has_room(batch) {
             return false;
@@ -109,7 +109,7 @@ impl DiskState {
         true
     }
 
-    /// Makes the stage the state.
+    /// Replaces the state by the staging area.
     pub fn promote(&mut self) {
         let stage = std::mem::take(&mut self.stage);
         self.take_pending(Pending::Promotion(Box::new(stage)));
@@ -147,7 +147,7 @@ fn bytes_of(space: &Records) -> u64 {
         .sum()
 }
 
-/// Gives by how many bytes `spaces` grew.
+/// Replaces the state's spaces by those of `stage`. Returns the change in size, in bytes.
 fn promote(spaces: &mut Spaces, stage: &Spaces) -> i64 {
     let mut change = 0;
     for space in Space::STATE {
@@ -158,7 +158,7 @@ fn promote(spaces: &mut Spaces, stage: &Spaces) -> i64 {
     change
 }
 
-/// Gives by how many bytes `spaces` grew.
+/// Applies `batch` to `spaces`. Returns the change in size, in bytes.
 fn apply(spaces: &mut Spaces, batch: &Batch) -> i64 {
     let mut change = 0;
     for write in &batch.0 {

@@ -1,6 +1,6 @@
 //! The files of the Raft log on the simulated disk.
 //!
-//! A crash keeps any sectors of the writes that weren't synced, because a disk may write them in any order.
+//! A crash keeps arbitrary sectors of the unsynced writes, because a disk may write them in any order.
 
 use super::{MemoryDisk, NO_SPACE};
 use crate::log_files::LogFiles;
@@ -11,7 +11,7 @@ use std::ops::Range;
 /// A disk writes this many bytes completely or not at all.
 const SECTOR: usize = 512;
 
-/// Small, so that simulations use many files.
+/// The size of a log file. It is small, so that simulations use many files.
 const FILE_SIZE: u64 = 16 << 10;
 
 #[derive(Clone, Default)]
@@ -43,7 +43,7 @@ impl File {
 #[derive(Clone, Default)]
 pub struct Files {
     files: BTreeMap<u64, File>,
-    /// The record of the newest file, which is kept with the state.
+    /// The number of the newest file. It is stored with the state, not with the files.
     newest: Option<u64>,
 }
 
@@ -61,7 +61,8 @@ impl Files {
         self.files.values().map(|file| file.content.len() as u64).sum()
     }
 
-    /// Simulates what a power failure leaves: everything, or about half of the sectors, as `choice` has it.
+    /// Simulates a power failure. Keeps all unsynced sectors if `everything` is set, and otherwise about half, seeded
+    /// by `choice`.
     pub fn survive(&mut self, everything: bool, choice: usize) {
         for (number, file) in &mut self.files {
             let number = *number as usize;
@@ -77,13 +78,13 @@ impl Files {
     }
 }
 
-/// A bit that looks random.
+/// A pseudo-random bit derived from `number`.
 fn scatter(number: usize) -> bool {
     let mixed = (number as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     (mixed ^ (mixed >> 29)) & (1 << 20) != 0
 }
 
-/// The files as one boot sees them.
+/// The log's files, as the engine of one boot accesses them.
 pub struct MemoryFiles {
     pub disk: MemoryDisk,
     pub boot: u64,
@@ -97,7 +98,7 @@ impl MemoryFiles {
     fn access<T>(&self, change: impl FnOnce(&mut Files) -> io::Result<T>) -> io::Result<T> {
         let mut disk_state = self.disk.lock();
         if disk_state.boot != self.boot {
-            return Err(io::Error::other("the disk was opened again"));
+            return Err(io::Error::other("the disk was reopened by a later boot"));
         }
         if disk_state.faults.failing {
             return Err(io::Error::other("simulated failure"));

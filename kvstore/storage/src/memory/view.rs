@@ -11,7 +11,7 @@ pub const UNREADABLE: &str = "simulated failure of a read";
 /// The disk at one moment.
 pub struct MemoryView {
     pub spaces: Spaces,
-    /// Checked for every read.
+    /// The disk, whose injected faults are checked at every read.
     pub disk: MemoryDisk,
 }
 

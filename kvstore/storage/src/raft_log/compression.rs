@@ -5,7 +5,7 @@ use lz4_flex::block;
 use prost::Message as _;
 use proto::raftpb::{CompressedEntries, Entries, Entry, LogFrame, LogId};
 
-/// Fewer bytes aren't compressed, because a write takes at least a page of the disk anyway.
+/// Entries smaller than this aren't compressed, because a write takes at least a disk page anyway.
 const MIN_BYTES: usize = 1 << 10;
 
 /// Replaces the entries of `frame` by a compressed block if that saves at least an eighth.

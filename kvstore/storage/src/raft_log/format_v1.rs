@@ -1,4 +1,4 @@
-//! The log as format 1 of the store had it: records of the engine, one for each entry.
+//! The Raft log of storage format 1, which kept each entry as a record in the engine.
 //!
 //! A record consists of a version byte, the CRC-32C (four bytes, little endian) of the rest, and a `raftpb.Entry`. Keys
 //! are indexes, big endian. [`convert`] moves such a log into files. Until that is complete, the records are the log,
@@ -12,7 +12,7 @@ use kvstore_core::{Batch, Read, ReadError, Space};
 use prost::Message;
 use proto::raftpb::{Entry, LogId, Vote};
 
-/// The store's format, which is stored beside the former log.
+/// The current version of the storage format. It is stored under [`FORMAT_KEY`].
 pub const FORMAT: u8 = 2;
 pub const FORMAT_KEY: &[u8] = b"format";
 
@@ -25,13 +25,13 @@ const PURGED: &[u8] = b"purged";
 /// How many bytes of the log are converted at once.
 const PAGE: usize = 4 << 20;
 
-/// Whether the log isn't in files yet. This is also so for a new store.
+/// Whether the log hasn't been converted to files yet. This is also true for a new store.
 pub fn is_v1(engine: &dyn Engine) -> Result<bool, StorageError> {
     let format = engine.view().get(Space::RaftState, FORMAT_KEY)?;
     Ok(format.is_none_or(|format| format[..] != [FORMAT]))
 }
 
-/// Copies the records into `log`, which is empty, and removes them.
+/// Moves the records of format 1 from the engine into `log`, which must be empty.
 pub fn convert(engine: &dyn Engine, log: &RaftLog) -> Result<(), StorageError> {
     let view = engine.view();
     if let Some(purged) = load::<LogId>(&*view, PURGED)? {
@@ -74,7 +74,7 @@ fn load<M: Message + Default>(view: &dyn Read, key: &[u8]) -> Result<Option<M>, 
     }
 }
 
-/// The record of an entry.
+/// Encodes an entry as a record of format 1.
 pub fn encode_entry(entry: &Entry) -> Bytes {
     let mut out = BytesMut::with_capacity(HEADER + entry.encoded_len());
     out.put_u8(RECORD_VERSION);
@@ -86,18 +86,18 @@ pub fn encode_entry(entry: &Entry) -> Bytes {
     out.freeze()
 }
 
-/// The entry of a record; `index` says where it stood.
+/// Decodes the record of format 1 that was stored at `index`.
 ///
 /// # Errors
-/// When the record is damaged or not of that index.
+/// When the record is damaged or holds an entry with another index.
 pub fn decode_entry(index: u64, record: Bytes) -> Result<Entry, StorageError> {
     let corrupt = |reason: String| StorageError::CorruptLog { index, reason };
     if record.len() < HEADER {
-        return Err(corrupt(format!("{} bytes", record.len())));
+        return Err(corrupt(format!("the record has only {} bytes", record.len())));
     }
     // Newer releases use higher versions. Anything else is damage.
     if record[0] == 0 {
-        return Err(corrupt("version 0".to_owned()));
+        return Err(corrupt("invalid record version 0".to_owned()));
     }
     if record[0] != RECORD_VERSION {
         return Err(StorageError::Format {
@@ -108,17 +108,17 @@ pub fn decode_entry(index: u64, record: Bytes) -> Result<Entry, StorageError> {
     }
     let body = record.slice(HEADER..);
     if record[1..HEADER] != crc32c::crc32c(&body).to_le_bytes() {
-        return Err(corrupt("checksum".to_owned()));
+        return Err(corrupt("checksum mismatch".to_owned()));
     }
     let entry = Entry::decode(body).map_err(|error| corrupt(error.to_string()))?;
     match entry.id {
         Some(id) if id.index == index => Ok(entry),
-        other => Err(corrupt(format!("holds {other:?}"))),
+        other => Err(corrupt(format!("the record holds another entry: {other:?}"))),
     }
 }
 
 fn parse_key(key: &[u8]) -> Result<u64, ReadError> {
     key.try_into()
         .map(u64::from_be_bytes)
-        .map_err(|_| ReadError::corrupt(Space::Log, "key"))
+        .map_err(|_| ReadError::corrupt(Space::Log, "invalid key"))
 }

@@ -1,8 +1,8 @@
-//! The form of a write in a file of the log: a header and a `raftpb.LogFrame`, padded to a multiple of eight bytes.
+//! The format of a frame in a log file: a header and a `raftpb.LogFrame`, padded to a multiple of eight bytes.
 //!
 //! | bytes | content |
 //! |---|---|
-//! | 0..8 | a constant with the version of this form, plus the number of the file |
+//! | 0..8 | a constant with the version of this format, plus the number of the file |
 //! | 8..12 | the length of the message |
 //! | 12..16 | the checksum of the frame before this one |
 //! | 16..20 | how much of the file was durable when this frame was written |
@@ -16,7 +16,7 @@ use prost::Message as _;
 use proto::raftpb::LogFrame;
 use std::ops::Range;
 
-/// The version of this form is in the fourth byte from the left.
+/// The magic number of a frame. Its fourth byte from the left is the version of the format.
 const MARK: u64 = 0x7472_6c01_0000_0000;
 const HEADER: usize = 24;
 const CHECKSUM: Range<usize> = 20..24;
@@ -27,9 +27,9 @@ const ALIGNMENT: usize = 8;
 pub struct Position {
     /// The number of the file.
     pub file: u64,
-    /// The checksum of the frame before.
+    /// The checksum of the previous frame.
     pub previous: u32,
-    /// How much of the file is durable.
+    /// How many bytes of the file are durable.
     pub durable: u32,
 }
 
@@ -87,8 +87,8 @@ pub fn parse(bytes: &Bytes, file: u64) -> Option<Frame> {
     })
 }
 
-/// The frames from the start of a file to the first that is missing, torn or of an earlier use. The first one may follow
-/// any frame. Also returns where they end.
+/// Reads the frames of a file, up to the first that is missing, torn or left from an earlier use of the file. Returns
+/// them with their offsets, and the offset at which they end. The first frame's link to its predecessor isn't checked.
 pub fn scan(bytes: &Bytes, file: u64) -> (Vec<(usize, Frame)>, usize) {
     let (mut frames, mut at) = (Vec::<(usize, Frame)>::new(), 0);
     while at < bytes.len()
@@ -104,8 +104,8 @@ pub fn scan(bytes: &Bytes, file: u64) -> (Vec<(usize, Frame)>, usize) {
     (frames, at)
 }
 
-/// Whether bytes at `end` were durable once: a later frame says so. Then the disk has damaged them. Otherwise, a crash
-/// has interrupted the write.
+/// Whether a later frame shows that the bytes at `end` were durable once. If so, the disk has damaged them. Otherwise,
+/// a crash has interrupted the write.
 pub fn is_damaged(bytes: &Bytes, file: u64, end: usize) -> bool {
     let mark = mark(file).to_le_bytes();
     (end..bytes.len())

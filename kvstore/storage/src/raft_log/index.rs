@@ -1,4 +1,4 @@
-//! What the log contains and where, kept in memory, and the changes that wait to be written.
+//! The in-memory index of the log's entries, and the changes that haven't been written yet.
 
 use super::compression;
 use super::frame::{self, Position};
@@ -59,12 +59,12 @@ pub struct Index {
     pub committed: Option<LogId>,
     /// Why the log accepts no more changes.
     pub failure: Option<String>,
-    /// In the order of their entries.
+    /// The locations of all entries, sorted by index.
     parts: VecDeque<Part>,
     files: VecDeque<LogFile>,
     /// The index of the last entry on disk, whether it was purged or not.
     tail: u64,
-    /// What the files say about removed entries.
+    /// The purge position that is recorded in the files.
     recorded_purge: Option<LogId>,
     end: u64,
     checksum: u32,
@@ -82,14 +82,14 @@ impl Index {
         }
     }
 
-    /// Applies `message` and adds it to what waits to be written.
+    /// Applies `message` to the index and queues it for writing.
     pub fn record(&mut self, mut message: LogFrame) {
         message.committed = self.committed;
         let newest = self.files.back().copied();
         let length = frame::framed(message.encoded_len());
         let fits = newest.is_some_and(|file| self.end + length as u64 <= file.size);
         if !fits {
-            // Each file repeats what earlier ones say, because they will be removed.
+            // A new file repeats the vote and the purge position, because the earlier files will be removed.
             message.vote = self.vote;
             message.purged = message.purged.or(self.recorded_purge);
             let length = frame::framed(message.encoded_len()) as u64;
@@ -130,7 +130,7 @@ impl Index {
         self.apply_frame(&message, length);
     }
 
-    /// Takes up a frame at the end of the newest file.
+    /// Updates the index with a frame of `length` bytes at the end of the newest file.
     pub fn apply_frame(&mut self, message: &LogFrame, length: usize) {
         if let Some(truncation) = &message.truncation {
             self.forget_after(truncation.last);
@@ -160,7 +160,7 @@ impl Index {
         self.end += length as u64;
     }
 
-    /// Begins with the next file that is on disk.
+    /// Adds the next existing file during recovery.
     pub fn enter(&mut self, number: u64, size: u64) {
         self.files.push_back(LogFile {
             number,
@@ -170,7 +170,7 @@ impl Index {
         self.end = 0;
     }
 
-    /// Everything that was followed is on disk, and durable.
+    /// Ends the recovery and marks all frames as written and durable.
     pub fn complete(&mut self, checksum: u32) {
         self.checksum = checksum;
         self.durable = self.end;
@@ -199,7 +199,7 @@ impl Index {
         self.tail = self.tail.min(kept);
     }
 
-    /// Removes entries from the picture. The files don't change.
+    /// Removes the entries up to `id` from the index. The files don't change.
     pub fn purge(&mut self, id: LogId) {
         if self.purged.is_some_and(|purged| purged.index >= id.index) {
             return;
@@ -219,7 +219,7 @@ impl Index {
         }
     }
 
-    /// Makes the files say that everything up to `id` is removed.
+    /// Queues a frame that records that all entries up to `id` are purged.
     pub fn record_purge(&mut self, id: LogId) {
         if self
             .recorded_purge
@@ -237,7 +237,7 @@ impl Index {
         self.tail
     }
 
-    /// Where the entries from `start` to before `end` are, of about `max_bytes`.
+    /// The locations of the entries from `start` (inclusive) to `end` (exclusive), up to about `max_bytes`.
     pub fn parts(&self, start: u64, end: u64, max_bytes: usize) -> Vec<Part> {
         let from = self.parts.partition_point(|part| part.last < start);
         let mut bytes = 0;
@@ -293,8 +293,8 @@ impl Index {
         self.files.front().copied().filter(|_| self.files.len() > 1)
     }
 
-    /// Forgets old files that only contain entries up to `purged`, and returns their numbers. `one` forgets the oldest
-    /// whatever it contains.
+    /// Forgets old files that only contain entries up to `purged`, and returns their numbers. With `one` (an injected
+    /// bug), the oldest file is forgotten whatever it contains.
     pub fn remove_files(&mut self, purged: u64, one: bool) -> Vec<u64> {
         let mut removed = Vec::new();
         while let Some(oldest) = self.oldest_of_several()

@@ -16,8 +16,8 @@ struct Scanned {
     end: usize,
 }
 
-/// What the files contain. The end of the newest one may be missing: a write that a crash has interrupted.
-/// `expected` is a file that is known to have had durable content.
+/// Builds the index from the files. The newest file may end with a write that a crash has interrupted. `expected` is
+/// the number of a file that is known to have had durable content.
 ///
 /// # Errors
 /// When the disk fails, or anything is missing that was durable once.
@@ -25,7 +25,7 @@ pub fn recover(files: &dyn LogFiles, expected: Option<u64>) -> Result<Index, Sto
     let mut index = Index::new(files.file_size());
     let mut before: Option<Scanned> = None;
     let mut checksum = 0;
-    let list = files.list().map_err(failed("listing the files of the log"))?;
+    let list = files.list().map_err(failed("list the Raft log files"))?;
     if let Some(expected) = expected
         && list.last().is_none_or(|(newest, _)| *newest < expected)
     {
@@ -37,11 +37,9 @@ pub fn recover(files: &dyn LogFiles, expected: Option<u64>) -> Result<Index, Sto
             if expected == Some(number) && !frame::is_damaged(&scanned.bytes, number, 0) {
                 return Err(lost(number, "is empty"));
             }
-            // The file was created, and nothing in it had become durable.
+            // The last file may be empty if the member crashed right after creating it.
             if position + 1 == list.len() && !frame::is_damaged(&scanned.bytes, number, 0) {
-                files
-                    .remove(number)
-                    .map_err(failed("removing a file of the log"))?;
+                files.remove(number).map_err(failed("remove a Raft log file"))?;
                 break;
             }
             return Err(damaged(&scanned));
@@ -50,7 +48,7 @@ pub fn recover(files: &dyn LogFiles, expected: Option<u64>) -> Result<Index, Sto
             if before.number + 1 != number {
                 return Err(StorageError::MissingLogFile(before.number + 1));
             }
-            // A file is complete before the next one begins.
+            // A file is complete before the next one begins, so a broken checksum chain means damage.
             if first.previous != checksum {
                 return Err(damaged(before));
             }
@@ -71,8 +69,8 @@ pub fn recover(files: &dyn LogFiles, expected: Option<u64>) -> Result<Index, Sto
         if frame::is_damaged(&newest.bytes, newest.number, newest.end) {
             return Err(damaged(&newest));
         }
-        // A killed process may have written what the operating system hasn't stored yet.
-        files.sync(newest.number).map_err(failed("syncing the log"))?;
+        // After a killed process, the last writes may only be in the page cache.
+        files.sync(newest.number).map_err(failed("sync the Raft log"))?;
     }
     index.complete(checksum);
     Ok(index)
@@ -80,7 +78,9 @@ pub fn recover(files: &dyn LogFiles, expected: Option<u64>) -> Result<Index, Sto
 
 fn read(files: &dyn LogFiles, number: u64, size: u64) -> Result<Scanned, StorageError> {
     let length = usize::try_from(size).unwrap_or(usize::MAX);
-    let bytes = files.read(number, 0, length).map_err(failed("reading the log"))?;
+    let bytes = files
+        .read(number, 0, length)
+        .map_err(failed("read the Raft log"))?;
     let bytes = Bytes::from(bytes);
     let (frames, end) = frame::scan(&bytes, number);
     Ok(Scanned {

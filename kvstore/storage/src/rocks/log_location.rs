@@ -1,29 +1,30 @@
-//! Where the Raft log is: in the store's folder, or in one that the user names, such as that of a faster disk.
+//! Chooses the directory of the Raft log: inside the data directory, or one that the user names, for example on a
+//! faster disk.
 //!
-//! Without its log, a store would lose acknowledged writes. So it remembers the folder, and doesn't open with another
-//! one that is empty.
+//! Without its log, a store would lose acknowledged writes. So it records the log's directory, and refuses to open with
+//! another one that is empty.
 
 use crate::error::StorageError;
 use crate::log_files::files_in;
 use std::path::{Path, PathBuf};
 
-/// The folder of the log, inside the store's.
+/// The default directory of the log, inside the data directory.
 const LOG_DIR: &str = "raft";
 
-/// What a store says about its log.
+/// The location of the Raft log, as recorded in the store.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LogLocation {
-    /// The folder, if it is outside the store's.
+    /// The log's directory, if it is outside the data directory.
     pub outside: Option<PathBuf>,
     /// Whether the store has just been created.
     pub is_new: bool,
 }
 
 impl LogLocation {
-    /// The folder to use for the log of `store`: the one that the user named, or the usual one.
+    /// The directory for the log of `store`: the one that the user named, or the default.
     ///
     /// # Errors
-    /// When the log of this store is in another folder, or this folder has the log of another store.
+    /// When the log of this store is in another directory, or this directory has the log of another store.
     pub fn choose(&self, store: &Path, named: Option<&Path>) -> Result<PathBuf, StorageError> {
         let usual = store.join(LOG_DIR);
         let chosen = named.unwrap_or(&usual);
@@ -35,13 +36,13 @@ impl LogLocation {
             reason,
         };
         match (has_log(chosen), self.is_new) {
-            // A new or restored store never wrote there, and would apply what another one did.
+            // This store has never used an external directory, so the log there belongs to another store.
             (true, _) if self.outside.is_none() => Err(failed(
-                "it contains the Raft log of another store; remove that, or use another folder".to_owned(),
+                "it contains the Raft log of another store; remove that, or use another directory".to_owned(),
             )),
-            // An empty folder outside may be that of a disk that isn't mounted.
+            // An empty external directory may be the mount point of a disk that isn't mounted.
             (false, false) if self.outside.is_some() || has_log(&usual) => Err(failed(format!(
-                "the Raft log of this store is in {}; use that folder",
+                "the Raft log of this store is in {}; use that directory",
                 self.outside.as_ref().unwrap_or(&usual).display()
             ))),
             _ => Ok(chosen.to_owned()),

@@ -14,12 +14,12 @@ const MIN_DELETION_RATIO: u64 = 20;
 /// A range of keys of one column family.
 type Piece = (String, Vec<u8>, Vec<u8>);
 
-/// Rewrites the files that are worth it, until `keep_going` returns `false`.
+/// Rewrites the files that contain many deletions, until `keep_going` returns `false`.
 pub fn reclaim(db: &DB, keep_going: &mut dyn FnMut() -> bool) -> Result<(), String> {
-    // Deletions that are still in memory don't affect files yet.
+    // Flush first, because deletions that are still in memory don't affect files.
     super::flush(db)?;
     let mut options = CompactOptions::default();
-    // In parallel with RocksDB's own compactions, not instead of them.
+    // Let RocksDB's automatic compactions continue meanwhile.
     options.set_exclusive_manual_compaction(false);
     for (family, from, to) in pieces(db)? {
         if let Some(family) = db.cf_handle(&family) {

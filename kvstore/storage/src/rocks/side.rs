@@ -1,4 +1,4 @@
-//! The two sides of the state: which column families hold it, and which are the stage.
+//! The two sets of column families, called sides. One holds the state, and the other is the staging area for snapshots.
 
 use kvstore_core::Space;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +14,7 @@ impl Side {
         Self(!self.0)
     }
 
-    /// The stored form.
+    /// Encodes the side as it is stored.
     pub fn record(self) -> Vec<u8> {
         vec![u8::from(self.0)]
     }
@@ -52,7 +52,7 @@ pub fn families() -> Vec<(Space, &'static str)> {
     first.into_iter().chain(second).collect()
 }
 
-/// The side that currently is the state.
+/// The side that currently holds the state.
 #[derive(Default)]
 pub struct Current(AtomicBool);
 

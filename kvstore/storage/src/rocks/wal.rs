@@ -1,5 +1,5 @@
-//! Finds damage in a write-ahead log and tells a torn end, which a power failure leaves, from damage before later
-//! records, which only a failing disk leaves.
+//! Finds damage in RocksDB's write-ahead log. It distinguishes a torn end, which a power failure leaves, from damage
+//! before later records, which only a failing disk causes.
 //!
 //! RocksDB opens a log whose last record is cut short. If the last record is garbled, RocksDB reports corruption, or,
 //! in a more lenient mode, treats it as the end of the log, whatever follows. This module therefore checks the files
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 const BLOCK: usize = 32 << 10;
 const HEADER: usize = 7;
-/// A record in a single fragment, and the first fragment of a record.
+/// The record types that start a record: `kFullType` and `kFirstType`.
 const STARTS: [u8; 2] = [1, 2];
 
 /// The first damage in a log.
@@ -101,7 +101,7 @@ fn scan(reader: &mut impl io::Read, damaged_before: bool) -> io::Result<Scan> {
     }
 }
 
-/// How RocksDB masks checksums, so that a log within a log doesn't validate itself.
+/// Masks a checksum as RocksDB does, so that a log that is stored as data in a log isn't mistaken for records.
 const fn mask(crc: u32) -> u32 {
     crc.rotate_right(15).wrapping_add(0xa282_ead8)
 }

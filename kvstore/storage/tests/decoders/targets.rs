@@ -133,7 +133,7 @@ pub fn command(bytes: &[u8]) {
         return;
     };
     if let Some(txn) = &command.txn {
-        // Requests that a service refuses never reach the log.
+        // Requests that a service rejects never reach the log.
         if check_txn(txn, 128).is_err() {
             return;
         }

@@ -54,7 +54,7 @@ impl FaultyEngine {
     }
 
     fn read<T>(&self, work: impl FnOnce() -> Result<T, ReadError>) -> Result<T, ReadError> {
-        self.call("reading", || work().map_err(StorageError::from))
+        self.call("read", || work().map_err(StorageError::from))
             .map_err(|error| ReadError::Io(error.to_string()))
     }
 }
@@ -105,29 +105,29 @@ impl Engine for FaultyEngine {
     }
 
     fn write(&self, batch: &Batch) -> Result<(), StorageError> {
-        self.call("writing a batch", || self.inner.write(batch))
+        self.call("write a batch", || self.inner.write(batch))
     }
 
     fn write_and_cut(&self, batch: &Batch, space: Space, from: &[u8], to: &[u8]) -> Result<(), StorageError> {
-        self.call("writing and cutting", || {
+        self.call("write and cut", || {
             self.inner.write_and_cut(batch, space, from, to)
         })
     }
 
     fn clear_stage(&self) -> Result<(), StorageError> {
-        self.call("emptying the stage", || self.inner.clear_stage())
+        self.call("clear the staging area", || self.inner.clear_stage())
     }
 
     fn stage(&self, batch: &Batch) -> Result<(), StorageError> {
-        self.call("staging", || self.inner.stage(batch))
+        self.call("stage a batch", || self.inner.stage(batch))
     }
 
     fn promote_stage(&self) -> Result<(), StorageError> {
-        self.call("promoting", || self.inner.promote_stage())
+        self.call("promote the staging area", || self.inner.promote_stage())
     }
 
     fn sync(&self) -> Result<(), StorageError> {
-        self.call("syncing", || self.inner.sync())
+        self.call("sync", || self.inner.sync())
     }
 
     fn start_flush(self: Arc<Self>) {
@@ -176,35 +176,35 @@ impl LogFiles for FaultyFiles {
     }
 
     fn list(&self) -> io::Result<Vec<(u64, u64)>> {
-        self.call("listing", || self.inner.list())
+        self.call("list the files", || self.inner.list())
     }
 
     fn create(&self, number: u64, size: u64, used: Option<u64>) -> io::Result<()> {
-        self.call("creating", || self.inner.create(number, size, used))
+        self.call("create a file", || self.inner.create(number, size, used))
     }
 
     fn remove(&self, number: u64) -> io::Result<()> {
-        self.call("removing", || self.inner.remove(number))
+        self.call("remove a file", || self.inner.remove(number))
     }
 
     fn read(&self, number: u64, offset: u64, length: usize) -> io::Result<Vec<u8>> {
-        self.call("reading the log", || self.inner.read(number, offset, length))
+        self.call("read the log", || self.inner.read(number, offset, length))
     }
 
     fn write(&self, number: u64, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.call("writing the log", || self.inner.write(number, offset, bytes))
+        self.call("write the log", || self.inner.write(number, offset, bytes))
     }
 
     fn sync(&self, number: u64) -> io::Result<()> {
-        self.call("syncing the log", || self.inner.sync(number))
+        self.call("sync the log", || self.inner.sync(number))
     }
 
     fn record_newest(&self, number: u64) -> io::Result<()> {
-        self.call("recording the newest file", || self.inner.record_newest(number))
+        self.call("record the newest file", || self.inner.record_newest(number))
     }
 
     fn recorded_newest(&self) -> io::Result<Option<u64>> {
-        self.call("reading the newest file", || self.inner.recorded_newest())
+        self.call("read the newest file", || self.inner.recorded_newest())
     }
 }
 

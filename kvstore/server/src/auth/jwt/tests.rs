@@ -121,7 +121,7 @@ fn keys_that_make_no_sense_are_refused_at_the_start() {
     assert_eq!(error("RS256", "", ""), "auth: missing key data");
     assert_eq!(error("HS256", "", "rsa.pub.pem"), "auth: missing key data");
     assert!(error("none", "rsa.pem", "").starts_with("auth: invalid auth signature method"));
-    assert!(error("RS256", "absent.pem", "").starts_with("auth: reading "));
+    assert!(error("RS256", "absent.pem", "").starts_with("auth: failed to read "));
     for (method, private) in [("ES256", "rsa.pem"), ("ES384", "p256.pem"), ("EdDSA", "p256.pem")] {
         let rejected = error(method, private, "");
         assert!(

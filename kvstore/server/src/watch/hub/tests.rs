@@ -30,7 +30,7 @@ fn published(revision: i64, key: &str) -> Published {
     Published::new(revision, vec![event])
 }
 
-/// Takes everything out of a stream's queue: the revisions of events, and progress notices.
+/// Takes everything out of a stream's queue: the revisions of events, and progress notifications.
 fn drain(subscription: &mut Subscription) -> (Vec<i64>, Vec<i64>) {
     let (mut events, mut progress) = (Vec::new(), Vec::new());
     while let Ok(message) = subscription.queue.try_recv() {

@@ -52,7 +52,7 @@ impl Generator {
         let (user, role) = (self.of(USERS), self.of(ROLES));
         let (key, end) = (self.of(KEYS), self.of(ENDS));
         let password = self.of(["pw", "pw", "pw2"]);
-        // An empty range is refused only since 3.5.
+        // An empty range is rejected only since 3.5.
         let end = if end.is_empty() || end == "\0" || end > key {
             end
         } else {
@@ -156,7 +156,7 @@ impl Side {
             Step::Disable => {
                 let answer = client.disable().await;
                 if answer.is_ok() {
-                    // 3.4 refuses a forgotten token even when none is needed.
+                    // 3.4 rejects a forgotten token even when none is needed.
                     self.client.token = None;
                 }
                 shown(answer)
@@ -231,7 +231,7 @@ fn users_and_roles_fare_as_with_etcd() {
                 *outcomes.entry(expected).or_insert(0) += 1;
             }
         }
-        // A test in which every request is refused proves nothing.
+        // A test in which every request is rejected proves nothing.
         assert!(outcomes.len() > 15, "{outcomes:?}");
     });
 }

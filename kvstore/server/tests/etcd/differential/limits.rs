@@ -1,4 +1,4 @@
-//! Requests at and beyond every limit: the same answers, to the letter.
+//! Requests at and beyond every limit: the same responses, to the letter.
 
 use super::requests::Step;
 use super::stores::{Etcd, Store};
@@ -235,7 +235,7 @@ fn limits_are_those_of_etcd() {
     });
 }
 
-/// etcd 3.4 answers an unknown order and dies of an unknown target; from 3.5 on both are refused.
+/// etcd 3.4 answers an unknown order and dies of an unknown target; from 3.5 on both are rejected.
 #[test]
 fn unknown_sort_options_are_refused() {
     let node = single();

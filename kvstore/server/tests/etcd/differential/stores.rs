@@ -17,7 +17,7 @@ use test_ports::free_address;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-/// An answer in a form that compares, and the revision of its header; 0 for a refusal.
+/// A response in a form that compares, and the revision of its header; 0 for a rejection.
 pub type Answer = (String, i64);
 
 /// One of the two stores.

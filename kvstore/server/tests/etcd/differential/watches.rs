@@ -183,7 +183,7 @@ impl<'a> Player<'a> {
                     physical: true,
                 });
                 self.write(&compact).await;
-                // One that goes back is refused.
+                // One that goes back is rejected.
                 self.compacted = self.compacted.max(*revision);
             }
         }
@@ -269,7 +269,7 @@ impl Generator {
 
     fn create(&self, now: i64, compacted: i64) -> WatchCreateRequest {
         // None before the first: older etcd lets such a watcher be and cancels it later, etcd from 3.6 on and ours
-        // refuse it at once.
+        // reject it at once.
         let start_revision = match self.below(7) {
             0..3 => 0,
             3..6 => (now - self.below(25) as i64).max(1),
