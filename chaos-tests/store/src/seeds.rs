@@ -33,7 +33,7 @@ impl Seeds {
         place(self.env(), terrain, host)
     }
 
-    /// Like [`Seeds::boots`], for a host in a terrain.
+    /// Like [`Seeds::boots`], for a host in a simulated network.
     pub fn boots_in(&self, terrain: &Terrain, host: &'static str, skew: &Skew) -> impl Fn() -> Env + 'static {
         let (boot, terrain) = (self.boots(skew), terrain.clone());
         move || place(boot(), &terrain, host)

@@ -1,7 +1,7 @@
 //! The network of an [`Environment`]: the delay, bandwidth and packet loss between its hosts.
 //!
-//! The simulator delays messages. Everything else is done by the sender of a connection, as in TCP. Hosts that a
-//! terrain doesn't know, such as the observer, are close to everybody.
+//! The simulator delays messages. Everything else is done by the sender of a connection, as in TCP. Hosts that aren't
+//! listed, such as the observer, are close to everybody.
 
 mod stream;
 

@@ -1,4 +1,4 @@
-//! Backups to and from Debian's etcd, and between members of ours.
+//! Tests backups to and from Debian's etcd, and between Trireme members.
 // These stores run in real time, outside of any simulation.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 

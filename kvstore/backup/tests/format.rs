@@ -159,7 +159,7 @@ proptest! {
         damage in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..20),
     ) {
         let mut bytes = write(&buckets);
-        // The meta pages stay: they have a checksum, and past them it gets interesting.
+        // Damage only the pages after the meta pages, whose checksum would catch everything else.
         let body = bytes.len() - 2 * 4096;
         for (at, byte) in damage {
             bytes[2 * 4096 + at.index(body)] = byte;

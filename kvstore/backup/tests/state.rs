@@ -228,7 +228,7 @@ fn many_keys_are_counted_exactly_after_a_restore() {
         let count = |state: &State| range(&*state.0.view(), &request).expect("ranges").count;
         assert_eq!(count(&restored), count(&state), "{from} to {to}");
     }
-    // And they go on being counted.
+    // The size is still tracked after the restore.
     restored.run(&delete_command(b"k", b"l"));
     assert_eq!(restored.records(Space::Live), []);
     assert_eq!(restored.records(Space::Counts), []);

@@ -15,7 +15,7 @@ fn url(scheme: &str, port: u16) -> String {
     format!("{scheme}://127.0.0.1:{port}")
 }
 
-/// Writes a server's certificate and key, and the authority that signed them.
+/// Writes a server's certificate and key, and the CA that signed them.
 fn issue(dir: &Path) -> CertificateAuthority {
     let now = support::Env::production().clock.now();
     let authority = CertificateAuthority::generate("store", now).expect("an authority");
@@ -162,7 +162,7 @@ fn certificates_are_followed_and_strangers_turned_away() {
     };
     assert!(works(&old));
     assert!(!works(&new), "a stranger");
-    // Half of a new pair doesn't fit, and changes nothing.
+    // A new certificate without its key doesn't match, so the old pair stays in use.
     install(&new, "server.crt");
     assert!(works(&old));
     assert!(wait(|| member.says("the old ones stay")));

@@ -1,4 +1,4 @@
-//! Accepted and refused settings with their messages. Nothing is started.
+//! Checks which settings are accepted or rejected, and the messages. No member is started.
 
 use kvstore_cli::{Options, Surroundings};
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ fn taken(flags: &[&str]) -> Options {
     options(flags, &[]).unwrap_or_else(|refusal| panic!("{flags:?}: {refusal}"))
 }
 
-/// The rejection of each list of flags.
+/// Checks that each list of flags is rejected with its message.
 fn refused(cases: &[(&[&str], &str)]) {
     for (flags, words) in cases {
         assert_eq!(options(flags, &[]).err().as_deref(), Some(*words), "{flags:?}");

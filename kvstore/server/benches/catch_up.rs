@@ -119,7 +119,7 @@ async fn fill(plan: &Plan, mebibytes: u64) {
         let mut kv = KvClient::new(channel.clone());
         tokio::spawn(async move {
             for number in (writer..values).step_by(WRITERS as usize) {
-                // Nothing that compresses.
+                // Generate incompressible data.
                 let mut word = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
                 let value: Vec<u8> = (0..VALUE / 8)
                     .flat_map(|_| {

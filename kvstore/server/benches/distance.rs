@@ -26,7 +26,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 struct Figures {
     latency: Duration,
-    /// Sorted.
+    /// The failover times, sorted.
     failovers: Vec<Duration>,
     needless_elections: u64,
 }

@@ -1,6 +1,6 @@
-//! Members of ours beside etcd (the program that `ETCD` names, or the one in the path), as processes of their own: the same load by the same client on both,
-//! in turns, in the same run. Ratios count, not the figures of this machine. Both have their data on disk and
-//! sync every acknowledged write.
+//! Compares Trireme with etcd (the program that `ETCD` names, or the one in the path). Both run as separate processes,
+//! and get the same load from the same client, in turns. Only the ratios are meaningful. Both keep their data on disk
+//! and sync every acknowledged write.
 //!
 //! `cargo bench -p kvstore-server --bench etcd -- [OPTION…]`:
 //! - `--members N`: members of each cluster, 3 unless said;

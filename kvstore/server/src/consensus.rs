@@ -38,7 +38,7 @@ const CLOSE: u64 = 500;
 /// After this number of election timeouts without contact, a leader no longer counts as the leader.
 const TIMEOUTS_CONNECTED: u32 = 2;
 
-/// A member that hasn't answered its leader for this long counts as disconnected.
+/// A member that hasn't responded to its leader for this long counts as disconnected.
 const SILENCE: Duration = Duration::from_secs(2);
 
 /// The Raft term, leader and log indexes as this member sees them.

@@ -28,7 +28,7 @@ pub fn member_id(cluster_token: &str, peer: &ClusterPeer) -> u64 {
     hash(&[of.as_bytes(), cluster_token.as_bytes()])
 }
 
-/// The id of a cluster that is founded by these members.
+/// The id of a cluster that is bootstrapped by these members.
 pub fn cluster_id(cluster_token: &str, initial: &[ClusterPeer]) -> u64 {
     let mut ids: Vec<u64> = initial
         .iter()

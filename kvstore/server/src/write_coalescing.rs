@@ -166,7 +166,7 @@ mod tests {
     use std::task::{Context, Poll};
     use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 
-    /// The size of each write; at most `room` bytes are taken before the stream is full for once.
+    /// Records the size of each write. After `room` bytes, the stream blocks once.
     #[derive(Clone, Default)]
     struct Writes {
         sizes: Arc<Mutex<Vec<usize>>>,

@@ -1,4 +1,4 @@
-//! Members on loopback, as clients of etcd see them.
+//! Tests members on loopback through etcd's client API.
 // These members run in real time, outside of any simulation.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 

@@ -72,7 +72,7 @@ async fn client(number: u64, env: Env, acknowledged: Acknowledged) {
         if matches!(put, Ok(Ok(_))) {
             acknowledged.lock().unwrap().insert(key, value);
         } else {
-            // It may have happened all the same: the value is then newer than noted, never older.
+            // The write may have succeeded anyway. The value is then newer than recorded, never older.
             host += 1;
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -221,7 +221,7 @@ fn run_world(seed: u64) -> String {
     )
 }
 
-/// One world, when this process was started for it; nothing otherwise.
+/// Runs one simulation if this process was started for it, and does nothing otherwise.
 #[test]
 fn world() {
     if let Ok(seed) = std::env::var(SEED) {
@@ -229,7 +229,7 @@ fn world() {
     }
 }
 
-/// As [`world`], of the world whose members change.
+/// Like [`world`], with membership changes.
 #[test]
 fn world_of_changes() {
     if let Ok(seed) = std::env::var(SEED) {
@@ -237,7 +237,7 @@ fn world_of_changes() {
     }
 }
 
-/// One in which a member restarts within the leader's lease.
+/// A simulation in which a member restarts within the leader's lease.
 #[test]
 fn world_of_votes() {
     if let Ok(seed) = std::env::var(SEED) {
@@ -248,7 +248,7 @@ fn world_of_votes() {
     }
 }
 
-/// As [`world_of_votes`], where members vote as soon as they are back.
+/// Like [`world_of_votes`], with the bug that members vote right after a restart.
 #[test]
 fn world_of_early_votes() {
     if let Ok(seed) = std::env::var(SEED) {
@@ -300,12 +300,12 @@ fn no_read_is_stale_when_a_member_comes_back_within_the_lease() {
     for seed in 1..=2 {
         assert_eq!(in_a_process_of_its_own("world_of_votes", seed), "None");
     }
-    // The world would show it.
+    // With the bug injected, the simulation must detect a stale read.
     let mut seeds = 1..=5;
     assert!(seeds.any(|seed| in_a_process_of_its_own("world_of_early_votes", seed) != "None"));
 }
 
-/// One in which the members live with a lasting condition, whose number takes the place of the seed.
+/// A simulation with one of the lasting conditions. The seed selects which.
 #[test]
 fn world_of_lasting_conditions() {
     if let Ok(number) = std::env::var(SEED) {

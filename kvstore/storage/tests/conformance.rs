@@ -153,7 +153,7 @@ fn a_stage_takes_the_place_of_the_state(disk: &dyn Disk) {
         assert_eq!(keys(&*engine, Space::Leases), Vec::<Vec<u8>>::new());
         assert!(keys(&*engine, Space::RaftState).contains(&b"kept".to_vec()));
     }
-    // Durable by itself, and writable like any state.
+    // The installed state is durable without a sync, and writable like any other.
     drop(engine);
     let engine = disk.open();
     assert_eq!(keys(&*engine, Space::History), [b"new"]);
@@ -219,7 +219,7 @@ fn the_log_keeps_what_it_is_told(disk: &dyn Disk) {
     assert_eq!(log.purged(), Some(LogId { term: 1, index: 2 }));
     log.sync().expect("syncs");
     drop((log, engine));
-    // No state needs less than the whole log, so all of it is still there.
+    // Nothing has been applied, so the whole log is still there.
     check(&RaftLog::open(&disk.open()).expect("opens"), 0);
 }
 
@@ -261,7 +261,7 @@ fn a_stream_makes_an_equal_state(disk: &dyn Disk) {
     drop(view);
     assert_eq!(keys(&*target, Space::Log), [b"log"]);
 
-    // One that is given up leaves nothing behind.
+    // An abandoned snapshot leaves nothing behind.
     let mut state = StagedState::begin(Arc::clone(&target)).expect("begins");
     each_state_chunk::<StorageError>(&*source.view(), |records| state.add(records)).expect("reads");
     drop(state);

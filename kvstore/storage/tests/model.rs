@@ -1,4 +1,4 @@
-//! The core against a naive twin that keeps every revision as a whole map.
+//! Compares the core with a naive model that keeps every revision as a whole map.
 
 use bytes::Bytes;
 use kvstore_core::{
@@ -211,7 +211,7 @@ impl Draft {
 
 struct World {
     engine: Box<dyn Engine>,
-    /// Given the same commands, but never cleaned.
+    /// An engine that gets the same commands, but never removes compacted versions.
     uncleaned: Box<dyn Engine>,
     /// The state at every revision; index 0 is revision 1.
     history: Vec<State>,
@@ -640,7 +640,7 @@ fn counts_stay_exact_across_many_stretches() {
             .expect("applies");
         world.engine.write(&state.into_batch()).expect("the disk works");
     };
-    // Scattered, so that buckets are cut in the middle.
+    // Insert the keys out of order, so that buckets are split in the middle.
     for step in 0..3000 {
         run(&world, &put(step * 7919 % 3000));
     }

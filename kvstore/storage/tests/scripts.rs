@@ -1,7 +1,7 @@
-//! Stories of the store's semantics: commands and what they come to, in `tests/scripts/*.txt`.
+//! Golden tests of the store's semantics: commands and their expected output, in `tests/scripts/*.txt`.
 //!
-//! A script is a list of paragraphs. Lines that begin with `#` tell the story, `> ` begins a command, and what follows
-//! is what it comes to. With `KVSTORE_SCRIPTS=write` the responses are written instead of compared.
+//! A script is a list of paragraphs. Lines that begin with `#` are comments, `> ` begins a command, and the following
+//! lines are its output. With `KVSTORE_SCRIPTS=write`, the output is written instead of compared.
 //!
 //! Commands (`KEY` may hold `\0` and `\xff`; `END` is a key, or `*` for no end):
 //! ```text
@@ -43,7 +43,7 @@ impl Stage {
         }
     }
 
-    /// What a command line comes to, as lines.
+    /// Runs a command and returns its output.
     fn run(&self, line: &str) -> String {
         let words = Words::of(line);
         let answer = match words.verb() {
@@ -460,7 +460,7 @@ fn lines(lines: impl IntoIterator<Item = String>) -> String {
     lines.into_iter().collect::<Vec<_>>().join("\n")
 }
 
-/// The script with the responses that its commands come to.
+/// Runs a script and returns it with the actual output of its commands.
 fn play(script: &str) -> String {
     let stage = Stage::new();
     let mut out = String::new();

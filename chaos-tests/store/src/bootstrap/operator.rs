@@ -21,7 +21,7 @@ const CALL: Duration = Duration::from_millis(1_000);
 const TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_millis(100);
 const PRECIOUS: &str = "precious";
-/// Members are watched for this long after the loss: several times as long as founding a store takes.
+/// Members are watched for this long after the loss: several times as long as bootstrapping a store takes.
 const WATCH: Duration = Duration::from_secs(20);
 
 /// The log of what happened. Cheap to clone.

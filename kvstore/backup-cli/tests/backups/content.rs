@@ -1,4 +1,4 @@
-//! The contents of a store from the view of its clients, to fill one and to compare two.
+//! Fills a store and reads its contents as a client, so that two stores can be compared.
 
 use super::stores::channel;
 use proto::etcdserverpb::kv_client::KvClient;
@@ -138,7 +138,7 @@ pub struct Content {
     pub compacted: String,
 }
 
-/// Reads it, watching from revision `oldest`.
+/// Reads the contents of a store, watching from revision `oldest`.
 pub async fn content(address: &str, oldest: i64) -> Content {
     let now = all(address, 0).await;
     let revision = now.header.unwrap().revision;

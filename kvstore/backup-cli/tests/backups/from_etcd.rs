@@ -1,4 +1,4 @@
-//! Backups of Debian's etcd, restored into ours.
+//! Backups of Debian's etcd, restored into Trireme.
 
 use super::content::{Content, content, fill, write};
 use super::stores::{Etcd, Ours, command, etcdctl, runtime, wait_ready};
@@ -193,7 +193,7 @@ fn users_and_roles_come_along() {
         let member = Ours::alone(&data);
         wait_ready(&member.address).await;
         check(&member.address);
-        // And from ours into another of ours.
+        // Back up the restored store, and restore that into another one.
         let again = dir.path().join("again.db");
         let again = again.to_str().unwrap();
         let save = [

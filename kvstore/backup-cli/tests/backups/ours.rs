@@ -1,4 +1,4 @@
-//! Backups of ours, restored into ours.
+//! Backups of Trireme, restored into Trireme.
 
 use super::content::{all, content, fill, revision, write};
 use super::stores::{Ours, alone, channel, command, runtime, wait_ready};
@@ -232,7 +232,7 @@ fn what_can_not_be_restored_is_refused_and_leaves_nothing_behind() {
                 "{length} bytes: {refused}"
             );
         }
-        // Cut off, with the check left out on top.
+        // A truncated file is rejected even with `--skip-hash-check`.
         std::fs::write(&bad, &good[..good.len() / 2]).unwrap();
         let refused = command(&["restore", path, "--data-dir", data, "--skip-hash-check"])
             .await

@@ -1,4 +1,4 @@
-//! Stores that can be started and stopped: members of ours, and Debian's etcd.
+//! Stores that can be started and stopped: Trireme members and Debian's etcd.
 
 use kvstore_backup_cli::{Command, run};
 use kvstore_server::{ClusterPeer, DataDir, Member, MemberConfig};
@@ -29,7 +29,7 @@ pub async fn wait_ready(address: &str) {
         ..RangeRequest::default()
     };
     while let Err(status) = KvClient::new(channel(address)).range(request.clone()).await {
-        // It asks who we are: so it is there.
+        // A store that demands authentication is running.
         if status.message() == "etcdserver: user name is empty" {
             return;
         }
@@ -38,7 +38,7 @@ pub async fn wait_ready(address: &str) {
     }
 }
 
-/// A running member of ours.
+/// A running Trireme member.
 pub struct Ours {
     runtime: Option<Runtime>,
     cancel: CancellationToken,
@@ -46,7 +46,7 @@ pub struct Ours {
 }
 
 impl Ours {
-    /// A member alone, with its data in `dir`, called as etcd calls one by default.
+    /// Starts a single member with its data in `dir` and etcd's default name.
     pub fn alone(dir: &Path) -> Self {
         Self::start(&alone(dir))
     }

@@ -1,4 +1,4 @@
-//! Backups of ours, restored into Debian's etcd.
+//! Backups of Trireme, restored into Debian's etcd.
 
 use super::content::{content, fill, write};
 use super::stores::{Etcd, Ours, alone, command, etcdctl, runtime, wait_ready};

@@ -98,7 +98,7 @@ impl Member {
         self.lines().iter().any(|line| line.contains(text))
     }
 
-    /// Asks it to stop; its exit code, if it ends by itself.
+    /// Sends SIGTERM. Returns the exit code if the process ends by itself.
     pub fn terminate(mut self) -> Option<i32> {
         succeed(Command::new("kill").args(["-TERM", &self.child.id().to_string()]));
         self.child.wait().expect("its end").code()

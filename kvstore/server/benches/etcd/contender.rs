@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use support::Env;
 use test_ports::free_address;
 
-/// Whose members.
+/// Which store a cluster runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Etcd,
@@ -63,7 +63,7 @@ fn usage_of(process: u32) -> Usage {
         sum_of(&status, "voluntary_ctxt_switches:") + sum_of(&status, "nonvoluntary_ctxt_switches:")
     });
     Usage {
-        // The 14th and 15th field, a hundred a second on Linux.
+        // The 14th and 15th field count clock ticks, of which Linux has 100 a second.
         processor: (ticks(11) + ticks(12)) / 100.0,
         written: 0.0,
         switches: switches.sum(),
@@ -266,7 +266,7 @@ impl Contender {
             .collect()
     }
 
-    /// Every member answers a write.
+    /// Waits until every member accepts a write.
     pub async fn ready(&self) {
         for address in self.addresses() {
             let deadline = Instant::now() + Duration::from_secs(120);

@@ -15,9 +15,9 @@ use tonic::transport::Channel;
 pub struct Measured {
     /// Operations a second.
     pub rate: f64,
-    /// In order.
+    /// The latencies of all requests, sorted.
     pub latencies: Vec<Duration>,
-    /// Of all members.
+    /// The resource usage of all members.
     pub usage: Usage,
     pub note: String,
 }

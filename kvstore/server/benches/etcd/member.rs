@@ -1,4 +1,4 @@
-//! A member of ours as a process.
+//! Runs a Trireme member as a process of the benchmark.
 
 use kvstore_server::{ClusterPeer, DataDir, Member, MemberConfig};
 use kvstore_storage::RocksOptions;

@@ -1,4 +1,4 @@
-//! The loads.
+//! The workloads of the benchmark.
 
 use super::contender::Contender;
 use super::load::{self, Measured, bytes_of, client, key, load, put_request};
@@ -28,7 +28,7 @@ type Run = for<'a> fn(&'a mut Contender, usize) -> BoxFuture<'a, Measured>;
 
 pub struct Work {
     pub name: &'static str,
-    /// Not measured.
+    /// Prepares the store. This isn't measured.
     pub prepare: Prepare,
     pub run: Run,
 }
@@ -192,7 +192,7 @@ async fn sign_in(contender: &Contender) -> AsciiMetadataValue {
         name: name.to_owned(),
         password: "secret".to_owned(),
     };
-    // Refused in a second round, where everything is there already; what matters is the sign-in at the end.
+    // These calls fail in a second round, where the users exist already. Only the login at the end matters.
     for (user, role) in [("root", "root"), ("writer", "writing")] {
         let add = AuthUserAddRequest {
             name: user.to_owned(),
@@ -225,7 +225,7 @@ async fn sign_in(contender: &Contender) -> AsciiMetadataValue {
     let _on = auth.auth_enable(AuthEnableRequest {}).await;
     let answer = auth.authenticate(credentials("writer")).await.unwrap();
     let token: AsciiMetadataValue = answer.into_inner().token.parse().unwrap();
-    // A member that doesn't know about this yet would reject.
+    // Wait for every member, because one that hasn't applied these changes would reject the token.
     for address in contender.addresses() {
         while client(&address)
             .put(put_as(&token, put_request(0, 1)))
@@ -254,7 +254,7 @@ async fn beside_compaction(contender: &mut Contender, scale: usize) -> Measured 
     let header = kv.range(everything(1)).await.unwrap().into_inner().header;
     let request = CompactionRequest {
         revision: header.unwrap().revision,
-        // Not waited for: etcd drops a connection that is only pinged for as long as this takes.
+        // Don't wait for the removal: etcd would drop a connection that only sends pings for so long.
         physical: false,
     };
     kv.compact(request).await.unwrap();
@@ -386,7 +386,7 @@ async fn guarded_put(kv: &mut KvClient<Channel>, key: Bytes, revision: i64, valu
 /// The keys that watchers watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Watched {
-    /// Each at the prefix of all pods.
+    /// Each one watches the prefix of all pods.
     Prefix,
     /// Each one watches a different pod.
     Keys,
@@ -485,7 +485,7 @@ async fn watchers(contender: &mut Contender, watchers: usize, total: usize, watc
     measured
 }
 
-/// Kill -9 of the leader, to the first write that another member acknowledges.
+/// Measures the time from killing the leader to the first write that another member acknowledges.
 async fn failover(contender: &mut Contender, times: usize) -> Measured {
     let mut latencies = Vec::new();
     for number in 0..times {
@@ -534,7 +534,7 @@ async fn memory(contender: &mut Contender, keys: usize) -> Measured {
     }
 }
 
-/// Kill -9 of all members, to the first linearizable read.
+/// Measures the time from killing all members to the first linearizable read.
 async fn restart(contender: &mut Contender) -> Measured {
     for member in 0..contender.members() {
         contender.kill_member(member);

@@ -60,7 +60,7 @@ fn first(bits: u64) -> Option<(u8, u32)> {
 mod tests {
     use super::decode;
 
-    /// Of RFC 7541, appendix C.4 and C.6.
+    /// The examples are from RFC 7541, appendices C.4 and C.6.
     #[test]
     fn the_examples_of_the_standard_are_decoded() {
         let www = [

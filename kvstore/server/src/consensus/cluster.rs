@@ -16,7 +16,7 @@ use tonic::transport::Channel;
 /// A member's replication progress, as the leader sees it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// The last log index that is known to match the leader's; `None` if the member has never answered this leader.
+    /// The last log index that is known to match the leader's; `None` if the member has never responded to this leader.
     pub matching: Option<u64>,
     /// How long the member has been silent; `None` if it has never responded.
     pub silence: Option<Duration>,

@@ -25,7 +25,7 @@ pub enum Verdict {
 #[derive(Clone, Copy)]
 pub struct JoinContext<'a> {
     pub leader: u64,
-    /// Whether a member has ever answered this leader.
+    /// Whether a member has ever responded to this leader.
     pub met: &'a dyn Fn(u64) -> bool,
     /// Whether a member is responding now.
     pub alive: &'a dyn Fn(u64) -> bool,

@@ -81,7 +81,7 @@ pub fn next_step(candidate: &BootstrapCandidate, others: &Others) -> Step {
     if ready.len() < candidate.size / 2 {
         return Step::Wait;
     }
-    // A member that was new when this cluster was founded can't belong to another one.
+    // A member that was empty when this cluster was bootstrapped can't belong to another one.
     let founders = responses.iter().filter(has_seen_me);
     let seen: Vec<u64> = founders
         .flat_map(|response| response.founders.iter().map(|founder| founder.member))
@@ -163,7 +163,7 @@ mod tests {
         let fresh = |member| response(member, Standing::Fresh, &[]);
         assert_eq!(step(&patient, &[fresh(2)]), Step::WaitForAll);
         assert_eq!(step(&patient, &[fresh(2), fresh(3)]), found(&[2, 3]));
-        // One that runs has waited already.
+        // A member that has bootstrapped has done the waiting already.
         let founder = response(2, Standing::Founder, &[(1, 11)]);
         assert_eq!(step(&patient, &[founder]), found(&[2]));
     }
@@ -176,7 +176,7 @@ mod tests {
             silent: vec![3],
         };
         assert_eq!(next_step(&THREE, &silent(vec![fresh])), Step::WaitForSilent);
-        // Unless it was fresh itself when the cluster was founded.
+        // A silent member doesn't matter if it was empty when the cluster was bootstrapped.
         let founder = response(2, Standing::Founder, &[(1, 11)]);
         assert_eq!(next_step(&THREE, &silent(vec![founder])), Step::WaitForSilent);
         let founder = response(2, Standing::Founder, &[(1, 11), (3, 13)]);
@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn a_wiped_folder_doesnt_found_beside_its_old_cluster() {
-        // The founder knew an earlier directory of this member, or never met it.
+        // The initial member saw an earlier data directory of this member, or none.
         for known in [&[(1, 99)][..], &[(3, 13)][..]] {
             let founder = response(2, Standing::Founder, known);
             assert_eq!(step(&THREE, &[founder]), Step::AskAdmission);

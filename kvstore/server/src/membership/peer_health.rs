@@ -49,7 +49,7 @@ impl PeerHealth {
             return;
         }
         let since = *seen.leads_since.get_or_insert(now);
-        // A new leader may not have received answers yet.
+        // A new leader may not have received responses yet.
         if now - since <= timeout {
             return;
         }

@@ -5,9 +5,9 @@
 //! the log entry that removed it, and may even have a leader, if a forced new cluster has left a majority behind. Any
 //! member may respond, because its response is based on committed state.
 //!
-//! A member also stops if a later recovery ([`crate::recover`]) answers at the address of another member. Otherwise a majority
-//! of the former members would go on accepting writes. A recovered copy at any other address isn't noticed, so trying out a
-//! backup doesn't stop the original.
+//! A member also stops if a later recovery ([`crate::recover`]) responds at the address of another member. Otherwise a
+//! majority of the former members would go on accepting writes. A recovered copy at any other address isn't noticed, so
+//! trying out a backup doesn't stop the original.
 
 use super::identity_store::IdentityStore;
 use crate::consensus::Consensus;

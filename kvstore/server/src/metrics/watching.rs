@@ -46,7 +46,7 @@ impl WatchingMetrics {
         }
     }
 
-    /// Records that a request to start or end a watch was answered.
+    /// Records the duration of the response to a create or cancel request.
     pub fn responded(&self, took: Duration) {
         self.responses.observe(took.as_secs_f64());
     }

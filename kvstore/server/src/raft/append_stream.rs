@@ -91,7 +91,7 @@ impl<S> AppendStream<'_, S>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
 {
-    /// Sends pending appends until the next response arrives; `None` when everything is sent and answered.
+    /// Sends pending appends until the next response arrives; `None` when all appends have their responses.
     async fn next(&mut self) -> Option<Item> {
         loop {
             if self.input.is_none() && self.sent.is_empty() {

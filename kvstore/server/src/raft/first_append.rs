@@ -2,7 +2,7 @@
 //!
 //! openraft finds the end of a follower's log by a binary search from the middle, which takes up to ten round trips.
 //! But nearly always the follower has all committed entries. So the first append starts there instead. If the follower
-//! accepts it, openraft's probes are served without asking again.
+//! accepts it, openraft's probes get their responses locally.
 
 use super::convert::log_id_in;
 use super::log_store::MAX_READ_BYTES;

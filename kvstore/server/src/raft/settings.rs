@@ -29,7 +29,7 @@ pub fn settings(config: &MemberConfig, sabotage: Sabotage) -> Result<Config, Con
         // A follower whose disk was restored from an older copy gets its entries again.
         allow_log_reversion: Some(!sabotage.is(Bug::RevertedLogIgnored)),
         // A former leader doesn't know what it had committed. If it became the leader again without an election, it
-        // would answer reads with state from before acknowledged writes.
+        // would serve reads from state from before acknowledged writes.
         enable_leader_restore: Some(false),
         ..Config::default()
     }

@@ -37,7 +37,7 @@ fn apply(store: &Store, to: u64) {
     }
 }
 
-/// A snapshot.
+/// Installs a snapshot of `from` in `to`.
 fn give(from: &Store, to: &Store) {
     let mut staged = StagedState::begin(Arc::clone(to.engine())).unwrap();
     let digest = each_state_chunk::<StorageError>(&*from.view(), |records| staged.add(records)).unwrap();
@@ -50,7 +50,7 @@ fn revisions(events: &[proto::mvccpb::Event]) -> Vec<i64> {
     revisions.collect()
 }
 
-/// What a stream with one watcher would send now: from its queue, then what is behind.
+/// The events that a stream with one watcher would send now: the queued ones, then those of a catch-up.
 fn told(store: &Store, stream: &mut Subscription, delivered: &mut u64) -> Vec<i64> {
     let mut told = Vec::new();
     while let Ok(message) = stream.queue.try_recv() {

@@ -1,4 +1,4 @@
-//! Users and roles, as clients meet them. The cases follow etcd's `tests/common/auth_test.go`.
+//! Tests users and roles through the client API. The cases follow etcd's `tests/common/auth_test.go`.
 
 #[path = "auth/certificates.rs"]
 mod certificates;

@@ -156,7 +156,7 @@ fn three_members_lose_nothing_when_one_dies_and_returns() {
 fn leadership_moves_when_asked_and_when_the_leader_stops() {
     let mut cluster = Cluster::start();
     runtime().block_on(async {
-        // Through each: so all of them have found their place, and any two are a quorum.
+        // Write through each member, so that all have joined and any two form a quorum.
         for member in 0..3 {
             put_soon(cluster.address(member), "k/0", "v").await;
         }
@@ -197,11 +197,11 @@ fn a_member_that_missed_the_log_is_given_the_state() {
         config.snapshot_entries = 50;
     }
     runtime().block_on(async {
-        // Through each: so all of them have found their place.
+        // Write through each member, so that all have joined.
         for member in 0..3 {
             put_soon(cluster.address(member), "k/first", "v").await;
         }
-        // Restarted, so that they cut their logs early.
+        // Restart the members with a setting that truncates their logs early.
         for member in 0..3 {
             cluster.kill(member);
             cluster.restart(member);

@@ -44,7 +44,7 @@ async fn unlock(node: &Node, held: &LockResponse) {
     locks.unlock(request).await.unwrap();
 }
 
-/// Waits until there is this number of contestants.
+/// Waits until the queue has this number of candidates.
 async fn contestants(node: &Node, prefix: &str, expected: i64) {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -77,10 +77,10 @@ fn waiters_get_the_lock_in_their_order() {
         unlock(&node, &first).await;
         let second = second.await.unwrap().unwrap();
         assert!(!third.is_finished());
-        // A holder that goes with its lease makes way too.
+        // The next candidate also gets the lock when the holder's lease is revoked.
         revoke(&node, leases[1]).await;
         let third = third.await.unwrap().unwrap();
-        // Each later holder has a later revision: the fence.
+        // Each later holder has a higher revision, which serves as a fencing token.
         let created = get_prefix(&node.address, "lock/").await.unwrap().kvs[0].create_revision;
         let fence = |held: &LockResponse| held.header.as_ref().unwrap().revision;
         assert!(fence(&first) < created && created < fence(&third));
@@ -107,7 +107,7 @@ fn a_waiter_whose_lease_is_over_is_told() {
         let missing = lock(&node, waiter).await.unwrap().unwrap_err();
         assert_eq!(missing.message(), "etcdserver: requested lease not found");
         unlock(&node, &held).await;
-        // Without a lease of one's own there is one of a minute.
+        // A request without a lease gets one of 60 seconds.
         let held = lock(&node, 0).await.unwrap().unwrap();
         assert!(held.key.starts_with(b"lock/"));
     });

@@ -92,7 +92,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until exactly this member is named, on every member.
+    /// Waits until every member has a CORRUPT alarm for exactly this member.
     async fn named(&self, member: usize) {
         let expected = AlarmMember {
             member_id: self.id(member),
@@ -106,7 +106,7 @@ impl Cluster {
                     break;
                 }
                 assert!(raised.is_empty(), "{raised:?}");
-                // Checks follow writes.
+                // Write something, because members only compare their data after a change.
                 let _ = put(self.address(via), "tick", "").await;
                 assert!(Instant::now() < deadline, "nobody noticed");
                 tokio::time::sleep(Duration::from_millis(100)).await;
@@ -186,7 +186,7 @@ async fn a_follower_that_differs_is_named_and_stops_while_the_others_go_on() {
     cluster.everywhere("cold").await;
     let victim = (cluster.leader().await + 1) % 3;
     cluster.find(victim).await;
-    // Disarmed by hand, it serves again; here its state is still wrong, and that is found again.
+    // After the alarm is disarmed, the member serves again. Its data is still wrong, so the alarm returns.
     let disarm = AlarmRequest {
         action: AlarmAction::Deactivate as i32,
         member_id: cluster.id(victim),

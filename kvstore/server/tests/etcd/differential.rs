@@ -1,4 +1,4 @@
-//! The same requests to Debian's etcd and to ours: the responses must be the same.
+//! Sends the same requests to Debian's etcd and to Trireme. The responses must be equal.
 
 #[path = "differential/limits.rs"]
 mod limits;
@@ -21,7 +21,7 @@ const SEEDS: std::ops::Range<u64> = 0..1500;
 const STEPS: usize = 8;
 /// After this many seeds the events are compared too.
 const EPOCH: u64 = 50;
-/// How far ours may be ahead of etcd.
+/// How many steps Trireme may be ahead of etcd.
 const AHEAD: usize = 64;
 
 /// The result of our store. etcd must return the same.

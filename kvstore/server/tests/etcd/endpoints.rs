@@ -90,8 +90,8 @@ fn http_2_is_answered_as_http_1() {
     });
 }
 
-/// After a pause a member finds many calls that their clients have given up meanwhile. They must not cost the connection,
-/// and every watch on it.
+/// After a pause, a member finds many calls that their clients have cancelled meanwhile. They must not close the
+/// connection with all its watches.
 #[test]
 fn calls_that_were_given_up_early_dont_end_the_connection() {
     let (settings, headers, reset, ping, goaway) = (4, 1, 3, 6, 7);
@@ -131,7 +131,7 @@ fn calls_that_were_given_up_early_dont_end_the_connection() {
     });
 }
 
-/// The samples and the types of an exposition; panics at what isn't one.
+/// Parses Prometheus' text format into samples and types. Panics if it is invalid.
 fn parse(text: &str) -> (BTreeMap<String, f64>, BTreeMap<String, String>) {
     let (mut samples, mut types) = (BTreeMap::new(), BTreeMap::new());
     for line in text.lines() {
@@ -282,7 +282,7 @@ fn metrics_count_what_was_done_on_this_member_only() {
         for (name, more) in more {
             assert_eq!(after[&name] - before[&name], more, "{name}");
         }
-        // The member writes for itself too: its name, the checkpoints of the search for corruption.
+        // The member also writes by itself: its attributes, and checkpoints for consistency checks.
         let commits = "etcd_disk_backend_commit_duration_seconds_count";
         assert!(after[commits] - before[commits] >= 2.0);
         assert!(after["etcd_disk_wal_fsync_duration_seconds_count"] > 0.0);
@@ -328,12 +328,12 @@ fn requests_writes_of_the_log_compactions_and_promotions_are_measured() {
         assert!(after[steps] >= 1.0);
         let last = "etcd_debugging_mvcc_db_compaction_last";
         assert_eq!(before[last], 0.0);
-        // Some time after this was written.
+        // The time stamp must be later than the writing of this test.
         assert!(after[last] > 1.7e9);
         let requests = |kind: &str| {
             after[&format!("etcd_server_request_duration_seconds_count{{success=\"true\",type=\"{kind}\"}}")]
         };
-        // A rejection is a response.
+        // A rejected request counts as one with a response.
         assert_eq!((requests("Put"), requests("Compaction")), (2.0, 2.0));
         let writes = "etcd_disk_wal_write_duration_seconds_count";
         assert!(after[writes] > before[writes]);
@@ -342,7 +342,7 @@ fn requests_writes_of_the_log_compactions_and_promotions_are_measured() {
     });
 }
 
-/// Of many keys and of one that is larger than any part that a response is sent in.
+/// Counts the bytes of a response with many keys, and of one with a key that is larger than a chunk.
 #[test]
 fn a_long_answer_is_one_message_whole_and_in_order() {
     let node = single();

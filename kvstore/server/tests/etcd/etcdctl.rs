@@ -207,7 +207,7 @@ fn an_expired_lease_takes_its_keys_along() {
     let seen: Vec<String> = std::iter::from_fn(|| lines.recv_timeout(PATIENCE).ok())
         .take_while(|line| line != "DELETE")
         .collect();
-    // Nothing ends the watch but this.
+    // The watch only ends when etcdctl is killed.
     watch.kill().unwrap();
     watch.wait().unwrap();
     assert_eq!(seen, ["PUT", "short", "v"]);
@@ -244,7 +244,7 @@ fn etcdctl_sees_the_cluster_and_its_health() {
     stdout(&node, &["defrag"]);
 }
 
-/// What etcdctl asks one member only comes with the whole URL as `:authority`.
+/// Commands that address a single member send its whole URL as `:authority`.
 #[test]
 fn a_member_may_be_named_by_its_url() {
     let node = single();

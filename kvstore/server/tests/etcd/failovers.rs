@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 /// Clients that write at once.
 const WRITERS: usize = 16;
 
-/// Three members that serve, which of them leads, and another one to ask.
+/// Starts three members. Returns them with the index of the leader and of a follower.
 async fn led() -> (Trio, usize, usize) {
     let trio = Trio::start(1000);
     put_soon(trio.address(0), "k", "v").await;
@@ -113,8 +113,8 @@ async fn a_read_does_not_wait_for_a_leader_that_hangs() {
     assert!(begun.elapsed() < hang, "{:?}", begun.elapsed());
 }
 
-/// What is under way to a leader when it dies is for the next one: a client gives a lease up for any other answer
-/// (etcd `tests/integration/v3_lease_test.go`, `TestV3LeaseKeepAliveForwardingCatchError`).
+/// A renewal that is in flight when the leader dies must reach the next leader, because a client gives up its lease
+/// after any error (etcd `tests/integration/v3_lease_test.go`, `TestV3LeaseKeepAliveForwardingCatchError`).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leases_are_kept_through_a_follower_whose_leader_dies() {
     let (mut trio, leader, via) = led().await;

@@ -40,7 +40,7 @@ fn keys_are_put_read_and_deleted_in_json() {
         });
         let found = call(at, "/v3/kv/range", json!({"key": "Zm9v"})).await.0;
         assert_eq!(found, json!({"kvs": [kv], "count": "1"}));
-        // Numbers for strings, names of the other style and unknown fields are taken too.
+        // Numbers in place of strings, camel-case names and unknown fields are accepted too.
         let body = json!({"key": "Zm9v", "limit": 5, "sortOrder": "DESCEND", "sort_target": 3, "new": {}});
         assert_eq!(call(at, "/v3/kv/range", body).await.0["count"], "1");
         let txn = json!({

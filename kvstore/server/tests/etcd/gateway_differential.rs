@@ -152,7 +152,7 @@ fn json_answers_equal_those_of_etcd() {
             if let Some(key) = got.get("leader") {
                 leader = key.to_string();
             }
-            // A parser's own words, and what isn't said in JSON.
+            // Don't compare the messages of JSON parsers, or responses that aren't JSON.
             if status == 400 && got["code"] == 3 && !got["message"].to_string().contains("etcdserver") {
                 expected["message"] = Value::Null;
                 got["message"] = Value::Null;

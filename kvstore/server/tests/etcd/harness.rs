@@ -91,7 +91,7 @@ impl Node {
         self.error.lock().unwrap().clone()
     }
 
-    /// Takes its processor away for a while, as if its process were stopped and continued.
+    /// Blocks the member's threads for a while, as if its process were stopped and continued.
     pub fn pause(&self, duration: Duration) {
         if let Some(runtime) = &self.runtime {
             for _ in 0..WORKERS {
@@ -100,7 +100,7 @@ impl Node {
         }
     }
 
-    /// Drops all its tasks where they stand.
+    /// Drops all its tasks at once, as in a crash.
     pub fn kill(mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();

@@ -32,7 +32,7 @@ type State = BTreeMap<Bytes, KeyValue>;
 /// The observations of a client.
 #[derive(Debug)]
 enum Seen {
-    /// Of the key as it was.
+    /// A read of the key.
     Read {
         key: Bytes,
         kv: Option<KeyValue>,
@@ -336,7 +336,7 @@ fn kind(operation: &Operation) -> (bool, bool) {
 }
 
 fn check_real_time(operations: &mut [Operation]) {
-    // By beginning, while a second hand goes through them by end.
+    // Go through the operations by start time, and in parallel by end time.
     let mut ends: Vec<(Instant, i64)> = (operations.iter())
         .map(|done| (done.ended, done.revision))
         .collect();
@@ -355,8 +355,8 @@ fn check_real_time(operations: &mut [Operation]) {
             );
         }
     }
-    // What one client reads of one member never goes back, stale or not; clients change members only after an
-    // unknown outcome, so this is looked at for fresh answers alone.
+    // A client's reads from one member never go back, even stale ones. Clients only switch members after an unknown
+    // outcome, so only fresh responses are checked.
     let mut newest: BTreeMap<u64, i64> = BTreeMap::new();
     for operation in operations.iter().filter(|operation| kind(operation).0) {
         let newest = newest.entry(operation.client).or_insert(0);
@@ -389,7 +389,7 @@ fn answers_have_one_order_while_the_leader_dies() {
         tokio::time::sleep(Duration::from_secs(2)).await;
         trio.restart(leader);
         tokio::time::sleep(Duration::from_secs(1)).await;
-        // And one that only stops for a while, longer than an election.
+        // Also pause a leader for longer than an election.
         let leader = trio.leader((leader + 1) % 3).await;
         trio.pause(leader, Duration::from_millis(1500));
         tokio::time::sleep(Duration::from_secs(3)).await;

@@ -118,7 +118,7 @@ fn a_learner_joins_is_promoted_and_removed() {
         let told = "the member has been permanently removed from the cluster";
         assert_eq!(four.error().await, told);
         four.node = None;
-        // And it isn't forgotten.
+        // The removal survives a restart.
         let again = Member::new(four.config.clone(), Env::production());
         assert_eq!(again.err().unwrap().to_string(), told);
         put_soon(seats[0].address(), "k", "x").await;
@@ -132,7 +132,7 @@ fn a_cluster_grows_from_one_to_three_without_waiting_for_missing_members() {
         one.start();
         put_soon(one.address(), "k/1", "v").await;
         let mut two = joiner("two", &[&one]);
-        // Not before the first has made itself known.
+        // A second member can't be added before the first has published its attributes.
         until("a second is added", async || one.add(&two.peer, false).await.ok()).await;
         // Writes succeed although the new member isn't running.
         put(one.address(), "k/2", "v").await.unwrap();
@@ -164,7 +164,7 @@ fn a_cluster_grows_from_one_to_three_without_waiting_for_missing_members() {
         })
         .await;
         assert_level(&[&one, &two, &three]).await;
-        // Started is who votes: one may go.
+        // A member that is shown as started votes, so the first one may stop.
         one.kill();
         put_soon(two.address(), "k/5", "v").await;
         assert_eq!(get_prefix(three.address(), "k/").await.unwrap().count, 5);
@@ -188,7 +188,7 @@ fn a_removed_leader_hands_over_first() {
         let acknowledged = writer.finish().await;
         assert_kept(&seats[(leads + 2) % 3], "w", &acknowledged).await;
         assert_eq!(via.members().await.len(), 2);
-        // It was one of two now: the last but one may go, the last not.
+        // Two members are left. One of them may be removed, but not the last.
         let other = seats[(leads + 2) % 3].id().await;
         until("one of two is removed", async || via.remove(other).await.ok()).await;
         assert_eq!(
@@ -221,7 +221,7 @@ fn a_wiped_member_rejoins_by_its_own_command() {
             seats[wiped].kill();
             seats[wiped].wipe();
             seats[wiped].start();
-            // It answers linearizably, so it has all of it.
+            // The member serves a linearizable request, so it has caught up.
             put_soon(seats[wiped].address(), "k", "again").await;
             let acknowledged = writer.finish().await;
             assert_kept(&seats[wiped], &format!("w{wiped}"), &acknowledged).await;
@@ -246,7 +246,8 @@ fn a_wiped_member_rejoins_by_its_own_command() {
     });
 }
 
-/// Two of three members lose their directories, and the third one was admitted later, so that no founder knows it.
+/// Two of three members lose their directories, and the third one was admitted later, so that no initial member knows
+/// it.
 #[test]
 fn lost_folders_found_nothing_beside_one_with_data() {
     run(async {
@@ -258,7 +259,7 @@ fn lost_folders_found_nothing_beside_one_with_data() {
         seats[0].wipe();
         seats[0].start();
         put_soon(seats[0].address(), "k", "precious").await;
-        // By the command that they were always started with, or by one that says that they belong to a store.
+        // Restart them with their original flags, and with flags that only allow joining.
         for state in [InitialState::New, InitialState::Join] {
             for seat in &mut seats[1..] {
                 seat.kill();
@@ -266,7 +267,7 @@ fn lost_folders_found_nothing_beside_one_with_data() {
                 seat.config.initial_state = state;
                 seat.start();
             }
-            // Several times what it takes them to found a store.
+            // This is several times as long as a bootstrap takes.
             let until = Instant::now() + Duration::from_secs(3);
             while Instant::now() < until {
                 for seat in &seats[1..] {
@@ -321,7 +322,7 @@ fn a_server_that_was_not_added_cannot_join() {
         four.start();
         let error = four.error().await;
         assert!(error.contains("member count is unequal"), "{error}");
-        // Nor is it one because it says that the cluster is new.
+        // It doesn't become a member by claiming that the cluster is new, either.
         four.node = None;
         four.config.initial_state = InitialState::New;
         four.start();
@@ -330,7 +331,7 @@ fn a_server_that_was_not_added_cannot_join() {
             error.contains("none of its members has these peer URLs"),
             "{error}"
         );
-        // Added, but under another address than it says.
+        // It was added, but with another peer URL than it advertises.
         let other = ClusterPeer::new("four", "http://127.0.0.1:1");
         until("a member is added", async || {
             seats[0].add(&other, false).await.ok()
@@ -345,7 +346,7 @@ fn a_server_that_was_not_added_cannot_join() {
             "{error}"
         );
         assert_eq!(seats[0].members().await.len(), 4);
-        // Its directory isn't another member's.
+        // It can't start with another member's data directory.
         four.node = None;
         let mut thief = seats[1].config.clone();
         thief.data_dir = DataDir::Simulated(MemoryDisk::new(), Duration::ZERO);

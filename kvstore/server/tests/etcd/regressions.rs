@@ -1,5 +1,5 @@
-//! The bugs that etcd's robustness tests have found in etcd, one by one, looked for in ours
-//! (etcd `tests/robustness/README.md`, "Robustness track record").
+//! Checks Trireme for each bug that etcd's robustness tests have found in etcd (etcd `tests/robustness/README.md`,
+//! "Robustness track record").
 //!
 //! Elsewhere: 14571 (enabling auth) is in `auth/members.rs`; the snapshot under a watcher (15271) and what a
 //! future watcher may be told (20221) have unit tests beside the hub too.
@@ -83,7 +83,7 @@ impl Load {
                             acknowledged.insert(key, answer.into_inner().header.unwrap().revision);
                             writes.fetch_add(1, Ordering::Relaxed);
                         }
-                        // It may have happened all the same.
+                        // The write may have succeeded anyway.
                         _ => tokio::time::sleep(Duration::from_millis(10)).await,
                     }
                 }
@@ -163,7 +163,7 @@ fn issue_14370_a_single_member_keeps_what_it_acknowledged_right_before_a_crash()
         for round in 0..8 {
             let node = Node::start(&config);
             put_soon(&node.address, "begun", "").await;
-            // Many wait for the same sync; the first response is the moment.
+            // Many writes share one sync. The member is killed at the first response.
             let mut writes = tokio::task::JoinSet::new();
             for number in 0..8 {
                 let address = node.address.clone();
@@ -197,7 +197,7 @@ fn issue_14685_a_crash_while_defragmenting_leaves_the_members_equal() {
             let defragment = tokio::spawn(async move {
                 let mut client = MaintenanceClient::new(channel(&address));
                 for _ in 0..20 {
-                    // It dies on the way.
+                    // The call may fail, because the member is killed meanwhile.
                     let _ = client.defragment(DefragmentRequest {}).await;
                 }
             });
@@ -477,7 +477,7 @@ fn issues_18089_and_19179_a_delete_at_the_compacted_revision_is_told() {
         let node = Node::start(&config);
         put_soon(&node.address, "other", "v").await;
         expect(&node.address, deleted, deleted).await;
-        // And when the disk has been cleaned by the next compaction, the one after.
+        // After the next compaction has removed the versions from disk, check the following revision.
         put(&node.address, "k/1", "v").await.unwrap();
         let deleted = delete(&node.address, "k/1").await;
         compact(&node.address, deleted - 1).await;
@@ -505,7 +505,7 @@ fn issue_18055_two_snapshots_in_a_row_are_taken() {
                 put_soon(trio.address(via), &format!("k/{written}/{number}"), "v").await;
             }
             written += 150;
-            // No time to rest: it is taken down again as soon as it has caught up, or before.
+            // The member is stopped again as soon as it has caught up, or earlier.
             trio.restart(away);
             for number in 0..30 {
                 put_soon(trio.address(via), &format!("k/{written}/{number}"), "v").await;
@@ -627,14 +627,14 @@ fn issue_20271_a_store_killed_while_compacting_opens_whole() {
                 compacted = revision;
             }
             node.kill();
-            // Of this round alone: an unanswered write of it may have overwritten a key of the one before.
+            // Check only this round's writes, because an unacknowledged one may have overwritten a key of the previous
+            // round.
             all = load.end().await;
         }
     });
 }
 
-/// A leader that was stopped and continued doesn't know that it leads no more; a read that reaches it must not be
-/// served with what it knows.
+/// A leader that was paused doesn't know that it has been replaced. It must not serve a read from its stale state.
 #[test]
 fn issue_20418_a_leader_that_was_paused_gives_no_stale_reads() {
     let trio = Trio::start(1000);
@@ -650,13 +650,13 @@ fn issue_20418_a_leader_that_was_paused_gives_no_stale_reads() {
                     ..RangeRequest::default()
                 };
                 let answer = client.range(request).await;
-                // It may have no response, but not a wrong one.
+                // The read may fail, but must not return stale data.
                 if let Ok(answer) = answer {
                     let answer = answer.into_inner();
                     assert_eq!(answer.kvs[0].value, value, "round {round}");
                 }
             };
-            // Connected before, so that the requests lie in its socket when it wakes.
+            // Connect first, so that the requests wait in its socket while it is paused.
             trio.status(leader).await.unwrap();
             trio.pause(leader, Duration::from_secs(2));
             let value = format!("new {round}");

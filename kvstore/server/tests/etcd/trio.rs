@@ -15,12 +15,12 @@ pub struct Trio {
 }
 
 impl Trio {
-    /// `snapshot_entries`: how long the log may grow before it is cut.
+    /// Starts the members. Their logs are truncated after `snapshot_entries` entries.
     pub fn start(snapshot_entries: u64) -> Self {
         Self::start_each(snapshot_entries, |_, config| config)
     }
 
-    /// Each member with what `change` makes of its number and configuration.
+    /// Starts the members, after `change` has adjusted the configuration of each.
     pub fn start_each(snapshot_entries: u64, change: impl Fn(usize, MemberConfig) -> MemberConfig) -> Self {
         let peers: Vec<ClusterPeer> = ["one", "two", "three"]
             .iter()
@@ -114,7 +114,7 @@ impl Trio {
         revision
     }
 
-    /// The history included, and what has no revision, once all have got there.
+    /// Compares the whole state, including history and leases, once all members have reached `revision`.
     async fn agree_on_everything(&self, revision: i64) {
         let deadline = Instant::now() + PATIENCE;
         loop {

@@ -169,7 +169,7 @@ async fn an_alarm_stays_as_long_as_what_was_refused_does_not_fit() {
     }
     let raised = alarms(address).await;
     assert_eq!(raised.len(), 1);
-    // Longer than it takes to look for room.
+    // Wait longer than the interval at which the alarm is checked.
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert_eq!(alarms(address).await, raised);
     let disarm = AlarmRequest {
@@ -254,7 +254,8 @@ async fn hashes_of_the_past_and_a_defragmentation_are_answered_while_it_serves()
         "etcdserver: mvcc: required revision has been compacted"
     );
     assert_eq!(hash_kv(0).await.unwrap().compact_revision, then + 1);
-    // etcd `tests/integration/clientv3/maintenance_test.go`, `TestCompactionHash`: nor of what is told with it.
+    // etcd `tests/integration/clientv3/maintenance_test.go`, `TestCompactionHash`: the other fields don't change
+    // either.
     assert_eq!(hash_kv(then + 1).await.unwrap(), uncompacted);
     maintenance(address).hash(HashRequest {}).await.unwrap();
     maintenance(address)

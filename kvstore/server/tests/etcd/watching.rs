@@ -162,7 +162,7 @@ fn bad_watches_are_refused_as_etcd_refuses_them() {
             watch.create(empty).await.cancel_reason,
             "mvcc: watcher range is empty"
         );
-        // Into the compacted past: created, then canceled with the revision to start again from.
+        // A watch from a compacted revision is created, and then cancelled with the revision to restart from.
         let created = watch.create(prefix(revision)).await;
         assert!(created.created && !created.canceled);
         let canceled = watch.next().await;
@@ -247,7 +247,7 @@ fn a_progress_notice_never_speaks_for_a_watcher_that_came_after_it() {
             while !(created && told && events == 21) {
                 let response = watch.next().await;
                 if response.watch_id == -1 {
-                    // The client hands it to every watcher that it knows of.
+                    // A client passes a progress notification to every watcher that it knows.
                     assert!(!created || events == 21, "progress before the events of {late}");
                     told = true;
                 } else {

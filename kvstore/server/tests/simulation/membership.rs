@@ -1,5 +1,5 @@
-//! Five seats, three of them founders: members are added, promoted, removed, crashed and wiped while clients
-//! write. No acknowledged write is lost, and those who are members at the end hold the same.
+//! Five machines, three of them initial members. Members are added, promoted, removed, crashed and wiped while clients
+//! write. No acknowledged write may be lost, and the final members must have the same data.
 
 use super::{Acknowledged, SYNC, kv};
 use kvstore_server::{ClusterPeer, DataDir, InitialState, Member, MemberConfig, MemberError};
@@ -44,7 +44,7 @@ struct Plan {
 
 /// The operator's orders for the simulation.
 enum Order {
-    /// A new directory, and a start to join these.
+    /// Start a member with an empty disk, to join these members.
     Join(usize, Vec<&'static str>),
     Crash(usize),
     Return(usize),
@@ -94,7 +94,7 @@ impl Operator {
         desk.done.push(words);
     }
 
-    /// Asks seat after seat until one answers.
+    /// Sends a request to one machine after another until one responds.
     async fn ask<T>(
         &self,
         what: &str,
@@ -105,7 +105,7 @@ impl Operator {
             for seat in SEATS {
                 match timeout(CALL, call(ClusterClient::new(self.channel(seat)))).await {
                     Ok(Ok(answer)) => return Ok(answer),
-                    // A response all the same.
+                    // An etcd error also counts as a response.
                     Ok(Err(status)) if status.message().starts_with("etcdserver: ") => match status.code() {
                         tonic::Code::Unavailable => {}
                         _ if status.message().contains("not supported for learner") => {}
@@ -157,7 +157,7 @@ impl Operator {
         }
     }
 
-    /// One thing after the other, the cluster whole in between.
+    /// Makes one change after another, and waits for a healthy cluster in between.
     async fn run(self) {
         while turmoil::sim_elapsed().unwrap() < TROUBLE {
             let pause = self.random.below(300..1500);
@@ -193,7 +193,7 @@ impl Operator {
                     self.order(Order::Return(*seat), format!("return {}", SEATS[*seat]));
                 }
             }
-            // So that what was ordered has begun.
+            // Wait until the simulation has begun to carry out the order.
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         self.calm().await;
@@ -209,7 +209,7 @@ impl Operator {
         });
         let members = match added.await {
             Ok(members) => members,
-            // An earlier try came through and its response was lost.
+            // An earlier attempt succeeded, but its response was lost.
             Err(status) if status.message().ends_with("Peer URLs already exists") => self.members().await,
             Err(status) => {
                 self.desk
@@ -253,7 +253,7 @@ impl Operator {
         self.desk.lock().unwrap().done.push(format!("promote: {outcome}"));
     }
 
-    /// All members hold the same, and everything that was acknowledged.
+    /// Checks that all members have the same data, including every acknowledged write.
     async fn judge(&self, expected: BTreeMap<String, String>) {
         assert!(expected.len() >= 50, "only {} keys were written", expected.len());
         let members = self.calm().await;
@@ -286,7 +286,7 @@ impl Operator {
         }
         let mut hashes = BTreeMap::new();
         for (seat, member) in &members {
-            // A learner answers no hash: it is promoted first.
+            // A learner doesn't serve hashes, so promote it first.
             if member.is_learner {
                 self.promote(member.id).await;
             }
@@ -328,7 +328,7 @@ async fn client(number: u64, env: Env, acknowledged: Acknowledged) {
         if matches!(put, Ok(Ok(_))) {
             acknowledged.lock().unwrap().insert(key, value);
         } else {
-            // It may have happened all the same: the value is then newer than noted, never older.
+            // The write may have succeeded anyway. The value is then newer than recorded, never older.
             seat += 1;
         }
         tokio::time::sleep(Duration::from_millis(25)).await;

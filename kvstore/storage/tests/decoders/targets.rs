@@ -155,7 +155,7 @@ pub fn state_record(bytes: &[u8]) {
     let mut staged = StagedState::begin(Arc::clone(&engine)).expect("memory works");
     each_state_chunk::<StorageError>(&*STATE.view(), |records| staged.add(records)).expect("memory works");
     if staged.add(vec![record]).is_err() {
-        // Of a space that isn't state.
+        // The record belongs to a space that isn't replicated.
         return;
     }
     staged.promote().expect("memory works");

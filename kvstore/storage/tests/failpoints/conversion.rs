@@ -54,7 +54,7 @@ fn a_log_of_format_1_is_converted_whole_whichever_call_fails() {
     let whole = Arc::new(whole);
     let engine = Arc::clone(&whole) as Arc<dyn Engine>;
     check(&engine);
-    // Once.
+    // Opening the store again doesn't repeat the conversion.
     check(&engine);
     let calls = whole.calls();
     for call in 0..calls {

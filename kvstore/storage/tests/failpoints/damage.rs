@@ -1,4 +1,4 @@
-//! Files of a database that are not what was written.
+//! Tests how damaged database files are detected.
 
 use super::workload;
 use kvstore_core::{Batch, Space};
@@ -81,7 +81,7 @@ fn damage_in_the_middle_of_the_log_is_refused_and_named() {
             .to_string();
         assert!(refused.contains("is damaged at byte"), "{refused}");
         assert!(refused.contains("0000000000000001"), "{refused}");
-        // Repaired, it opens: looking at it has changed nothing.
+        // The store opens once the file is repaired, so the failed attempt has changed nothing.
         bytes[at] ^= 0x10;
         std::fs::write(&file, bytes).expect("writes");
         RaftLog::open(&engine).expect("opens");
@@ -99,7 +99,7 @@ fn a_damaged_table_file_is_found_when_it_is_read_and_closes_the_store() {
             batch.put(Space::Live, number.to_be_bytes().to_vec(), value(number));
         }
         engine.write(&batch).expect("writes");
-        // Into a table file.
+        // Flush the data to a table file.
         engine.reclaim(&mut || true).expect("flushes");
     }
     let table = newest(dir.path(), "sst");
@@ -109,7 +109,7 @@ fn a_damaged_table_file_is_found_when_it_is_read_and_closes_the_store() {
     std::fs::write(&table, bytes).expect("writes");
     let engine = match open(dir.path()) {
         Ok(engine) => engine,
-        // Found at once: just as well.
+        // Detecting the damage when opening is fine too.
         Err(_) => return,
     };
     let mut failures = 0;

@@ -65,7 +65,7 @@ fn acknowledged(line: &str) -> Option<u64> {
 fn a_killed_process_loses_nothing_that_it_acknowledged() {
     let dir = tempfile::tempdir().expect("temp dir");
     let mut last = 0;
-    // After how many acknowledgements it dies: different places, the same in every run.
+    // The victim is killed after these numbers of acknowledgements.
     for (round, patience) in [1_u64, 7, 64, 200, 450, 33].into_iter().enumerate() {
         let mut child = start(dir.path());
         let output = BufReader::new(child.stdout.take().expect("piped"));
@@ -76,7 +76,7 @@ fn a_killed_process_loses_nothing_that_it_acknowledged() {
                 last = index;
                 seen += 1;
                 if seen == patience {
-                    // A moment in which it gets somewhere, different every time.
+                    // Let the victim continue for a different time in each round.
                     std::thread::sleep(Duration::from_micros(300 * round as u64));
                     child.kill().expect("runs");
                 }

@@ -49,7 +49,7 @@ fn rocksdb_keeps_its_promises_whichever_call_fails() {
     const STEPS: u64 = 24;
     let dir = tempfile::tempdir().expect("temp dir");
     let (_, calls) = run(rocks(&dir.path().join("whole")), STEPS, Fault::Never);
-    // Opening a database takes its time: not every call, but from run to run of this list the same ones.
+    // Opening a database is slow, so only every fifth call is made to fail.
     for call in (0..calls).step_by(5) {
         let fault = if call % 2 == 0 {
             Fault::Before(call)

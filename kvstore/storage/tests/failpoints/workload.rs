@@ -1,5 +1,4 @@
-//! What a member does to its disk, without the member: appends to the log, syncs, applies, compacts, cuts
-//! the log; and the check of what is left of it.
+//! A workload that uses a disk as a member does (append, sync, apply, compact, purge), and the checks of what survives.
 //!
 //! Everything follows from the number of the step, so the state after any step can be built again.
 

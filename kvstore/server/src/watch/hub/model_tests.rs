@@ -13,10 +13,10 @@ use support::Random;
 const SEEDS: u64 = 80;
 const STEPS: usize = 150;
 
-/// What a watcher must still be told.
+/// The events that a watcher must still receive.
 struct Expecting {
     interest: Interest,
-    /// The first revision that it hasn't been told all about.
+    /// The first revision whose events the watcher hasn't completely received.
     from: i64,
 }
 
@@ -29,7 +29,7 @@ impl Expecting {
     }
 }
 
-/// A client's stream: what it has been told is checked as it comes.
+/// A client's stream, which checks each message as it arrives.
 struct Client {
     subscription: Subscription,
     delivered: u64,
@@ -77,7 +77,7 @@ impl Client {
         }
     }
 
-    /// All events of whole revisions, in order, up to `revision` at most.
+    /// Checks that `events` are whole revisions, in order, and none is after `revision`.
     fn told(&mut self, id: i64, revision: i64, events: &[Event], history: &[Published]) {
         let Some(watcher) = self.watchers.get_mut(&id) else {
             return;
@@ -94,7 +94,7 @@ impl Client {
         watcher.from = newest + 1;
     }
 
-    /// One page for the next who is behind; says whether there was one.
+    /// Sends one page to the next watcher that is behind. Returns whether there was one.
     fn catch_up(&mut self, hub: &WatchHub, history: &[Published], random: &Random) -> bool {
         let Behind::Now(work) = hub.catch_up(self.subscription.id, self.last, self.delivered) else {
             return false;
@@ -102,7 +102,7 @@ impl Client {
         self.last = work.watch_id;
         let (events, next) = match work.recent {
             Some(page) => (page.events, page.next_revision),
-            // As from disk: some revisions of it.
+            // Simulate a read from disk, which returns only some revisions.
             None => {
                 let next = (work.from + 1 + random.below(0..40) as i64).min(work.to + 1);
                 let page = history.iter().filter(|p| (work.from..next).contains(&p.revision));
@@ -200,7 +200,7 @@ impl World {
                     let id = ids[self.below(ids.len() as u64) as usize];
                     assert!(self.hub.unwatch(self.clients[at].subscription.id, id));
                     self.clients[at].watchers.remove(&id);
-                    // What is queued for it must not be taken for a later one of this id.
+                    // Drain the queue, so that old messages aren't mistaken for those of a later watcher with this id.
                     self.clients[at].deliver(usize::MAX, &self.history);
                 }
             }
@@ -252,7 +252,7 @@ impl World {
         self.clients[at].watchers.insert(id, Expecting { interest, from });
     }
 
-    /// Everyone reads to the end: then nothing is owed to anyone.
+    /// Lets all clients read to the end, and checks that no event is missing.
     fn finish(&mut self) {
         let random = self.random.clone();
         for client in &mut self.clients {

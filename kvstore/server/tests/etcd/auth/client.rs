@@ -1,4 +1,4 @@
-//! A client that shows a token, and a store with auth enabled for it.
+//! A client that sends a token, and a store with auth enabled.
 
 use crate::harness::{Node, PATIENCE, channel};
 use bytes::Bytes;
@@ -50,7 +50,7 @@ pub async fn answer<T, F: Future<Output = Result<T, Status>>>(ask: impl Fn() -> 
     }
 }
 
-/// Someone who talks to a member.
+/// A client of one member, with an optional token.
 #[derive(Clone)]
 pub struct Client {
     pub channel: Channel,
@@ -87,7 +87,7 @@ impl Client {
         answer(|| self.log_in(name, password)).await.unwrap()
     }
 
-    /// `message` with the token.
+    /// Wraps `message` in a request with the token.
     pub fn say<M>(&self, message: M) -> Request<M> {
         let mut request = Request::new(message);
         if let Some(token) = &self.token {

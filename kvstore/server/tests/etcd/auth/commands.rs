@@ -46,7 +46,7 @@ fn etcdctl_sets_up_users_and_roles_and_works_as_them() {
         &["user", "add", "root:rootpw"],
         "etcdserver: user name already exists",
     );
-    // It makes the role and grants it by itself when it's told that root has none.
+    // etcdctl creates and grants the role `root` itself if the user doesn't have it.
     assert_eq!(ok(&node, &["auth", "enable"]), "Authentication Enabled\n");
     fails(&node, &["put", "foo", "bar"], "etcdserver: user name is empty");
     fails(

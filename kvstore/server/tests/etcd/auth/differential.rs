@@ -1,4 +1,4 @@
-//! The same story of users and roles told to Debian's etcd (3.4) and to ours.
+//! Sends the same requests about users and roles to Debian's etcd (3.4) and to Trireme.
 //!
 //! Changes of etcd since 3.4 are left out: permissions for status and maintenance, that a role's range must not be empty,
 //! that compaction needs root, and stale tokens while auth is disabled.
@@ -164,7 +164,7 @@ impl Side {
         }
     }
 
-    /// Back to a store without users, whatever has happened to it.
+    /// Removes all users and roles, whatever state the store is in.
     async fn reset(&mut self) {
         let nobody = Client {
             token: None,

@@ -1,4 +1,4 @@
-//! Members agree on users, and on the tokens that one of them has given out.
+//! Members agree on users, and on the tokens that one of them has issued.
 
 use super::client::{BAD_TOKEN, Client, DENIED, FAILED, NOBODY, answer, config, refused, runtime};
 use crate::harness::{Node, put_soon};
@@ -79,7 +79,7 @@ fn a_token_of_one_member_is_good_at_the_others() {
             answer(|| there.get("foo", "")).await.unwrap();
             refused(answer(|| stale.get("foo", "")).await, BAD_TOKEN);
         }
-        // A member that was away is given the state, and with it the users.
+        // A member that was down receives the users with a snapshot.
         cluster.nodes[2].take().unwrap().kill();
         let root = at[0].log_in_soon("root", "rootpw").await;
         for number in 0..200 {
@@ -94,8 +94,8 @@ fn a_token_of_one_member_is_good_at_the_others() {
     });
 }
 
-/// etcd's issue 14571: a member that was away when auth was enabled, and was given the state instead of the log, went
-/// on without auth: it did what the others refused, and held something else from then on.
+/// etcd's issue 14571: a member that was down when auth was enabled, and caught up by a snapshot, continued without
+/// auth. It applied what the others rejected, so its data diverged.
 #[test]
 fn issue_14571_a_member_that_missed_the_enabling_of_auth_judges_like_the_others() {
     runtime().block_on(async {
@@ -120,7 +120,7 @@ fn issue_14571_a_member_that_missed_the_enabling_of_auth_judges_like_the_others(
             answer(|| there.put("foo", "allowed")).await.unwrap();
             refused(answer(|| client.put("foo", "nobody")).await, NOBODY);
         }
-        // All hold the same, judged by all that was written.
+        // All members must have the same hash of the whole history.
         let mut hashes = Vec::new();
         for client in &at {
             let root = client.log_in_soon("root", "rootpw").await;

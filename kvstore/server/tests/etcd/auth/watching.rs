@@ -43,7 +43,7 @@ impl Stream {
     }
 
     async fn refused(&mut self, key: &str, end: &str, (code, text): (Code, &str)) {
-        // As Go prints an error of gRPC: etcd's 3.4 client compares it to know that its token has run out.
+        // The reason has grpc-go's format, which etcd's 3.4 client compares to detect an expired token.
         let reason = format!("rpc error: code = {code:?} desc = {text}");
         let answer = self.watch(key, end).await;
         assert_eq!(
@@ -66,7 +66,7 @@ fn a_watch_needs_permission_to_read_all_of_its_range() {
         let mut alice = Stream::open(&store.alice).await;
         alice.refused("bar", "", DENIED).await;
         alice.refused("foo", "fop", DENIED).await;
-        // Open-ended, or all: more than was granted.
+        // An open-ended range, or all keys, exceeds the granted range.
         alice.refused("foo", "\0", DENIED).await;
         alice.refused("", "\0", DENIED).await;
         let created = alice.watch("foo", "").await;

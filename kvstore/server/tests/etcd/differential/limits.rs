@@ -1,4 +1,4 @@
-//! Requests at and beyond every limit: the same responses, to the letter.
+//! Requests at and beyond every limit must get exactly the same responses.
 
 use super::requests::Step;
 use super::stores::{Etcd, Store};
@@ -85,7 +85,7 @@ fn compact(revision: i64) -> Step {
 fn steps() -> Vec<Step> {
     let compare_nothing = Compare::default();
     vec![
-        // Of an empty store.
+        // Requests to an empty store.
         compact(1 << 40),
         compact(-1),
         compact(0),
@@ -130,7 +130,7 @@ fn steps() -> Vec<Step> {
             compare: vec![compare_nothing],
             ..TxnRequest::default()
         }))]),
-        // Numbers at their ends.
+        // Extreme numbers.
         Step::Range(RangeRequest {
             revision: i64::MAX,
             ..range("a")

@@ -9,7 +9,7 @@ use proto::etcdserverpb::{
 };
 use support::Random;
 
-/// No more than twelve: Go sorts a dozen in a stable way, and leaves the order of more to chance.
+/// At most twelve keys, because Go's sort is only stable up to that length.
 pub const KEYS: [&[u8]; 12] = [
     b"\0",
     b"a",
@@ -62,7 +62,7 @@ pub enum Step {
 
 pub struct Generator {
     pub random: Random,
-    /// About where the store stands.
+    /// The approximate current revision of the store.
     pub revision: i64,
 }
 
@@ -128,7 +128,7 @@ impl Generator {
         RangeRequest {
             key: self.key(),
             range_end: self.end(),
-            // Up to just above what there can be.
+            // The limit goes up to just above the number of keys.
             limit: match self.below(4) {
                 0 => self.below(14) as i64,
                 1 if self.one_in(5) => -1,
@@ -178,7 +178,7 @@ impl Generator {
             CompareResult::NotEqual,
         ]);
         Compare {
-            // Numbers that name nothing, and a value that is missing, mean something too.
+            // Unknown enum values and missing values have defined behaviour too.
             result: if self.one_in(40) { 9 } else { result as i32 },
             target: if self.one_in(40) { 9 } else { target as i32 },
             key: self.key(),

@@ -1,4 +1,4 @@
-//! Debian's etcd and ours, asked the same way.
+//! One interface to Debian's etcd and to Trireme.
 
 use super::requests::Step;
 use crate::harness::{PATIENCE, channel, kv};
@@ -17,7 +17,7 @@ use test_ports::free_address;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-/// A response in a form that compares, and the revision of its header; 0 for a rejection.
+/// A response in a comparable form, and the revision of its header; 0 for a rejection.
 pub type Answer = (String, i64);
 
 /// One of the two stores.

@@ -1,4 +1,4 @@
-//! Watch streams with every option, on both stores: what each watcher is told must be the same.
+//! Watch streams with every option, on both stores. Each watcher must receive the same messages.
 //!
 //! A script is generated while it runs on our store, then replayed on etcd. The order between watchers isn't guaranteed,
 //! so there is a record for each of them.
@@ -22,7 +22,7 @@ use tonic::Streaming;
 const SEEDS: std::ops::Range<u64> = 0..30;
 const ACTS: u64 = 30;
 const STREAMS: u64 = 2;
-/// The watcher of nothing.
+/// The id of a watcher whose range gets no events.
 const NOTHING: i64 = 900;
 
 #[derive(Debug)]
@@ -80,7 +80,7 @@ impl Stream {
         self.requests.send(request).await.unwrap();
     }
 
-    /// Takes down messages until one is `awaited`.
+    /// Records messages until one satisfies `awaited`.
     async fn until(&mut self, awaited: impl Fn(&WatchResponse) -> bool) -> WatchResponse {
         loop {
             let next = tokio::time::timeout(Duration::from_secs(30), self.responses.message()).await;
@@ -97,7 +97,7 @@ impl Stream {
         let told = self.told.entry(response.watch_id).or_default();
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         if response.canceled {
-            // By compaction, too, while something else is waited for.
+            // A watcher can also be cancelled by compaction while the test waits for something else.
             self.live.remove(&response.watch_id);
         }
         if response.created || response.canceled {
@@ -169,7 +169,7 @@ impl<'a> Player<'a> {
                 let stream = &mut self.streams[*stream];
                 let cancel = WatchCancelRequest { watch_id: *id };
                 stream.ask(RequestUnion::CancelRequest(cancel)).await;
-                // An unknown one is not answered.
+                // Cancelling an unknown watcher gets no response.
                 if stream.live.remove(id).is_some() {
                     stream
                         .until(|response| response.canceled && response.watch_id == *id)
@@ -183,7 +183,7 @@ impl<'a> Player<'a> {
                     physical: true,
                 });
                 self.write(&compact).await;
-                // One that goes back is rejected.
+                // A compaction at an earlier revision is rejected.
                 self.compacted = self.compacted.max(*revision);
             }
         }
@@ -268,7 +268,7 @@ impl Generator {
     }
 
     fn create(&self, now: i64, compacted: i64) -> WatchCreateRequest {
-        // None before the first: older etcd lets such a watcher be and cancels it later, etcd from 3.6 on and ours
+        // Never start before the first revision: older etcd cancels such a watcher later, while etcd 3.6 and Trireme
         // reject it at once.
         let start_revision = match self.below(7) {
             0..3 => 0,
@@ -289,7 +289,7 @@ impl Generator {
                 start_revision
             },
             progress_notify: self.one_in(2),
-            // 9 names nothing.
+            // 9 is an unknown filter.
             filters: [0, 1, 9].into_iter().filter(|_| self.one_in(5)).collect(),
             prev_kv: self.one_in(2),
             watch_id: if self.one_in(3) {
@@ -342,8 +342,8 @@ fn watchers_are_told_what_etcds_are_told() {
             for (got, expected) in told.1.iter().zip(&expected.1) {
                 assert!(got.keys().eq(expected.keys()), "seed {seed}: {acts:#?}");
                 for (id, expected) in expected {
-                    // Each has been told everything up to its own witness. What the witnesses of others gave it
-                    // after that may not have come when the record ends.
+                    // Each watcher has received everything up to its own marker write. Events from other watchers'
+                    // markers may still be in flight.
                     for (at, (got, expected)) in got[id].iter().zip(expected).enumerate() {
                         assert_eq!(got, expected, "seed {seed}, watcher {id}, {at}: {acts:#?}");
                     }

@@ -17,7 +17,7 @@ use test_ports::free_address;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-/// A place for a member: its addresses stay, its disk may be lost.
+/// The addresses and the disk of a member. The addresses stay when the disk is lost.
 pub struct Seat {
     pub peer: ClusterPeer,
     pub config: MemberConfig,
@@ -166,7 +166,7 @@ pub async fn leader(seats: &[Seat]) -> usize {
     .await
 }
 
-/// All members hold the same.
+/// Checks that all members have the same data.
 pub async fn assert_level(seats: &[&Seat]) {
     let revision = put_soon(seats[0].address(), "level", "").await;
     let mut hashes = Vec::new();
@@ -181,8 +181,7 @@ pub async fn assert_level(seats: &[&Seat]) {
     assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?}");
 }
 
-/// Writes through any of the endpoints until it is stopped, as etcd's clients do: what can't be had from one
-/// is asked of the next.
+/// Writes until it is stopped, and fails over to the next endpoint as etcd's clients do.
 pub struct Writer {
     stop: Arc<AtomicBool>,
     writes: Arc<AtomicUsize>,
